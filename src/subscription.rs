@@ -4,6 +4,7 @@
 use crate::control::{AsyncRequest, ClientError, ReplyPart, Request, Subscriber, SubscriberProblem};
 use crate::core::routing::{PrimaryCheck, PrimaryLease};
 use crate::daemon::api::routing::Routing;
+use crate::daemon::last_role;
 use crate::guard::procs::{self, Watched};
 use crate::guard::protocol::Postmaster;
 use crate::journal::{self, Priority};
@@ -18,6 +19,8 @@ use tokio::sync::watch;
 
 /// The delay between two attempts to reach the daemon. A restarted daemon must be found well within one lease.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+/// The interval between reports. The daemon concludes from missing ones that the subscriber hangs.
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// What a subscriber knows. It can be saved for the subscriber's next process in the same boot.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -33,6 +36,22 @@ pub struct LocalRole {
 }
 
 impl LocalRole {
+    /// Returns the role with which the daemon has shut down, or an empty one if the daemon is running or was killed.
+    pub fn left_by_daemon(run_dir: &Path) -> Self {
+        let mut role = Self::default();
+        match last_role::read(run_dir) {
+            Ok(Some(routing)) => role.update(routing),
+            Ok(None) => {}
+            Err(why) => {
+                journal::report(
+                    Priority::Warning,
+                    format_args!("pgfo: could not read the daemon's last role: {why}"),
+                );
+            }
+        }
+        Self { is_connected: false, ..role }
+    }
+
     /// Returns whether clients may be routed to this member as the primary. The method reads the clock and asks the kernel about the
     /// postmaster at the moment of the call. It touches neither a disk nor another process.
     pub fn is_primary(&self) -> bool {
@@ -135,4 +154,25 @@ pub async fn report(
     problems: Vec<SubscriberProblem>,
 ) -> Result<(), ClientError> {
     AsyncRequest::call(control, &Request::SubscriberReport { subscriber, problems }).await.map(drop)
+}
+
+/// Reports `problems` whenever they change, to every new daemon, and regularly as a sign of life. Every subscriber has to run this.
+pub async fn keep_reporting(
+    control: &Path,
+    subscriber: Subscriber,
+    mut role: watch::Receiver<LocalRole>,
+    mut problems: watch::Receiver<Vec<SubscriberProblem>>,
+) -> Infallible {
+    while role.wait_for(LocalRole::is_connected).await.is_ok() {
+        let current = problems.borrow_and_update().clone();
+        // The daemon reports a subscriber whose reports do not arrive, and `follow` logs why the daemon is unreachable.
+        let sent = tokio::time::timeout(REPORT_INTERVAL, report(control, subscriber, current)).await;
+        let pause = if matches!(sent, Ok(Ok(()))) { REPORT_INTERVAL } else { REPORT_INTERVAL / 6 };
+        tokio::select! {
+            Ok(()) = problems.changed() => {}
+            _ = async { role.wait_for(|role| !role.is_connected).await.is_ok() } => {}
+            () = tokio::time::sleep(pause) => {}
+        }
+    }
+    std::future::pending().await
 }

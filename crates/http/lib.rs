@@ -4,5 +4,5 @@
 pub mod http;
 
 use pgfo_config::config;
-use pgfo_daemon::{daemon, subscription};
-use pgfo_system::{control, os};
+use pgfo_daemon::{allocator, daemon, exit, subscription};
+use pgfo_system::{control, journal, os};

@@ -62,6 +62,13 @@ pub fn run(args: &DaemonArgs) -> anyhow::Result<Exit> {
             journal::report(Priority::Error, format_args!("{}: member: {why}", args.config.display()));
             return Ok(Exit::Usage);
         }
+        match crate::daemon::http_files::check(&config, &args.config) {
+            Ok(more) => warnings.extend(more),
+            Err(errors) => {
+                journal::report(Priority::Error, errors);
+                return Ok(Exit::Usage);
+            }
+        }
         for warning in &warnings {
             journal::report(Priority::Warning, warning);
         }

@@ -1,16 +1,34 @@
 //! `pgfo http`: runs the HTTP server.
 
-use super::{Target, load};
+use super::{Target, load, pipe};
 use crate::exit::Exit;
+use std::io::Write as _;
 
 /// Arguments of `pgfo http`.
 #[derive(clap::Args, Debug)]
 pub struct HttpArgs {
     #[command(flatten)]
     target: Target,
+    /// Prints the server's URL and exits. Exits with 1 if http.listen is not set, which makes systemd skip the unit.
+    #[arg(long)]
+    check: bool,
+    /// Detaches from the parent's session, and exits once neither the daemon nor PostgreSQL is running. The daemon starts the
+    /// server in this way on a host without systemd.
+    #[arg(long, conflicts_with = "check")]
+    detach: bool,
 }
 
 /// Runs the server until it is stopped.
 pub fn run(args: &HttpArgs) -> anyhow::Result<Exit> {
-    crate::http::run(load(&args.target.config)?).map(|()| Exit::Ok)
+    let config = load(&args.target.config)?;
+    if !args.check {
+        return crate::http::run(config, &args.target.config, args.detach);
+    }
+    let url = config.http_url();
+    writeln!(
+        pipe::stdout(),
+        "{}",
+        url.as_deref().unwrap_or("http.listen is not set, so there is no HTTP server")
+    )?;
+    Ok(if url.is_some() { Exit::Ok } else { Exit::Degraded })
 }

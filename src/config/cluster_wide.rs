@@ -24,7 +24,22 @@ impl Config {
         };
         let property =
             |entry: Entry| Property::new(Kind::Pgfo, entry.path, Value::plain(entry.shown.trim_matches('"')));
-        entries(self).into_iter().filter(is_shared).map(property).chain(self.failover_choices()).collect()
+        let shared = entries(self).into_iter().filter(is_shared).map(property);
+        shared.chain(self.failover_choices()).chain(self.http_properties()).collect()
+    }
+
+    /// Returns what a load balancer needs on every member that can become the primary. Addresses, ports and files may differ. TLS and
+    /// authentication can be set for each server in a load balancer or monitor, so a difference in them is a hint.
+    fn http_properties(&self) -> Vec<Property> {
+        let Some(http) = self.http.as_ref().filter(|_| self.postgres.is_some()) else { return Vec::new() };
+        let reach = if self.http_is_loopback_only() { "a loopback address" } else { "set" };
+        let options =
+            [("http.certificate", http.has_tls()), ("http.authentication", http.has_authentication())];
+        let hints = options.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| Property {
+            is_harmless: true,
+            ..Property::new(Kind::Pgfo, name, Value::plain("set"))
+        });
+        hints.chain([Property::new(Kind::Pgfo, "http.listen", Value::plain(reach))]).collect()
     }
 
     /// Returns the keys that an operator may set on purpose for one member only, so that a difference is a hint. A command can

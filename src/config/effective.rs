@@ -138,6 +138,7 @@ pub(super) fn entries(config: &Config) -> Vec<Entry> {
         Entries { section: "", prefix: String::new(), applies: Applies::NeedsRestart, list: Vec::new() };
     place(config, &mut out);
     pace(config, &mut out);
+    http(config, &mut out);
     sharing(config, &mut out);
     membership(config, &mut out);
     poolers(config, &mut out);
@@ -222,6 +223,29 @@ fn pace(config: &Config, out: &mut Entries) {
     out.duration("reserve", config.fencing.reserve);
     out.section("[replication]", Applies::NeedsRestart);
     out.text("mode", word_of(config.replication.mode));
+}
+
+fn http(config: &Config, out: &mut Entries) {
+    let Some(http) = &config.http else { return };
+    out.section("[http]", Applies::Live);
+    out.text("listen", &http.listen.to_string());
+    if let Some(address) = &http.connect_address {
+        out.text("connect_address", &address.to_string());
+    }
+    if let Some(username) = &http.username {
+        out.text("username", username);
+    }
+    let files = [
+        ("password_file", &http.password_file),
+        ("token_file", &http.token_file),
+        ("certificate", &http.certificate),
+        ("key", &http.key),
+    ];
+    for (key, path) in files {
+        if let Some(path) = path {
+            out.path(key, path);
+        }
+    }
 }
 
 /// The defaults are left out, so that earlier releases can read the recorded text of a file that lacks this section.

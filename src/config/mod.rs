@@ -34,7 +34,7 @@ pub use effective::{Applies, Effective};
 pub use files::HostCheck;
 pub use finding::ConfigFault as Trouble;
 pub use finding::{ConfigError, ConfigErrors, ERRORS_SHOWN_MAX, Finding, LineColumn, Warning};
-pub use http::Http;
+pub use http::{HTTP_PORT, Http};
 pub use listed::{copy_members, keep_members, members_file, members_stored_at, read_members};
 pub use membership::{MEMBERS_MAX, Member, Membership, PeerAddress};
 pub use pooler::Pooler;

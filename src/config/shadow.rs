@@ -17,6 +17,7 @@ impl Config {
         directory.push(".shadow");
         self.log.directory = directory.into();
         self.rejoin.mode = RejoinMode::Manual;
+        self.http = None;
         self.poolers.clear();
         let failover = &mut self.failover;
         (failover.promote_command, failover.follow_command, failover.validation_command) = (None, None, None);

@@ -27,6 +27,7 @@ pub(super) fn validate(config: &Config, members: &[Member], findings: &mut Findi
     retention(config, findings);
     fencing(config, findings);
     secrets(config, members, findings);
+    super::http::validate(config, members, findings);
     pooler::validate(&config.poolers, findings);
     validate_times::validate(config, findings);
 }

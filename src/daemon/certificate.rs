@@ -55,7 +55,7 @@ fn days_left(peers: &Peers) -> Option<i64> {
     peers.certificate_expires_unix_s().map(days_until)
 }
 
-fn days_until(expires_unix_s: i64) -> i64 {
+pub(crate) fn days_until(expires_unix_s: i64) -> i64 {
     let now = os::wall_now().0.div_euclid(1_000_000_000);
     let day = i64::try_from(DAY.as_secs()).unwrap_or(i64::MAX);
     (expires_unix_s - now).div_euclid(day)

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// The length of the kernel's clock tick, in which it reports when a process started.
 const TICK_NANOS: u64 = 10_000_000;
@@ -24,6 +25,8 @@ pub(crate) struct SubscriberState {
     /// The number of subscriptions. One whose process has exited counts until the next item cannot be sent.
     pub(crate) subscriptions: usize,
     pub(crate) problems: Vec<SubscriberProblem>,
+    /// When the subscriber last reported its problems.
+    pub(crate) reported_at: Option<Instant>,
 }
 
 /// Serves the subscriptions.
@@ -35,6 +38,10 @@ pub(crate) struct Publisher {
     /// `None` on a witness.
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) subscribers: watch::Sender<BTreeMap<Subscriber, SubscriberState>>,
+    /// The number of reloads of the configuration.
+    pub(crate) reloads: watch::Sender<u64>,
+    /// The last item that any subscriber received.
+    pub(crate) last: watch::Sender<Option<Routing>>,
     pub(crate) logger: Logger,
 }
 
@@ -48,18 +55,32 @@ impl Publisher {
 
     /// Replaces the problems of a subscriber.
     pub(crate) fn report(&self, subscriber: Subscriber, problems: Vec<SubscriberProblem>) {
-        self.subscribers.send_modify(|all| all.entry(subscriber).or_default().problems = problems);
+        self.subscribers.send_modify(|all| {
+            let state = all.entry(subscriber).or_default();
+            (state.problems, state.reported_at) = (problems, Some(Instant::now()));
+        });
+    }
+
+    /// Returns the role with which the daemon shuts down, or `None` if it never had a subscriber.
+    pub(crate) fn last_role(&self) -> Option<Routing> {
+        self.last.borrow().clone().map(|last| Routing { route: Route::of(&self.view.borrow()), ..last })
     }
 
     async fn publish(&self, reply: &Replier) -> Result<std::convert::Infallible, ClientGone> {
         let mut records = self.records.subscribe();
+        let mut reloads = self.reloads.subscribe();
         let mut search = PostmasterSearch::default();
         let mut sent: Option<Routing> = None;
         loop {
             let (mut routing, interval) = {
                 let view = self.view.borrow();
                 let postmaster = self.data_dir.as_deref().and_then(|dir| search.postmaster(&view, dir));
-                let routing = Routing { route: Route::of(&view), postmaster, published_at: view.now };
+                let routing = Routing {
+                    route: Route::of(&view),
+                    postmaster,
+                    published_at: view.now,
+                    reloads: *reloads.borrow(),
+                };
                 (routing, view.settings.heartbeat_interval)
             };
             let now = routing.published_at;
@@ -71,11 +92,13 @@ impl Publisher {
             if sent.as_ref() != Some(&routing) {
                 routing.published_at = now;
                 reply.item(json!(routing)).await?;
+                self.last.send_replace(Some(routing.clone()));
                 sent = Some(routing);
             }
             tokio::select! {
                 // `self` holds the sender, so the channel stays open.
                 _ = records.changed() => {}
+                _ = reloads.changed() => {}
                 found = search.finished() => if let Err(why) = found {
                     debug!(self.logger, "could not identify the postmaster for the health checks"; "why" => format!("{why:#}"));
                 },

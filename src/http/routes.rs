@@ -20,3 +20,11 @@ pub(super) async fn respond(source: &Rc<Source>, request: &Parts) -> Response {
         _ => response::text(StatusCode::SERVICE_UNAVAILABLE, "This path does not exist."),
     }
 }
+
+/// Returns whether the request is a health check. Its status code needs no authentication, and it overtakes other requests.
+pub(super) fn is_health_check(request: &Parts) -> bool {
+    const NAMES: &str = "primary master read-write leader standby-leader standby_leader replica read-only sync synchronous quorum \
+        async asynchronous read-only-sync read-only-synchronous read-only-quorum health liveness readiness";
+    let name = request.uri.path().trim_matches('/');
+    name.is_empty() || NAMES.split(' ').any(|known| known == name)
+}

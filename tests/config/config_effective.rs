@@ -18,6 +18,7 @@ lease = { duration = "1m 7s" }
 replication = { mode = "asynchronous" }
 config = { accept_changes = true, may_differ = ["log_*"] }
 tls = { ca = "/t/ca", certificate = "/t/c", key = "/t/k" }
+http = { listen = "[::]:8008", connect_address = "lb.example:443", certificate = "/h/c", key = "/h/k", username = "u", password_file = "/h/p", token_file = "/h/t" }
 [postgres]
 conninfo = "host=/tmp password='it\\'s secret1'"
 data_directory = "/d/"

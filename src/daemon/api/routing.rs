@@ -14,4 +14,7 @@ pub struct Routing {
     pub postmaster: Option<Postmaster>,
     /// When the daemon last processed an event.
     pub published_at: BootNanos,
+    /// How often this daemon has reloaded its configuration. A subscriber reads the file again when the number changes.
+    #[serde(default)]
+    pub reloads: u64,
 }

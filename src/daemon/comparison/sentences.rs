@@ -186,6 +186,10 @@ fn sentence(difference: &Difference, more: usize) -> String {
             let rule = if name == RULE_ORDER { "the rules have".to_owned() } else { format!("`{name}` is") };
             (format!("{key} differs: {rule} {values}{more}"), sync)
         }
+        Kind::Pgfo if name == "http.listen" => (
+            format!("pgfo's {name} differs: {values}; a load balancer may not find the next primary"),
+            "set it to an address that other hosts reach in each member's pgfo.toml",
+        ),
         Kind::Pgfo => {
             (format!("pgfo's {name} differs: {values}"), "set the same value in each member's pgfo.toml")
         }

@@ -58,6 +58,7 @@ fn heading(check: &str) -> Heading {
     match check {
         GUARD | monitor::CHECK => Heading::Unguarded,
         COMMAND => Heading::CommandFails,
+        "http" => Heading::HttpFails,
         REFUSED_RELOAD => Heading::ReloadRefused,
         duplicates::CHECK => Heading::DuplicateMember,
         credentials::CHECK => Heading::RotationUnfinished,

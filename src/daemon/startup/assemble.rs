@@ -9,6 +9,7 @@ use crate::config::Config;
 use crate::control::{CONTROL_SOCKET, ControlServer};
 use crate::daemon::api::handle::Daemon;
 use crate::daemon::health::obstacles::Obstacles;
+use crate::daemon::last_role;
 use crate::daemon::listen::Listening;
 use crate::daemon::logging::LogFlusher;
 use crate::daemon::requests::answers;
@@ -43,6 +44,7 @@ pub(crate) async fn serve(
         ControlFlow::Continue(recovery) => recovery,
         ControlFlow::Break(ended) => return Ok(ended),
     };
+    last_role::remove(&config.node.run_directory).context("could not remove the previous daemon's role")?;
     cache_addresses(&config, logger.clone());
     let keeper = start_keeper(&config, recovery.log.clone(), logger.clone())?;
     let (parts, mut inputs) = Parts::start(&config, path, &listening, recovery, &logger).await?;
@@ -54,6 +56,7 @@ pub(crate) async fn serve(
     let control_path = config.node.run_directory.join(CONTROL_SOCKET);
     let api = new_api(&parts, &config, listening)?;
     let _control = serve_control_socket(&parts, &config, api, &control_path)?;
+    background::keep_http_server(&parts);
     background::drive_poolers(&parts);
     background::check_readiness(&parts, &config, &keeper)?;
     background::maintain_postgres(&parts, &config, inputs.rejoin_orders, inputs.rejoin_jobs);
@@ -68,6 +71,12 @@ pub(crate) async fn serve(
     let running = Running { parts: &parts, config: &config, keeper: &keeper, text: &text };
     let ended = running.until_stop_signal(&mut inputs.orders, &mut inputs.reloads, &logger).await?;
     stop_keeper(&parts, keeper).await?;
+    // A restart in the same process is over before a subscriber could use the file.
+    if let Some(role) = parts.publisher.last_role().filter(|_| !matches!(ended, Ended::ToRestart))
+        && let Err(why) = last_role::save(&config.node.run_directory, role)
+    {
+        warn!(logger, "could not save the role for an HTTP server that starts before the next daemon"; "why" => %why);
+    }
     Ok(ended)
 }
 

@@ -14,6 +14,7 @@ use crate::daemon::tasks::archive_gap::ArchiveGapWatch;
 use crate::daemon::tasks::disk::watch_the_disk;
 use crate::daemon::tasks::guard::keep_guard;
 use crate::daemon::tasks::history::HistoryWatch;
+use crate::daemon::tasks::http::HttpKeeper;
 use crate::daemon::tasks::member_slots::MemberSlots;
 use crate::daemon::tasks::own_settings;
 use crate::daemon::tasks::rejoin::Rejoining;
@@ -78,6 +79,18 @@ pub(super) fn drive_poolers(parts: &Parts) {
     let comparing =
         crate::daemon::poolers::compare(calls, parts.driven.subscribe(), parts.view.clone(), findings);
     spawn_vital("pooler comparison", &parts.logger, comparing);
+}
+
+/// Keeps the HTTP server running, and reports its problems.
+pub(super) fn keep_http_server(parts: &Parts) {
+    let keeper = HttpKeeper {
+        path: parts.path.clone(),
+        config: parts.configured.subscribe(),
+        publisher: parts.publisher.clone(),
+        findings: parts.task_findings.clone(),
+        logger: parts.logger.clone(),
+    };
+    spawn_vital("HTTP server monitor", &parts.logger, keeper.run());
 }
 
 /// Runs the readiness checks, and the checks of pgfo's own parts.

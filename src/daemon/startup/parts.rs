@@ -181,6 +181,8 @@ impl Parts {
             records: request_feed.records.clone(),
             data_dir: config.postgres.as_ref().map(|postgres| postgres.data_directory.clone()),
             subscribers: watch::Sender::default(),
+            reloads: watch::Sender::default(),
+            last: watch::Sender::default(),
             logger: logger.clone(),
         };
         let mut started = None;

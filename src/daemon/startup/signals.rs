@@ -11,7 +11,7 @@ use crate::core::MemberView;
 use crate::daemon::api::reload::{REFUSED_RELOAD, ReloadRequest, Reloaded};
 use crate::daemon::logging::LogFlusher;
 use crate::daemon::member_list::Change;
-use crate::daemon::{certificate, member_list, settings};
+use crate::daemon::{certificate, http_files, member_list, settings};
 use crate::events::{Actor, Observation};
 use crate::exit::Exit;
 use crate::log::HEAD_NAME;
@@ -183,6 +183,9 @@ impl Running<'_> {
         let new = new.keeping_default_lease(old);
         let new = if old.shadow { new.into_shadow() } else { new };
         let changes = reload_changes(old, &new).map_err(|refused| refuse(&refused))?;
+        if new.http != old.http {
+            http_files::check(&new, &self.parts.path).map_err(|errors| refuse(&errors))?;
+        }
         let reloaded = Reloaded {
             changes: changes.iter().map(ToString::to_string).collect(),
             warnings: warnings.iter().map(ToString::to_string).collect(),

@@ -4,6 +4,7 @@ pub(super) mod archive_gap;
 pub(super) mod disk;
 pub(super) mod guard;
 pub(super) mod history;
+pub(super) mod http;
 pub(super) mod member_slots;
 pub(super) mod own_settings;
 pub(super) mod rejoin;

@@ -49,6 +49,8 @@ pub struct Builder {
     own_system_id: bool,
     own_programs: bool,
     networks: bool,
+    /// The keys of `[http]` besides `listen`, or `None` without an HTTP server.
+    http: Option<String>,
     slots: Option<u16>,
 }
 
@@ -103,6 +105,10 @@ setters! {
     /// Gives every member its own network namespace, so that links can be cut, and enables mutual TLS between the daemons.
     /// Requires root.
     networks() |b| b.networks = true;
+    /// Gives every member an HTTP server on [`Node::http_address`].
+    http() |b| b.http.get_or_insert_default();
+    /// Like [`Self::http`], and adds keys to every member's `[http]`.
+    http_toml(keys: &str) |b| *b.http.get_or_insert_default() += &format!("{keys}\n");
     /// Waits until fewer than `slots` clusters run on this machine. The default is the environment variable
     /// `PGFO_CLUSTER_SLOTS`, or no limit.
     slots(slots: u16) |b| b.slots = Some(slots);
@@ -170,7 +176,8 @@ impl Builder {
                     Some(shared) if self.own_programs => Some(shared.copy_for(sandbox, &name)?),
                     shared => shared.cloned(),
                 };
-                Ok(Node::new(name, dir, place, postgres, sandbox.port()?, Arc::clone(sandbox), pgfo))
+                let ports = [sandbox.port()?, sandbox.port()?];
+                Ok(Node::new(name, dir, place, postgres, ports, Arc::clone(sandbox), pgfo))
             })
             .collect()
     }
@@ -232,6 +239,9 @@ impl Builder {
             let _written =
                 write!(text, "[tls]\nca = {ca:?}\ncertificate = {certificate:?}\nkey = {key:?}\n\n");
         }
+        if let Some(keys) = &self.http {
+            let _written = write!(text, "[http]\nlisten = \"{}\"\n{keys}\n", node.http_address());
+        }
         if !extra.lines().any(|line| line.trim() == "[failover]") {
             text.push_str("[failover]\nmode = \"automatic\"\n\n");
         }
@@ -267,7 +277,16 @@ impl Builder {
             })
         })?;
         cluster.wait_streaming(primary, standbys.len(), deadline)?;
-        cluster.start_daemons()
+        cluster.start_daemons()?;
+        let is_shadow = self.daemon_arguments.iter().any(|argument| argument == "--shadow");
+        if self.http.is_none() || self.pgfo.is_none() || is_shadow {
+            return Ok(());
+        }
+        cluster.wait_until("the HTTP servers to listen", deadline, || {
+            let connect =
+                |node: &Node| node.connect_http().map(drop).map_err(|why| format!("{}: {why}", node.name()));
+            cluster.nodes().iter().try_for_each(connect)
+        })
     }
 
     fn prepare_primary(&self, sandbox: &Sandbox, primary: &Node) -> Result<()> {

@@ -35,7 +35,7 @@ impl Node {
         processes::send(self.require_postmaster()?.pid, Signal::CONT)
     }
 
-    /// Stops every process of the node with SIGSTOP: PostgreSQL, daemon and guard.
+    /// Stops every process of the node with SIGSTOP: PostgreSQL, daemon, guard and HTTP server.
     pub fn freeze_node(&self) -> Result<()> {
         processes::freeze_below(self.dir())
     }
@@ -45,7 +45,7 @@ impl Node {
         processes::thaw_below(self.dir())
     }
 
-    /// Kills all processes of the node at once: PostgreSQL, daemon and guard. The address remains, so connections are refused,
+    /// Kills all processes of the node at once: PostgreSQL, daemon, guard and HTTP server. The address remains, so connections are refused,
     /// whereas a host without power would not respond at all.
     pub fn kill_node(&self) -> Result<()> {
         processes::kill_below(self.dir())?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// This is below Linux's ephemeral ports (32768 and up), so an outgoing connection cannot take one of these ports.
 const PORT_FIRST: u16 = 20_000;
-/// Enough for eight members, each with a PostgreSQL port, a daemon port and two spare ports.
+/// Enough for eight members, each with a PostgreSQL port, a daemon port, an HTTP port and a spare port.
 const BLOCK_PORTS: u16 = 32;
 /// The last block ends below the ephemeral ports.
 const BLOCKS: u16 = 390;

@@ -16,6 +16,7 @@ mod daemon;
 mod error;
 mod faults;
 pub mod floor;
+mod http;
 mod interrupt;
 mod ledger;
 mod locks;

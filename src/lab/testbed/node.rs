@@ -84,6 +84,7 @@ pub struct Node {
     pub(super) place: NetworkLocation,
     postgres: Option<Postgres>,
     daemon_port: u16,
+    pub(super) http_port: u16,
     pub(super) pgfo: Option<Pgfo>,
     pub(super) daemon: Mutex<Option<RunningDaemon>>,
     pub(super) sandbox: Arc<Sandbox>,
@@ -95,11 +96,11 @@ impl Node {
         dir: PathBuf,
         place: NetworkLocation,
         postgres: Option<Postgres>,
-        daemon_port: u16,
+        [daemon_port, http_port]: [u16; 2],
         sandbox: Arc<Sandbox>,
         pgfo: Option<Pgfo>,
     ) -> Self {
-        Self { name, dir, place, postgres, daemon_port, pgfo, daemon: Mutex::new(None), sandbox }
+        Self { name, dir, place, postgres, daemon_port, http_port, pgfo, daemon: Mutex::new(None), sandbox }
     }
 
     pub fn name(&self) -> &str {

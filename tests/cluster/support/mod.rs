@@ -3,6 +3,7 @@
 #![allow(dead_code, reason = "every test file compiles this and uses a part of it")]
 
 pub(crate) mod history;
+pub(crate) mod http;
 pub(crate) mod log_messages;
 pub(crate) mod pooled;
 pub(crate) mod repmgr;

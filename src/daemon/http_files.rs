@@ -1,0 +1,169 @@
+//! Reads and checks the files that `[http]` names. `pgfo daemon --check`, a reload and the HTTP server share this code, so their
+//! results cannot differ. No message contains anything from a file.
+
+use super::certificate;
+use crate::config::{Config, ConfigErrors, HostCheck, Http, Warning};
+use crate::control::SubscriberProblem;
+use crate::{limited, text};
+use rustls::ServerConfig;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The maximum size of a file. A chain of several certificates fits.
+const FILE_BYTES_MAX: u64 = 256 * 1024;
+/// How many days before its expiry a certificate is reported. Automatic renewal usually happens well before that.
+const WARNING_DAYS: i64 = 14;
+
+/// A problem with the file that a key names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileProblem {
+    key: &'static str,
+    what: String,
+    remedy: String,
+}
+
+impl FileProblem {
+    fn new(key: &'static str, what: String, remedy: impl Into<String>) -> Self {
+        Self { key, what, remedy: remedy.into() }
+    }
+}
+
+impl From<&FileProblem> for SubscriberProblem {
+    fn from(problem: &FileProblem) -> Self {
+        let what = format!("the HTTP server has a problem with {}: {}", problem.key, problem.what);
+        Self { what, remedy: problem.remedy.clone() }
+    }
+}
+
+/// A certificate chain with its key.
+#[derive(Clone)]
+pub struct HttpTls {
+    pub server: Arc<ServerConfig>,
+    expires_unix_s: i64,
+    /// The texts of both files. They are parsed again only when they change.
+    pem: (String, String),
+}
+
+/// The contents of the files. A value is `None` if its key is not set, or if `errors` says why it is unusable.
+#[derive(Default)]
+pub struct HttpFiles {
+    pub tls: Option<HttpTls>,
+    pub password: Option<String>,
+    pub token: Option<String>,
+    pub errors: Vec<FileProblem>,
+    /// The problems of files that can be used all the same.
+    pub warnings: Vec<FileProblem>,
+}
+
+impl HttpFiles {
+    /// Reads the files, and blocks while their disk does.
+    pub fn read(http: &Http, previous: Option<HttpTls>) -> Self {
+        let mut files = Self::default();
+        if let Some((certificate, key)) = http.certificate.as_ref().zip(http.key.as_ref()) {
+            files.tls = read_tls(certificate, key, previous).map_err(|why| files.errors.push(why)).ok();
+        }
+        let mut secret = |key, path: &Option<PathBuf>| {
+            read_secret(key, path.as_ref()?).map_err(|why| files.errors.push(why)).ok()
+        };
+        let password = secret("http.password_file", &http.password_file);
+        let token = secret("http.token_file", &http.token_file);
+        (files.password, files.token) = (password, token);
+
+        let private = [
+            ("http.key", &http.key),
+            ("http.password_file", &http.password_file),
+            ("http.token_file", &http.token_file),
+        ];
+        files.warnings.extend(private.into_iter().filter_map(|(key, path)| exposure(key, path.as_ref()?)));
+        files.warnings.extend(files.tls.as_ref().and_then(|tls| expiry(tls.expires_unix_s)));
+        files
+    }
+}
+
+/// Checks the files of the configuration in `file`. The daemon starts without this check, because a failover must not depend on the
+/// HTTP server.
+pub fn check(config: &Config, file: &Path) -> Result<Vec<Warning>, ConfigErrors> {
+    let mut check = HostCheck::new(file);
+    let files = config.http.as_ref().map(|http| HttpFiles::read(http, None)).unwrap_or_default();
+    for FileProblem { key, what, remedy } in files.errors {
+        check.error(key, what, remedy);
+    }
+    for FileProblem { key, what, remedy } in files.warnings {
+        check.warn(key, what, remedy);
+    }
+    check.finish()
+}
+
+fn read_text(key: &'static str, path: &Path) -> Result<String, FileProblem> {
+    let bytes = limited::read_at_most(path, FILE_BYTES_MAX).map_err(|why| {
+        let remedy = "correct the path, and make the file readable by the daemon's user";
+        FileProblem::new(key, format!("could not read {path:?}: {why}"), remedy)
+    })?;
+    text::decode(&bytes).map_err(|_| {
+        FileProblem::new(key, format!("{path:?} is not a text file"), "save it as PEM or UTF-8 text")
+    })
+}
+
+/// Returns the only line of a file, without the white space around it.
+fn read_secret(key: &'static str, path: &Path) -> Result<String, FileProblem> {
+    let text = read_text(key, path)?;
+    let what = match text.trim() {
+        "" => "is empty",
+        secret if secret.contains(['\n', '\r']) => "has more than one line",
+        secret => return Ok(secret.to_owned()),
+    };
+    Err(FileProblem::new(key, format!("{path:?} {what}"), "write only the secret into the file"))
+}
+
+fn read_tls(certificate: &Path, key: &Path, previous: Option<HttpTls>) -> Result<HttpTls, FileProblem> {
+    let pem = (read_text("http.certificate", certificate)?, read_text("http.key", key)?);
+    if let Some(previous) = previous.filter(|previous| previous.pem == pem) {
+        return Ok(previous);
+    }
+    let no_certificate = || {
+        let remedy = "name a PEM file with the server's certificate, followed by any intermediate ones";
+        FileProblem::new("http.certificate", format!("{certificate:?} contains no valid certificate"), remedy)
+    };
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.0.as_bytes()).collect();
+    let chain = chain.map_err(|_| no_certificate())?;
+    let parsed = chain.first().and_then(|first| x509_parser::parse_x509_certificate(first).ok());
+    let expires_unix_s =
+        parsed.map(|(_, it)| it.validity().not_after.timestamp()).ok_or_else(no_certificate)?;
+    let private_key = PrivateKeyDer::from_pem_slice(pem.1.as_bytes()).map_err(|_| {
+        let remedy = "name a PEM file with a key that has no passphrase; `openssl pkey` removes one";
+        FileProblem::new("http.key", format!("{key:?} contains no usable private key"), remedy)
+    })?;
+    let server = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, private_key))
+        .map_err(|why| {
+            let remedy = "provide an X.509 version 3 certificate together with its own key";
+            FileProblem::new(
+                "http.key",
+                format!("{key:?} cannot be used with {certificate:?}: {why}"),
+                remedy,
+            )
+        })?;
+    Ok(HttpTls { server: Arc::new(server), expires_unix_s, pem })
+}
+
+/// Reports a secret that every user can access. A group may, so that a monitoring agent can share the file.
+fn exposure(key: &'static str, path: &Path) -> Option<FileProblem> {
+    let mode = std::fs::metadata(path).ok()?.permissions().mode() & 0o777;
+    let what = format!("every user has access to {path:?} (mode {mode:04o})");
+    (mode & 0o006 != 0).then(|| FileProblem::new(key, what, format!("run `chmod o= {}`", path.display())))
+}
+
+fn expiry(expires_unix_s: i64) -> Option<FileProblem> {
+    let when = match certificate::days_until(expires_unix_s) {
+        ..0 => "has expired".to_owned(),
+        0 => "expires within a day".to_owned(),
+        days @ 1..WARNING_DAYS => format!("expires in less than {} days", days + 1),
+        _ => return None,
+    };
+    let remedy = "renew it; the server loads the new files by itself";
+    Some(FileProblem::new("http.certificate", format!("the certificate {when}"), remedy))
+}

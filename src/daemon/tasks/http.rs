@@ -1,0 +1,173 @@
+//! Keeps an HTTP server running while `[http]` is configured. The packaged systemd unit has `pgfo-http.service` for that; everywhere
+//! else the daemon starts the server itself. Nothing here may delay or end the daemon.
+
+use crate::actors::TaskFindings;
+use crate::config::Config;
+use crate::control::{Subscriber, SubscriberProblem};
+use crate::daemon::http_lock::HttpLock;
+use crate::daemon::routing::Publisher;
+use crate::daemon::subscribers::Expected;
+use crate::events::ReadinessFinding;
+use crate::set_up::systemd;
+use anyhow::Context as _;
+use slog::{Logger, warn};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::process::{Child, Command};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+/// The name of the check that the server works.
+const CHECK: &str = "http";
+/// `pgfo.service` sets this variable to a file. `pgfo-http.path` starts the server's unit whenever that file is written.
+const TRIGGER_VARIABLE: &str = "PGFO_HTTP_TRIGGER";
+/// The configuration file of the packaged units.
+const PACKAGED_CONFIG: &str = "/etc/pgfo/pgfo.toml";
+/// The delay before the next attempt to start the server.
+const RETRY: Duration = Duration::from_secs(1);
+
+pub(crate) struct HttpKeeper {
+    /// The configuration file.
+    pub(crate) path: PathBuf,
+    pub(crate) config: watch::Receiver<Config>,
+    pub(crate) publisher: Publisher,
+    pub(crate) findings: TaskFindings,
+    pub(crate) logger: Logger,
+}
+
+impl HttpKeeper {
+    pub(crate) async fn run(self) {
+        let is_packaged = systemd::runs_this_process() && self.path == Path::new(PACKAGED_CONFIG);
+        let trigger = std::env::var_os(TRIGGER_VARIABLE).filter(|_| is_packaged).map(PathBuf::from);
+        let (config, subscribers) = (self.config.clone(), self.publisher.subscribers.clone());
+        let watching = self.expected(trigger.is_some()).watch(config, subscribers, self.findings.clone());
+        let starting = async {
+            if trigger.is_none() {
+                self.keep_running().await;
+            }
+        };
+        tokio::join!(watching, starting, self.follow_reloads(trigger.as_deref()));
+    }
+
+    fn expected(&self, has_unit: bool) -> Expected {
+        let lock = HttpLock::path(&self.config.borrow().node.run_directory);
+        let kill = format!("kill -9 $(cat {})", lock.display());
+        let (start, restart) = match has_unit {
+            true => (
+                "run `systemctl restart pgfo-http` there; `journalctl -u pgfo-http` shows why it stopped"
+                    .to_owned(),
+                "run `systemctl restart pgfo-http` there".to_owned(),
+            ),
+            false => (
+                format!("the daemon's log shows why it cannot start; if a server hangs, run `{kill}` there"),
+                format!("run `{kill}` there; the daemon then starts a new server"),
+            ),
+        };
+        let problem = |state: &str, remedy| SubscriberProblem {
+            what: format!("the HTTP server {state}, so this member's health checks fail"),
+            remedy,
+        };
+        Expected {
+            subscriber: Subscriber::Http,
+            check: CHECK,
+            is_configured: |config| config.http.is_some(),
+            missing: problem("is not running", start),
+            silent: problem("hangs", restart),
+        }
+    }
+
+    /// Tells the subscribers about each reload, and starts the unit in case the reload has added `[http]`.
+    async fn follow_reloads(&self, trigger: Option<&Path>) {
+        let mut config = self.config.clone();
+        loop {
+            let (is_configured, hint) = {
+                let config = config.borrow_and_update();
+                (config.http.is_some(), loopback_hint(&config))
+            };
+            self.findings.set("http.listen", Vec::from_iter(hint));
+            if let Some(trigger) = trigger.filter(|_| is_configured)
+                && let Err(why) = tokio::fs::write(trigger, "").await
+            {
+                warn!(self.logger, "could not ask systemd to start the HTTP server"; "why" => %why);
+            }
+            if config.changed().await.is_err() {
+                return;
+            }
+            self.publisher.reloads.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// Starts the server whenever it is configured and no process holds its lock.
+    async fn keep_running(&self) {
+        // After an upgrade, the kernel reports the path of the replaced file.
+        let exe = match std::env::current_exe() {
+            Ok(exe) => exe,
+            Err(why) => {
+                return warn!(self.logger, "could not determine the path of this program"; "why" => %why);
+            }
+        };
+        let (mut config, mut states) = (self.config.clone(), self.publisher.subscribers.subscribe());
+        let mut logged = String::new();
+        loop {
+            let is_subscribed =
+                states.borrow_and_update().get(&Subscriber::Http).is_some_and(|it| it.subscriptions > 0);
+            if config.borrow_and_update().http.is_none() || is_subscribed {
+                tokio::select! {
+                    Ok(()) = config.changed() => {}
+                    // The publisher holds the sender, so the channel stays open.
+                    _ = states.changed() => {}
+                }
+                continue;
+            }
+            let (exe, path, run_dir) =
+                (exe.clone(), self.path.clone(), config.borrow().node.run_directory.clone());
+            let started = spawn_blocking(move || start(&exe, &path, &run_dir)).await;
+            match started.unwrap_or_else(|why| Err(why.into())) {
+                // A server that ends soon after its start has logged why. One that ran for longer is replaced at once.
+                Ok(Some(mut child)) => match timeout(RETRY, child.wait()).await {
+                    Ok(_ended) => sleep(RETRY * 5).await,
+                    Err(_) => {
+                        if let Err(why) = child.wait().await {
+                            warn!(self.logger, "could not wait for the HTTP server"; "why" => %why);
+                        }
+                    }
+                },
+                Ok(None) => sleep(RETRY).await,
+                Err(why) => {
+                    let why = format!("{why:#}");
+                    if why != logged {
+                        warn!(self.logger, "could not start the HTTP server"; "why" => &why);
+                        logged = why;
+                    }
+                    sleep(RETRY).await;
+                }
+            }
+        }
+    }
+}
+
+/// Starts a server that outlives the daemon, unless one is running.
+fn start(exe: &Path, config: &Path, run_dir: &Path) -> anyhow::Result<Option<Child>> {
+    if HttpLock::is_held(run_dir).context("could not check the HTTP server's lock file")? {
+        return Ok(None);
+    }
+    let mut command = Command::new(exe);
+    command.args(["http", "--detach", "--config"]).arg(config).stdin(Stdio::null()).stdout(Stdio::null());
+    // The server must not answer systemd's watchdog in the daemon's place.
+    command.env_remove("NOTIFY_SOCKET");
+    command.spawn().map(Some).with_context(|| format!("could not run {}", exe.display()))
+}
+
+/// Returns a hint rather than a fault, because a monitoring agent on the same host needs no other address.
+fn loopback_hint(config: &Config) -> Option<ReadinessFinding> {
+    (config.postgres.is_some() && config.http_is_loopback_only()).then(|| ReadinessFinding {
+        hint: true,
+        check: CHECK.to_owned(),
+        what: "http.listen is a loopback address, so a load balancer on another host cannot check this member"
+            .to_owned(),
+        remedy: "listen on an address that other hosts reach, or set http.connect_address if a proxy forwards to it"
+            .to_owned(),
+    })
+}
