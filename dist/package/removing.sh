@@ -32,5 +32,5 @@ prepare_removal() {
     systemctl stop pgfo-guard.service
     systemctl reset-failed pgfo-guard.service 2>/dev/null || true
   fi
-  rm -rf /run/pgfo
+  rm -rf /run/pgfo /run/pgfo-check
 }

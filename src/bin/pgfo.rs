@@ -28,6 +28,8 @@ enum Command {
     /// Shows the state of the cluster. Exits with 0 if healthy, 1 if degraded, 2 without a primary, 7 if the daemon is
     /// unreachable.
     Status(cli::status::StatusArgs),
+    /// Checks whether the cluster could fail over, as a plugin for Nagios and similar monitors. Any user can run it.
+    Check(cli::check::CheckArgs),
     /// Prints event logs as text and verifies every recorded decision by computing it again.
     Replay(cli::replay::ReplayArgs),
     /// Lists, shows and exports incidents: the event log records of failovers and of failed failover attempts.
@@ -91,7 +93,10 @@ enum Command {
 
 fn main() -> ExitCode {
     journal::report_panics();
-    let matches = cli::help::grouped(Cli::command()).get_matches();
+    let matches = match cli::help::grouped(Cli::command()).try_get_matches() {
+        Ok(matches) => matches,
+        Err(error) => return cli::check::usage_error(&error).unwrap_or_else(|| error.exit()).into(),
+    };
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let serves = match &cli.command {
         Command::Daemon(args) => !args.check,
@@ -112,6 +117,7 @@ fn main() -> ExitCode {
         Command::Join(args) => cli::join::run(args),
         Command::Daemon(args) => cli::daemon::run(args),
         Command::Status(args) => cli::status::run(args),
+        Command::Check(args) => Ok(cli::check::run(args)),
         Command::Replay(args) => args.with_default_log().and_then(|args| {
             if args.what_if.is_asked() { what_if::run(&args) } else { cli::replay::run(&args) }
         }),

@@ -10,6 +10,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         "Monitor and maintain a cluster",
         &[
             "status",
+            "check",
             "switchover",
             "restart",
             "pause",

@@ -4,6 +4,7 @@ pub mod acknowledge;
 pub mod adopt;
 pub mod call;
 pub mod cert;
+pub mod check;
 pub mod clone;
 pub mod config;
 mod consent;

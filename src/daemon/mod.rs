@@ -1,8 +1,10 @@
 //! The service. It starts the actors, answers requests and stops cleanly. The core decides about failover.
 
 pub mod api;
+mod assessment;
 mod calls;
 mod certificate;
+mod check_socket;
 mod comparison;
 pub mod credentials;
 pub mod health;

@@ -2,6 +2,7 @@
 //! even while the disk hangs.
 
 use crate::actors::RecordLogger;
+use crate::daemon::assessment::notices::Notices;
 use crate::daemon::health::rejoin::Rejoins;
 use crate::daemon::requests::feed::RequestFeed;
 use crate::daemon::tasks::start_checks::StartChecks;
@@ -13,12 +14,14 @@ use slog::Logger;
 pub(crate) fn new_record_logger(
     logger: Logger,
     rejoins: Rejoins,
+    notices: Notices,
     start_checks: StartChecks,
     requests: RequestFeed,
 ) -> RecordLogger {
     let mut memory = StoryMemory::new();
     Box::new(move |record, settings| {
         rejoins.see(record, settings.me);
+        notices.see(record, settings);
         start_checks.see(record, settings.me);
         requests.see(record, settings.me);
         let Some(line) = describe_record(record, settings, &mut memory) else { return };

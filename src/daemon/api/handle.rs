@@ -1,5 +1,6 @@
 //! The daemon's typed API. The control socket is one adapter for it. An adapter only translates requests and responses.
 
+use super::assessment::Assessment;
 use super::awaited::Awaited;
 use super::requests::{Receipt, Submitted};
 use super::status::StatusReport;
@@ -22,6 +23,7 @@ pub(crate) struct Daemon {
 /// cannot import that code.
 pub(crate) trait StatusSource {
     fn read(&self) -> StatusReport;
+    fn read_assessed(&self) -> (StatusReport, Assessment);
     fn refresh(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
 }
 
@@ -40,6 +42,12 @@ impl Daemon {
     /// PostgreSQL, nor a disk, and triggers nothing, so it also works while those hang.
     pub(crate) fn status(&self) -> StatusReport {
         self.status.read()
+    }
+
+    /// Like [`Self::status`], with the judgement for monitors. While monitors call this, the daemon repeats the checks of a
+    /// refresh in the background, at a rate that does not depend on the number of calls.
+    pub(crate) fn assessed_status(&self) -> (StatusReport, Assessment) {
+        self.status.read_assessed()
     }
 
     /// Runs the checks that an idle daemon omits, so that the next [`Self::status`] includes their results, and starts a round

@@ -1,8 +1,10 @@
 //! The daemon's API: the handle that adapters call, and its responses. `--json` prints the responses, so their keys are stable.
 
 pub mod adoption;
+pub mod assessment;
 pub(crate) mod awaited;
 pub mod call;
+pub mod check;
 pub mod comparison;
 pub mod credentials;
 pub(super) mod handle;

@@ -1,5 +1,6 @@
 //! What the daemon returns to monitors. It is read from memory, and contains no secret.
 
+use super::assessment::Assessment;
 use super::incidents::IncidentHistory;
 use super::status::StatusReport;
 use serde::{Deserialize, Serialize};
@@ -8,6 +9,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Monitoring {
     pub status: StatusReport,
+    /// Whether the cluster could fail over, and whether an operator is needed.
+    #[serde(default)]
+    pub assessment: Assessment,
     /// `None` until the daemon has read its incident files.
     #[serde(default)]
     pub incidents: Option<IncidentHistory>,

@@ -28,6 +28,8 @@ macro_rules! words {
     };
 }
 
+pub(super) use words;
+
 words! {
     /// The health of the cluster, as one member sees it.
     Health {
@@ -226,11 +228,28 @@ pub struct HealthFault {
     pub what: String,
     /// The runbook heading with more details.
     pub runbook: String,
+    /// The member whose state the fault describes. Faults of the cluster and readiness findings have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member: Option<String>,
 }
 
 impl HealthFault {
     pub fn new(heading: Heading, what: impl Into<String>) -> Self {
-        Self { kind: heading.kind().to_owned(), what: what.into(), runbook: heading.text().to_owned() }
+        Self {
+            kind: heading.kind().to_owned(),
+            what: what.into(),
+            runbook: heading.text().to_owned(),
+            member: None,
+        }
+    }
+
+    /// Returns the runbook's heading for the fault's kind, if this release knows that kind.
+    pub fn heading(&self) -> Option<Heading> {
+        Heading::ALL.iter().copied().find(|heading| heading.kind() == self.kind)
+    }
+
+    pub(crate) fn about(self, member: &str) -> Self {
+        Self { member: Some(member.to_owned()), ..self }
     }
 }
 

@@ -18,7 +18,10 @@ struct Best<'m> {
     electable: Result<(), Unelectable>,
 }
 
-fn best_standby<'m>(view: &MemberView, members: &'m [Member]) -> Option<Best<'m>> {
+fn best_standby<'m>(
+    view: &MemberView,
+    members: impl Iterator<Item = (MemberId, &'m Member)>,
+) -> Option<Best<'m>> {
     let of = |(id, member): (MemberId, &'m Member)| {
         let electable = if id == view.me() { view.electable() } else { view.heartbeat(id)?.electable };
         let foreign = matches!(electable, Err(Unelectable::Diverged | Unelectable::OtherSystem));
@@ -26,16 +29,27 @@ fn best_standby<'m>(view: &MemberView, members: &'m [Member]) -> Option<Best<'m>
         let postgres = postgres_of(view, id).filter(|_| counts && view.primary() != Some(id))?;
         Some(Best { member, lsn: postgres.received.max(postgres.replayed)?, electable })
     };
-    view.settings.ids().zip(members).filter_map(of).max_by_key(|best| (best.lsn, best.electable.is_ok()))
+    members.filter_map(of).max_by_key(|best| (best.lsn, best.electable.is_ok()))
+}
+
+/// Returns whether a standby's position is further behind than the age of its heartbeat explains.
+pub(crate) fn is_behind_for_long(view: &MemberView, position: Lsn) -> bool {
+    view.earlier_primary_lsn().is_some_and(|lsn| lsn.bytes_since(position) > WAL_PAGE_BYTES)
+}
+
+/// Returns the WAL that only the primary has, according to the last heartbeats.
+pub(crate) fn momentary_loss<'m>(
+    view: &MemberView,
+    members: impl Iterator<Item = (MemberId, &'m Member)>,
+) -> Option<u64> {
+    best_standby(view, members)?.member.lag_bytes
 }
 
 /// Returns the WAL that would be lost if the primary's host failed now, unless the lag is only momentary.
 pub(crate) fn failover_loss(view: &MemberView, members: &[Member]) -> Option<FailoverLoss> {
-    let best = best_standby(view, members)?;
+    let best = best_standby(view, view.settings.ids().zip(members))?;
     let bytes = best.member.lag_bytes.filter(|bytes| *bytes > 0)?;
-    let behind_for_long =
-        view.earlier_primary_lsn().is_some_and(|lsn| lsn.bytes_since(best.lsn) > WAL_PAGE_BYTES);
-    (behind_for_long || best.member.state == State::NotStreaming).then(|| FailoverLoss {
+    (is_behind_for_long(view, best.lsn) || best.member.state == State::NotStreaming).then(|| FailoverLoss {
         bytes,
         standby: best.member.name.clone(),
         beyond_lag_max: matches!(best.electable, Err(Unelectable::Lagging { .. })),
@@ -67,7 +81,7 @@ impl FailoverLoss {
 
 /// Explains why the standbys are waiting for the former primary, if they are.
 pub(crate) fn old_primary_awaited(view: &MemberView, members: &[Member]) -> Option<String> {
-    let best = best_standby(view, members)?;
+    let best = best_standby(view, view.settings.ids().zip(members))?;
     let restarting = view.restarting_far_ahead(best.lsn);
     let (primary, end) = restarting.or_else(|| view.standby_far_ahead(best.lsn))?;
     let (primary, standby) = (view.settings.name(primary), &best.member.name);

@@ -71,7 +71,10 @@ pub(crate) fn faults(
     found.extend(paused(view, primary).map(|why| HealthFault::new(Heading::Paused, why)));
     let me = view.settings.name(view.me());
     found.extend(
-        beside.unguarded.as_ref().map(|one| HealthFault::new(Heading::Unguarded, format!("{me}: {one}"))),
+        beside
+            .unguarded
+            .as_ref()
+            .map(|one| HealthFault::new(Heading::Unguarded, format!("{me}: {one}")).about(me)),
     );
     if view.quorum().voters == 2 {
         found.push(HealthFault::new(
@@ -271,7 +274,7 @@ fn of_member(
         found.push(HealthFault::new(Heading::CannotVote, format!("{name} cannot vote: {why}")));
     }
     found.extend(not_promoted(view, id).map(|why| HealthFault::new(Heading::CannotVote, why)));
-    found
+    found.into_iter().map(|fault| fault.about(name)).collect()
 }
 
 /// Appends the reason why the member's last rejoin stopped. If the rejoin waits for the operator, that reason lists the options

@@ -201,7 +201,8 @@ pub(crate) async fn answer(
                 let around = around.clone();
                 actix::spawn(async move {
                     let incidents = around.incidents.history().await;
-                    end(reply, Ok(json!(Monitoring { status: around.api.status(), incidents })));
+                    let (status, assessment) = around.api.assessed_status();
+                    end(reply, Ok(json!(Monitoring { status, assessment, incidents })));
                 });
             }
             Request::Events { .. } => end(reply, Ok(Value::Null)),

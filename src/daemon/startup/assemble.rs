@@ -55,6 +55,7 @@ pub(crate) async fn serve(
     background::observe(&parts, &config, inputs.events);
     let control_path = config.node.run_directory.join(CONTROL_SOCKET);
     let api = new_api(&parts, &config, listening)?;
+    crate::daemon::check_socket::start(&config, api.clone(), &logger).await;
     let _control = serve_control_socket(&parts, &config, api, &control_path)?;
     background::keep_http_server(&parts);
     background::drive_poolers(&parts);
@@ -115,12 +116,12 @@ fn new_api(parts: &Parts, config: &Config, listening: Listening) -> anyhow::Resu
         comparer: parts.comparer.clone(),
         check_now: parts.check_now.clone(),
         last_refresh: LastRefresh::default(),
+        notices: parts.notices.clone(),
+        monitored: tokio::sync::Notify::new(),
     };
-    Ok(Daemon {
-        status: Rc::new(status),
-        records: parts.records.clone(),
-        requests: Rc::new(start_requests(parts)?),
-    })
+    let status = Rc::new(status);
+    spawn_vital("checks for monitors", &parts.logger, Rc::clone(&status).check_for_monitors());
+    Ok(Daemon { status, records: parts.records.clone(), requests: Rc::new(start_requests(parts)?) })
 }
 
 /// Answers requests on the control socket until the returned server is dropped.

@@ -59,6 +59,8 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     let on_call = move |member, frame| calls.receive(member, view.borrow().has_left(member), frame);
     let listening = listen_to_peers(sources.peers, heard, logger.clone(), names, parts.view.clone(), on_call);
     spawn_vital("peer link", logger, listening);
+    let announcing = parts.notices.clone().announce_own(parts.calls.clone(), parts.view.clone());
+    spawn_vital("announcement of planned work", logger, announcing);
     spawn_vital("credentials", logger, Rc::clone(&parts.credentials).run());
     let disk = watch_the_disk(parts.log.clone(), sources.disk, parts.observer(Actor::Daemon), logger.clone());
     spawn_vital("event log disk monitor", logger, disk);

@@ -12,6 +12,7 @@ pub(super) fn register(parts: &Parts) {
     register_sync(parts);
     parts.calls.serve(|_, Ping {}| async { Ok(env!("CARGO_PKG_VERSION").to_owned()) });
     parts.credentials.serve();
+    parts.notices.serve(&parts.calls, parts.view.clone());
     crate::daemon::incidents::serve(&parts.calls, parts.log.clone());
     crate::daemon::trial::serve(
         &parts.calls,

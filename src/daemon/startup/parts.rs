@@ -11,6 +11,7 @@ use crate::actors::{
 use crate::config::Config;
 use crate::core::{MemberView, Nanos, RejoinJob};
 use crate::daemon::api::reload::ReloadRequest;
+use crate::daemon::assessment::notices::Notices;
 use crate::daemon::calls::Calls;
 use crate::daemon::certificate::Peers;
 use crate::daemon::comparison::Comparer;
@@ -62,6 +63,7 @@ pub(super) struct Parts {
     pub(super) poolers_seen: watch::Sender<PoolersSeen>,
     pub(super) task_findings: TaskFindings,
     pub(super) rejoins: Rejoins,
+    pub(super) notices: Notices,
     pub(super) start_checks: StartChecks,
     pub(super) request_feed: RequestFeed,
     pub(super) publisher: Publisher,
@@ -135,6 +137,8 @@ impl Parts {
         let (clock_handle, clock) = Clock::new();
         let (rejoins, start_checks) = (Rejoins::new(), StartChecks::new());
         let request_feed = RequestFeed::new();
+        let notices = Notices::default();
+        notices.recall(&config.node.run_directory, &settings::settings(config), logger);
         let (notes, poolers) = (Notes::default(), Poolers::default());
         let postgres = PostgresInputs {
             guard_lost,
@@ -172,6 +176,7 @@ impl Parts {
             record_logger: new_record_logger(
                 logger.clone(),
                 rejoins.clone(),
+                notices.clone(),
                 start_checks.clone(),
                 request_feed.clone(),
             ),
@@ -237,6 +242,7 @@ impl Parts {
             task_findings: TaskFindings::default(),
             poolers_seen: watch::Sender::new(PoolersSeen::new()),
             rejoins,
+            notices,
             start_checks,
             request_feed,
             publisher,

@@ -8,7 +8,9 @@ use crate::actors::{DaemonOrder, Reconfigure, Retime, end_at_once};
 use crate::config::{Config, reload_changes};
 use crate::control::ControlError;
 use crate::core::MemberView;
+use crate::daemon::api::assessment::WorkKind;
 use crate::daemon::api::reload::{REFUSED_RELOAD, ReloadRequest, Reloaded};
+use crate::daemon::assessment::notices::{announce, leave_note};
 use crate::daemon::logging::LogFlusher;
 use crate::daemon::member_list::Change;
 use crate::daemon::{certificate, http_files, member_list, settings};
@@ -70,7 +72,10 @@ impl Running<'_> {
                     continue;
                 }
                 order = orders.recv() => match order {
-                    Some(DaemonOrder::Stop) | None => break,
+                    Some(DaemonOrder::Stop) | None => {
+                        leave_note(&config.node.run_directory, WorkKind::DaemonRestart, logger);
+                        break;
+                    }
                     Some(DaemonOrder::RestartWithNewLog) => {
                         // A log without its head file gets a new incarnation when it is next opened (M1).
                         let head = self.config.log.directory.join(HEAD_NAME);
@@ -95,6 +100,7 @@ impl Running<'_> {
                             }
                             Change::OfLinks if Config::load(&self.parts.path).is_ok() => {
                                 info!(logger, "the member list changed: restarting the daemon to connect to the members");
+                                leave_note(&config.node.run_directory, WorkKind::MembershipChange, logger);
                                 return Ok(Ended::ToRestart);
                             }
                             // A restarted daemon would exit immediately, and PostgreSQL would be fenced when the lease
@@ -130,7 +136,12 @@ impl Running<'_> {
             }
             let data_dir = self.config.postgres.as_ref().map(|p| p.data_directory.clone());
             // Not awaited here, so that a second signal is still handled.
-            actix::spawn(ask_to_end(self.parts.sequencer.clone(), data_dir, logger.clone()));
+            let ending = ask_to_end(self.parts.sequencer.clone(), data_dir, logger.clone());
+            let (calls, view) = (self.parts.calls.clone(), self.parts.view.clone());
+            actix::spawn(async move {
+                announce(&calls, &view, WorkKind::DaemonRestart).await;
+                ending.await;
+            });
         }
         info!(logger, "shutting down cleanly");
         Ok(Ended::With(Exit::Ok))

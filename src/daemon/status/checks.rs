@@ -1,4 +1,4 @@
-//! The checks that query PostgreSQL or read a disk for the status. They run only when a client asks for a refresh. A check that
+//! The checks that query PostgreSQL or read a disk for the status. They run only for a refresh or for a monitor. A check that
 //! fails or times out reports nothing.
 
 use crate::config::members_stored_at;
@@ -27,6 +27,15 @@ pub(super) struct Checked {
     pub(super) stale_lock: Option<String>,
     pub(super) rejoin: Option<RejoinState>,
     pub(super) list_stored: Option<SystemTime>,
+}
+
+impl Checked {
+    pub(super) fn has_problem(&self) -> bool {
+        !self.obstacles.is_empty()
+            || !self.ahead.is_empty()
+            || self.stale_lock.is_some()
+            || self.rejoin.is_some()
+    }
 }
 
 /// Runs the checks. `data_dir` is `None` on a witness.

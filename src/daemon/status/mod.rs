@@ -4,11 +4,14 @@ mod checks;
 mod report;
 mod snapshot;
 
-use crate::actors::{GuardSeen, Notes, Poolers, PoolersSeen};
+use crate::actors::{GuardSeen, Notes, Poolers, PoolersSeen, sleep_about};
 use crate::config::Config;
 use crate::core::MemberView;
+use crate::daemon::api::assessment::Assessment;
 use crate::daemon::api::handle::StatusSource;
 use crate::daemon::api::status::StatusReport;
+use crate::daemon::assessment::assess;
+use crate::daemon::assessment::notices::Notices;
 use crate::daemon::certificate::{self, Peers};
 use crate::daemon::comparison::{Comparer, Patience};
 use crate::daemon::health::components::unguarded;
@@ -23,6 +26,7 @@ use checks::Checked;
 use snapshot::Snapshot;
 use std::cell::RefCell;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -32,6 +36,12 @@ use tokio::time::{Instant, timeout};
 const CHECKED_VALID_FOR: Duration = Duration::from_secs(60);
 /// How long a refresh waits for a stale view to be updated, as it is a moment after the process was suspended.
 const UPDATE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The interval between the checks for monitors. It is well below the validity of their results.
+const MONITORED_INTERVAL: Duration = Duration::from_secs(30);
+/// The interval while those checks report a problem, or before the first heartbeats have named the standbys.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the checks continue after a monitor has asked.
+const MONITORED_FOR: Duration = Duration::from_secs(600);
 
 /// The sources of the status.
 pub(crate) struct Status {
@@ -51,6 +61,9 @@ pub(crate) struct Status {
     /// Starts a round of readiness checks early.
     pub(crate) check_now: Arc<Notify>,
     pub(crate) last_refresh: LastRefresh,
+    pub(crate) notices: Notices,
+    /// Signals that a monitor has read the status.
+    pub(crate) monitored: Notify,
 }
 
 /// The results of the last refresh, and when it ended.
@@ -105,10 +118,6 @@ impl Status {
             // Without an update, the status reports the stale view as a fault.
             let _updated = timeout(UPDATE_TIMEOUT, updates.changed()).await;
         }
-        let (data_dir, log_dir) = {
-            let config = self.config.borrow();
-            (config.postgres.as_ref().map(|p| p.data_directory.clone()), config.log.directory.clone())
-        };
         let snapshot = self.snapshot();
         // A failover in progress must not wait for the comparison's queries.
         let comparing = async {
@@ -116,9 +125,36 @@ impl Status {
                 self.comparer.compare(Patience::BRIEF).await;
             }
         };
-        let (checked, ()) =
-            tokio::join!(checks::run(&snapshot.view, &self.obstacles, data_dir, log_dir), comparing);
+        tokio::join!(self.query_and_read(&snapshot.view), comparing);
+    }
+
+    /// Runs the checks that have no schedule of their own, and returns whether they found a problem.
+    async fn query_and_read(&self, view: &MemberView) -> bool {
+        let (data_dir, log_dir) = {
+            let config = self.config.borrow();
+            (config.postgres.as_ref().map(|p| p.data_directory.clone()), config.log.directory.clone())
+        };
+        let checked = checks::run(view, &self.obstacles, data_dir, log_dir).await;
+        let has_problem = checked.has_problem();
         self.last_refresh.0.replace(Some((Instant::now(), checked)));
+        has_problem
+    }
+
+    /// Keeps the results of those checks current while the HTTP server is configured or a monitor reads the status. Otherwise a
+    /// monitor would miss them on a host where no operator runs `pgfo status`.
+    pub(crate) async fn check_for_monitors(self: Rc<Self>) {
+        loop {
+            if self.config.borrow().http.is_none() {
+                self.monitored.notified().await;
+            }
+            let until = Instant::now() + MONITORED_FOR;
+            while Instant::now() < until {
+                let snapshot = self.snapshot();
+                let is_unsettled = self.query_and_read(&snapshot.view).await || snapshot.primary().is_none();
+                drop(snapshot);
+                sleep_about(if is_unsettled { RECHECK_INTERVAL } else { MONITORED_INTERVAL }).await;
+            }
+        }
     }
 }
 
@@ -126,6 +162,16 @@ impl StatusSource for Status {
     fn read(&self) -> StatusReport {
         let (snapshot, config) = (self.snapshot(), self.config.borrow());
         report::status(&snapshot, &config, &self.beside(&snapshot.view, &config))
+    }
+
+    fn read_assessed(&self) -> (StatusReport, Assessment) {
+        self.monitored.notify_one();
+        let (snapshot, config) = (self.snapshot(), self.config.borrow());
+        let (view, beside) = (&snapshot.view, self.beside(&snapshot.view, &config));
+        let status = report::status(&snapshot, &config, &beside);
+        let notices = self.notices.seen(&view.settings, Instant::now());
+        let assessment = assess(view, &status, &beside, &notices, os::wall_now());
+        (status, assessment)
     }
 
     fn refresh(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {

@@ -1,0 +1,102 @@
+//! Formats the result by the conventions for Nagios plugins: one line with the performance data after a `|`, then the details.
+
+use crate::daemon::api::assessment::{Assessment, Level, Problem};
+use crate::daemon::api::check::CheckReport;
+use crate::daemon::api::status::{HealthFault, bytes};
+use crate::runbook::Heading;
+
+/// The maximum length of the summary in bytes. NRPE 2 passes on 1,023 bytes, which must include the performance data.
+const SUMMARY_BYTES_MAX: usize = 600;
+
+/// The limits for the WAL that a failover would lose, in bytes.
+#[derive(Clone, Copy)]
+pub(super) struct Thresholds {
+    pub(super) warning: Option<u64>,
+    pub(super) critical: Option<u64>,
+}
+
+impl Thresholds {
+    pub(super) fn apply(self, assessment: &mut Assessment) {
+        let Some(loss) = assessment.failover.loss_bytes else { return };
+        let heading = Heading::StandbysBehind;
+        if self.warning.is_some() {
+            assessment.problems.retain(|problem| problem.fault.kind != heading.kind());
+        }
+        // The only standby is far behind while it restarts or rejoins.
+        let is_expected = assessment.expected.iter().any(|fault| fault.kind == heading.kind());
+        let limits = [(Level::Critical, self.critical), (Level::Warning, self.warning)];
+        let exceeded =
+            limits.into_iter().find_map(|(level, limit)| Some((level, limit.filter(|it| loss > *it)?)));
+        if let Some((level, limit)) = exceeded.filter(|_| !is_expected) {
+            let what = format!("the loss of {} exceeds the threshold of {}", bytes(loss), bytes(limit));
+            assessment.problems.insert(0, Problem { level, fault: HealthFault::new(heading, what) });
+        }
+        assessment.conclude();
+    }
+}
+
+pub(super) fn text(report: &CheckReport, thresholds: Thresholds) -> String {
+    let assessment = &report.assessment;
+    let primary =
+        report.primary.as_ref().map_or_else(|| "no primary".to_owned(), |name| format!("primary {name}"));
+    let mut details = vec![format!(
+        "Cluster {}, as {} sees it: {primary}, term {}",
+        report.cluster, report.member, report.term
+    )];
+    details.extend(assessment.problems.iter().map(|it| format!("{}: {}", label(it.level), it.fault)));
+    let on_time = assessment.planned.iter().filter(|work| !work.overdue);
+    details.extend(on_time.map(|work| format!("Planned: {}", work.what)));
+    details.extend(assessment.expected.iter().map(|fault| format!("Expected meanwhile: {}", fault.what)));
+    let first = format!(
+        "{} | {}",
+        first_line(assessment.level, &assessment.summary),
+        performance(report, thresholds)
+    );
+    [first].into_iter().chain(details.iter().map(|line| plain(line))).collect::<Vec<_>>().join("\n")
+}
+
+pub(super) fn failure(level: Level, why: &str, is_json: bool) -> String {
+    if is_json {
+        serde_json::json!({ "level": level, "summary": why }).to_string()
+    } else {
+        first_line(level, why)
+    }
+}
+
+fn label(level: Level) -> String {
+    level.word().to_uppercase()
+}
+
+fn first_line(level: Level, summary: &str) -> String {
+    let mut summary = plain(summary);
+    if summary.len() > SUMMARY_BYTES_MAX {
+        let end = (0..=SUMMARY_BYTES_MAX).rev().find(|at| summary.is_char_boundary(*at)).unwrap_or(0);
+        summary.replace_range(end.., "...");
+    }
+    format!("PGFO {} - {summary}", label(level))
+}
+
+/// Returns text from outside as part of one line. A `|` would begin performance data, also in the details.
+fn plain(text: &str) -> String {
+    let words = text.split(|c: char| c.is_control() || c.is_whitespace()).filter(|word| !word.is_empty());
+    words.collect::<Vec<_>>().join(" ").replace('|', "/")
+}
+
+/// Returns the values as `label=value[unit];warning;critical;minimum;maximum`. The labels are always the same, because a
+/// round-robin database cannot add one later.
+fn performance(report: &CheckReport, thresholds: Thresholds) -> String {
+    let assessment = &report.assessment;
+    let limit = |limit: Option<u64>| limit.map(|bytes| bytes.to_string()).unwrap_or_default();
+    let loss = assessment.failover.loss_bytes.map_or_else(|| "U".to_owned(), |loss| format!("{loss}B"));
+    [
+        format!("failover_possible={};;;0;1", u8::from(assessment.failover.possible)),
+        format!("failover_loss={loss};{};{};0", limit(thresholds.warning), limit(thresholds.critical)),
+        format!("standbys_electable={};;;0", report.standbys_electable),
+        format!("standbys_streaming={};;;0", report.standbys_streaming),
+        format!("members_reachable={};;;0;{}", report.members_reachable, report.members),
+        format!("problems={};;;0", assessment.problems.len()),
+        format!("planned_work={};;;0", assessment.planned.len()),
+        format!("term={};;;0", report.term),
+    ]
+    .join(" ")
+}

@@ -1,0 +1,203 @@
+//! Whether the cluster needs an operator. The status lists every fault, but the assessment sets aside those that planned work
+//! explains. `pgfo check`, the metrics, the health hook and the live page all use it, so that they agree.
+
+use super::status::{HealthFault, bytes, words};
+use crate::runbook::Heading;
+use serde::{Deserialize, Serialize};
+
+/// The kind of the problem that the cluster could not fail over.
+pub const FAILOVER_IMPOSSIBLE: &str = "failover-impossible";
+/// The kind of the problem that planned work is overdue or stuck.
+pub const WORK_OVERDUE: &str = "planned-work-overdue";
+
+/// How urgently an operator is needed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Level {
+    Ok,
+    Warning,
+    Critical,
+    /// There is no assessment.
+    #[default]
+    Unknown,
+}
+
+impl Level {
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    /// A fault is critical if clients cannot write, or if data is about to be lost or to diverge.
+    pub const fn of(heading: Heading) -> Self {
+        match heading {
+            Heading::PrimaryDown
+            | Heading::NoFailover
+            | Heading::PrimaryNotServing
+            | Heading::NeverAdopted
+            | Heading::LogsLost
+            | Heading::MajorityLost
+            | Heading::OutOfTouch
+            | Heading::UnelectedPrimary
+            | Heading::DuplicateMember
+            | Heading::StandbyAhead
+            | Heading::Unidentified
+            | Heading::KeyRefused
+            | Heading::Unguarded
+            | Heading::DiskFull => Self::Critical,
+            _ => Self::Warning,
+        }
+    }
+}
+
+words! {
+    /// A kind of planned work.
+    WorkKind {
+        Pause = "pause",
+        Switchover = "switchover",
+        /// `pgfo restart` restarts a member's PostgreSQL.
+        Restart = "restart",
+        /// A daemon was stopped cleanly, for example by a package upgrade.
+        DaemonRestart = "daemon-restart",
+        Rejoin = "rejoin",
+        Join = "join",
+        MembershipChange = "membership-change",
+    }
+}
+
+impl WorkKind {
+    pub const ALL: [Self; 7] = [
+        Self::Pause,
+        Self::Switchover,
+        Self::Restart,
+        Self::DaemonRestart,
+        Self::Rejoin,
+        Self::Join,
+        Self::MembershipChange,
+    ];
+}
+
+words! {
+    /// Why the cluster could not fail over.
+    BlockerKind {
+        /// This member does not know the state of the cluster.
+        OutOfTouch = "out-of-touch",
+        NoPrimary = "no-primary",
+        Shadow = "shadow",
+        Paused = "paused",
+        Manual = "manual",
+        /// Too few voters would remain after the loss of the primary's host.
+        NoQuorum = "no-quorum",
+        /// Every standby that could be elected is further behind than `failover.lag_max`.
+        LagMax = "lag-max",
+        NoStandby = "no-standby",
+    }
+}
+
+impl BlockerKind {
+    pub const ALL: [Self; 8] = [
+        Self::OutOfTouch,
+        Self::NoPrimary,
+        Self::Shadow,
+        Self::Paused,
+        Self::Manual,
+        Self::NoQuorum,
+        Self::LagMax,
+        Self::NoStandby,
+    ];
+}
+
+/// The cluster, as a monitor should judge it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Assessment {
+    /// The level of the worst problem.
+    pub level: Level,
+    /// One line with the prospects of a failover, the worst problem and the planned work.
+    pub summary: String,
+    pub failover: Failover,
+    /// What needs an operator, the most severe first.
+    pub problems: Vec<Problem>,
+    pub planned: Vec<PlannedWork>,
+    /// The faults of the status that the planned work explains.
+    pub expected: Vec<HealthFault>,
+}
+
+/// What would happen if the primary's host failed now.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failover {
+    /// Whether a standby would take over automatically.
+    pub possible: bool,
+    pub successor: Option<String>,
+    /// The WAL that only the primary has, according to the last heartbeats. `None` if no standby reports its position.
+    pub loss_bytes: Option<u64>,
+    /// Why no standby would take over.
+    pub blocker: Option<Blocker>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Blocker {
+    pub kind: BlockerKind,
+    pub what: String,
+}
+
+/// A fault that no planned work explains, an impossible failover, or overdue work.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    pub level: Level,
+    #[serde(flatten)]
+    pub fault: HealthFault,
+}
+
+/// Work that an operator or pgfo has begun on purpose.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedWork {
+    pub kind: WorkKind,
+    pub what: String,
+    /// Whether the work is stuck or should have ended. It then explains no fault.
+    pub overdue: bool,
+}
+
+impl Failover {
+    pub fn sentence(&self) -> String {
+        match (&self.successor, &self.blocker) {
+            (Some(successor), _) => {
+                let loss = match self.loss_bytes {
+                    Some(0) => "no WAL".to_owned(),
+                    Some(loss) => format!("{} of WAL", bytes(loss)),
+                    None => "an unknown amount of WAL".to_owned(),
+                };
+                format!("a failover would promote {successor} and lose {loss}")
+            }
+            (None, Some(blocker)) => format!("no automatic failover is possible: {}", blocker.what),
+            (None, None) => "it is unknown whether a failover is possible".to_owned(),
+        }
+    }
+}
+
+impl Assessment {
+    /// Sorts the problems, and derives the level and the summary from the other fields.
+    pub fn conclude(&mut self) {
+        self.problems.sort_by_key(|problem| std::cmp::Reverse(problem.level));
+        self.level = self.problems.first().map_or(Level::Ok, |problem| problem.level);
+        let work = self.planned.iter().filter(|work| !work.overdue).map(|work| work.what.as_str());
+        let work = work.collect::<Vec<_>>().join("; ");
+        let work = (!work.is_empty()).then(|| format!("planned work: {work}"));
+        let mut others = self.problems.iter().filter(|problem| problem.fault.kind != FAILOVER_IMPOSSIBLE);
+        let worst = others.next().map(|worst| match others.count() {
+            0 => worst.fault.what.clone(),
+            more => format!("{} (and {more} more)", worst.fault.what),
+        });
+        let failover = Some(self.failover.sentence());
+        // An impossible failover is no alarm if planned work is its only cause, so that cause comes first.
+        let parts = if self.level == Level::Ok && !self.failover.possible {
+            [work, failover, None]
+        } else {
+            [failover, worst, work]
+        };
+        self.summary = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");
+    }
+}

@@ -1,0 +1,42 @@
+//! The answer on the check socket, which every user of the host may read. `pgfo check --json` prints it.
+
+use super::assessment::Assessment;
+use super::status::{State, StatusReport};
+use serde::{Deserialize, Serialize};
+
+/// The directory in which the daemons of a host publish their check sockets, each as `CLUSTER.sock`.
+pub const CHECK_DIRECTORY: &str = "/run/pgfo-check";
+/// The name in the run directory of the check socket, or of a link to it.
+pub const CHECK_SOCKET: &str = "check.sock";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckReport {
+    pub cluster: String,
+    pub member: String,
+    pub primary: Option<String>,
+    pub term: u64,
+    pub members: usize,
+    /// The members whose heartbeats arrive, including this one.
+    pub members_reachable: usize,
+    pub standbys_streaming: usize,
+    pub standbys_electable: usize,
+    #[serde(flatten)]
+    pub assessment: Assessment,
+}
+
+impl CheckReport {
+    pub fn new(status: &StatusReport, assessment: Assessment) -> Self {
+        let members = || status.members.iter();
+        Self {
+            cluster: status.cluster.clone(),
+            member: status.member.clone(),
+            primary: status.primary.clone(),
+            term: status.term,
+            members: members().count(),
+            members_reachable: members().filter(|m| m.state != State::NoHeartbeat).count(),
+            standbys_streaming: members().filter(|m| m.state == State::Streaming).count(),
+            standbys_electable: members().filter(|m| m.electable == Some(true)).count(),
+            assessment,
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Judges the status for monitors: could the cluster fail over, and which faults does planned work explain?
+
+mod failover;
+pub(crate) mod notices;
+mod planned;
+
+use crate::core::MemberView;
+use crate::daemon::api::assessment::{
+    Assessment, BlockerKind, FAILOVER_IMPOSSIBLE, Level, PlannedWork, Problem, WORK_OVERDUE,
+};
+use crate::daemon::api::status::{HealthFault, StatusReport};
+use crate::daemon::health::local_status::Beside;
+use crate::runbook::Heading;
+use failover::Prospects;
+use notices::NoticesSeen;
+use pgfo_replay::WallNanos;
+use planned::Work;
+
+/// Returns the assessment of a status that was built from `view` and `beside`.
+pub(crate) fn assess(
+    view: &MemberView,
+    status: &StatusReport,
+    beside: &Beside,
+    notices: &NoticesSeen,
+    wall: WallNanos,
+) -> Assessment {
+    let (overdue, on_time): (Vec<Work>, Vec<Work>) =
+        planned::in_progress(view, beside, notices, wall).into_iter().partition(|work| work.is_overdue);
+    let (expected, unexpected): (Vec<HealthFault>, Vec<HealthFault>) =
+        status.faults.iter().cloned().partition(|fault| planned::explains(&on_time, fault, view, status));
+    // Work whose end was not noticed is not overdue, as long as it has left no fault behind.
+    let has_left_faults = |work: &&Work| {
+        let work = std::slice::from_ref(*work);
+        work[0].explains.is_empty() || unexpected.iter().any(|it| planned::explains(work, it, view, status))
+    };
+    let mut assessment = Assessment { expected, ..Assessment::default() };
+    for work in on_time.iter().chain(overdue.iter().filter(has_left_faults)) {
+        let shown = PlannedWork { kind: work.kind, what: work.what.clone(), overdue: work.is_overdue };
+        if assessment.planned.contains(&shown) {
+            continue;
+        }
+        assessment.planned.push(shown);
+        if work.is_overdue {
+            let what = format!("planned work is overdue: {}", work.what);
+            assessment.problems.push(problem(Level::Warning, WORK_OVERDUE, work.runbook(), what));
+        }
+    }
+    assessment.problems.extend(unexpected.into_iter().map(|fault| Problem {
+        // A stale view has only this fault, and names no primary.
+        level: match fault.heading() {
+            Some(Heading::DaemonTrouble) if status.out_of_touch => Level::Critical,
+            heading => heading.map_or(Level::Warning, Level::of),
+        },
+        fault,
+    }));
+
+    let prospects = Prospects { view, status, beside };
+    assessment.failover = prospects.now();
+    if !assessment.failover.possible
+        && let Some(blocker) = prospects.blocker_after(&on_time)
+    {
+        // The operator has chosen these modes, so they must not look like an outage.
+        let is_chosen = matches!(blocker.kind, BlockerKind::Manual | BlockerKind::Shadow);
+        let level = if is_chosen { Level::Warning } else { Level::Critical };
+        let what = format!("no automatic failover is possible: {}", blocker.what);
+        assessment.problems.insert(0, problem(level, FAILOVER_IMPOSSIBLE, Heading::NoFailover, what));
+        assessment.failover.blocker = Some(blocker);
+    }
+    assessment.conclude();
+    assessment
+}
+
+fn problem(level: Level, kind: &str, heading: Heading, what: String) -> Problem {
+    Problem { level, fault: HealthFault { kind: kind.to_owned(), ..HealthFault::new(heading, what) } }
+}

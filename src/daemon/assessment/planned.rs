@@ -1,0 +1,206 @@
+//! The planned work in progress, the faults that each kind of work explains, and how long it may take.
+
+use super::notices::{NoticeSeen, NoticesSeen};
+use crate::core::{MemberView, Nanos};
+use crate::daemon::api::assessment::WorkKind;
+use crate::daemon::api::status::{HealthFault, StatusReport};
+use crate::daemon::health::local_status::Beside;
+use crate::events::{MemberId, Refusal, Service, SignOfLife};
+use crate::runbook::Heading;
+use crate::story;
+use pgfo_replay::WallNanos;
+use std::time::Duration;
+
+/// How long a pause may outlast its expiry. The primary needs a moment to end it.
+const PAUSE_GRACE: Nanos = Nanos::from_millis(10_000);
+/// How long a proposed member list may wait for its quorum.
+const PENDING_MAX: Duration = Duration::from_secs(30);
+/// How long a new member may take to copy the data and start its daemon.
+const JOIN_MAX: Duration = Duration::from_secs(24 * 3600);
+/// How long a new member's daemon may run before the member is registered.
+const REGISTRATION_MAX: Nanos = Nanos::from_millis(300_000);
+/// A daemon that has just started has heard from every running member after this many heartbeats.
+const START_INTERVALS: u64 = 3;
+
+macro_rules! postgres_stopped_and {
+    ($($more:ident),*) => {
+        &[
+            Heading::PostgresDown,
+            Heading::NotStreaming,
+            Heading::StandbysBehind,
+            Heading::PrimaryDown,
+            Heading::PrimaryNotServing,
+            Heading::PrimaryOutOfReach,
+            Heading::NoFailover,
+            $(Heading::$more,)*
+        ]
+    };
+}
+
+const POSTGRES_STOPPED: &[Heading] = postgres_stopped_and!();
+/// The members differ until the last one is restarted.
+const POSTGRES_RESTARTED: &[Heading] = postgres_stopped_and!(MembersDiffer);
+const DAEMON_STOPPED: &[Heading] = postgres_stopped_and!(NoHeartbeat, CannotVote, Unguarded, Paused);
+const REJOINING: &[Heading] = postgres_stopped_and!(CannotFollow);
+const JOINING: &[Heading] = &[Heading::PostgresDown, Heading::NotStreaming, Heading::CannotVote];
+
+pub(super) struct Work {
+    pub(super) kind: WorkKind,
+    pub(super) what: String,
+    /// The member whose faults the work explains. `None` stands for all members.
+    member: Option<MemberId>,
+    pub(super) explains: &'static [Heading],
+    pub(super) is_overdue: bool,
+}
+
+impl Work {
+    fn new(kind: WorkKind, what: String, member: Option<MemberId>, explains: &'static [Heading]) -> Self {
+        Self { kind, what, member, explains, is_overdue: false }
+    }
+
+    pub(super) fn concerns(&self, member: MemberId) -> bool {
+        self.member.is_none_or(|own| own == member)
+    }
+
+    /// Returns the section of the runbook for work that is overdue.
+    pub(super) const fn runbook(&self) -> Heading {
+        match self.kind {
+            WorkKind::Pause => Heading::Paused,
+            WorkKind::Switchover | WorkKind::Restart => Heading::PostgresDown,
+            WorkKind::DaemonRestart | WorkKind::Join => Heading::NoHeartbeat,
+            WorkKind::Rejoin => Heading::CannotFollow,
+            WorkKind::MembershipChange => Heading::ChangePending,
+        }
+    }
+}
+
+/// Returns whether any of the work explains a fault.
+pub(super) fn explains(work: &[Work], fault: &HealthFault, view: &MemberView, status: &StatusReport) -> bool {
+    let Some(heading) = fault.heading() else { return false };
+    let named =
+        |name: &str| view.settings.ids().find(|m| !view.has_left(*m) && view.settings.name(*m) == name);
+    let covers = |member: Option<MemberId>, heading| {
+        let concerns = |work: &Work| member.map_or(work.member.is_none(), |member| work.concerns(member));
+        work.iter().any(|work| work.explains.contains(&heading) && concerns(work))
+    };
+    let is_any = |heading| work.iter().any(|work| work.explains.contains(&heading));
+    let member = fault.member.as_deref().and_then(named);
+    match heading {
+        Heading::OutOfTouch => {
+            is_any(Heading::NoHeartbeat)
+                && view.is_quorum(|m| {
+                    m == view.me() || view.heartbeat(m).is_some() || covers(Some(m), Heading::NoHeartbeat)
+                })
+        }
+        Heading::PrimaryDown
+        | Heading::PrimaryNotServing
+        | Heading::PrimaryOutOfReach
+        | Heading::NoFailover
+        | Heading::Paused => covers(view.primary(), heading),
+        Heading::StandbysBehind => {
+            covers(status.failover_loss.as_ref().and_then(|loss| named(&loss.standby)), heading)
+        }
+        Heading::MembersDiffer => is_any(heading),
+        // A member that does not hold the pause itself sees only its effect on the voters.
+        Heading::CannotVote
+            if member.and_then(|m| view.heartbeat(m)).is_some_and(|h| h.able == Err(Refusal::Paused)) =>
+        {
+            is_any(Heading::Paused)
+        }
+        _ => covers(member, heading),
+    }
+}
+
+pub(super) fn in_progress(
+    view: &MemberView,
+    beside: &Beside,
+    notices: &NoticesSeen,
+    wall: WallNanos,
+) -> Vec<Work> {
+    let mut work = pause(view, notices, wall);
+    let is_paused = view.pauses.planned_pause.is_some() && work.iter().any(|pause| !pause.is_overdue);
+    let announced = notices.notices.iter().filter(|notice| !view.has_left(notice.member));
+    work.extend(announced.flat_map(|notice| of_notice(notice, view, beside, is_paused)));
+    let name = |member: MemberId| view.settings.name(member);
+    for (member, rejoin) in &beside.rejoins.under_way {
+        let what = format!("{} is rejoining ({})", name(*member), story::rejoin_step(rejoin.step));
+        let is_overdue = beside.rejoins.stuck.contains(member);
+        work.push(Work { is_overdue, ..Work::new(WorkKind::Rejoin, what, Some(*member), REJOINING) });
+    }
+    work.extend(view.settings.ids().filter_map(|member| join(view, beside, member)));
+    let change =
+        || Work::new(WorkKind::MembershipChange, "the member list is changing".to_owned(), None, &[]);
+    if beside.pending_change.is_some() {
+        let is_overdue = notices.proposed_for.is_none_or(|age| age > PENDING_MAX);
+        work.push(Work { is_overdue, explains: &[Heading::ChangePending], ..change() });
+    }
+    if view.settings.ids().any(|member| beside.is_settling(view, member)) {
+        work.push(change());
+    }
+    work
+}
+
+fn pause(view: &MemberView, notices: &NoticesSeen, wall: WallNanos) -> Vec<Work> {
+    let Some(planned) = &view.pauses.planned_pause else {
+        // The other members' last heartbeats still show the pause.
+        let what = || "the pause has just ended".to_owned();
+        let has_ended = notices.has_just_resumed && view.pauses.paused.is_none();
+        return Vec::from_iter(
+            has_ended.then(|| Work::new(WorkKind::Pause, what(), None, &[Heading::Paused])),
+        );
+    };
+    let is_overdue = view.planned_pause_over_for(wall).is_some_and(|over| over > PAUSE_GRACE);
+    let what = format!("the cluster is paused {}", story::planned(planned));
+    let of =
+        |member, explains| Work { is_overdue, ..Work::new(WorkKind::Pause, what.clone(), member, explains) };
+    let shuts_down =
+        view.instance.unserved.is_some_and(|it| it.service == Service::Refused(SignOfLife::ShuttingDown));
+    let mut work = vec![of(None, &[Heading::Paused])];
+    work.extend(shuts_down.then(|| of(Some(planned.pause.primary), POSTGRES_STOPPED)));
+    work
+}
+
+fn of_notice(notice: &NoticeSeen, view: &MemberView, beside: &Beside, is_paused: bool) -> Vec<Work> {
+    let (member, name) = (notice.member, view.settings.name(notice.member));
+    // The operator's pause is the time limit for work on the primary.
+    let is_maintained = is_paused && view.primary() == Some(member);
+    let (what, explains, is_overdue) = match notice.kind {
+        WorkKind::Pause if is_maintained => {
+            (format!("PostgreSQL was stopped on {name}"), POSTGRES_STOPPED, false)
+        }
+        WorkKind::Restart => {
+            let has_failed = beside.start_failures.contains_key(&member);
+            (format!("PostgreSQL is restarting on {name}"), POSTGRES_RESTARTED, notice.is_late || has_failed)
+        }
+        WorkKind::Switchover => ("a switchover is in progress".to_owned(), POSTGRES_STOPPED, notice.is_late),
+        WorkKind::DaemonRestart => {
+            (format!("the daemon of {name} is restarting"), DAEMON_STOPPED, notice.is_late && !is_maintained)
+        }
+        WorkKind::MembershipChange => {
+            ("the member list is changing".to_owned(), DAEMON_STOPPED, notice.is_late)
+        }
+        WorkKind::Pause | WorkKind::Rejoin | WorkKind::Join => return Vec::new(),
+    };
+    let is_starting = notice.kind == WorkKind::DaemonRestart
+        && member == view.me()
+        && view.now.nanos_since(view.started_at) < START_INTERVALS * view.settings.heartbeat_interval.0;
+    let unheard = view.settings.others().filter(|other| is_starting && !view.heard_from(*other));
+    let work = |member| Work { is_overdue, ..Work::new(notice.kind, what.clone(), Some(member), explains) };
+    unheard.chain([member]).map(work).collect()
+}
+
+/// A member that is still copying the data has no vote and causes no fault, so that step explains none.
+fn join(view: &MemberView, beside: &Beside, member: MemberId) -> Option<Work> {
+    let is_new = view.membership.roster.incarnations.get(usize::from(member.0)).is_none_or(Option::is_none);
+    if !is_new || !view.is_awaited(member) {
+        return None;
+    }
+    let (explains, is_overdue): (&[Heading], bool) = if view.reaches(member) {
+        let since = if member == view.me() { view.started_at } else { view.peer(member)?.connected_at };
+        (JOINING, view.now.nanos_since(since) > REGISTRATION_MAX.0)
+    } else {
+        (&[], beside.members_changed.is_some_and(|age| age > JOIN_MAX))
+    };
+    let what = format!("{} was added and has not joined yet", view.settings.name(member));
+    Some(Work { is_overdue, ..Work::new(WorkKind::Join, what, Some(member), explains) })
+}
