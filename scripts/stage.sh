@@ -24,7 +24,7 @@ stage() {
   strip --strip-unneeded "$root/usr/bin/pgfo"
   "$root/usr/bin/pgfo" generate "$root/usr"
   find "$root/usr/share/man" -name '*.1' -exec gzip -9n {} +
-  install -D -m 644 -t "$root$1" dist/*.service
+  install -D -m 644 -t "$root$1" dist/*.service dist/*.path
   install -D -m 644 -t "$root/etc/pgfo" dist/pgfo.example-3.toml dist/pgfo.example-witness.toml
   mkdir -p "$root/usr/share/pgfo" "$doc"
   awk '/^```sql/ { on = 1; next } /^```/ { on = 0 } on' docs/privileges.md > "$root/usr/share/pgfo/privileges.sql"

@@ -11,3 +11,4 @@ use pgfo_log::{analysis, detection, log, retention};
 use pgfo_postgres::{guard, postgres, rejoin};
 use pgfo_story::story;
 use pgfo_system::{control, control_file, journal, limited, os, runbook, text};
+use pgfo_vip::vip;

@@ -2,3 +2,8 @@
 
 #[path = "../../src/vip/mod.rs"]
 pub mod vip;
+
+use pgfo_config::config;
+use pgfo_core::core;
+use pgfo_daemon::{daemon, subscription};
+use pgfo_system::{control, journal, os};

@@ -33,6 +33,10 @@ finish_installation() {
   if systemctl --quiet is-active pgfo.service; then
     invoke restart pgfo.service || echo "pgfo: the daemon did not start; see journalctl -u pgfo" >&2
   fi
+  # The virtual address stays on its interface while its process restarts.
+  if systemctl --quiet is-active pgfo-vip.service; then
+    invoke restart pgfo-vip.service || echo "pgfo: the holder of the virtual address did not start; see journalctl -u pgfo-vip" >&2
+  fi
   if systemctl --quiet is-active pgfo-guard.service; then
     # PostgreSQL's unit may still have the drop-in of an earlier release, which bound it to the guard.
     pgfo guard --config "$config" --install

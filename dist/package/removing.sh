@@ -14,6 +14,10 @@ prepare_removal() {
       echo "pgfo is not removed: its daemon could not shut down cleanly, so the guard would stop PostgreSQL. A majority of the voters must agree to a pause; see pgfo status" >&2
       exit 1
     fi
+    if systemctl --quiet is-active pgfo-vip.service; then
+      echo "pgfo: if this host has the virtual address, it loses that address within seconds" >&2
+    fi
+    systemctl stop pgfo-vip.service
     # A guard that the daemon started gives way to the unit's guard, which this script stops below.
     systemctl is-active --quiet pgfo-guard.service || invoke start pgfo-guard.service || true
   fi

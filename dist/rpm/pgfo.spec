@@ -18,7 +18,7 @@ Summary: Automatic failover for PostgreSQL streaming replication
 License: MIT OR Apache-2.0
 Group: Applications/Databases
 Packager: @MAINTAINER@
-Requires: util-linux
+Requires: iproute util-linux
 Requires(pre): /usr/sbin/groupadd /usr/sbin/useradd
 Requires(preun): coreutils grep
 Requires(posttrans): coreutils
@@ -75,6 +75,7 @@ finish_installation configure
 %config(noreplace) /etc/pgfo/*.toml
 /usr/bin/pgfo
 /usr/lib/systemd/system/*.service
+/usr/lib/systemd/system/*.path
 /usr/share/pgfo
 /usr/share/bash-completion
 /usr/share/fish

@@ -66,6 +66,8 @@ enum Command {
     Guard(cli::guard::GuardArgs),
     /// Runs the HTTP server for health checks, metrics and the live page.
     Http(cli::http::HttpArgs),
+    /// Holds the virtual address while this member is the primary.
+    Vip(cli::vip::VipArgs),
     /// Starts, stops or reloads this member's PostgreSQL.
     Postgres(cli::postgres::PostgresArgs),
     /// Rejoins a former primary as a standby: saves its diverged WAL, runs `pg_rewind` and starts replication.
@@ -134,6 +136,7 @@ fn main() -> ExitCode {
         Command::Rotate(args) => cli::rotate::run(args),
         Command::Guard(args) => cli::guard::run(args),
         Command::Http(args) => cli::http::run(args),
+        Command::Vip(args) => cli::vip::run(args),
         Command::Postgres(args) => cli::postgres::run(args),
         Command::Rejoin(args) => cli::rejoin::run(args),
         Command::Acknowledge(args) => cli::acknowledge::run(args),

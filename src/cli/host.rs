@@ -1,7 +1,7 @@
 //! The steps that `pgfo init` and `pgfo join` share: writing pgfo's files on this host and starting pgfo.
 
 use super::{ask, load};
-use crate::config::{Config, ConfigWriter, PeerAddress};
+use crate::config::{Config, ConfigWriter, PeerAddress, VipAddress};
 use crate::control::Request;
 use crate::daemon::api::status::StatusReport;
 use crate::events::ListedMember;
@@ -91,6 +91,7 @@ pub(super) struct Beside {
     /// Whether this is a delayed standby, which is never promoted.
     pub(super) delayed: bool,
     pub(super) accept_changes: bool,
+    pub(super) vip: Option<VipAddress>,
 }
 
 const LAG_MAX_COMMENT: &str = "\
@@ -117,6 +118,9 @@ pub(super) fn config_text(
         file.section("[failover]").comment(LAG_MAX_COMMENT).key("lag_max", "16MB");
         if beside.delayed {
             file.key("priority", 0);
+        }
+        if let Some(address) = beside.vip {
+            file.section("[vip]").key("address", address.to_string());
         }
         if beside.accept_changes {
             file.section("[config]").key("accept_changes", true);

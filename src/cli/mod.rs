@@ -39,6 +39,7 @@ pub mod rotate;
 mod standby_configuration;
 pub mod status;
 pub mod switchover;
+pub mod vip;
 pub mod width;
 
 use crate::config::Config;

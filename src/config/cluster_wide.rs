@@ -7,8 +7,15 @@ use crate::postgres::inventory::{Kind, Property, Value};
 /// The sections that determine when the members vote and fence. They concern a witness too.
 const OF_ALL_MEMBERS: [&str; 4] = ["heartbeat.", "escalation.", "election.", "lease."];
 /// The sections and keys that determine what a member with PostgreSQL does in a failover.
-const OF_DATA_MEMBERS: [&str; 6] =
-    ["fencing.", "replication.", "rejoin.", "pooler.", "failover.lag_max", "failover.locations"];
+const OF_DATA_MEMBERS: [&str; 7] = [
+    "fencing.",
+    "replication.",
+    "rejoin.",
+    "pooler.",
+    "failover.lag_max",
+    "failover.locations",
+    "vip.address",
+];
 
 impl Config {
     /// Returns the cluster-wide keys that concern this member.

@@ -140,6 +140,7 @@ pub(super) fn entries(config: &Config) -> Vec<Entry> {
     pace(config, &mut out);
     http(config, &mut out);
     sharing(config, &mut out);
+    vip(config, &mut out);
     membership(config, &mut out);
     poolers(config, &mut out);
     out.list
@@ -256,6 +257,15 @@ fn sharing(config: &Config, out: &mut Entries) {
     }
     if !config.sharing.may_differ.is_empty() {
         out.raw("may_differ", &toml::Value::from(config.sharing.may_differ.clone()));
+    }
+}
+
+fn vip(config: &Config, out: &mut Entries) {
+    let Some(vip) = &config.vip else { return };
+    out.section("[vip]", Applies::Live);
+    out.text("address", &vip.address.to_string());
+    if let Some(interface) = &vip.interface {
+        out.text("interface", interface);
     }
 }
 

@@ -24,6 +24,7 @@ mod units;
 mod validate;
 mod validate_times;
 mod values;
+mod vip;
 mod words;
 mod writer;
 
@@ -47,6 +48,7 @@ pub use units::{ByteCount, DURATION_MAX};
 pub use validate_times::LeaseTimes;
 pub use values::is_name;
 pub use values::{ATTEMPTS_MAX, INCIDENTS_MAX, PRIORITY_MAX};
+pub use vip::{Vip, VipAddress};
 pub use words::{
     FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, RejoinMode, ReplicationMode,
 };
@@ -116,6 +118,11 @@ impl Config {
 
     pub fn this_member(&self) -> &Member {
         self.membership.this_member()
+    }
+
+    /// Returns the virtual address that this member holds while it is the primary. A witness ignores `[vip]`.
+    pub fn active_vip(&self) -> Option<&Vip> {
+        self.vip.as_ref().filter(|_| self.postgres.is_some())
     }
 
     /// Returns the digest of the membership, which the handshake compares.

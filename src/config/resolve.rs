@@ -13,7 +13,7 @@ use super::units::ByteCount;
 use super::words::{
     FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, RejoinMode, ReplicationMode,
 };
-use super::{http, pooler, sharing, validate, values};
+use super::{http, pooler, sharing, validate, values, vip};
 use crate::core::Nanos;
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -62,6 +62,7 @@ fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Con
         tls: written(root.section("tls"), tls),
         http: http::read(root.section("http")),
         sharing: sharing::read(root.section("config")),
+        vip: written(root.section("vip"), vip::read),
         membership: Membership::empty(),
         poolers: root.sections("pooler").into_iter().map(pooler::read).collect(),
     };

@@ -9,6 +9,7 @@ use super::membership::Membership;
 use super::pooler::Pooler;
 use super::sharing::Sharing;
 use super::units::ByteCount;
+use super::vip::Vip;
 use super::words::{FailoverMode, FencingMode, Keep, LogFormat, LogLevel, RejoinMode, ReplicationMode};
 use crate::core::Nanos;
 use std::net::SocketAddr;
@@ -49,6 +50,8 @@ pub struct Config {
     pub membership: Membership,
     /// `[[pooler]]`: the connection poolers that pgfo points at the primary, in file order.
     pub poolers: Vec<Pooler>,
+    /// `[vip]`: the virtual address of the primary, or `None` if there is none.
+    pub vip: Option<Vip>,
     /// `[config]`: the intended differences between the members, and the permission for `pgfo config`.
     pub sharing: Sharing,
     /// Whether the daemon runs in shadow mode (`pgfo daemon --shadow`), in which it changes nothing.

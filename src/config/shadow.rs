@@ -19,6 +19,7 @@ impl Config {
         self.rejoin.mode = RejoinMode::Manual;
         self.http = None;
         self.poolers.clear();
+        self.vip = None;
         let failover = &mut self.failover;
         (failover.promote_command, failover.follow_command, failover.validation_command) = (None, None, None);
         failover.promote_timeout = OTHERS_TAKE_MAX;

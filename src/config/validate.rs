@@ -7,7 +7,7 @@ use super::finding::{ConfigFault, Findings};
 use super::membership::{MEMBERS_MAX, Member};
 use super::schema::{Config, LOG_AGE_MIN, LOG_SIZE_MIN};
 use super::words::{FencingMode, MemberRole};
-use super::{pooler, validate_times};
+use super::{pooler, validate_times, vip};
 use crate::text::{closest, confusable};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,6 +29,9 @@ pub(super) fn validate(config: &Config, members: &[Member], findings: &mut Findi
     secrets(config, members, findings);
     super::http::validate(config, members, findings);
     pooler::validate(&config.poolers, findings);
+    if let Some(vip) = config.active_vip() {
+        vip::validate(vip, config.fencing.mode, members, findings);
+    }
     validate_times::validate(config, findings);
 }
 

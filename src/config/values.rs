@@ -32,7 +32,7 @@ fn any_text<'v>(value: &'v DeValue<'_>, remedy: &str) -> Result<&'v str, ConfigF
     value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))
 }
 
-fn text<'v>(value: &'v DeValue<'_>, remedy: &str) -> Result<&'v str, ConfigFault> {
+pub(super) fn text<'v>(value: &'v DeValue<'_>, remedy: &str) -> Result<&'v str, ConfigFault> {
     let text = any_text(value, remedy)?;
     // An invisible character is never intended in a name, number or address, and the operator cannot see it.
     match text.chars().find_map(invisible) {

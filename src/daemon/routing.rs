@@ -1,10 +1,12 @@
 //! Publishes this member's role to the HTTP server and to the process that holds the virtual address (L13). It costs nothing while
 //! neither is subscribed.
 
+use crate::config::Config;
 use crate::control::{ClientGone, Replier, Subscriber, SubscriberProblem};
 use crate::core::routing::Route;
 use crate::core::{BootNanos, MemberView};
 use crate::daemon::api::routing::Routing;
+use crate::daemon::api::vip::VipSettings;
 use crate::guard::procs;
 use crate::guard::protocol::{Postmaster, ProcessId};
 use crate::postgres;
@@ -33,6 +35,7 @@ pub(crate) struct SubscriberState {
 #[derive(Clone)]
 pub(crate) struct Publisher {
     pub(crate) view: watch::Receiver<MemberView>,
+    pub(crate) config: watch::Receiver<Config>,
     /// Changes with each record.
     pub(crate) records: watch::Sender<()>,
     /// `None` on a witness.
@@ -69,6 +72,8 @@ impl Publisher {
     async fn publish(&self, reply: &Replier) -> Result<std::convert::Infallible, ClientGone> {
         let mut records = self.records.subscribe();
         let mut reloads = self.reloads.subscribe();
+        let mut config = self.config.clone();
+        let mut vip = VipSettings::of(&config.borrow_and_update());
         let mut search = PostmasterSearch::default();
         let mut sent: Option<Routing> = None;
         loop {
@@ -80,6 +85,7 @@ impl Publisher {
                     postmaster,
                     published_at: view.now,
                     reloads: *reloads.borrow(),
+                    vip: vip.clone(),
                 };
                 (routing, view.settings.heartbeat_interval)
             };
@@ -99,6 +105,7 @@ impl Publisher {
                 // `self` holds the sender, so the channel stays open.
                 _ = records.changed() => {}
                 _ = reloads.changed() => {}
+                Ok(()) = config.changed() => vip = VipSettings::of(&config.borrow()),
                 found = search.finished() => if let Err(why) = found {
                     debug!(self.logger, "could not identify the postmaster for the health checks"; "why" => format!("{why:#}"));
                 },

@@ -54,7 +54,8 @@ pub fn run(config: Config, file: &Path, detached: bool) -> anyhow::Result<Exit> 
         // The unit may write only below /run. systemd runs one instance of it anyway.
         Err(why) if !detached && why.kind() == std::io::ErrorKind::ReadOnlyFilesystem => None,
         Err(why) => {
-            return Err(why).with_context(|| format!("could not lock {}", HttpLock::path(&run_dir).display()));
+            return Err(why)
+                .with_context(|| format!("could not lock {}", HttpLock::path(&run_dir).display()));
         }
     };
     let (listener, role) = match inherited {

@@ -53,3 +53,4 @@ mod stale_standby;
 mod status_hangs;
 mod support;
 mod switchover;
+mod vip;

@@ -19,6 +19,7 @@ tls = { ca = "/x", certificate = "/x", key = "/x" }
 postgres = { conninfo = "host=x", data_directory = "/x", bin_directory = "/x" }
 member = [{ name = "x", address = "x:1", conninfo = "host=x" }]
 pooler = [{ address = "x:1" }]
+vip = { address = "10.9.9.9/8" }
 "#;
 
 /// A row of a table of keys.

@@ -17,6 +17,7 @@ fencing = { mode = "daemon", reserve = "700ms" }
 lease = { duration = "1m 7s" }
 replication = { mode = "asynchronous" }
 config = { accept_changes = true, may_differ = ["log_*"] }
+vip = { address = "fd00::100/64", interface = "eth1" }
 tls = { ca = "/t/ca", certificate = "/t/c", key = "/t/k" }
 http = { listen = "[::]:8008", connect_address = "lb.example:443", certificate = "/h/c", key = "/h/k", username = "u", password_file = "/h/p", token_file = "/h/t" }
 [postgres]

@@ -8,3 +8,4 @@ mod packages;
 mod quick_start;
 mod support;
 mod units;
+mod vip;

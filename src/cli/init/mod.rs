@@ -8,8 +8,8 @@ use super::host::{self, Beside, config_text, own_address};
 use super::member::with_port;
 use super::pipe::say;
 use super::report::{Change, Report};
-use super::{cert, load};
-use crate::config::{PeerAddress, copy_members, is_name};
+use super::{cert, load, vip};
+use crate::config::{PeerAddress, VipAddress, copy_members, is_name};
 use crate::daemon::unit::{Units, monitor};
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
@@ -56,6 +56,9 @@ pub struct InitArgs {
     /// networks of an earlier run, or else `all`.
     #[arg(long = "network", value_name = "ADDRESS")]
     networks: Vec<String>,
+    /// Virtual address that the primary holds: an unused address of the members' subnet, such as 10.0.0.100/24.
+    #[arg(long, value_name = "ADDRESS/PREFIX", conflicts_with = "undo")]
+    vip: Option<VipAddress>,
     #[command(flatten)]
     consent: Consent,
     /// Does not ask for confirmation.
@@ -114,6 +117,7 @@ struct HostState {
     /// Whether the role has to become a superuser, because the daemon logs in with it instead of as `postgres`.
     lacks_superuser: bool,
     access: Access,
+    vip: Option<VipAddress>,
     password: Option<String>,
     has_authority: bool,
     has_config: bool,
@@ -228,6 +232,7 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
         let remedy = format!("change it with `pgfo member set {name} address={address}`");
         return Err(Refusal::refused(format!("{name} is set up with the address {now}: {remedy}")));
     }
+    args.vip.map_or(Ok(()), |address| vip::require_usable(address, before.as_ref()))?;
     let configured = before.as_ref().and_then(|before| before.postgres.as_ref());
     let data_dir = args.data_directory.as_ref().or(configured.map(|postgres| &postgres.data_directory));
     let instance = instance::chosen(&instance::running()?, data_dir.map(PathBuf::as_path))?;
@@ -304,6 +309,7 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
         role: !is_superuser.is_empty(),
         lacks_superuser: access.local_role && is_superuser != [["t"]],
         access,
+        vip: args.vip,
         password: host::password(),
         // The operator may keep the authority of a running cluster elsewhere.
         has_authority: has_authority(&args.cluster)? || before.is_some(),
@@ -393,6 +399,12 @@ impl HostState {
                 vec![CONFIG.to_owned()],
             );
         }
+        if let Some(address) = self.vip.filter(|_| !self.has_config) {
+            plan.add(
+                format!("Give the primary the virtual address {} (pgfo-vip.service).", address.ip),
+                Vec::new(),
+            );
+        }
         let unit = instance.unit.as_deref().unwrap_or("it is not run by systemd");
         if plan.restart {
             plan.add(format!("Restart PostgreSQL to apply the settings ({unit})."), Vec::new());
@@ -449,6 +461,7 @@ impl HostState {
                 bin_dir: instance.bin_dir.clone(),
                 delayed: false,
                 accept_changes,
+                vip: self.vip,
             };
             let text = config_text(&self.cluster, &member.name, Some(&beside), std::slice::from_ref(member));
             files::write(Path::new(CONFIG), &text, 0o644, Owner::ROOT)?;

@@ -144,6 +144,9 @@ fn stop() -> Result<(), Refusal> {
              again: see `pgfo status`";
         return Err(Refusal { exit: Exit::Unknown, why: why.to_owned() });
     }
+    if systemd::run(&["is-active", "pgfo-vip.service"]).is_ok() {
+        systemd::run(&["stop", "pgfo-vip.service"])?;
+    }
     unit::remove(Path::new(CONFIG))?;
     systemd::run(&["stop", "pgfo-guard.service"])?;
     Ok(())

@@ -197,6 +197,7 @@ fn write_config(
         bin_dir: place.bin_dir.clone(),
         delayed: args.copy.delay.is_some(),
         accept_changes: primary.is_accepted(&args.consent),
+        vip: None,
     });
     // The member's own vote counts once it has joined.
     let soon =

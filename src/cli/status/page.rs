@@ -89,6 +89,9 @@ pub(super) fn print(report: &StatusReport, width: usize, out: &mut impl Write) -
     let (voters, quorum, mode, fencing) = (report.voters, report.quorum, &report.mode, &report.fencing);
     let rules = format!("{voters} voters, quorum {quorum}; mode {mode}; fencing: {fencing}");
     writeln!(out, "{}", lines("", &rules))?;
+    if let Some(address) = &report.vip {
+        writeln!(out, "{}", lines("", &format!("virtual address: {address}")))?;
+    }
     if let (Some(address), Some(why)) = (&report.listens, &report.listens_because) {
         writeln!(out, "{}", lines("", &format!("this daemon listens on {address}: {why}")))?;
     }
@@ -247,6 +250,7 @@ mod tests {
             members,
             sites: Vec::new(),
             poolers: Vec::new(),
+            vip: None,
             lost_commits: Vec::new(),
         }
     }

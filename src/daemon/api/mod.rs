@@ -21,3 +21,4 @@ pub mod status;
 pub mod switchover;
 pub mod sync;
 pub mod trial;
+pub mod vip;

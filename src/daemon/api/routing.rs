@@ -1,6 +1,7 @@
 //! What the daemon publishes for the processes that route clients. They outlive the daemon and may belong to another release, so new
 //! fields need a default.
 
+use super::vip::VipSettings;
 use crate::core::BootNanos;
 use crate::core::routing::Route;
 use crate::guard::protocol::Postmaster;
@@ -17,4 +18,7 @@ pub struct Routing {
     /// How often this daemon has reloaded its configuration. A subscriber reads the file again when the number changes.
     #[serde(default)]
     pub reloads: u64,
+    /// The virtual address that the daemon has loaded.
+    #[serde(default)]
+    pub vip: Option<VipSettings>,
 }

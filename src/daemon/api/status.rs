@@ -146,6 +146,9 @@ pub struct StatusReport {
     /// The state of the poolers. Empty unless this member is the primary.
     #[serde(default)]
     pub poolers: Vec<Pooler>,
+    /// The virtual address of the primary, without its prefix, if this member's configuration has one.
+    #[serde(default)]
+    pub vip: Option<String>,
     /// The losses that the operator has not acknowledged.
     #[serde(default)]
     pub lost_commits: Vec<LossSeen>,

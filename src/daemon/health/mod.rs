@@ -19,3 +19,4 @@ pub mod renumbered;
 pub(super) mod saved_config;
 mod serving;
 pub(super) mod sites;
+pub(crate) mod vip;

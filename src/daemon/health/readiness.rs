@@ -2,7 +2,7 @@
 //! shows them all.
 
 use super::components::{COMMAND, GUARD, POOLER};
-use super::duplicates;
+use super::{duplicates, vip};
 use crate::actors::{POOLER_AHEAD, WRONG_INSTANCE, WRONG_UPSTREAM};
 use crate::core::MemberView;
 use crate::daemon::api::reload::REFUSED_RELOAD;
@@ -59,6 +59,7 @@ fn heading(check: &str) -> Heading {
         GUARD | monitor::CHECK => Heading::Unguarded,
         COMMAND => Heading::CommandFails,
         "http" => Heading::HttpFails,
+        vip::CHECK => Heading::VipFails,
         REFUSED_RELOAD => Heading::ReloadRefused,
         duplicates::CHECK => Heading::DuplicateMember,
         credentials::CHECK => Heading::RotationUnfinished,

@@ -58,6 +58,7 @@ pub(crate) async fn serve(
     crate::daemon::check_socket::start(&config, api.clone(), &logger).await;
     let _control = serve_control_socket(&parts, &config, api, &control_path)?;
     background::keep_http_server(&parts);
+    background::watch_vip(&parts);
     background::drive_poolers(&parts);
     background::check_readiness(&parts, &config, &keeper)?;
     background::maintain_postgres(&parts, &config, inputs.rejoin_orders, inputs.rejoin_jobs);

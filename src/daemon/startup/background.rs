@@ -20,6 +20,7 @@ use crate::daemon::tasks::own_settings;
 use crate::daemon::tasks::rejoin::Rejoining;
 use crate::daemon::tasks::shadow::{suppose_a_guard, watch_others};
 use crate::daemon::tasks::standby_settings;
+use crate::daemon::tasks::vip;
 use crate::events::Actor;
 use crate::events::rejoin::RejoinRequest;
 use crate::retention::Keeper;
@@ -93,6 +94,12 @@ pub(super) fn keep_http_server(parts: &Parts) {
         logger: parts.logger.clone(),
     };
     spawn_vital("HTTP server monitor", &parts.logger, keeper.run());
+}
+
+/// Reports the problems of the process that holds the virtual address.
+pub(super) fn watch_vip(parts: &Parts) {
+    let watching = vip::watch(parts.publisher.clone(), parts.task_findings.clone(), parts.logger.clone());
+    spawn_vital("virtual address monitor", &parts.logger, watching);
 }
 
 /// Runs the readiness checks, and the checks of pgfo's own parts.

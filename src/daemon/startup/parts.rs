@@ -181,8 +181,10 @@ impl Parts {
                 request_feed.clone(),
             ),
         };
+        let configured = watch::Sender::new(config.clone());
         let publisher = Publisher {
             view: view.clone(),
+            config: configured.subscribe(),
             records: request_feed.records.clone(),
             data_dir: config.postgres.as_ref().map(|postgres| postgres.data_directory.clone()),
             subscribers: watch::Sender::default(),
@@ -212,7 +214,6 @@ impl Parts {
         }
 
         let calls = Calls::new(config.membership.me(), peers.clone());
-        let configured = watch::Sender::new(config.clone());
         let readiness = watch::Sender::new(settings::readiness_config(config)?);
         let credentials = Credentials::new(CredentialParts {
             config: configured.subscribe(),

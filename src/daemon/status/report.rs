@@ -16,6 +16,7 @@ use crate::daemon::health::no_quorum::is_apart;
 use crate::daemon::health::promotable::unpromotable;
 use crate::daemon::health::readiness;
 use crate::daemon::health::sites::{sites, words};
+use crate::daemon::health::vip;
 use crate::daemon::requests::{pause, switchover};
 use crate::events::{Fencing, Heartbeat, MemberId, PostgresState, Verdict};
 use crate::pooler::Trouble;
@@ -34,6 +35,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
     faults.extend(failover_loss.as_ref().and_then(FailoverLoss::fault));
     let comparison = beside.comparison.as_deref().filter(|_| primary.is_some());
     faults.extend(comparison.into_iter().flat_map(sentences::faults));
+    faults.extend(vip::port_fault(config));
     let small_loss = failover_loss.as_ref().filter(|loss| !loss.is_fault()).map(FailoverLoss::sentence);
     let health = if primary.is_none() {
         Health::NoPrimary
@@ -82,6 +84,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
         log: config.log.directory.display().to_string(),
         members,
         poolers: beside.poolers.iter().map(pooler).collect(),
+        vip: config.vip.as_ref().map(|vip| vip.address.ip.to_string()),
         lost_commits: crate::daemon::health::losses::seen(view),
     }
 }

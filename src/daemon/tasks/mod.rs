@@ -11,3 +11,4 @@ pub(super) mod rejoin;
 pub(super) mod shadow;
 pub(super) mod standby_settings;
 pub(super) mod start_checks;
+pub(super) mod vip;

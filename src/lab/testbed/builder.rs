@@ -4,7 +4,7 @@
 use super::cluster::Cluster;
 use super::error::{DemoError, Result};
 use super::locks;
-use super::networks::{NetworkLocation, Networks};
+use super::networks::{NetworkLocation, Networks, SHARED_PORT};
 use super::node::{Access, Node, Postgres};
 use super::program::Pgfo;
 use super::sandbox::{Sandbox, SandboxOptions};
@@ -49,6 +49,7 @@ pub struct Builder {
     own_system_id: bool,
     own_programs: bool,
     networks: bool,
+    one_port: bool,
     /// The keys of `[http]` besides `listen`, or `None` without an HTTP server.
     http: Option<String>,
     slots: Option<u16>,
@@ -109,6 +110,13 @@ setters! {
     http() |b| b.http.get_or_insert_default();
     /// Like [`Self::http`], and adds keys to every member's `[http]`.
     http_toml(keys: &str) |b| *b.http.get_or_insert_default() += &format!("{keys}\n");
+    /// Configures a virtual address for a [`super::vip::VipNetwork`]. All instances then listen on all addresses and on the same
+    /// port. Implies [`Self::networks`].
+    vip(address: &str) |b| {
+        (b.networks, b.one_port) = (true, true);
+        b.settings.push("listen_addresses = '*'".to_owned());
+        b.toml += &format!("[vip]\naddress = {address:?}\n");
+    };
     /// Waits until fewer than `slots` clusters run on this machine. The default is the environment variable
     /// `PGFO_CLUSTER_SLOTS`, or no limit.
     slots(slots: u16) |b| b.slots = Some(slots);
@@ -165,7 +173,9 @@ impl Builder {
                 let dir = sandbox.directory(&name)?;
                 sandbox.directory(&format!("{name}/run"))?;
                 sandbox.directory(&format!("{name}/log"))?;
-                let port = has_data.then(|| sandbox.port()).transpose()?;
+                let port = has_data
+                    .then(|| if self.one_port { Ok(SHARED_PORT) } else { sandbox.port() })
+                    .transpose()?;
                 let postgres = port.map(|port| {
                     let socket = place.namespace.is_some().then(|| dir.join("run"));
                     let access =
@@ -307,7 +317,8 @@ impl Builder {
         };
         if self.networks {
             let hba = format!(
-                "local all all {method}\nhost all all {network} {method}\nhost replication all {network} {method}\n"
+                "local all all {method}\nhost all all {network} {method}\nhost replication all {network} {method}\n\
+                 host all all fd77::/64 {method}\n"
             );
             sandbox.write(&postgres.data.join("pg_hba.conf"), &hba)?;
         }

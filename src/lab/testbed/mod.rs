@@ -39,6 +39,7 @@ pub mod takeover;
 mod takeover_page;
 mod template;
 mod user;
+pub mod vip;
 mod wait;
 
 pub use audience::{Audience, Screen};
@@ -51,7 +52,7 @@ pub use error::{DemoError, Result};
 pub use interrupt::clean_up_on_interrupt;
 pub use ledger::{Ack, AckKey, Ledger, Outage};
 pub use locks::{PortBlock, take_slot};
-pub use networks::networks_possible;
+pub use networks::{SHARED_PORT, networks_possible};
 pub use node::{Node, StopMode};
 pub use postgres_bin::PostgresBin;
 pub use processes::Signal;

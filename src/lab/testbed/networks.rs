@@ -16,6 +16,9 @@ const NAMESPACES: &str = "/run/netns";
 /// The host number must fit in one byte, and every pair of nodes needs a link. No test needs more nodes.
 const NODES_MAX: usize = 16;
 
+/// The port of every PostgreSQL instance in a cluster with a virtual address.
+pub const SHARED_PORT: u16 = 5432;
+
 /// The location of a node on the network.
 #[derive(Clone, Debug)]
 pub(crate) struct NetworkLocation {
@@ -161,7 +164,7 @@ fn port(from: usize, to: usize) -> String {
     format!("p{from}-{to}")
 }
 
-fn ip(arguments: &str) -> Result<()> {
+pub(super) fn ip(arguments: &str) -> Result<()> {
     let program = Path::new("ip");
     let mut command = Command::new(program);
     command.args(arguments.split_whitespace()).current_dir("/");

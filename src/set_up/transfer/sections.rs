@@ -4,7 +4,7 @@ use crate::config::Sharing;
 use anyhow::{Context as _, ensure};
 use toml::{Table, Value};
 
-const CLUSTER_WIDE: [&str; 10] = [
+const CLUSTER_WIDE: [&str; 11] = [
     "failover",
     "rejoin",
     "heartbeat",
@@ -15,9 +15,12 @@ const CLUSTER_WIDE: [&str; 10] = [
     "replication",
     "config",
     "pooler",
+    "vip",
 ];
 /// The sections that have no meaning on a witness.
-const OF_DATA_MEMBERS: [&str; 2] = ["failover", "rejoin"];
+const OF_DATA_MEMBERS: [&str; 3] = ["failover", "rejoin", "vip"];
+/// The keys of those sections that each member sets for itself.
+const OWN_KEYS: [(&str, &str); 2] = [("failover", "priority"), ("vip", "interface")];
 
 /// Returns the cluster-wide sections of the file of the named member.
 pub fn extract(file: &[u8], cluster: &str, member: &str) -> anyhow::Result<String> {
@@ -58,7 +61,7 @@ pub(super) fn commands(sections: &str) -> Vec<(String, String)> {
 }
 
 /// Returns a member's file with the primary's `sections`, and the names of the sections that changed. The member keeps its
-/// priority, and the keys such as `lease.duration` for which `keeps` holds. Unchanged sections keep their text.
+/// priority, its interface, and the keys such as `lease.duration` for which `keeps` holds. Unchanged sections keep their text.
 pub fn merged(
     own: &str,
     sections: &str,
@@ -72,13 +75,16 @@ pub fn merged(
             continue;
         }
         let keys = |table: &Table| table.get(name).and_then(Value::as_table).cloned().unwrap_or_default();
-        let is_own = |key: &str| (name, key) == ("failover", "priority") || keeps(&format!("{name}.{key}"));
+        let is_own = |key: &str| OWN_KEYS.contains(&(name, key)) || keeps(&format!("{name}.{key}"));
         let (wanted, have) = if name == "pooler" {
             (if keeps(name) { &mine } else { &theirs }.get(name).cloned(), mine.get(name).cloned())
         } else {
             let mut wanted = keys(&theirs);
             wanted.retain(|key, _| !is_own(key));
             wanted.extend(keys(&mine).into_iter().filter(|(key, _)| is_own(key)));
+            if name == "vip" && !wanted.contains_key("address") {
+                wanted.clear();
+            }
             let section = |keys: Table| (!keys.is_empty()).then_some(Value::Table(keys));
             (section(wanted), section(keys(&mine)))
         };
@@ -133,5 +139,15 @@ mod tests {
         assert_eq!(merged(&text, &sections, |_| false).unwrap(), (text, Vec::new()));
         let (witness, changed) = merged("[tls]\n", &sections, |key| key == "lease.duration").unwrap();
         assert_eq!(changed, ["pooler"], "{witness}");
+    }
+
+    #[test]
+    fn a_data_member_gets_the_virtual_address_and_keeps_its_interface() {
+        let theirs = "[vip]\naddress = '10.0.0.100/24'\ninterface = 'eth0'\n";
+        let copy = |own, theirs| merged(own, theirs, |_| false).unwrap().0;
+        assert_eq!(copy("[postgres]\n", theirs), "[postgres]\n\n[vip]\naddress = \"10.0.0.100/24\"\n");
+        let own = "[postgres]\n[vip]\naddress = '10.0.0.99/24'\ninterface = 'ens3'\n";
+        assert!(copy(own, theirs).ends_with("address = \"10.0.0.100/24\"\ninterface = \"ens3\"\n"));
+        assert_eq!((copy(own, "").as_str(), copy("[tls]\n", theirs).as_str()), ("[postgres]\n", "[tls]\n"));
     }
 }

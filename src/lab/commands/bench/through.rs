@@ -3,7 +3,8 @@
 use super::spread::Spread;
 use super::{Bench, Measured, row, word};
 use crate::lab::testbed::application::{self, Seen};
-use crate::lab::testbed::{Cluster, proxies, takeover};
+use crate::lab::testbed::vip::{VIP_V4, VipNetwork};
+use crate::lab::testbed::{Cluster, Deadline, SHARED_PORT, networks_possible, proxies, takeover};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -15,6 +16,8 @@ const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(30);
 pub(super) enum Through {
     /// A PgBouncer in transaction pooling that the daemons redirect.
     Pgbouncer,
+    /// A virtual address. The members and the client get network namespaces, which requires root.
+    Vip,
 }
 
 impl Through {
@@ -23,6 +26,7 @@ impl Through {
     const fn facts(self) -> (&'static str, &'static str, f64) {
         match self {
             Self::Pgbouncer => ("pgbouncer", "through PgBouncer", 50.0),
+            Self::Vip => ("vip", "through the virtual address", 50.0),
         }
     }
 
@@ -34,8 +38,25 @@ impl Through {
                 let proxy = proxies::pgbouncer(&cluster, cluster.node(&primary))?;
                 fail_over(&cluster, &primary, &[application::conninfo("127.0.0.1", proxy.port)], clients)
             }
+            Self::Vip => through_vip(bench, clients),
         }
     }
+}
+
+fn through_vip(bench: &Bench, clients: u16) -> anyhow::Result<Seen> {
+    anyhow::ensure!(
+        networks_possible(),
+        "--through vip needs network namespaces: run it as root, with iproute2 installed"
+    );
+    let cluster = bench.builder(clients).vip(VIP_V4).build()?;
+    let network = VipNetwork::start(&cluster)?;
+    let primary =
+        cluster.wait_healthy(Deadline::secs(super::HEALTHY_WITHIN_SECS))?.primary.unwrap_or_default();
+    let (old, address) = (cluster.node(&primary), VIP_V4.split('/').next().unwrap_or_default());
+    network.wait_held(&primary, address, Deadline::after(TAKEN_OVER_WITHIN))?;
+    takeover::prepare(&cluster, old)?;
+    let conninfos = [application::conninfo(address, SHARED_PORT)];
+    Ok(network.on_client(|| application::measure(old, &conninfos, clients, TAKEN_OVER_WITHIN))?)
 }
 
 fn fail_over(cluster: &Cluster, primary: &str, conninfos: &[String], clients: u16) -> anyhow::Result<Seen> {

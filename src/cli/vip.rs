@@ -1,0 +1,50 @@
+//! `pgfo vip`: holds the virtual address while this member is the primary. Also the option of `pgfo init` that configures it.
+
+use super::{Target, load, pipe};
+use crate::config::{Config, Vip, VipAddress};
+use crate::exit::{Exit, Refusal};
+use crate::set_up::files::CONFIG;
+use std::io::Write as _;
+
+/// Arguments of `pgfo vip`.
+#[derive(clap::Args, Debug)]
+pub struct VipArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Prints the virtual address and exits. Exits with 1 if this member has none, which makes systemd skip the unit.
+    #[arg(long)]
+    check: bool,
+}
+
+/// Runs until it is stopped.
+pub fn run(args: &VipArgs) -> anyhow::Result<Exit> {
+    let config = load(&args.target.config)?;
+    match config.active_vip() {
+        Some(vip) if args.check => writeln!(pipe::stdout(), "{}", vip.address)?,
+        Some(_) => crate::vip::run(config, &args.target.config)?,
+        None => {
+            let why = if config.vip.is_some() { "it is a witness" } else { "[vip] is not configured" };
+            writeln!(pipe::stdout(), "{} holds no virtual address, because {why}", config.node.name)?;
+            return Ok(Exit::Degraded);
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+/// Refuses an address for a new cluster that this host could not serve, or that contradicts the existing configuration.
+pub(super) fn require_usable(address: VipAddress, existing: Option<&Config>) -> Result<(), Refusal> {
+    if let Some(existing) = existing {
+        return match existing.vip.as_ref().is_some_and(|vip| vip.address == address) {
+            true => Ok(()),
+            false => Err(Refusal::refused(format!(
+                "{CONFIG} already exists: set `address = \"{address}\"` in its section [vip], and run `systemctl reload pgfo`"
+            ))),
+        };
+    }
+    match crate::vip::obstacles(&Vip { address, interface: None })?.first() {
+        None => Ok(()),
+        Some(problem) => {
+            Err(Refusal::refused(format!("--vip {address}: {}; {}", problem.what, problem.remedy)))
+        }
+    }
+}

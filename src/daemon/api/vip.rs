@@ -1,0 +1,28 @@
+//! The settings of the virtual address, as the daemon publishes them.
+
+use crate::config::Config;
+use crate::set_up::network::server_of;
+use serde::{Deserialize, Serialize};
+
+/// The settings that a daemon has loaded. `pgfo vip` reads the configuration file again when they differ from its own. It never
+/// takes an address from the daemon, because the daemon's user has no right to configure the network.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VipSettings {
+    pub address: String,
+    pub interface: Option<String>,
+    /// The TCP port of this member's PostgreSQL, if its connection string has one.
+    pub port: Option<u16>,
+}
+
+impl VipSettings {
+    /// Returns `None` without `[vip]`, and on a witness.
+    pub fn of(config: &Config) -> Option<Self> {
+        let vip = config.active_vip()?;
+        let server = config.this_member().conninfo.as_ref().and_then(|conninfo| server_of(conninfo.expose()));
+        Some(Self {
+            address: vip.address.to_string(),
+            interface: vip.interface.clone(),
+            port: server.map(|(_, port)| port),
+        })
+    }
+}

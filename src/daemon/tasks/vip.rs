@@ -1,0 +1,45 @@
+//! Starts `pgfo-vip.service` when a reload adds `[vip]`, and reports the problems of its process. The daemon cannot start that
+//! process itself, because it lacks the capabilities.
+
+use crate::actors::TaskFindings;
+use crate::config::Config;
+use crate::control::{Subscriber, SubscriberProblem};
+use crate::daemon::health::vip::CHECK;
+use crate::daemon::routing::Publisher;
+use crate::daemon::subscribers::Expected;
+use crate::set_up::systemd;
+use slog::{Logger, warn};
+
+/// `pgfo.service` sets this variable to a file. `pgfo-vip.path` starts the unit whenever that file is written.
+const TRIGGER_VARIABLE: &str = "PGFO_VIP_TRIGGER";
+
+pub(crate) async fn watch(publisher: Publisher, findings: TaskFindings, logger: Logger) {
+    let trigger = std::env::var_os(TRIGGER_VARIABLE).filter(|_| systemd::runs_this_process());
+    let problem = |state: &str| SubscriberProblem {
+        what: format!("`pgfo vip` {state}, so this member cannot hold the virtual address"),
+        remedy: match trigger {
+            Some(_) => "run `systemctl restart pgfo-vip` there; `journalctl -u pgfo-vip` shows its log",
+            None => {
+                "start it again, as /usr/share/doc/pgfo/connecting.md describes for hosts without systemd"
+            }
+        }
+        .to_owned(),
+    };
+    let expected = Expected {
+        subscriber: Subscriber::Vip,
+        check: CHECK,
+        is_configured: |config: &Config| config.active_vip().is_some(),
+        missing: problem("is not running"),
+        silent: problem("hangs"),
+    };
+    let starting = async {
+        let (Some(trigger), mut config) = (&trigger, publisher.config.clone()) else { return };
+        while config.changed().await.is_ok() {
+            let is_configured = config.borrow().active_vip().is_some();
+            if is_configured && let Err(why) = tokio::fs::write(trigger, "").await {
+                warn!(logger, "could not ask systemd to start pgfo-vip.service"; "why" => %why);
+            }
+        }
+    };
+    tokio::join!(expected.watch(publisher.config.clone(), publisher.subscribers.clone(), findings), starting);
+}

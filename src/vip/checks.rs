@@ -1,0 +1,165 @@
+//! Checks in advance whether this member could serve the virtual address.
+
+use super::frames::{Mac, mac_text};
+use super::holder::log;
+use super::link;
+use super::monitor::Observed;
+use crate::config::Vip;
+use crate::control::SubscriberProblem;
+use crate::daemon::api::vip::VipSettings;
+use crate::journal::Priority;
+use crate::subscription::LocalRole;
+use rustix::thread::{CapabilitySet, capabilities, capability_is_in_ambient_set};
+use std::convert::Infallible;
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader};
+use std::net::IpAddr;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+/// The interval between the checks while there is no problem and nothing changes.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// The interval between the checks while there is a problem.
+const TICK: Duration = Duration::from_secs(1);
+/// A former primary can answer for a moment after a failover, so another holder is reported after so many answers in a row.
+const ANSWERS_REPORTED: u32 = 2;
+
+pub(super) struct Checks<'a> {
+    pub(super) vip: &'a Vip,
+    pub(super) settings: &'a VipSettings,
+    pub(super) role: watch::Receiver<LocalRole>,
+    pub(super) observed: watch::Receiver<Observed>,
+    pub(super) failure: watch::Receiver<Option<SubscriberProblem>>,
+}
+
+impl Checks<'_> {
+    /// Keeps `reported` up to date.
+    pub(super) async fn run(&self, reported: &watch::Sender<Vec<SubscriberProblem>>) -> Infallible {
+        let (mut answers, mut checked) = (0, None);
+        loop {
+            let role = self.role.borrow().clone();
+            let state = (role.is_primary(), role.postgres_is_running(), self.known_problems(&role));
+            let is_settled = answers == 0 && reported.borrow().is_empty();
+            let is_recent = |(at, before): &(Instant, _)| at.elapsed() < INTERVAL && *before == state;
+            if !(is_settled && checked.as_ref().is_some_and(is_recent)) {
+                let mut problems = state.2.clone();
+                problems.extend(self.listening_problem(&role));
+                // Only the primary knows that every answer is a foreign one.
+                let foreign = if state.0 { self.foreign_holder().await } else { None };
+                answers = if foreign.is_some() { answers + 1 } else { 0 };
+                problems.extend(foreign.filter(|_| answers >= ANSWERS_REPORTED));
+                reported.send_if_modified(|before| {
+                    for new in problems.iter().filter(|it| !before.contains(it)) {
+                        log(Priority::Warning, &format!("{}; {}", new.what, new.remedy));
+                    }
+                    std::mem::replace(before, problems) != *before
+                });
+                checked = Some((Instant::now(), state));
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    /// Returns the problems that cost nothing to find.
+    fn known_problems(&self, role: &LocalRole) -> Vec<SubscriberProblem> {
+        let mut problems = match &*self.observed.borrow() {
+            Ok(host) => host.problems(self.vip),
+            Err(problem) => vec![problem.clone()],
+        };
+        problems.extend(missing_capabilities().or_else(|| self.failure.borrow().clone()));
+        if role.is_connected() && role.routing().is_some_and(|it| it.vip.as_ref() != Some(self.settings)) {
+            problems.push(SubscriberProblem {
+                what: format!(
+                    "`pgfo vip` serves {}, but the daemon has loaded other settings",
+                    self.settings.address
+                ),
+                remedy: "run `systemctl reload pgfo`".to_owned(),
+            });
+        }
+        problems
+    }
+
+    async fn foreign_holder(&self) -> Option<SubscriberProblem> {
+        let host = self.observed.borrow().clone().ok()?;
+        let address = self.vip.address;
+        // Without a usable interface and the capabilities, there is another problem already.
+        let interface = host.chosen(self.vip).ok().filter(|_| host.problems(self.vip).is_empty())?;
+        match link::other_holder(&host, interface, address).await {
+            Ok(found) => found.map(|mac| foreign_holder(address.ip, mac)),
+            Err(why) => missing_capabilities().is_none().then(|| SubscriberProblem {
+                what: format!("could not send a probe for the virtual address {}: {why:#}", address.ip),
+                remedy: "allow packet sockets for `pgfo vip`, which needs them to announce the address"
+                    .to_owned(),
+            }),
+        }
+    }
+
+    /// Asks the kernel where PostgreSQL listens. `listen_addresses` does not show that: PostgreSQL skips an address that the host did
+    /// not have at its start.
+    fn listening_problem(&self, role: &LocalRole) -> Option<SubscriberProblem> {
+        let (ip, port) = (self.vip.address.ip, self.settings.port.filter(|_| role.postgres_is_running())?);
+        let covers = |it: &IpAddr| *it == ip || it.is_unspecified() && it.is_ipv4() == ip.is_ipv4();
+        match listeners(port) {
+            // An instance that is starting or stopping listens nowhere.
+            Ok(found) if found.is_empty() || found.iter().any(covers) => None,
+            Ok(_) => Some(SubscriberProblem {
+                what: format!("PostgreSQL does not listen on the virtual address {ip}"),
+                remedy: "set listen_addresses = '*', and run `pgfo restart` for this member".to_owned(),
+            }),
+            Err(why) => Some(SubscriberProblem {
+                what: format!("could not check that PostgreSQL listens on the virtual address {ip}: {why}"),
+                remedy: "let `pgfo vip` read /proc/net".to_owned(),
+            }),
+        }
+    }
+}
+
+pub(super) fn foreign_holder(ip: IpAddr, mac: Mac) -> SubscriberProblem {
+    SubscriberProblem {
+        what: format!("another host, with the MAC address {}, answers for the virtual address {ip}", mac_text(mac)),
+        remedy: "remove the address from that host and stop any keepalived or vip-manager that sets it, or choose another \
+                 vip.address"
+            .to_owned(),
+    }
+}
+
+/// `ip` is another program, so it inherits `CAP_NET_ADMIN` only from root or through the ambient set.
+fn missing_capabilities() -> Option<SubscriberProblem> {
+    let has = |needed| capabilities(None).is_ok_and(|sets| sets.effective.contains(needed));
+    let is_inherited = rustix::process::geteuid().is_root()
+        || capability_is_in_ambient_set(CapabilitySet::NET_ADMIN) == Ok(true);
+    (!(has(CapabilitySet::NET_ADMIN | CapabilitySet::NET_RAW) && is_inherited)).then(|| SubscriberProblem {
+        what: "`pgfo vip` lacks the capabilities CAP_NET_ADMIN and CAP_NET_RAW, so it cannot add the virtual address"
+            .to_owned(),
+        remedy: "run it as pgfo-vip.service without an override of AmbientCapabilities=; a container must have both \
+                 capabilities too"
+            .to_owned(),
+    })
+}
+
+/// Returns the addresses on which a process listens on a TCP port.
+fn listeners(port: u16) -> io::Result<Vec<IpAddr>> {
+    let mut found = Vec::new();
+    for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
+        // A kernel without IPv6 lacks the second table.
+        let Some(file) = crate::os::if_there(File::open(table))? else { continue };
+        // The listening sockets come first, and a busy server has thousands of others.
+        for line in BufReader::new(file).lines().skip(1) {
+            let Some((ip, listens_on)) = listener(&line?) else { break };
+            found.extend((listens_on == port).then_some(ip));
+        }
+    }
+    Ok(found)
+}
+
+/// Parses a line of the kernel's table, if it describes a listening socket. The address is a sequence of words in the host's byte order.
+fn listener(line: &str) -> Option<(IpAddr, u16)> {
+    let [_, local, _, "0A", ..] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
+    let (address, port) = local.split_once(':')?;
+    let word = |at: usize| Some(u32::from_str_radix(address.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    let bytes = (0..address.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
+    let ip = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+    let ip = ip.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;
+    Some((ip, u16::from_str_radix(port, 16).ok()?))
+}

@@ -1,0 +1,72 @@
+//! The virtual address with IPv6, in network namespaces. The tests on hosts cover IPv4 and systemd.
+
+use pgfo::lab::testbed::vip::{CLIENT, VIP_V6, VipNetwork};
+use pgfo::lab::testbed::{Cluster, Deadline, SHARED_PORT, application, networks_possible, takeover};
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+const ADDRESS: &str = "fd77::200";
+
+#[test]
+fn an_ipv6_address_moves_at_once_and_its_former_holder_refuses_clients() {
+    if !networks_possible() {
+        assert!(
+            std::env::var_os("PGFO_WITHOUT_NETWORKS").is_some(),
+            "run as root, or set PGFO_WITHOUT_NETWORKS=1"
+        );
+        return;
+    }
+    let cluster = Cluster::builder().pgfo(env!("CARGO_BIN_EXE_pgfo")).vip(VIP_V6).build().unwrap();
+    let network = VipNetwork::start(&cluster).unwrap();
+    let ip = |host: &str, arguments: &str| network.ip(host, arguments).unwrap();
+    let holds = |node: &str| !ip(node, &format!("address show to {ADDRESS}")).is_empty();
+    let soon = || Deadline::secs(60);
+    let old = cluster.node(&cluster.wait_healthy(soon()).unwrap().primary.unwrap());
+    network.wait_held(old.name(), ADDRESS, soon()).unwrap();
+    assert!(ip(old.name(), "route get fd77::250").contains("src fd77::130"));
+
+    // A network manager removes the address, and another host starts to use it.
+    ip(old.name(), &format!("address delete {ADDRESS}/128 dev {CLIENT}"));
+    network.wait_held(old.name(), ADDRESS, soon()).unwrap();
+    ip(CLIENT, &format!("address add {ADDRESS}/64 dev {CLIENT} nodad"));
+    let reported = || {
+        let status = cluster.node("node2").pgfo(&["status", "--json"], Duration::from_secs(20)).unwrap();
+        let status = String::from_utf8_lossy(&status.stdout).into_owned();
+        if status.contains("02:77:00:00:00:01") && status.contains("vip-fails") {
+            Ok(())
+        } else {
+            Err(status)
+        }
+    };
+    cluster.wait_until("the other holder to be reported", soon(), reported).unwrap();
+    ip(CLIENT, &format!("address delete {ADDRESS}/64 dev {CLIENT}"));
+    cluster.wait_healthy(soon()).unwrap();
+
+    // Without an advertisement, the client would keep the former holder's MAC address for much longer than this deadline.
+    ip(
+        CLIENT,
+        &format!("ntable change name ndisc_cache dev {CLIENT} base_reachable 600000 delay_probe 600000"),
+    );
+    takeover::prepare(&cluster, old).unwrap();
+    let conninfos = [application::conninfo(ADDRESS, SHARED_PORT)];
+    let seen =
+        network.on_client(|| application::measure(old, &conninfos, 0, Duration::from_secs(30))).unwrap();
+    println!("{seen:?}\n{}", network.output());
+    let new = cluster.wait_primary(Some(old.name()), soon()).unwrap();
+    let holders: Vec<&str> =
+        cluster.data_nodes().map(|node| node.name()).filter(|node| holds(node)).collect();
+    assert_eq!(holders, [new.name()]);
+
+    // No member can take over, so the client keeps sending to a host that lacks the address.
+    for other in cluster.data_nodes().filter(|node| node.name() != new.name()) {
+        other.freeze_daemon().unwrap();
+    }
+    new.kill_postmaster().unwrap();
+    let is_removed = || if holds(new.name()) { Err(network.output()) } else { Ok(()) };
+    cluster.wait_until("the address to be removed", soon(), is_removed).unwrap();
+    let server = SocketAddr::new(ADDRESS.parse().unwrap(), SHARED_PORT);
+    let attempt =
+        network.on_client(|| Ok(TcpStream::connect_timeout(&server, Duration::from_secs(3)))).unwrap();
+    assert_eq!(attempt.unwrap_err().kind(), ErrorKind::ConnectionRefused);
+}
