@@ -42,7 +42,7 @@ const TOOLS: [(&str, Tool); 4] = [
 /// `PGFO_TEST_TOOLS=haproxy,browser` selects some of the tools.
 #[test]
 fn tools_follow_a_failover() {
-    let cluster = &support::healthy(support::cluster_with_daemons().data(3));
+    let cluster = &support::healthy(support::cluster_with_daemons().data(3).http());
     let old = cluster.node("node1");
     let selected = std::env::var("PGFO_TEST_TOOLS").ok();
     let is_selected =
