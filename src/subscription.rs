@@ -3,6 +3,7 @@
 
 use crate::control::{AsyncRequest, ClientError, ReplyPart, Request, Subscriber, SubscriberProblem};
 use crate::core::routing::{PrimaryCheck, PrimaryLease};
+use crate::daemon::api::member_state::KnownMember;
 use crate::daemon::api::routing::Routing;
 use crate::daemon::last_role;
 use crate::guard::procs::{self, Watched};
@@ -28,6 +29,8 @@ pub struct LocalRole {
     check: PrimaryCheck<Postmaster>,
     /// The last item from the daemon.
     routing: Option<Routing>,
+    #[serde(default)]
+    member: KnownMember,
     /// The process of the check's postmaster.
     #[serde(skip)]
     process: Option<Arc<Watched>>,
@@ -80,12 +83,20 @@ impl LocalRole {
         self.routing.as_ref()
     }
 
+    /// Returns what is known about this member and its PostgreSQL instance, apart from its lease.
+    pub const fn member(&self) -> &KnownMember {
+        &self.member
+    }
+
     /// Returns whether the subscription is open.
     pub const fn is_connected(&self) -> bool {
         self.is_connected
     }
 
-    fn update(&mut self, routing: Routing) {
+    fn update(&mut self, mut routing: Routing) {
+        if let Some(member) = routing.member.take() {
+            self.member.update(member, routing.published_at);
+        }
         self.check.update(routing.route, routing.postmaster);
         self.routing = Some(routing);
         self.is_connected = true;

@@ -155,6 +155,10 @@ fn place(config: &Config, out: &mut Entries) {
     if let Some(listen) = config.node.listen {
         out.text("listen", &listen.to_string());
     }
+    if !config.node.tags.is_empty() {
+        out.applies = Applies::Live;
+        out.raw("tags", &super::tags::tags_table(&config.node.tags));
+    }
     out.section("[log]", Applies::NeedsRestart);
     out.path("directory", &config.log.directory);
     out.text("format", word_of(config.log.format));

@@ -20,6 +20,7 @@ mod resolve;
 mod schema;
 mod shadow;
 mod sharing;
+mod tags;
 mod units;
 mod validate;
 mod validate_times;
@@ -44,6 +45,7 @@ pub use schema::{
     Log, Node, Postgres, Rejoin, Replication, Tls,
 };
 pub use sharing::Sharing;
+pub use tags::{NO_LOAD_BALANCE, TAGS_MAX, TagValue, Tags, check_tag, tags_table};
 pub use units::{ByteCount, DURATION_MAX};
 pub use validate_times::LeaseTimes;
 pub use values::is_name;

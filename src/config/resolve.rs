@@ -99,6 +99,7 @@ fn node(mut section: Section<'_, '_>, cluster_name: &str) -> Node {
         name: section.required("name", values::name),
         run_directory: section.or("run_directory", values::path, below(RUN_DIRECTORY, cluster_name)),
         listen: section.optional("listen", values::listen),
+        tags: section.optional("tags", super::tags::read).unwrap_or_default(),
     }
 }
 

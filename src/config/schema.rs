@@ -8,6 +8,7 @@ use super::http::Http;
 use super::membership::Membership;
 use super::pooler::Pooler;
 use super::sharing::Sharing;
+use super::tags::Tags;
 use super::units::ByteCount;
 use super::vip::Vip;
 use super::words::{FailoverMode, FencingMode, Keep, LogFormat, LogLevel, RejoinMode, ReplicationMode};
@@ -75,6 +76,8 @@ pub struct Node {
     /// `listen`: the address on which this daemon listens, if it differs from the address that peers connect to, for example
     /// behind NAT or with published container ports. Default: the member's `address`.
     pub listen: Option<SocketAddr>,
+    /// `tags`: the labels by which the health checks select this member. Default: none.
+    pub tags: Tags,
 }
 
 /// `[log]`.

@@ -7,6 +7,7 @@ use crate::core::routing::Route;
 use crate::core::{BootNanos, MemberView};
 use crate::daemon::api::routing::Routing;
 use crate::daemon::api::vip::VipSettings;
+use crate::daemon::member_state::StateReader;
 use crate::guard::procs;
 use crate::guard::protocol::{Postmaster, ProcessId};
 use crate::postgres;
@@ -45,6 +46,7 @@ pub(crate) struct Publisher {
     pub(crate) reloads: watch::Sender<u64>,
     /// The last item that any subscriber received.
     pub(crate) last: watch::Sender<Option<Routing>>,
+    pub(crate) member: StateReader,
     pub(crate) logger: Logger,
 }
 
@@ -52,7 +54,7 @@ impl Publisher {
     /// Sends the role to one subscriber until it disconnects.
     pub(crate) async fn serve(&self, subscriber: Subscriber, reply: &Replier) {
         self.subscribers.send_modify(|all| all.entry(subscriber).or_default().subscriptions += 1);
-        let Err(ClientGone) = self.publish(reply).await;
+        let Err(ClientGone) = self.publish(subscriber, reply).await;
         self.subscribers.send_modify(|all| all.entry(subscriber).or_default().subscriptions -= 1);
     }
 
@@ -69,12 +71,17 @@ impl Publisher {
         self.last.borrow().clone().map(|last| Routing { route: Route::of(&self.view.borrow()), ..last })
     }
 
-    async fn publish(&self, reply: &Replier) -> Result<std::convert::Infallible, ClientGone> {
+    async fn publish(
+        &self,
+        subscriber: Subscriber,
+        reply: &Replier,
+    ) -> Result<std::convert::Infallible, ClientGone> {
         let mut records = self.records.subscribe();
         let mut reloads = self.reloads.subscribe();
         let mut config = self.config.clone();
         let mut vip = VipSettings::of(&config.borrow_and_update());
         let mut search = PostmasterSearch::default();
+        let mut reader = (subscriber == Subscriber::Http).then(|| self.member.clone());
         let mut sent: Option<Routing> = None;
         loop {
             let (mut routing, interval) = {
@@ -86,6 +93,7 @@ impl Publisher {
                     published_at: view.now,
                     reloads: *reloads.borrow(),
                     vip: vip.clone(),
+                    member: reader.as_mut().map(|reader| reader.read(&view)),
                 };
                 (routing, view.settings.heartbeat_interval)
             };
@@ -98,7 +106,10 @@ impl Publisher {
             if sent.as_ref() != Some(&routing) {
                 routing.published_at = now;
                 reply.item(json!(routing)).await?;
-                self.last.send_replace(Some(routing.clone()));
+                self.last.send_modify(|last| {
+                    let member = routing.member.clone().or_else(|| last.take()?.member);
+                    *last = Some(Routing { member, ..routing.clone() });
+                });
                 sent = Some(routing);
             }
             tokio::select! {

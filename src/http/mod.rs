@@ -5,6 +5,7 @@ mod authentication;
 mod connection;
 mod handover;
 mod listener;
+mod patroni;
 mod read_only;
 mod response;
 mod routes;
@@ -12,6 +13,7 @@ mod server;
 mod settings;
 mod slots;
 mod source;
+mod timeline_history;
 mod write_timeout;
 
 pub use connection::{CLIENT_TIMEOUT, REQUEST_BYTES_MAX};

@@ -1,5 +1,6 @@
 //! The data that the responses are built from.
 
+use super::timeline_history::LastHistory;
 use crate::config::Config;
 use crate::control::{AsyncRequest, CONTROL_SOCKET, Request};
 use crate::daemon::api::monitoring::Monitoring;
@@ -22,12 +23,18 @@ pub(super) struct Source {
     pub(super) config: Config,
     /// This member's role. Health checks read nothing else.
     pub(super) role: watch::Sender<LocalRole>,
+    pub(super) history: LastHistory,
     last_answer: Mutex<Option<(Instant, Answer)>>,
 }
 
 impl Source {
     pub(super) fn new(config: Config) -> Self {
-        Self { config, role: watch::Sender::default(), last_answer: Mutex::default() }
+        Self {
+            config,
+            role: watch::Sender::default(),
+            history: LastHistory::default(),
+            last_answer: Mutex::default(),
+        }
     }
 
     pub(super) fn control_socket(&self) -> PathBuf {

@@ -131,7 +131,7 @@ impl Draft {
         ));
         file.section("[cluster]").key("name", self.cluster.as_str());
         file.section("[node]").key("name", self.node.as_str());
-        let mut open = "";
+        let mut open = "node";
         for (section, key, value) in &self.settings {
             if open != *section {
                 file.section(&format!("[{section}]"));

@@ -8,6 +8,7 @@ mod nodes;
 mod patroni;
 mod patroni_keys;
 mod patroni_settings;
+mod patroni_tags;
 mod patroni_values;
 mod repmgr;
 mod repmgr_keys;

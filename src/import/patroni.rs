@@ -116,6 +116,8 @@ impl Patroni {
         };
         draft.cluster = self.name(&mut draft, "scope")?;
         draft.node = self.name(&mut draft, "name")?;
+        let no_load_balance = self.switch(&mut draft, "tags.noloadbalance") == Some(true);
+        super::patroni_tags::import(&self.settings, no_load_balance, &mut draft);
         if let Some(level) = self.settings.text("log.level").and_then(log_level) {
             draft.set("log", "level", level);
         }

@@ -162,7 +162,7 @@ const KEYS: &[(&str, &str)] = &[
     ("tags.nosync", SYNCHRONOUS_TUNING),
     ("tags.sync_priority", SYNCHRONOUS_TUNING),
     ("tags.nostream", NO_STREAM),
-    ("tags.noloadbalance", API),
+    ("tags.noloadbalance", TAKEN),
     ("tags.clonefrom", REPLICAS),
     (
         "tags.replicatefrom",
@@ -175,6 +175,11 @@ const KEYS: &[(&str, &str)] = &[
 pub(super) fn import_note(place: SourceLocation, path: &str) -> Option<Note> {
     let what = text_of_note(path)?;
     Some(Note { safety: SAFETY.contains(&what.as_str()), ..Note::new(place, path, what) })
+}
+
+/// Returns whether the setting has a meaning for Patroni itself.
+pub(super) fn is_listed(path: &str) -> bool {
+    KEYS.iter().any(|(name, _)| *name == path)
 }
 
 fn text_of_note(path: &str) -> Option<String> {
@@ -190,7 +195,10 @@ fn text_of_note(path: &str) -> Option<String> {
     if let Some((_, what)) = KEYS.iter().find(|(name, _)| *name == path) {
         return (*what != TAKEN).then(|| (*what).to_owned());
     }
-    // Tags and replica creation methods can have any name.
+    if path.starts_with("tags.") {
+        return None;
+    }
+    // Replica creation methods can have any name.
     let section = path.rfind('.').map_or("", |dot| &path[..=dot]);
     let others =
         KEYS.iter().filter_map(|(name, _)| name.strip_prefix(section)).filter(|name| !name.contains('.'));
@@ -219,6 +227,6 @@ mod tests {
         );
         assert!(text_of_note("etcd3").unwrap().contains("vote"));
         assert_eq!(text_of_note("postgresql.datadir").unwrap(), "no equivalent; did you mean data_dir?");
-        assert_eq!(text_of_note("tags.rack").unwrap(), "no equivalent");
+        assert_eq!(text_of_note("tags.rack"), None);
     }
 }

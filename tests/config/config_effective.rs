@@ -11,7 +11,7 @@ use std::path::Path;
 /// Every key that exists, none at its default, members not in the order of their names.
 pub(super) const EVERY_KEY: &str = r#"
 cluster = { name = "every" }
-node = { name = "b", run_directory = "/r", listen = "[::]:3" }
+node = { name = "b", run_directory = "/r", listen = "[::]:3", tags = { rack = "r1", noloadbalance = true } }
 log = { directory = "/l", level = "debug", format = "json", age_max = "36h", size_max = "512MB", incidents_max = 7, incidents_size_max = "33MB" }
 fencing = { mode = "daemon", reserve = "700ms" }
 lease = { duration = "1m 7s" }
@@ -160,6 +160,7 @@ fn each_key_is_noticed_by_diff() {
     let cases = [
         ("\"every\"", "\"other\"", "cluster.name", true),
         ("\"/r\"", "\"/r2\"", "node.run_directory", true),
+        ("\"r1\"", "\"r2\"", "node.tags", false),
         ("\"/l\"", "\"/l2\"", "log.directory", true),
         ("\"debug\"", "\"info\"", "log.level", false),
         ("\"json\"", "\"terminal\"", "log.format", true),

@@ -1,6 +1,7 @@
 //! What the daemon returns to monitors. It is read from memory, and contains no secret.
 
 use super::assessment::Assessment;
+use super::details::MemberInfo;
 use super::incidents::IncidentHistory;
 use super::status::StatusReport;
 use serde::{Deserialize, Serialize};
@@ -15,4 +16,7 @@ pub struct Monitoring {
     /// `None` until the daemon has read its incident files.
     #[serde(default)]
     pub incidents: Option<IncidentHistory>,
+    /// The addresses, upstreams and tags of the members.
+    #[serde(default)]
+    pub members: Vec<MemberInfo>,
 }

@@ -1,6 +1,7 @@
 //! What the daemon publishes for the processes that route clients. They outlive the daemon and may belong to another release, so new
 //! fields need a default.
 
+use super::member_state::MemberState;
 use super::vip::VipSettings;
 use crate::core::BootNanos;
 use crate::core::routing::Route;
@@ -21,4 +22,7 @@ pub struct Routing {
     /// The virtual address that the daemon has loaded.
     #[serde(default)]
     pub vip: Option<VipSettings>,
+    /// The state for the other health checks. Only the HTTP server receives it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub member: Option<MemberState>,
 }

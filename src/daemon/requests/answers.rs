@@ -16,6 +16,7 @@ use crate::daemon::api::handle::Daemon;
 use crate::daemon::api::monitoring::Monitoring;
 use crate::daemon::api::reload::ReloadRequest;
 use crate::daemon::calls::Calls;
+use crate::daemon::details::Collector;
 use crate::daemon::health::losses;
 use crate::daemon::incidents::Incidents;
 use crate::daemon::routing::Publisher;
@@ -36,6 +37,7 @@ pub(crate) struct Around {
     pub(crate) calls: Calls,
     pub(crate) incidents: Incidents,
     pub(crate) publisher: Publisher,
+    pub(crate) details: Collector,
     pub(crate) keys: watch::Receiver<KeyList>,
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) start_checks: StartChecks,
@@ -202,7 +204,8 @@ pub(crate) async fn answer(
                 actix::spawn(async move {
                     let incidents = around.incidents.history().await;
                     let (status, assessment) = around.api.assessed_status();
-                    end(reply, Ok(json!(Monitoring { status, assessment, incidents })));
+                    let members = around.details.members();
+                    end(reply, Ok(json!(Monitoring { status, assessment, incidents, members })));
                 });
             }
             Request::Events { .. } => end(reply, Ok(Value::Null)),

@@ -140,6 +140,7 @@ fn serve_control_socket(
         api,
         calls: parts.calls.clone(),
         publisher: parts.publisher.clone(),
+        details: parts.details.clone(),
         keys: parts.peers.keys(),
         config: parts.configured.subscribe(),
         start_checks: parts.start_checks.clone(),

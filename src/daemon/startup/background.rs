@@ -132,6 +132,7 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
     );
     spawn_vital("readiness checks", logger, checking);
     spawn_vital("comparison of the members", logger, parts.comparer.clone().run(logger.clone()));
+    spawn_vital("details of the members", logger, parts.details.clone().run(logger.clone()));
     spawn_vital("certificate monitor", logger, certificate::watch(parts.peers.clone(), logger.clone()));
     Ok(())
 }

@@ -14,6 +14,8 @@ pub(super) fn register(parts: &Parts) {
     parts.credentials.serve();
     parts.notices.serve(&parts.calls, parts.view.clone());
     crate::daemon::incidents::serve(&parts.calls, parts.log.clone());
+    parts.details.serve();
+    crate::daemon::timelines::serve(&parts.calls, parts.view.clone(), &parts.configured.borrow());
     crate::daemon::trial::serve(
         &parts.calls,
         parts.view.clone(),

@@ -16,8 +16,10 @@ use crate::daemon::calls::Calls;
 use crate::daemon::certificate::Peers;
 use crate::daemon::comparison::Comparer;
 use crate::daemon::credentials::{CredentialParts, Credentials, stored_keys};
+use crate::daemon::details::Collector;
 use crate::daemon::health::rejoin::Rejoins;
 use crate::daemon::listen::Listening;
+use crate::daemon::member_state::StateReader;
 use crate::daemon::record_log::new_record_logger;
 use crate::daemon::requests::feed::RequestFeed;
 use crate::daemon::routing::Publisher;
@@ -67,6 +69,7 @@ pub(super) struct Parts {
     pub(super) start_checks: StartChecks,
     pub(super) request_feed: RequestFeed,
     pub(super) publisher: Publisher,
+    pub(super) details: Collector,
     /// Starts a round of readiness checks early.
     pub(super) check_now: Arc<Notify>,
     pub(super) reloads: mpsc::Sender<ReloadRequest>,
@@ -181,17 +184,6 @@ impl Parts {
                 request_feed.clone(),
             ),
         };
-        let configured = watch::Sender::new(config.clone());
-        let publisher = Publisher {
-            view: view.clone(),
-            config: configured.subscribe(),
-            records: request_feed.records.clone(),
-            data_dir: config.postgres.as_ref().map(|postgres| postgres.data_directory.clone()),
-            subscribers: watch::Sender::default(),
-            reloads: watch::Sender::default(),
-            last: watch::Sender::default(),
-            logger: logger.clone(),
-        };
         let mut started = None;
         let sequencer = Sequencer::start(sequencer_config, |address| {
             let (prober, operator) = io_actors.start(&address, &peers, logger);
@@ -214,6 +206,7 @@ impl Parts {
         }
 
         let calls = Calls::new(config.membership.me(), peers.clone());
+        let configured = watch::Sender::new(config.clone());
         let readiness = watch::Sender::new(settings::readiness_config(config)?);
         let credentials = Credentials::new(CredentialParts {
             config: configured.subscribe(),
@@ -223,7 +216,20 @@ impl Parts {
             readiness: readiness.clone(),
             logger: logger.clone(),
         });
+        let details = Collector::new(calls.clone(), view.clone(), configured.subscribe());
+        let publisher = Publisher {
+            view: view.clone(),
+            records: request_feed.records.clone(),
+            data_dir: config.postgres.as_ref().map(|postgres| postgres.data_directory.clone()),
+            subscribers: watch::Sender::default(),
+            reloads: watch::Sender::default(),
+            last: watch::Sender::default(),
+            config: configured.subscribe(),
+            member: StateReader::new(configured.subscribe(), details.clone(), rejoins.clone()),
+            logger: logger.clone(),
+        };
         let parts = Self {
+            details,
             comparer: Comparer::new(calls.clone(), view.clone()),
             path,
             logger: logger.clone(),

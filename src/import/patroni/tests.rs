@@ -83,7 +83,6 @@ fn what_differs_is_reported_with_its_line() {
         ("postgresql.authentication.superuser.password", "Some(22) the password was not copied"),
         ("postgresql.authentication.replication", "Some(24) not copied"),
         ("postgresql.parameters", "Some(25) not copied"),
-        ("tags.rack", "Some(29) no equivalent"),
     ] {
         assert!(imported.said(key).contains(says), "{key}: {}", imported.said(key));
     }
@@ -108,6 +107,24 @@ fn alone_it_shows_how_to_add_the_others() {
         config.membership.members()[1].conninfo.as_ref().unwrap().expose().split(' ').next(),
         Some("host=10.0.0.2")
     );
+}
+
+#[test]
+fn tags_keep_the_values_that_health_checks_match() {
+    let tags = "rack: b\n  noloadbalance: yes\n  ssd: Off\n  weight: 0x10\n  zone: '01'\n  v: 1.5\n  disks: [a]\n  \
+         no_failover: true\n  clonefrom: true";
+    let imported = import(&FILE.replace("rack: b", tags), &[]).unwrap();
+    assert_eq!(
+        crate::config::tags_table(&imported.parsed().node.tags).to_string(),
+        r#"{ noloadbalance = true, rack = "b", ssd = false, v = "1.5", weight = 16, zone = "01" }"#
+    );
+    for (key, says) in
+        [("tags.disks", "not copied"), ("tags.no_failover", "not copied"), ("tags.clonefrom", "not needed")]
+    {
+        assert!(imported.said(key).contains(says), "{key}: {}", imported.said(key));
+    }
+    let none = import(&FILE.replace("rack: b", "noloadbalance: false"), &[]).unwrap();
+    assert!(!none.config.contains("tags"), "{}", none.config);
 }
 
 #[test]

@@ -1,0 +1,66 @@
+//! Decides whether a standby is synchronous. This is the only place that does, for the health checks, `/cluster` and the metrics.
+
+use crate::daemon::api::details::{SyncRole, WalSender};
+
+/// What identifies a standby in the primary's `pg_stat_replication`.
+pub(super) struct Standby<'a> {
+    pub(super) application_name: &'a str,
+    pub(super) slot: Option<&'a str>,
+    pub(super) host: Option<&'a str>,
+}
+
+/// Returns the role that the primary gives to a standby that streams directly from it. Several standbys may have the same name, as they
+/// do by default. The standby is then synchronous only if all the rows that could be its own agree.
+pub(super) fn sync_role(senders: &[WalSender], standby: &Standby<'_>) -> SyncRole {
+    let mut rows: Vec<&WalSender> = senders
+        .iter()
+        .filter(|row| row.application_name.as_deref() == Some(standby.application_name))
+        .filter(|row| standby.slot.is_none() || row.slot.as_deref() == standby.slot)
+        .collect();
+    let has_address =
+        |row: &&WalSender| row.client_addr.is_some() && row.client_addr.as_deref() == standby.host;
+    if rows.iter().any(has_address) {
+        rows.retain(has_address);
+    }
+    let mut roles = rows.into_iter().map(|row| match (row.state.as_deref(), row.sync_state.as_deref()) {
+        (Some("streaming"), Some("sync")) => SyncRole::Sync,
+        (Some("streaming"), Some("quorum")) => SyncRole::Quorum,
+        _ => SyncRole::Async,
+    });
+    roles.next().filter(|first| roles.all(|role| role == *first)).unwrap_or(SyncRole::Async)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_standby_is_synchronous_only_if_its_own_row_says_so() {
+        let row = |name: &str, address: &str, slot: Option<&str>, state: &str, sync: &str| WalSender {
+            application_name: Some(name.to_owned()),
+            client_addr: Some(address.to_owned()),
+            slot: slot.map(str::to_owned),
+            state: Some(state.to_owned()),
+            sync_state: Some(sync.to_owned()),
+            ..WalSender::default()
+        };
+        let senders = [
+            row("a", "10.0.0.9", None, "streaming", "quorum"),
+            row("b", "10.0.0.9", None, "catchup", "quorum"),
+            row("15/main", "10.0.0.3", Some("c"), "streaming", "sync"),
+            row("15/main", "10.0.0.4", Some("d"), "streaming", "potential"),
+        ];
+        for (application_name, slot, host, expected) in [
+            ("a", None, "10.0.0.1", SyncRole::Quorum),
+            ("b", None, "10.0.0.2", SyncRole::Async),
+            ("absent", None, "10.0.0.3", SyncRole::Async),
+            ("15/main", Some("c"), "db3", SyncRole::Sync),
+            ("15/main", None, "10.0.0.3", SyncRole::Sync),
+            ("15/main", None, "10.0.0.4", SyncRole::Async),
+            ("15/main", None, "db3", SyncRole::Async),
+        ] {
+            let standby = Standby { application_name, slot, host: Some(host) };
+            assert_eq!(sync_role(&senders, &standby), expected, "{application_name} on {host}");
+        }
+    }
+}

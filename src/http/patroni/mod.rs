@@ -1,0 +1,60 @@
+//! Patroni's REST API, read-only: the health checks, `/patroni`, `/cluster`, `/history`, `/config` and the `patroni_*` series.
+
+mod checks;
+mod cluster;
+mod member;
+mod series;
+mod status;
+mod time;
+
+use super::response::{self, Response};
+use super::source::Source;
+use checks::{Check, Query};
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+use member::Member;
+use serde_json::Value;
+
+/// Returns whether the path is a health check, which needs no authentication.
+pub(super) fn is_health_check(path: &str) -> bool {
+    Check::of(path).is_some()
+}
+
+/// Returns the `patroni_*` series in Prometheus's text format. Like the health checks, they do not need the daemon.
+pub(super) fn metrics(source: &Source) -> String {
+    series::text(&member(source))
+}
+
+/// Answers the request if its path is one of Patroni's.
+pub(super) async fn respond(source: &Source, request: &Parts) -> Option<Response> {
+    let path = request.uri.path();
+    if let Some(check) = Check::of(path) {
+        let member = member(source);
+        let passes = check.passes(&member, &Query::parse(request.uri.query().unwrap_or_default()));
+        let code = if passes { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        return Some(match request.method == Method::GET && check.has_body() {
+            true => response::json(code, &status::body(&member)),
+            false => response::complete(code, "text/plain", ""),
+        });
+    }
+    let is_paused = || member(source).known.is_paused;
+    let body: Result<Value, String> = match path.strip_suffix('/').unwrap_or(path) {
+        "/patroni" => Ok(status::body(&member(source))),
+        "/cluster" => source.monitoring().await.and_then(|it| cluster::members(&it, is_paused())),
+        "/config" => source.monitoring().await.and_then(|it| cluster::config(&it)),
+        "/history" => {
+            let history = source.history.get(&source.control_socket(), &source.config.node.name).await;
+            history.map(|history| history.iter().map(cluster::history_row).collect())
+        }
+        _ => return None,
+    };
+    Some(match body {
+        Ok(body) => response::json(StatusCode::OK, &body),
+        Err(why) if path.starts_with("/config") => response::text(StatusCode::BAD_GATEWAY, &why),
+        Err(why) => response::text(StatusCode::SERVICE_UNAVAILABLE, &why),
+    })
+}
+
+fn member(source: &Source) -> Member {
+    Member::now(&source.config, &source.role.borrow())
+}
