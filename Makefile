@@ -23,9 +23,10 @@ rpm: ## Builds the RPM package and prints its path. This takes several minutes.
 check: lint ## Runs `make lint` and all tests that need no PostgreSQL cluster.
 	@CARGO="$(CARGO)" scripts/test --without-postgres
 
-lint: ## Checks the formatting, and runs shellcheck and clippy.
+lint: ## Checks the formatting, and runs shellcheck, eslint and clippy.
 	$(CARGO) fmt --all --check
 	grep -rlE --exclude='*.rs' '^#!.*[/ ](ba)?sh$$' .ci dist scripts tests | xargs shellcheck
+	NODE_PATH=/usr/share/nodejs eslint --format unix --max-warnings 0 src/http/pages/assets
 	$(CARGO) clippy --workspace --all-targets --all-features --locked -- -D warnings
 
 test: ## Runs all tests. The tests that use PostgreSQL need `make setup` first.

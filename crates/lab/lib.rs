@@ -7,6 +7,7 @@ use pgfo_cli::cli;
 use pgfo_config::config;
 use pgfo_core::{core, events};
 use pgfo_daemon::exit;
+use pgfo_http::http;
 use pgfo_log::{analysis, detection, log};
 use pgfo_postgres::postgres;
 use pgfo_simulator::simulator;

@@ -5,6 +5,7 @@ use crate::control::{CONTROL_SOCKET, Client, ClientError, Request};
 use crate::daemon::api::call::{Call, CallError};
 use crate::exit::Refusal;
 use anyhow::Context as _;
+use std::path::Path;
 use std::time::Duration;
 
 /// How much longer than the call itself the local daemon may take to respond.
@@ -20,14 +21,23 @@ pub fn call<C: Call>(
     call: &C,
     within: Duration,
 ) -> Result<Result<C::Reply, CallError>, Refusal> {
+    call_at(&config.node.run_directory.join(CONTROL_SOCKET), member, call, within)
+}
+
+/// Like [`call`], through the daemon at this control socket.
+pub(super) fn call_at<C: Call>(
+    socket: &Path,
+    member: &str,
+    call: &C,
+    within: Duration,
+) -> Result<Result<C::Reply, CallError>, Refusal> {
     let request = Request::Call {
         member: member.to_owned(),
         name: C::NAME.to_owned(),
         body: serde_json::to_value(call).context("could not encode the request")?,
         timeout_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX),
     };
-    let socket = config.node.run_directory.join(CONTROL_SOCKET);
-    match Client::connect_with(&socket, within + RELAY_TIME).and_then(|mut client| client.call(&request)) {
+    match Client::connect_with(socket, within + RELAY_TIME).and_then(|mut client| client.call(&request)) {
         Ok(reply) => Ok(serde_json::from_value(reply).context("could not read the daemon's reply")?),
         Err(ClientError::Refused(why)) if why.code == "bad-request" => Ok(Err(CallError::Unsupported)),
         Err(why) => Err(Refusal::from(&why)),

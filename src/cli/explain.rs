@@ -1,6 +1,7 @@
 //! `pgfo explain`: prints a report about a failover, or about a failover that did not happen, from the log of one member or of
 //! all members. It audits the logs first, and must always warn before it uses a damaged or diverged log.
 
+pub(super) mod html;
 mod text;
 
 pub use text::reservations;
@@ -35,6 +36,9 @@ pub struct ExplainArgs {
     /// Print the report as JSON.
     #[arg(long)]
     pub json: bool,
+    /// Write the report as one self-contained HTML file, or to standard output if FILE is `-`.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "list"])]
+    pub html: Option<PathBuf>,
     /// Report every incident instead of only the latest one.
     #[arg(long, conflicts_with_all = ["at", "term", "list"])]
     pub all: bool,
@@ -140,8 +144,18 @@ pub fn run_to(args: &ExplainArgs, out: &mut impl Write, err: &mut impl Write) ->
         return Ok(Exit::Usage);
     }
     let exit = worst_of(&logs);
-    let written =
-        if args.json { json(&logs, &pages, exit, out) } else { print(args, &logs, &pages, count, out) };
+    let written = match &args.html {
+        Some(path) if path.as_os_str() == "-" => {
+            out.write_all(html::document(&logs, &found, &pages, &[])?.as_bytes())
+        }
+        Some(path) => {
+            html::write(path, &html::document(&logs, &found, &pages, &[])?)?;
+            text::reservations(&logs, err)?;
+            writeln!(err, "wrote {}", path.display())
+        }
+        None if args.json => json(&logs, &pages, exit, out),
+        None => print(args, &logs, &pages, count, out),
+    };
     match written.and_then(|()| out.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
         Ok(()) | Err(_) => Ok(exit),

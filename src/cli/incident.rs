@@ -2,6 +2,7 @@
 //! change a log or overwrite a file.
 
 mod chosen;
+mod report;
 mod summarize;
 
 use crate::analysis::incidents::Choice;
@@ -42,6 +43,9 @@ enum Command {
     /// Summarizes the incidents in logs, for the daemon.
     #[command(hide = true)]
     Summarize(summarize::SummarizeArgs),
+    /// Prints the HTML report of an incident from the logs of all members, for the HTTP server.
+    #[command(hide = true)]
+    Report(report::ReportArgs),
 }
 
 #[derive(Args, Debug)]
@@ -107,6 +111,7 @@ pub fn run(args: &IncidentArgs) -> anyhow::Result<Exit> {
     match &args.command {
         Command::List(args) => list_all(args, &mut pipe::stdout()),
         Command::Summarize(args) => summarize::run(args, &mut pipe::stdout()),
+        Command::Report(args) => report::run(args, &mut pipe::stdout()),
         Command::Show(args) => show(args, &mut pipe::stdout()),
         Command::Export(args) => export(args, &mut pipe::stdout(), &mut anstream::stderr()),
     }

@@ -7,7 +7,7 @@ use super::response::{self, Body, Response};
 use super::slots::{Slot, Slots};
 use super::source::Source;
 use super::write_timeout::WriteTimeout;
-use super::{read_only, routes};
+use super::{pages, read_only, routes};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
@@ -118,7 +118,9 @@ async fn answer(shared: &Shared, request: Request<Incoming>, slot: &Slot) -> Res
         None if !is_read => {
             response::text(StatusCode::PAYLOAD_TOO_LARGE, "The body is too large or too slow.")
         }
-        None if routes::is_health_check(&request) => health_check(shared, &request).await,
+        None if routes::is_health_check(&request) => {
+            pages::lead_browser(&request, health_check(shared, &request).await)
+        }
         None => protected(shared, &request, slot).await,
     };
     if !is_read {

@@ -5,6 +5,7 @@ mod authentication;
 mod connection;
 mod handover;
 mod listener;
+mod pages;
 mod patroni;
 mod read_only;
 mod response;
@@ -17,5 +18,6 @@ mod timeline_history;
 mod write_timeout;
 
 pub use connection::{CLIENT_TIMEOUT, REQUEST_BYTES_MAX};
+pub use pages::demo;
 pub use server::run;
 pub use slots::{CONNECTIONS_MAX, STREAMS_MAX};

@@ -1,8 +1,8 @@
 //! Maps each path to its response.
 
-use super::patroni;
 use super::response::{self, Response};
 use super::source::Source;
+use super::{pages, patroni};
 use hyper::StatusCode;
 use hyper::http::request::Parts;
 use serde_json::json;
@@ -10,6 +10,9 @@ use std::rc::Rc;
 
 pub(super) async fn respond(source: &Rc<Source>, request: &Parts) -> Response {
     if let Some(response) = patroni::respond(source, request).await {
+        return response;
+    }
+    if let Some(response) = pages::respond(source, request).await {
         return response;
     }
     match request.uri.path() {

@@ -143,6 +143,7 @@ fn explain_and_what_if_take_incidents_as_they_take_logs() {
             logs: logs.to_vec(),
             config: None,
             json: false,
+            html: None,
             all: false,
             at: None,
             term: None,

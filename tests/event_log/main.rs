@@ -4,6 +4,7 @@ mod checkpoints;
 mod explain;
 mod explain_bounds;
 mod explain_clocks;
+mod explain_html;
 mod explain_old_primary;
 mod explain_outage;
 mod explain_planned;

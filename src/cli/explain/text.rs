@@ -139,7 +139,7 @@ fn lines(title: &str, lines: &[Line], out: &mut impl Write) -> io::Result<()> {
 }
 
 /// Formats a time relative to the first sign of failure.
-fn since(nanos: i64) -> String {
+pub(super) fn since(nanos: i64) -> String {
     if nanos < 0 { span(nanos) } else { format!("+{}", span(nanos)) }
 }
 

@@ -7,7 +7,7 @@ use crate::exit::Exit;
 use std::io::Write;
 use std::path::PathBuf;
 
-/// The nice value of an analysis that nobody waits for at a terminal.
+/// The nice value of an analysis in the background.
 const NICE: i32 = 10;
 
 #[derive(clap::Args, Debug)]

@@ -16,6 +16,7 @@ use super::styles::{BAD, BOLD, DIM, GOOD};
 use super::summary;
 use super::takeover_page::TakeoverPage;
 use super::wait::Deadline;
+use super::web::Web;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -41,6 +42,9 @@ pub struct DemoOptions {
     /// Keeps the members' directories, including the logs.
     #[arg(long)]
     pub keep: bool,
+    /// Shows the failovers on the live page: prints its address, waits for a browser, and slows the acts down.
+    #[arg(long)]
+    pub web: bool,
     /// Uses the PostgreSQL installation in this bin directory.
     #[arg(long, value_name = "DIR")]
     pub postgres_bin: Option<PathBuf>,
@@ -79,10 +83,14 @@ pub fn run_acts(
         .map_err(|e| DemoError::State(format!("could not find the pgfo executable: {e}")));
     let pgfo = options.pgfo.clone().map_or_else(|| own, Ok)?;
     let output = AudienceOutput { audience, verbose: options.verbose };
-    let stage = Stage { options, postgres, pgfo, acts: acts.len(), output };
+    let web = options.web.then(Web::start).transpose()?;
+    let stage = Stage { options, postgres, pgfo, acts: acts.len(), output, web };
     let reports = acts.iter().enumerate().map(|(index, act)| stage.play(index + 1, *act)).collect();
     let report = DemoReport::new(reports);
     stage.output.line(&report.verdict());
+    if let Some(web) = &stage.web {
+        web.end(&report.verdict());
+    }
     Ok(report)
 }
 
@@ -92,12 +100,17 @@ struct Stage<'a> {
     pgfo: PathBuf,
     acts: usize,
     output: AudienceOutput,
+    web: Option<Web>,
 }
 
 impl Stage<'_> {
     fn play(&self, number: usize, act: Act) -> ActReport {
         let mut report = ActReport::new(act);
-        self.output.line(&format!("{BOLD}Act {number} of {}: {}{BOLD:#}", self.acts, describe(act)));
+        let title = format!("Act {number} of {}: {}", self.acts, describe(act));
+        if let Some(web) = &self.web {
+            web.begin(&title);
+        }
+        self.output.line(&format!("{BOLD}{title}{BOLD:#}"));
         if let Err(error) = self.perform(act, &mut report) {
             report.error = Some(error.to_string());
             self.output.failure(&error.to_string());
@@ -127,11 +140,14 @@ impl Stage<'_> {
 
         let client = Client::start(&cluster, ClientOptions::default())?;
         client.wait_acks(UNDISTURBED_COMMITS, Deadline::secs(COMMITS_WITHIN_SECS))?;
+        let done = act.fault.describe(&old_name);
+        if let Some(web) = &self.web {
+            web.before_fault(&cluster, old, &done)?;
+        }
         let fault_time = SystemTime::now();
         let is_heard = self.output.audience.is_some();
         let narrator = is_heard.then(|| Narrator::start(&cluster, fault_time, self.output.clone()));
         let fault = Instant::now();
-        let done = act.fault.describe(&old_name);
         self.output.line(&match self.output.verbose {
             true => format!("  {DIM}+  0.000 s{DIM:#}  {BAD}{done}{BAD:#}"),
             false => format!("  {BAD}{done}{BAD:#}"),
@@ -157,6 +173,9 @@ impl Stage<'_> {
         report.primaries = cluster.writable_nodes().len();
         report.ended = outage.ended;
         drop(client);
+        if let Some(web) = &self.web {
+            web.after_failover(&cluster, new, report)?;
+        }
         self.audit(&cluster, new, report)?;
         if self.output.short().is_some() {
             let page = explain(&cluster, new, report, fault_time);
@@ -171,7 +190,10 @@ impl Stage<'_> {
             postgres_bin: Some(self.postgres.dir().to_path_buf()),
             user: None,
         };
-        Cluster::builder().data(act.data).witness(act.witness).sandbox(sandbox).pgfo(&self.pgfo).build()
+        let builder =
+            Cluster::builder().data(act.data).witness(act.witness).sandbox(sandbox).pgfo(&self.pgfo);
+        // Only a member with `[http]` asks the standbys which server they stream from.
+        if self.web.is_some() { builder.http() } else { builder }.build()
     }
 
     fn audit(&self, cluster: &Cluster, primary: &Node, report: &mut ActReport) -> Result<()> {

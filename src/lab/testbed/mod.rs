@@ -41,6 +41,7 @@ mod template;
 mod user;
 pub mod vip;
 mod wait;
+mod web;
 
 pub use audience::{Audience, Screen};
 pub use builder::{Auth, Builder};

@@ -43,6 +43,7 @@ pub fn page_args(logs: &[PathBuf]) -> ExplainArgs {
         logs: logs.to_vec(),
         config: None,
         json: false,
+        html: None,
         all: false,
         at: None,
         term: None,

@@ -1,0 +1,295 @@
+//! The HTML output of `pgfo explain`: one file without scripts or references to other files.
+
+mod markup;
+mod timeline;
+
+use super::text::{reservations, since};
+use crate::analysis::incidents::{
+    Gathered, Incident, Kind, Line, Page, Why, both_wrote, loss_words, no_incident,
+};
+use crate::analysis::{Verdict, span};
+use crate::daemon::api::status::bytes;
+use crate::events::loss::Count;
+use crate::story::{grouped, listed};
+use anyhow::Context as _;
+use markup::{Markup, prose, tag};
+use std::io::{self, Read as _};
+use std::path::Path;
+
+const DOCTYPE: &str = "<!doctype html>";
+
+/// The policy forbids scripts and requests, in case a ticket system serves the file from its own origin.
+const HEAD: &str = concat!(
+    "<meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">",
+    "<meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'; img-src data:\">",
+    "<link rel=\"icon\" href=\"data:,\"><style>",
+    include_str!("../../../http/pages/assets/theme.css"),
+    include_str!("report.css"),
+    "</style>"
+);
+
+/// Returns the document for some of the `incidents`. `notes` say why logs are missing.
+pub(crate) fn document(
+    logs: &[Gathered],
+    incidents: &[Incident],
+    pages: &[Page],
+    notes: &[String],
+) -> io::Result<String> {
+    let both = both_wrote(logs).into_iter().map(|both| {
+        tag("div").class("alert").with(tag("strong").with("Two primaries: ").and(prose(&both.words)))
+    });
+    let warnings = both.collect::<Markup>().and(doubts(logs)?);
+    let reports = pages.iter().map(|page| {
+        let incident = page.number.checked_sub(1).and_then(|at| incidents.get(at));
+        report(logs, incident, page, notes)
+    });
+    let (name, body) = match pages {
+        [] => (
+            "No incident".to_owned(),
+            tag("h1").with("No incident").and(tag("p").with(prose(&no_incident(logs)))),
+        ),
+        [page] => (format!("{}, cluster {}, {}", title(page), page.cluster, page.began), reports.collect()),
+        [page, ..] => (format!("Incidents of cluster {}", page.cluster), reports.collect()),
+    };
+    let head = tag("head").with(Markup::literal(HEAD).and(tag("title").with(name)));
+    let body = tag("body").with(tag("main").with(warnings.and(body)).and(footer(logs)));
+    Ok(format!("{DOCTYPE}\n{}\n", tag("html").set("lang", "en").with(head.and(body))))
+}
+
+/// Returns a sentence for each log that failed the audit. The details are folded away, because they can fill pages.
+fn doubts(logs: &[Gathered]) -> io::Result<Markup> {
+    let mut details = anstream::StripStream::new(Vec::new());
+    reservations(logs, &mut details)?;
+    let details = String::from_utf8_lossy(&details.into_inner()).into_owned();
+    if details.is_empty() {
+        return Ok(Markup::default());
+    }
+    let audits = logs.iter().flat_map(Gathered::files).map(|file| &file.audit);
+    let sentences = audits.filter_map(|audit| {
+        let why = match audit.verdict() {
+            Verdict::Identical => return None,
+            Verdict::Unreadable => "is damaged, and this report uses only the part that could be read",
+            Verdict::DivergedFromOtherRevision => {
+                "was recorded by another release, which decided differently than this one would"
+            }
+            Verdict::Diverged => {
+                "contains decisions that the replay does not reproduce, so do not rely on it"
+            }
+        };
+        Some(tag("p").with(format!("The event log of {} {why}.", audit.member().unwrap_or("one member"))))
+    });
+    let details: Markup = details.lines().map(|line| tag("p").with(line)).collect();
+    let details = tag("details").with(tag("summary").with("Problems that the replay found").and(details));
+    Ok(tag("div").class("alert").with(sentences.collect::<Markup>().and(details)))
+}
+
+/// Writes the document. An existing file is replaced only if it is HTML, because a log is easily given as the option's value.
+pub(super) fn write(path: &Path, document: &str) -> anyhow::Result<()> {
+    let failed = || format!("could not write {}", path.display());
+    if path.is_file() {
+        let mut start = Vec::new();
+        let (file, _) = crate::limited::open(path).with_context(failed)?;
+        file.take(DOCTYPE.len() as u64).read_to_end(&mut start).with_context(failed)?;
+        anyhow::ensure!(
+            start.is_empty() || start.eq_ignore_ascii_case(DOCTYPE.as_bytes()),
+            "{} exists and is not an HTML file; give --html the name of the report to write",
+            path.display()
+        );
+    }
+    std::fs::write(path, document).with_context(failed)
+}
+
+fn title(page: &Page) -> String {
+    let old = page.primary.as_deref().unwrap_or("the primary");
+    let is_planned = page.cause.as_ref().is_some_and(|cause| cause.kind == Why::Switchover);
+    match (page.kind, page.winner.as_deref()) {
+        (_, Some(new)) if new == old => format!("{old} was re-elected"),
+        (_, Some(new)) if is_planned => format!("Switchover from {old} to {new}"),
+        (_, Some(new)) => format!("Failover from {old} to {new}"),
+        (Kind::NoNewPrimary, _) => format!("No member took over from {old}"),
+        (Kind::LogsEnd, _) => "The outcome is not known".to_owned(),
+        (Kind::FormerPrimaryRefused, _) => "A member was prevented from writing".to_owned(),
+        (Kind::NoPrimary, _) => "The cluster has no primary".to_owned(),
+        (Kind::PrimaryStayed | Kind::FailedOver, _) => format!("{old} remained the primary"),
+    }
+}
+
+fn report(logs: &[Gathered], incident: Option<&Incident>, page: &Page, notes: &[String]) -> Markup {
+    let began = page.began.replace('T', " ").replace('Z', " UTC");
+    let header = tag("p")
+        .class("eyebrow")
+        .with(format!("Incident report · cluster {} · {began}", page.cluster))
+        .and(tag("h1").with(title(page)))
+        .and(tag("p").class("lead").with(prose(&page.headline)));
+    let missing = (!page.missing_logs.is_empty()).then(|| {
+        let names = listed(&page.missing_logs);
+        format!("This report has no event log of {names}. It shows only what the other members observed of {names}.")
+    });
+    let remarks = page.shadow.iter().chain(page.pause.as_ref().map(|pause| &pause.words));
+    let remarks = remarks.chain(&missing).chain(notes).chain(&page.clocks);
+    let remarks: Markup = remarks.map(|remark| tag("p").with(prose(remark))).collect();
+    let loss = page.loss.as_ref().zip(page.primary.as_ref()).map(|(loss, old)| loss_words(loss, old));
+    let afterwards =
+        lines(&page.afterwards).and(page.old_primary.as_ref().map(|old| tag("p").with(prose(old))));
+    let sections = [
+        ("Why no member took over", sentences(&page.why_not)),
+        ("Timeline", timeline::timeline(logs, incident, page)),
+        ("Data loss", sentences(&loss.unwrap_or_default())),
+        ("Problems known before the incident", sentences(&page.known_before)),
+        ("Votes", lines(&page.votes)),
+        ("Comparison of the members", candidates(page)),
+        ("Detection", lines(&page.seen)),
+        ("Candidates", lines(&page.candidacies)),
+        ("Takeover", lines(&page.taken_over)),
+        ("Duration of each phase", phases(page)),
+        ("Afterwards", afterwards),
+    ];
+    let sections = sections.into_iter().filter(|(_, content)| !content.is_empty());
+    tag("article").with(
+        tag("header")
+            .with(header)
+            .and(facts(page))
+            .and((!remarks.is_empty()).then(|| tag("div").class("remarks").with(remarks)))
+            .and(
+                sections
+                    .map(|(name, content)| tag("section").with(tag("h2").with(name).and(content)))
+                    .collect::<Markup>(),
+            ),
+    )
+}
+
+/// Returns the answers that a reader of the ticket wants first.
+fn facts(page: &Page) -> Markup {
+    let fact = |name: &str, value: &str, detail: &str| {
+        let value = tag("strong").with(value).and(tag("span").with(prose(detail)));
+        tag("div").with(tag("dt").with(name).and(tag("dd").with(value)))
+    };
+    let cause = page.cause.as_ref().map(|cause| {
+        fact(if cause.certain { "Cause" } else { "Probable cause" }, cause_label(cause.kind), &cause.words)
+    });
+    let outage = page.write_outage.as_ref().map(|outage| {
+        let length = match (outage.at_least_ns, outage.at_most_ns) {
+            (Some(least), Some(most)) if least == most => span(least),
+            (Some(least), Some(most)) => format!("{} to {}", span(least), span(most)),
+            (Some(least), None) => format!("At least {}", span(least)),
+            (None, Some(most)) => format!("At most {}", span(most)),
+            (None, None) => "Not known".to_owned(),
+        };
+        let until = match outage.ended_ns {
+            Some(_) => "until a primary accepted writes again",
+            None => "and not over at the end of the logs",
+        };
+        fact("Write outage", &length, until)
+    });
+    let votes = page.winner.as_ref().zip(page.won_term).map(|(winner, term)| match page.voters.len() {
+        0 => fact("Votes", "Not recorded", &format!("{winner} won the election in term {term}")),
+        count => fact(
+            "Votes",
+            &format!("{}{count} for {winner}", if page.missing_logs.is_empty() { "" } else { "At least " }),
+            &format!("recorded from {} in term {term}", listed(&page.voters)),
+        ),
+    });
+    let (least, most) = page.loss.as_ref().map_or((None, None), |loss| (loss.bytes_min, loss.bytes_max));
+    let is_partial = page.loss.as_ref().is_some_and(|loss| matches!(loss.count, Some(Count::AtLeast(_))));
+    let loss = match (page.lost_transactions, least, most) {
+        (Some(count), ..) if is_partial => Some((
+            format!("{} or more", grouped(count)),
+            "committed transactions; not all of the WAL was read",
+        )),
+        (Some(0), ..) | (None, _, Some(0)) => Some(("None".to_owned(), "the new primary has every commit")),
+        (Some(1), ..) => Some(("1 transaction".to_owned(), "committed, but not on the new primary")),
+        (Some(count), ..) => {
+            Some((format!("{} transactions", grouped(count)), "committed, but not on the new primary"))
+        }
+        (None, _, Some(most)) => {
+            Some((format!("{} of WAL", bytes(most)), "the commits in it were not counted"))
+        }
+        (None, Some(least @ 1..), None) => {
+            Some((format!("At least {}", bytes(least)), "of WAL; there is no upper bound yet"))
+        }
+        _ => page.loss.as_ref().map(|_| ("Not known".to_owned(), "these logs give no upper bound")),
+    };
+    let all = Markup::from(cause)
+        .and(outage)
+        .and(votes)
+        .and(loss.map(|(value, detail)| fact("Data loss", &value, detail)));
+    if all.is_empty() { all } else { tag("dl").class("facts").with(all) }
+}
+
+const fn cause_label(why: Why) -> &'static str {
+    match why {
+        Why::Operator => "Operator's choice",
+        Why::Switchover => "Planned switchover",
+        Why::Killed => "PostgreSQL crashed or was killed",
+        Why::Stopped => "PostgreSQL was shut down",
+        Why::Ended => "PostgreSQL exited",
+        Why::Stalled => "Host stalled",
+        Why::HostLost => "Host lost",
+        Why::DaemonGone => "Daemon down",
+        Why::CutOff => "Network partition",
+        Why::Hung => "PostgreSQL hung",
+        Why::NotServing => "Connections rejected",
+        Why::CouldNotCommit => "Commits stalled",
+        Why::Unreachable => "Primary unreachable",
+    }
+}
+
+fn sentences(said: &[String]) -> Markup {
+    let items: Markup = said.iter().map(|text| tag("li").with(prose(text))).collect();
+    if items.is_empty() { items } else { tag("ul").with(items) }
+}
+
+/// Returns a table, or nothing if it has no rows. The last column holds a sentence.
+fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Markup {
+    let cells = |row: [String; N]| row.iter().map(|cell| tag("td").with(prose(cell))).collect::<Markup>();
+    let rows: Markup = rows.map(|row| tag("tr").with(cells(row))).collect();
+    if rows.is_empty() {
+        return rows;
+    }
+    let header: Markup = header.into_iter().map(|name| tag("th").set("scope", "col").with(name)).collect();
+    tag("table").with(tag("thead").with(tag("tr").with(header)).and(tag("tbody").with(rows)))
+}
+
+fn lines(lines: &[Line]) -> Markup {
+    let rows = lines.iter().map(|line| {
+        let again =
+            if line.again == 0 { String::new() } else { format!(" (recorded {} times)", line.again + 1) };
+        let at = line.after_ns.map_or("?".to_owned(), since);
+        [at, format!("{} #{}", line.member, line.record), format!("{}{again}", line.text)]
+    });
+    table(["Time", "Record", "Event"], rows)
+}
+
+fn candidates(page: &Page) -> Markup {
+    let rows = page.candidates.iter().map(|candidate| {
+        let position = candidate.position.as_ref().map_or(String::new(), |at| format!("; position {at}"));
+        let rank = candidate.rank.map_or(String::new(), |rank| format!(", rank {rank}"));
+        [
+            candidate.member.clone(),
+            format!("{}{rank}", candidate.priority),
+            format!("{}{position}", candidate.why),
+        ]
+    });
+    table(["Member", "Priority", "Result"], rows)
+}
+
+fn phases(page: &Page) -> Markup {
+    let rows = page.phases.iter();
+    let rows = rows.map(|p| [since(p.begins_ns), span(p.took_ns), format!("{}: {}", p.label(), p.what)]);
+    table(["Start", "Duration", "Phase"], rows)
+}
+
+fn footer(logs: &[Gathered]) -> Markup {
+    let audits = logs.iter().flat_map(Gathered::files).map(|file| &file.audit);
+    let audits: Vec<String> = audits
+        .map(|audit| {
+            let member = audit.member().unwrap_or("unknown member");
+            format!("{member} ({} records, {})", grouped(audit.records), audit.verdict().word())
+        })
+        .collect();
+    let version = env!("CARGO_PKG_VERSION");
+    tag("footer").with(format!(
+        "pgfo {version} wrote this report, after it replayed these event logs: {}.",
+        audits.join(", ")
+    ))
+}

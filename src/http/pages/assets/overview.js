@@ -1,0 +1,154 @@
+// The verdict at the top of the page, the key figures, and the findings.
+
+import { h, icon, prose } from './dom.js';
+import { bytes, counted, known } from './format.js';
+
+/**
+ * @typedef {import('./dom.js').Tree} Tree
+ * @typedef {import('./format.js').State} State
+ * @typedef {{tone: string, title: string, detail: string}} Verdict
+ */
+
+/**
+ * @param {State} state A current state with a status.
+ * @returns {Verdict} The health of the cluster in a word and in a sentence.
+ */
+export function verdict({ status, assessment }) {
+  const primary = status.primary === null ? 'No member is known to accept writes' : `${status.primary} is the primary`;
+  const { problems, planned } = assessment;
+  if (problems.length === 0 && planned.length > 0 && status.health !== 'healthy') {
+    const title = planned.some((work) => work.kind === 'pause') ? 'Paused' : 'Planned work';
+    return { tone: 'hint', title, detail: `${primary}. In progress: ${planned.map((work) => work.kind.replace('-', ' ')).join(', ')}.` };
+  }
+  if (status.primary === null) {
+    const before = status.announced === null ? 'No member has been elected yet' : `The last primary was ${status.announced}`;
+    return { tone: 'bad', title: 'No primary', detail: `${primary}. ${before}.` };
+  }
+  if (status.health === 'healthy' && problems.length === 0) {
+    const streaming = status.members.filter((member) => member.state === 'streaming').length;
+    const standbys = streaming === 0 ? 'it has no standby' : `${counted(streaming, 'standby')} ${streaming === 1 ? 'is' : 'are'} streaming`;
+    return { tone: 'good', title: 'Healthy', detail: `${primary}, and ${standbys}.` };
+  }
+  const count = Math.max(1, problems.length);
+  return {
+    tone: assessment.level === 'critical' ? 'bad' : 'warn',
+    title: status.health === 'healthy' ? 'No automatic failover' : 'Degraded',
+    detail: `${primary}, but ${counted(count, 'problem')} ${count === 1 ? 'needs' : 'need'} attention.`,
+  };
+}
+
+/**
+ * @param {Verdict} shown The verdict.
+ * @param {string} note A further line, which changes too often to be announced.
+ * @returns {Tree} The banner.
+ */
+export function banner(shown, note) {
+  return h('section', { key: 'verdict', class: `verdict ${shown.tone}`, 'aria-label': 'State of the cluster' },
+    icon(shown.tone),
+    h('div', {}, h('h2', {}, shown.title), h('p', {}, prose(shown.detail)), note && h('p', { class: 'note' }, note)));
+}
+
+/**
+ * @param {string} name The name of a figure.
+ * @param {string} value Its value.
+ * @param {string} detail A remark.
+ * @param {{tone: (?string|undefined), meter: (Tree|undefined)}} [extras] The tone of a value that needs attention, and a meter.
+ * @returns {Tree} A tile.
+ */
+function fact(name, value, detail, { tone, meter } = {}) {
+  return h('div', { class: tone }, h('dt', {}, name), h('dd', {}, h('strong', {}, value), h('span', {}, detail), meter));
+}
+
+/**
+ * @param {State} state A state with a status.
+ * @returns {Tree} The tile of the primary's lease.
+ */
+function lease({ status, lease_ms: full }) {
+  const holder = status.members.find((member) => member.name === status.announced);
+  if (status.paused !== null) return fact('Lease', 'Paused', 'no lease is needed');
+  if (status.fencing.startsWith('off')) return fact('Lease', 'Off', 'fencing is disabled');
+  const left = holder && known(holder.lease_left_ms) ? holder.lease_left_ms : 0;
+  const meter = h('div', { class: 'meter', 'aria-hidden': 'true', '--share': Math.min(1, left / full).toFixed(2) });
+  if (left === 0) return fact('Lease', 'None', 'no valid lease is known', { tone: 'bad', meter });
+  return fact('Lease', `${(left / 1000).toFixed(1)} s left`, `held by ${holder.name}`, { meter });
+}
+
+/** The short form of each reason why no standby would take over. The findings have the long form. */
+const BLOCKERS = new Map([
+  ['out-of-touch', ['Not known', 'too few members are reachable']],
+  ['no-primary', ['Needed', 'no standby has taken over']],
+  ['shadow', ['Off', 'pgfo runs in shadow mode']],
+  ['paused', ['Paused', 'no standby would take over']],
+  ['manual', ['Manual', 'an operator must promote']],
+  ['no-quorum', ['Not possible', 'too few voters would remain']],
+  ['lag-max', ['Not possible', 'the standbys lag too far']],
+  ['no-standby', ['Not possible', 'no standby can take over']],
+]);
+
+/**
+ * @param {State} state A state with a status.
+ * @returns {Tree} The tile that says whether the cluster could fail over now, to whom, and with what loss.
+ */
+function readiness({ assessment }) {
+  const { successor, loss_bytes: loss, blocker } = assessment.failover;
+  if (!successor) {
+    const [value, detail] = BLOCKERS.get(blocker && blocker.kind) || ['Not known', blocker ? blocker.what : ''];
+    return fact('Failover', value, detail, { tone: 'warn' });
+  }
+  const losing = known(loss) ? `losing ${loss === 0 ? 'no WAL' : bytes(loss)}` : 'with an unknown loss';
+  return fact('Failover', 'Possible', `to ${successor}, ${losing}`);
+}
+
+/**
+ * @param {State} state A state with a status.
+ * @returns {Tree} The key figures.
+ */
+export function facts(state) {
+  const { status } = state;
+  const reachable = status.members.filter((member) => member.votes && member.state !== 'not heard').length;
+  return h('dl', { key: 'facts', class: 'facts' },
+    status.primary === null
+      ? fact('Primary', 'None', `the last term is ${status.term}`, { tone: 'bad' })
+      : fact('Primary', status.primary, `elected in term ${status.term}`),
+    lease(state),
+    readiness(state),
+    fact('Voters', `${reachable} of ${status.voters}`, `reachable, ${status.quorum} needed`, { tone: reachable < status.voters ? 'warn' : null }));
+}
+
+/**
+ * @param {string} tone The kind of finding.
+ * @param {string} key An identity that survives a change of the numbers in the text.
+ * @param {string} text The problem, and after a semicolon its details and its remedy.
+ * @param {string} [runbook] The section of the runbook.
+ * @returns {Tree} One finding.
+ */
+function finding(tone, key, text, runbook) {
+  const at = text.indexOf('; ');
+  const isSplit = at > 0 && text.slice(0, at).split('`').length % 2 === 1;
+  return h('li', { key, class: tone }, icon(tone), h('div', {},
+    h('p', { class: 'what' },
+      h('span', { class: 'unseen' }, { bad: 'Critical: ', warn: 'Warning: ', hint: 'Note: ' }[tone]),
+      prose(isSplit ? text.slice(0, at) : text)),
+    isSplit && h('p', {}, prose(text.slice(at + 2))),
+    runbook && h('p', { class: 'note' }, `Runbook: ${runbook}`)));
+}
+
+/**
+ * @param {State} state A state with a status.
+ * @returns {Tree} The problems with their remedies, the planned work with its effects, and the hints.
+ */
+export function findings({ status, assessment }) {
+  const { to, given_up: why } = status.switchover || {};
+  // The daemon of an earlier release sends no assessment.
+  const problems = assessment.level === 'unknown' ? status.faults : assessment.problems;
+  const items = [
+    ...problems.map((fault) => finding(fault.level === 'critical' ? 'bad' : 'warn', fault.kind, fault.what, fault.runbook)),
+    ...assessment.planned.filter((work) => !work.overdue).map((work) => finding('hint', work.kind, `planned work: ${work.what}`)),
+    ...assessment.expected.map((fault) => finding('hint', fault.kind, fault.what, fault.runbook)),
+    ...(to && why ? [finding('hint', 'switchover', `the last switchover to ${to} was aborted; ${why}`)] : []),
+    ...status.hints.map((hint) => finding('hint', 'hint', hint)),
+  ];
+  return h('section', { key: 'findings', 'aria-labelledby': 'findings' },
+    h('h2', { id: 'findings' }, 'Findings'),
+    items.length === 0 ? h('p', { class: 'card empty' }, 'The checks have found no problem.') : h('ul', { class: 'card findings' }, items));
+}

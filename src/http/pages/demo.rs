@@ -1,0 +1,154 @@
+//! The server of `pgfo demo --web`. It belongs to no member, so its address outlasts every cluster and every fault of the demo.
+
+use super::events::{self, Frame};
+use super::{assets, report};
+use crate::config::Config;
+use crate::control::{AsyncRequest, CONTROL_SOCKET, Request};
+use crate::daemon::api::incidents::IncidentHistory;
+use crate::daemon::api::monitoring::Monitoring;
+use crate::http::response::{self, Response};
+use hyper::StatusCode;
+use hyper::body::Bytes;
+use hyper::http::request::Parts;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use serde::Serialize;
+use serde_json::json;
+use std::convert::Infallible;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::{LocalSet, spawn_local};
+use tokio::time::{sleep, timeout};
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// What the viewer sees.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Scene {
+    /// The act.
+    pub title: String,
+    /// What is happening, or will happen next.
+    pub caption: String,
+    /// The reports of the finished acts.
+    pub reports: Vec<SceneReport>,
+    pub has_ended: bool,
+    /// The member whose view is shown, if a cluster is running.
+    #[serde(skip)]
+    pub member: Option<Config>,
+    /// Each event stream holds a reference.
+    #[serde(skip)]
+    viewers: Arc<()>,
+}
+
+/// The incident report of one act.
+#[derive(Clone, Debug, Serialize)]
+pub struct SceneReport {
+    pub title: String,
+    #[serde(skip)]
+    pub html: Bytes,
+}
+
+/// A running server on a loopback port. It stops when it is dropped.
+#[derive(Debug)]
+pub struct DemoServer {
+    address: SocketAddr,
+    scene: watch::Sender<Scene>,
+}
+
+impl DemoServer {
+    pub fn start() -> io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
+        let address = listener.local_addr()?;
+        let (scene, mut shown) = watch::channel(Scene::default());
+        std::thread::Builder::new().name("demo-web".to_owned()).spawn(move || {
+            LocalSet::new().block_on(&runtime, async {
+                spawn_local(accept(listener, shown.clone()));
+                while shown.changed().await.is_ok() {}
+            });
+        })?;
+        Ok(Self { address, scene })
+    }
+
+    pub fn url(&self) -> String {
+        format!("http://{}/ui/", self.address)
+    }
+
+    /// Returns whether a browser has the page open.
+    pub fn is_watched(&self) -> bool {
+        Arc::strong_count(&self.scene.borrow().viewers) > 1
+    }
+
+    pub fn show(&self, change: impl FnOnce(&mut Scene)) {
+        self.scene.send_modify(change);
+    }
+}
+
+async fn accept(listener: TcpListener, scene: watch::Receiver<Scene>) {
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            sleep(ACCEPT_RETRY_DELAY).await;
+            continue;
+        };
+        let scene = scene.clone();
+        let service = service_fn(move |request: hyper::Request<_>| {
+            let scene = scene.clone();
+            async move { Ok::<_, Infallible>(respond(scene, &request.into_parts().0).await) }
+        });
+        spawn_local(
+            http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service),
+        );
+    }
+}
+
+async fn respond(scene: watch::Receiver<Scene>, request: &Parts) -> Response {
+    let member = scene.borrow().member.clone();
+    let found = match (request.uri.path(), member) {
+        ("/", _) => Some(assets::redirect()),
+        ("/ui/events", _) => {
+            let viewer = Arc::clone(&scene.borrow().viewers);
+            Some(events::stream(async move || {
+                let _viewer = &viewer;
+                let shown = scene.borrow().clone();
+                frame(&shown).await
+            }))
+        }
+        ("/ui/report", Some(member)) => {
+            Some(report::respond(&member.node.run_directory.join(CONTROL_SOCKET), request).await)
+        }
+        (path, _) => match path
+            .strip_prefix("/ui/act-")
+            .and_then(|at| at.parse::<usize>().ok()?.checked_sub(1))
+        {
+            Some(at) => scene.borrow().reports.get(at).map(|report| report::document(report.html.clone())),
+            None => assets::respond(path),
+        },
+    };
+    found.unwrap_or_else(|| {
+        response::text(StatusCode::NOT_FOUND, "The demo has no such page. Go back to /ui/.")
+    })
+}
+
+async fn frame(scene: &Scene) -> Frame {
+    let mut frame = match &scene.member {
+        Some(member) => Frame::of(member, monitoring(member).await.as_ref()),
+        None => Frame { state: json!({}), history: Some(IncidentHistory::default()) },
+    };
+    frame.state["demo"] = json!(scene);
+    frame
+}
+
+async fn monitoring(member: &Config) -> Result<Monitoring, String> {
+    let socket = member.node.run_directory.join(CONTROL_SOCKET);
+    let asked = async {
+        let answer = timeout(ANSWER_TIMEOUT, AsyncRequest::call(&socket, &Request::Monitoring)).await??;
+        anyhow::Ok(serde_json::from_value(answer)?)
+    };
+    asked.await.map_err(|why| format!("The daemon of {} is unavailable: {why}.", member.node.name))
+}
