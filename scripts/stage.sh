@@ -29,6 +29,8 @@ stage() {
   mkdir -p "$root/usr/share/pgfo" "$doc"
   awk '/^```sql/ { on = 1; next } /^```/ { on = 0 } on' docs/privileges.md > "$root/usr/share/pgfo/privileges.sql"
   install -m 644 -t "$doc" README.md docs/*.md
+  install -D -m 644 -t "$root/usr/share/pgfo/contrib/prometheus" contrib/prometheus/*
+  install -D -m 644 -t "$root/usr/share/pgfo/contrib/grafana" contrib/grafana/*
   gzip -9n < CHANGELOG.md > "$doc/CHANGELOG.md.gz"
 }
 

@@ -5,6 +5,7 @@ mod authentication;
 mod connection;
 mod handover;
 mod listener;
+mod metrics;
 mod pages;
 mod patroni;
 mod read_only;

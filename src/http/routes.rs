@@ -2,7 +2,7 @@
 
 use super::response::{self, Response};
 use super::source::Source;
-use super::{pages, patroni};
+use super::{metrics, pages, patroni};
 use hyper::StatusCode;
 use hyper::http::request::Parts;
 use serde_json::json;
@@ -16,6 +16,7 @@ pub(super) async fn respond(source: &Rc<Source>, request: &Parts) -> Response {
         return response;
     }
     match request.uri.path() {
+        "/metrics" => metrics::respond(source).await,
         "/status" => match source.monitoring().await {
             Ok(monitoring) => response::json(StatusCode::OK, &json!(monitoring.status)),
             Err(why) => response::text(StatusCode::SERVICE_UNAVAILABLE, &why),

@@ -1,6 +1,7 @@
 //! Tests with clusters of real PostgreSQL instances and real daemons.
 
 mod cascade;
+mod check;
 mod clients;
 mod commands;
 mod comparison;

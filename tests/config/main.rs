@@ -1,5 +1,6 @@
 //! Configuration files, and the files that a package brings.
 
+mod check_plugin;
 mod command_docs;
 mod config_docs;
 mod config_effective;

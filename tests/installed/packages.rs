@@ -2,7 +2,7 @@
 
 use crate::hosts::{self, Hosts, Layout, package};
 use crate::quick_start::{MADE, set_up_and_fail_over};
-use crate::support::{CONFIG, HEALTHY_WITHIN, postmaster, upgrade};
+use crate::support::{CHECK, CONFIG, HEALTHY_WITHIN, postmaster, upgrade};
 use std::process::Command;
 
 const DROP_INS: &str = "ls /etc/systemd/system/*.service.d/pgfo.conf 2>/dev/null | cat";
@@ -64,6 +64,20 @@ fn the_debian_package_never_stops_a_running_postgresql() {
     let leads = "systemctl show -P StatusText pgfo; test -e /var/lib/postgresql/15/main/pgfo.guarded";
     hosts.await_run("node1", "guarded", leads, HEALTHY_WITHIN);
     assert_eq!(hosts.run("node1", DROP_INS), "/etc/systemd/system/postgresql@15-main.service.d/pgfo.conf");
+    // A monitoring user learns that a single member cannot fail over, and has no access to anything else.
+    let critical = format!(
+        "{{ {CHECK} || echo \"exit $?\"; }} | tr '\\n' ' ' | grep 'CRITICAL .*there is no standby.*exit 2'"
+    );
+    hosts.await_run("node1", "checked", &critical, HEALTHY_WITHIN);
+    assert!(hosts.run("node1", &format!("{CHECK} --cluster one --json || true")).contains("no-standby"));
+    hosts.run("node1", "! runuser -u daemon -- ls /run/pgfo");
+    let second = format!("touch /run/pgfo-check/two.sock; {CHECK} || echo $?; rm /run/pgfo-check/two.sock");
+    let second = hosts.run("node1", &second);
+    assert!(second.contains("(one, two): choose one with --cluster") && second.ends_with('3'), "{second}");
+    hosts.run(
+        "node1",
+        "cd /usr/share/pgfo/contrib && test -s prometheus/alerts.yml && test -s grafana/pgfo.json",
+    );
     // The guard also runs on a host whose kernel refuses real-time scheduling.
     let policies =
         "chrt --all-tasks --pid $(systemctl show -P MainPID pgfo-guard); chrt --rr 10 true || echo refused";

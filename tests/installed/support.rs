@@ -41,6 +41,9 @@ pub(crate) fn refused(hosts: &Hosts, host: &str, script: &str, code: i32, says: 
     assert!(output.status.code() == Some(code) && said.contains(says), "{host}: {script}: {output:?}");
 }
 
+/// Runs `pgfo check` as a monitoring user, who can read neither the configuration nor the run directory.
+pub(crate) const CHECK: &str = "runuser -u daemon -- pgfo check";
+
 pub(crate) fn postmaster(hosts: &Hosts, host: &str) -> String {
     hosts.run(host, &format!("head -n 1 {}/postmaster.pid", hosts.layout(host).data_directory()))
 }
@@ -57,6 +60,7 @@ pub(crate) fn upgrade(hosts: &Hosts, host: &str, dir: &Path) {
     let pid = |unit: &str| hosts.run(host, &format!("systemctl show -P MainPID {unit}"));
     let (before, daemon, guard) = (postmaster(hosts, host), pid("pgfo"), pid("pgfo-guard"));
     let said = hosts.run(host, &format!("{install} ./{file} 2>&1"));
+    hosts.await_run(host, "checked after the upgrade", CHECK, HEALTHY_WITHIN);
     let renewed = format!("test /proc/{guard}/exe -ef /usr/bin/pgfo && pgfo status");
     hosts.await_run(host, "upgraded", &renewed, HEALTHY_WITHIN);
     assert_eq!(postmaster(hosts, host), before, "{said}");

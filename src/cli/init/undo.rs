@@ -5,6 +5,7 @@ use crate::cli::pipe::say;
 use crate::cli::report::Report;
 use crate::cli::{host, member};
 use crate::config::{Config, Postgres, copy_members, keep_members, read_members};
+use crate::daemon::api::check::CHECK_DIRECTORY;
 use crate::daemon::credentials::files::{KEYS, PASSWORD, places};
 use crate::daemon::unit;
 use crate::exit::{Exit, Refusal};
@@ -75,6 +76,7 @@ pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> 
         return Ok(());
     }
     stop()?;
+    files::remove(&Path::new(CHECK_DIRECTORY).join(format!("{}.sock", config.cluster.name)))?;
     if let Some(server) = &server {
         settings::take_back(server)?;
         if let Some(instance) = &found {

@@ -1,5 +1,7 @@
 //! Reads one published view at later and later times, as a client does while the sequencer hangs.
 
+mod assessment_tests;
+
 use super::*;
 use crate::core::{BootNanos, Lease, Nanos};
 use crate::daemon::api::status::{Health, Role};

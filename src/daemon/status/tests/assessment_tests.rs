@@ -1,0 +1,214 @@
+//! Assesses the view of the primary `n1`, whose standbys `n2` and `n3` stream.
+
+use super::*;
+use crate::daemon::api::assessment::{BlockerKind, Level, WorkKind};
+use crate::daemon::assessment::notices::{NoticeSeen, NoticesSeen};
+use crate::daemon::health::rejoin::UnderWay;
+use crate::events::rejoin::Step;
+use crate::events::{Lsn, PlannedPause, PostgresState, Refusal, Unelectable};
+use crate::postgres::Obstacle;
+use pgfo_replay::WallNanos;
+
+const N2: MemberId = MemberId(1);
+const N3: MemberId = MemberId(2);
+const LSN: u64 = 50_000_000;
+const MINUTE: i64 = 60_000_000_000;
+
+struct Case {
+    published: Published,
+    beside: Beside,
+    notices: NoticesSeen,
+    wall: WallNanos,
+}
+
+impl Case {
+    fn healthy() -> Self {
+        let mut published = Published::by("n1", 60_000);
+        published.view.primary_status.primary_lsn = Some((TERM, Lsn(LSN)));
+        let case = Self {
+            published,
+            beside: Beside::default(),
+            notices: NoticesSeen::default(),
+            wall: WallNanos(0),
+        };
+        case.both(|heartbeat| heartbeat.postgres = Some(standby(0, true)))
+    }
+
+    fn with(mut self, member: MemberId, change: impl Fn(&mut Heartbeat)) -> Self {
+        change(Arc::make_mut(self.published.view.peers[usize::from(member.0)].heartbeat.as_mut().unwrap()));
+        self
+    }
+
+    fn both(self, change: impl Fn(&mut Heartbeat)) -> Self {
+        self.with(N2, &change).with(N3, &change)
+    }
+
+    fn without(mut self, member: MemberId) -> Self {
+        self.published.view.peers[usize::from(member.0)].connected = false;
+        self
+    }
+
+    fn stopped(self, member: MemberId) -> Self {
+        self.with(member, |heartbeat| {
+            heartbeat.postgres = Some(PostgresState { alive: false, in_recovery: None, ..standby(0, false) });
+            heartbeat.electable = Err(Unelectable::PostgresDown);
+        })
+    }
+
+    fn announced(mut self, member: MemberId, kind: WorkKind, is_late: bool) -> Self {
+        self.notices.notices.push(NoticeSeen { member, kind, is_late });
+        self
+    }
+
+    /// Pauses the cluster for one minute.
+    fn paused(mut self) -> Self {
+        let (pause, pauses) =
+            (PauseId { term: TERM, number: 1, primary: N1 }, &mut self.published.view.pauses);
+        (pauses.paused, pauses.pause_confirmed) = (Some(pause), Some(pause));
+        let (since, until, by, why) = (WallNanos(0), WallNanos(MINUTE), "dba".to_owned(), String::new());
+        pauses.planned_pause = Some(Arc::new(PlannedPause { pause, since, until, by, why }));
+        self.both(|it| (it.able, it.electable) = (Err(Refusal::Paused), Err(Unelectable::Paused)))
+    }
+
+    fn assessed(&self) -> Assessment {
+        let snapshot = Snapshot::new(self.published.view.clone(), PUBLISHED);
+        let status = report::status(&snapshot, &self.published.config, &self.beside);
+        assess(&snapshot.view, &status, &self.beside, &self.notices, self.wall)
+    }
+
+    fn successor(&self) -> Option<String> {
+        self.assessed().failover.successor
+    }
+
+    #[track_caller]
+    fn is(&self, level: Level, blocker: Option<BlockerKind>, problems: &[&str]) {
+        let found = self.assessed();
+        let kinds: Vec<&str> = found.problems.iter().map(|problem| problem.fault.kind.as_str()).collect();
+        let found_blocker = found.failover.blocker.as_ref().map(|blocker| blocker.kind);
+        assert_eq!((found.level, found_blocker, kinds.as_slice()), (level, blocker, problems), "{found:#?}");
+    }
+}
+
+fn standby(lag: u64, streaming: bool) -> PostgresState {
+    let received = Some(Lsn(LSN - lag));
+    let (system_id, timeline, replayed) = (Some(SystemId(1)), None, received);
+    PostgresState {
+        alive: true,
+        in_recovery: Some(true),
+        sealed: false,
+        streaming,
+        system_id,
+        timeline,
+        received,
+        replayed,
+    }
+}
+
+#[test]
+fn the_successor_is_ranked_by_wal_then_location_then_priority_then_name() {
+    Case::healthy().is(Level::Ok, None, &[]);
+    assert_eq!(Case::healthy().assessed().summary, "a failover would promote n2 and lose no WAL");
+    let preferred = || Case::healthy().with(N3, |it| it.priority = 9);
+    assert_eq!(preferred().successor().unwrap(), "n3");
+    assert_eq!(preferred().with(N2, |it| it.extensions.location_rank = 1).successor().unwrap(), "n2");
+    assert_eq!(preferred().with(N3, |it| it.postgres = Some(standby(100, false))).successor().unwrap(), "n2");
+    let older_heartbeat = preferred().with(N3, |it| it.postgres = Some(standby(100, true)));
+    assert_eq!(older_heartbeat.successor().unwrap(), "n3");
+}
+
+#[test]
+fn the_loss_is_that_of_the_most_advanced_standby_even_if_another_is_elected() {
+    let case = Case::healthy().with(N2, |it| it.postgres = Some(standby(900, true))).with(N3, |it| {
+        (it.postgres, it.electable) = (Some(standby(40, true)), Err(Unelectable::PriorityZero))
+    });
+    assert_eq!(case.assessed().summary, "a failover would promote n2 and lose 40 B of WAL");
+}
+
+#[test]
+fn an_impossible_failover_is_never_ok_even_if_the_status_is_healthy() {
+    let all = |why| Case::healthy().both(|it| it.electable = Err(why));
+    let impossible = ["failover-impossible"];
+    all(Unelectable::PriorityZero).is(Level::Critical, Some(BlockerKind::NoStandby), &impossible);
+    all(Unelectable::Manual).is(Level::Warning, Some(BlockerKind::Manual), &impossible);
+    all(Unelectable::Lagging { behind_bytes: 9 }).is(Level::Critical, Some(BlockerKind::LagMax), &impossible);
+    Case::healthy().without(N3).is(
+        Level::Critical,
+        Some(BlockerKind::NoQuorum),
+        &[impossible[0], "not-heard"],
+    );
+    Case::healthy().stopped(N3).is(Level::Warning, None, &["postgres-down"]);
+}
+
+#[test]
+fn a_standby_whose_promotion_would_fail_is_no_successor() {
+    let mut case = Case::healthy();
+    case.beside.obstacles.insert(N2, Obstacle::Target("recovery_target_name".to_owned()));
+    assert_eq!(case.successor().unwrap(), "n3");
+    let problems = ["failover-impossible", "cannot-be-promoted", "postgres-down"];
+    case.stopped(N3).is(Level::Critical, Some(BlockerKind::NoStandby), &problems);
+}
+
+#[test]
+fn a_pause_hides_neither_other_faults_nor_its_own_expiry() {
+    let paused = || Case::healthy().paused();
+    paused().is(Level::Ok, Some(BlockerKind::Paused), &[]);
+    assert!(paused().assessed().summary.starts_with("planned work: the cluster is paused by dba until"));
+    paused().stopped(N3).is(Level::Warning, Some(BlockerKind::Paused), &["postgres-down"]);
+    paused().without(N3).is(
+        Level::Critical,
+        Some(BlockerKind::NoQuorum),
+        &["failover-impossible", "not-heard"],
+    );
+    paused().both(|it| it.priority = 0).is(
+        Level::Critical,
+        Some(BlockerKind::NoStandby),
+        &["failover-impossible"],
+    );
+    let expired = Case { wall: WallNanos(2 * MINUTE), ..paused() };
+    expired.is(
+        Level::Critical,
+        Some(BlockerKind::Paused),
+        &["failover-impossible", "planned-work-overdue", "paused"],
+    );
+}
+
+#[test]
+fn work_explains_only_the_faults_of_its_member_and_only_for_a_time() {
+    let restarting = |is_late| Case::healthy().stopped(N2).announced(N2, WorkKind::Restart, is_late);
+    restarting(false).is(Level::Ok, None, &[]);
+    restarting(false).stopped(N3).is(Level::Warning, Some(BlockerKind::NoStandby), &["postgres-down"]);
+    restarting(false).without(N2).is(
+        Level::Critical,
+        Some(BlockerKind::NoQuorum),
+        &["failover-impossible", "not-heard"],
+    );
+    restarting(true).is(Level::Warning, None, &["planned-work-overdue", "postgres-down"]);
+    let mut failed = restarting(false);
+    failed.beside.start_failures.insert(N2, "bad setting".to_owned());
+    failed.is(Level::Warning, None, &["planned-work-overdue", "postgres-down"]);
+    Case::healthy().announced(N2, WorkKind::Restart, true).is(Level::Ok, None, &[]);
+
+    let upgrading = |is_late| Case::healthy().without(N2).announced(N2, WorkKind::DaemonRestart, is_late);
+    upgrading(false).is(Level::Ok, Some(BlockerKind::NoQuorum), &[]);
+    let problems = ["failover-impossible", "planned-work-overdue", "not-heard"];
+    upgrading(true).is(Level::Critical, Some(BlockerKind::NoQuorum), &problems);
+}
+
+#[test]
+fn a_rejoin_is_planned_work_until_it_is_stuck() {
+    let mut case = Case::healthy().stopped(N2);
+    case.beside.rejoins.under_way.insert(N2, UnderWay { step: Step::Rewind, progress: None });
+    case.is(Level::Ok, None, &[]);
+    case.beside.rejoins.stuck.insert(N2);
+    case.is(Level::Warning, None, &["planned-work-overdue", "cannot-follow"]);
+}
+
+#[test]
+fn a_membership_change_is_planned_work_until_it_has_waited_too_long() {
+    let mut case = Case::healthy();
+    (case.beside.pending_change, case.notices.proposed_for) =
+        (Some("x".to_owned()), Some(Duration::from_secs(1)));
+    case.is(Level::Ok, None, &[]);
+    case.notices.proposed_for = Some(Duration::from_secs(31));
+    case.is(Level::Warning, None, &["planned-work-overdue", "change-pending"]);
+}

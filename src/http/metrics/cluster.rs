@@ -1,0 +1,150 @@
+//! The series about the present state of the cluster.
+
+use super::exposition::Exposition;
+use crate::daemon::api::assessment::{Assessment, BlockerKind, FAILOVER_IMPOSSIBLE, Level, WorkKind};
+use crate::daemon::api::status::{Member, Role, State, StatusReport};
+use crate::runbook::Heading;
+use std::collections::BTreeMap;
+
+pub(super) fn write(out: &mut Exposition, status: &StatusReport, assessment: &Assessment) {
+    out.gauge(
+        "pgfo_check_level",
+        "The exit code of pgfo check without thresholds.",
+        Some(assessment.level as u8),
+    );
+    out.flag("pgfo_has_primary", "Whether this member knows a working primary.", status.primary.is_some());
+    out.flag(
+        "pgfo_reaches_quorum",
+        "Whether this member reaches a quorum of the voters.",
+        !status.out_of_touch,
+    );
+    out.gauge("pgfo_term", "The term of the last elected primary.", Some(status.term));
+    out.gauge("pgfo_quorum_votes", "The votes that an election needs.", Some(status.quorum));
+    failover(out, status, assessment);
+    faults(out, status, assessment);
+    for (name, help, overdue) in [
+        ("pgfo_planned_work", "Whether planned work is in progress and on time.", false),
+        ("pgfo_planned_work_overdue", "Whether planned work is overdue or stuck.", true),
+    ] {
+        let has = |kind| assessment.planned.iter().any(|work| (work.kind, work.overdue) == (kind, overdue));
+        out.gauges(name, help, WorkKind::ALL.map(|kind| (vec![("kind", kind.word())], u8::from(has(kind)))));
+    }
+    members(out, status);
+}
+
+fn failover(out: &mut Exposition, status: &StatusReport, assessment: &Assessment) {
+    let failover = &assessment.failover;
+    out.flag(
+        "pgfo_failover_possible",
+        "Whether a standby would take over if the primary's host failed.",
+        failover.possible,
+    );
+    let blocks = |kind| failover.blocker.as_ref().is_some_and(|blocker| blocker.kind == kind);
+    let reasons = BlockerKind::ALL.map(|kind| (vec![("reason", kind.word())], u8::from(blocks(kind))));
+    out.gauges("pgfo_failover_blocked", "Why no standby would take over.", reasons);
+    each_member(out, status, "pgfo_failover_successor", "Whether the member would take over.", |member| {
+        (member.role != Role::Witness).then(|| (failover.successor.as_ref() == Some(&member.name)).into())
+    });
+    out.gauge("pgfo_failover_loss_bytes", "The WAL that a failover would lose.", failover.loss_bytes);
+}
+
+/// Every kind has a series from the start, so that a graph can tell "none" from "no data".
+fn faults(out: &mut Exposition, status: &StatusReport, assessment: &Assessment) {
+    let mut faults: BTreeMap<&str, usize> = Heading::ALL.iter().map(|heading| (heading.kind(), 0)).collect();
+    for fault in &status.faults {
+        *faults.entry(&fault.kind).or_default() += 1;
+    }
+    let faults = faults.into_iter().map(|(kind, count)| (vec![("kind", kind)], count));
+    out.gauges("pgfo_faults", "The faults that pgfo status reports.", faults);
+
+    let known = Heading::ALL.iter().map(|heading| (heading.kind(), Level::of(*heading), heading.text()));
+    let known = known.chain([(FAILOVER_IMPOSSIBLE, Level::Critical, Heading::NoFailover.text())]);
+    let mut problems: BTreeMap<_, usize> =
+        known.map(|(kind, level, text)| ((kind, level, anchor(text)), 0)).collect();
+    for problem in &assessment.problems {
+        *problems.entry((&problem.fault.kind, problem.level, anchor(&problem.fault.runbook))).or_default() +=
+            1;
+    }
+    let problems = problems.iter().map(|((kind, level, anchor), count)| {
+        (vec![("kind", *kind), ("severity", level.word()), ("runbook", anchor.as_str())], count)
+    });
+    out.gauges(
+        "pgfo_problems",
+        "The problems that need an operator, without those that planned work explains.",
+        problems,
+    );
+
+    let mut findings: BTreeMap<_, usize> = BTreeMap::new();
+    for finding in &status.findings {
+        *findings.entry((finding.hint, finding.member.as_str(), finding.check.as_str())).or_default() += 1;
+    }
+    let findings = findings.into_iter().map(|((is_hint, member, check), count)| {
+        (
+            vec![("member", member), ("check", check), ("severity", if is_hint { "hint" } else { "fault" })],
+            count,
+        )
+    });
+    out.gauges("pgfo_readiness_findings", "The findings of the readiness checks.", findings);
+}
+
+fn members(out: &mut Exposition, status: &StatusReport) {
+    let is_reachable = |member: &Member| member.state != State::NoHeartbeat;
+    each_member(out, status, "pgfo_member_reachable", "Whether the member's heartbeats arrive.", |member| {
+        Some(is_reachable(member).into())
+    });
+    each_member(out, status, "pgfo_member_can_vote", "Whether the member could vote.", |member| {
+        Some((member.votes && member.able == Some(true)).into())
+    });
+    each_member(
+        out,
+        status,
+        "pgfo_member_ready",
+        "Whether the member's readiness checks report no fault.",
+        |member| {
+            let is_ready =
+                status.findings.iter().all(|finding| finding.hint || finding.member != member.name);
+            is_reachable(member).then_some(is_ready.into())
+        },
+    );
+    each_member(out, status, "pgfo_member_electable", "Whether the member could be promoted.", |member| {
+        (member.role != Role::Witness).then_some((member.electable == Some(true)).into())
+    });
+    each_member(
+        out,
+        status,
+        "pgfo_member_streaming",
+        "Whether the member is a streaming standby.",
+        |member| (member.role != Role::Witness).then_some((member.state == State::Streaming).into()),
+    );
+    each_member(
+        out,
+        status,
+        "pgfo_member_lag_bytes",
+        "The WAL that the standby has not received.",
+        |member| member.lag_bytes.filter(|_| member.role == Role::Standby),
+    );
+}
+
+fn each_member(
+    out: &mut Exposition,
+    status: &StatusReport,
+    name: &str,
+    help: &str,
+    value: impl Fn(&Member) -> Option<u64>,
+) {
+    let series = status
+        .members
+        .iter()
+        .filter_map(|member| Some((vec![("member", member.name.as_str())], value(member)?)));
+    out.gauges(name, help, series);
+}
+
+/// Returns the anchor that a Markdown viewer gives a heading.
+pub(super) fn anchor(heading: &str) -> String {
+    heading
+        .to_lowercase()
+        .replace(' ', "-")
+        .chars()
+        .filter(|c| c.is_alphanumeric() || "-_".contains(*c))
+        .collect()
+}
