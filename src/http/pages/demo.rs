@@ -37,7 +37,6 @@ pub struct Scene {
     pub caption: String,
     /// The reports of the finished acts.
     pub reports: Vec<SceneReport>,
-    pub has_ended: bool,
     /// The member whose view is shown, if a cluster is running.
     #[serde(skip)]
     pub member: Option<Config>,
@@ -151,4 +150,34 @@ async fn monitoring(member: &Config) -> Result<Monitoring, String> {
         anyhow::Ok(serde_json::from_value(answer)?)
     };
     asked.await.map_err(|why| format!("The daemon of {} is unavailable: {why}.", member.node.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpStream;
+
+    fn get(server: &DemoServer, path: &str) -> impl Iterator<Item = String> + use<> {
+        let mut stream = TcpStream::connect(server.address).unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
+        BufReader::new(stream).lines().map(Result::unwrap)
+    }
+
+    #[test]
+    fn one_stream_follows_the_acts_and_the_reports_outlast_them() {
+        let server = DemoServer::start().unwrap();
+        assert!(get(&server, "/ui/").any(|line| line.contains("main.js")));
+        assert!(!server.is_watched(), "only an event stream counts as a viewer");
+        let mut events = get(&server, "/ui/events");
+        for title in ["Act 1", "Act 2"] {
+            server.show(|scene| title.clone_into(&mut scene.title));
+            assert!(events.by_ref().take(100).any(|line| line.contains(title)));
+            assert!(server.is_watched());
+        }
+        server.show(|scene| scene.reports.push(SceneReport { title: String::new(), html: "first".into() }));
+        assert_eq!(get(&server, "/ui/act-1").last().unwrap(), "first");
+        assert!(get(&server, "/ui/act-2").next().unwrap().contains("404"));
+    }
 }

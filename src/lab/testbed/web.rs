@@ -78,7 +78,7 @@ impl Web {
         self.0.show(|scene| {
             "The demo has ended".clone_into(&mut scene.title);
             scene.caption = anstream::adapter::strip_str(verdict).to_string();
-            (scene.member, scene.has_ended) = (None, true);
+            scene.member = None;
         });
         anstream::eprintln!("The reports stay at {} until you close the page or press Ctrl-C.", self.0.url());
         let mut watched_at = Instant::now();

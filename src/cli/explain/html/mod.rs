@@ -175,11 +175,14 @@ fn facts(page: &Page) -> Markup {
             (None, Some(most)) => format!("At most {}", span(most)),
             (None, None) => "Not known".to_owned(),
         };
-        let until = match outage.ended_ns {
-            Some(_) => "until a primary accepted writes again",
-            None => "and not over at the end of the logs",
-        };
-        fact("Write outage", &length, until)
+        match outage.ended_ns {
+            Some(_) => fact("Write outage", &length, "until a primary accepted writes again"),
+            None => fact(
+                "Write outage",
+                "Not over",
+                &format!("until the end of the logs: {}", length.to_lowercase()),
+            ),
+        }
     });
     let votes = page.winner.as_ref().zip(page.won_term).map(|(winner, term)| match page.voters.len() {
         0 => fact("Votes", "Not recorded", &format!("{winner} won the election in term {term}")),

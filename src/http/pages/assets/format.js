@@ -60,7 +60,7 @@
  * @property {Object<string, string>} [upstreams] The server that each standby streams from.
  * @property {number} [lease_ms] The duration of a full lease.
  * @property {string} [error] Why the daemon did not answer.
- * @property {{title: string, caption: string, reports: Array<{title: string}>, has_ended: boolean}} [demo]
+ * @property {{title: string, caption: string, reports: Array<{title: string}>}} [demo]
  */
 
 /**

@@ -111,9 +111,22 @@ function age() {
 }
 
 /**
+ * Draws the page. If that fails, the previous state must not stay on the screen as if it were current.
  * @returns {void}
  */
 function render() {
+  try {
+    draw();
+  } catch (error) {
+    [latest, answered] = [{ error: `The page cannot show the server's data (${error.message}).` }, null];
+    draw();
+  }
+}
+
+/**
+ * @returns {void}
+ */
+function draw() {
   const stale = staleness();
   const status = answered && answered.status;
   const shown = stale || (status && verdict(answered));

@@ -17,8 +17,9 @@ export function verdict({ status, assessment }) {
   const primary = status.primary === null ? 'No member is known to accept writes' : `${status.primary} is the primary`;
   const { problems, planned } = assessment;
   if (problems.length === 0 && planned.length > 0 && status.health !== 'healthy') {
-    const title = planned.some((work) => work.kind === 'pause') ? 'Paused' : 'Planned work';
-    return { tone: 'hint', title, detail: `${primary}. In progress: ${planned.map((work) => work.kind.replace('-', ' ')).join(', ')}.` };
+    const kinds = planned.map((work) => work.kind.replace('-', ' '));
+    if (kinds.includes('pause')) return { tone: 'hint', title: 'Paused', detail: `${primary}, and automatic failover is off.` };
+    return { tone: 'hint', title: 'Planned work', detail: `${primary}. In progress: ${kinds.join(', ')}.` };
   }
   if (status.primary === null) {
     const before = status.announced === null ? 'No member has been elected yet' : `The last primary was ${status.announced}`;
