@@ -146,10 +146,10 @@ pub fn run_to(args: &ExplainArgs, out: &mut impl Write, err: &mut impl Write) ->
     let exit = worst_of(&logs);
     let written = match &args.html {
         Some(path) if path.as_os_str() == "-" => {
-            out.write_all(html::document(&logs, &found, &pages, &[])?.as_bytes())
+            out.write_all(html::document(&logs, &found, &pages, html::Origin::Named)?.as_bytes())
         }
         Some(path) => {
-            html::write(path, &html::document(&logs, &found, &pages, &[])?)?;
+            html::write(path, &html::document(&logs, &found, &pages, html::Origin::Named)?)?;
             text::reservations(&logs, err)?;
             writeln!(err, "wrote {}", path.display())
         }

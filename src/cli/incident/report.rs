@@ -4,7 +4,7 @@
 use crate::analysis::Moment;
 use crate::analysis::incidents::{Choice, Page, gather, incidents};
 use crate::cli::call::call_at;
-use crate::cli::explain::html::document;
+use crate::cli::explain::html::{Origin, document};
 use crate::control::{Client, Request};
 use crate::daemon::api::incidents::ReadIncident;
 use crate::daemon::api::monitoring::Monitoring;
@@ -74,6 +74,6 @@ pub(super) fn run(args: &ReportArgs, out: &mut impl Write) -> anyhow::Result<Exi
     let at = Choice { at: Some(at), term: args.term }.pick(&found);
     let at = at.context("no reachable member has the records of this incident any more")?;
     let page = Page::of(&logs, &found[at], at + 1);
-    out.write_all(document(&logs, &found, &[page], &notes)?.as_bytes())?;
+    out.write_all(document(&logs, &found, &[page], Origin::Excerpts { notes: &notes })?.as_bytes())?;
     Ok(Exit::Ok)
 }

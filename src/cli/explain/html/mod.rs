@@ -28,17 +28,34 @@ const HEAD: &str = concat!(
     "</style>"
 );
 
-/// Returns the document for some of the `incidents`. `notes` say why logs are missing.
+/// Where the logs come from.
+#[derive(Clone, Copy)]
+pub(crate) enum Origin<'a> {
+    /// The operator named them.
+    Named,
+    /// The members sent excerpts, which may cover different periods. The notes say why logs are missing.
+    Excerpts { notes: &'a [String] },
+}
+
+/// Returns the document for some of the `incidents`.
 pub(crate) fn document(
     logs: &[Gathered],
     incidents: &[Incident],
     pages: &[Page],
-    notes: &[String],
+    origin: Origin<'_>,
 ) -> io::Result<String> {
+    let is_sound =
+        logs.iter().flat_map(Gathered::files).all(|file| file.audit.verdict() == Verdict::Identical);
+    let (notes, doubts) = match origin {
+        Origin::Named => (&[][..], doubts(logs)?),
+        // It is no fault that one excerpt has messages from a time that the sender's excerpt does not cover.
+        Origin::Excerpts { notes } if is_sound => (notes, Markup::default()),
+        Origin::Excerpts { notes } => (notes, doubts(logs)?),
+    };
     let both = both_wrote(logs).into_iter().map(|both| {
         tag("div").class("alert").with(tag("strong").with("Two primaries: ").and(prose(&both.words)))
     });
-    let warnings = both.collect::<Markup>().and(doubts(logs)?);
+    let warnings = both.collect::<Markup>().and(doubts);
     let reports = pages.iter().map(|page| {
         let incident = page.number.checked_sub(1).and_then(|at| incidents.get(at));
         report(logs, incident, page, notes)
