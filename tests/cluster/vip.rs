@@ -30,8 +30,9 @@ fn an_ipv6_address_moves_at_once_and_its_former_holder_refuses_clients() {
     ip(old.name(), &format!("address delete {ADDRESS}/128 dev {CLIENT}"));
     network.wait_held(old.name(), ADDRESS, soon()).unwrap();
     ip(CLIENT, &format!("address add {ADDRESS}/64 dev {CLIENT} nodad"));
+    let config = old.config_file().display().to_string();
     let reported = || {
-        let status = cluster.node("node2").pgfo(&["status", "--json"], Duration::from_secs(20)).unwrap();
+        let status = old.pgfo(&["status", "--json", "--config", &config], Duration::from_secs(20)).unwrap();
         let status = String::from_utf8_lossy(&status.stdout).into_owned();
         if status.contains("02:77:00:00:00:01") && status.contains("vip-fails") {
             Ok(())
