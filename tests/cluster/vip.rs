@@ -22,13 +22,9 @@ fn an_ipv6_address_moves_at_once_and_its_former_holder_refuses_clients() {
     let ip = |host: &str, arguments: &str| network.ip(host, arguments).unwrap();
     let holds = |node: &str| !ip(node, &format!("address show to {ADDRESS}")).is_empty();
     let soon = || Deadline::secs(60);
-    let old = cluster.node(&cluster.wait_healthy(soon()).unwrap().primary.unwrap());
-    network.wait_held(old.name(), ADDRESS, soon()).unwrap();
-    assert!(ip(old.name(), "route get fd77::250").contains("src fd77::130"));
+    let old = cluster.node("node1");
 
-    // A network manager removes the address, and another host starts to use it.
-    ip(old.name(), &format!("address delete {ADDRESS}/128 dev {CLIENT}"));
-    network.wait_held(old.name(), ADDRESS, soon()).unwrap();
+    // Another host uses the address at first.
     ip(CLIENT, &format!("address add {ADDRESS}/64 dev {CLIENT} nodad"));
     let config = old.config_file().display().to_string();
     let reported = || {
@@ -43,6 +39,12 @@ fn an_ipv6_address_moves_at_once_and_its_former_holder_refuses_clients() {
     cluster.wait_until("the other holder to be reported", soon(), reported).unwrap();
     ip(CLIENT, &format!("address delete {ADDRESS}/64 dev {CLIENT}"));
     cluster.wait_healthy(soon()).unwrap();
+    network.wait_held(old.name(), ADDRESS, soon()).unwrap();
+    assert!(ip(old.name(), "route get fd77::250").contains("src fd77::130"));
+
+    // A network manager removes the address.
+    ip(old.name(), &format!("address delete {ADDRESS}/128 dev {CLIENT}"));
+    network.wait_held(old.name(), ADDRESS, soon()).unwrap();
 
     // Without an advertisement, the client would keep the former holder's MAC address for much longer than this deadline.
     ip(

@@ -1,7 +1,7 @@
 //! The virtual address on hosts with systemd: its unit, its checks, failovers, a partition, pauses and reloads.
 
 use crate::hosts::{self, Hosts, package};
-use crate::support::{CONFIG, HEALTHY_WITHIN, carry, invite, postmaster, refused, upgrade};
+use crate::support::{CONFIG, HEALTHY_WITHIN, carry, invite, postmaster, refused};
 
 const VIP: &str = "10.0.0.100";
 const DATA: [&str; 2] = ["node1", "node2"];
@@ -82,7 +82,7 @@ fn the_virtual_address_follows_the_lease() {
 
     // The address outlasts an upgrade, and restarts during both kinds of pause.
     assert_kept(&hosts, "node1", || {
-        upgrade(&hosts, "node1", dir.path());
+        hosts.run("node1", "dpkg -i pgfo_*.deb");
         hosts.run("node1", "test /proc/$(systemctl show -P MainPID pgfo-vip)/exe -ef /usr/bin/pgfo");
         hosts.run("node1", "systemctl stop pgfo; systemctl restart pgfo-vip; sleep 6; systemctl start pgfo");
         await_healthy(&hosts);
@@ -103,6 +103,8 @@ fn the_virtual_address_follows_the_lease() {
     hosts.run("node2", &format!("ip address delete {VIP}/24 dev lo; systemctl stop pgfo-vip"));
     hosts.run("node1", "systemctl kill --signal=KILL pgfo-vip");
     await_fault(&hosts, "node2: `pgfo vip` is not running");
+    let said = hosts.run("node1", "if pgfo switchover 2>&1; then exit 1; fi");
+    assert!(said.contains("`pgfo vip`"), "{said}");
     hosts.run("node2", "systemctl restart pgfo-vip");
     await_served_by(&hosts, "node1");
     await_healthy(&hosts);
@@ -136,18 +138,29 @@ fn the_virtual_address_follows_the_lease() {
     hosts.join("node2");
     await_served_by(&hosts, "node1");
 
-    // Reloads remove the section and add it again with another address.
+    // Reloads remove the section and add it again with another address, which the primary takes only once it is free.
     hosts.run("node1", &format!("sed -i '/^.vip.$/,+1d' {CONFIG}; systemctl reload pgfo"));
     let is_gone = format!("! systemctl is-active pgfo-vip && ! {{ {HOLDS}; }}");
     hosts.await_run("node1", "without the address", &is_gone, HEALTHY_WITHIN);
     await_fault(&hosts, "vip.address differs");
+    hosts.run(CLIENT, "ip address add 10.0.0.101/24 dev eth0");
     hosts.run("node1", &format!("printf '[vip]\\naddress = \"10.0.0.101/24\"\\n' >> {CONFIG}; pgfo reload"));
+    await_fault(&hosts, "answers for the virtual address 10.0.0.101");
+    assert_eq!(hosts.run("node1", "ip address show to 10.0.0.101"), "");
+    hosts.run(CLIENT, "ip address delete 10.0.0.101/24 dev eth0");
     hosts.await_run("node1", "the holder", "ip address show to 10.0.0.101 | grep .", HEALTHY_WITHIN);
     hosts.run("node1", &format!("sed -i 's/10.0.0.101/{VIP}/' {CONFIG}; systemctl reload pgfo"));
     await_served_by(&hosts, "node1");
     hosts.run("node1", "! ip address show to 10.0.0.101 | grep .");
     await_healthy(&hosts);
 
+    // A switchover is a way out for a primary that cannot hold the address.
+    hosts.run("node1", "systemctl stop pgfo-vip");
+    await_fault(&hosts, "node1: `pgfo vip` is not running");
+    hosts.await_run("node1", "expired", &format!("! {{ {HOLDS}; }}"), HEALTHY_WITHIN);
+    hosts.run("node1", "pgfo switchover; systemctl start pgfo-vip");
+    await_served_by(&hosts, "node2");
+
     let left = "dpkg --remove pgfo > /dev/null; systemctl --failed --no-legend; pgrep -a pgfo || true";
-    assert_eq!(hosts.run("node2", left), "");
+    assert_eq!(hosts.run("node1", left), "");
 }

@@ -17,6 +17,7 @@ use crate::daemon::comparison::{Comparer, Patience, sentences};
 use crate::daemon::health::components::POOLER;
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::health::readiness::has_wrong_upstream;
+use crate::daemon::health::vip;
 use crate::daemon::member_list::unknown;
 use crate::daemon::poolers;
 use crate::events::{Heartbeat, MemberId, NoSwitchover, OperatorRequest, Preference, Term, Unelectable};
@@ -249,6 +250,11 @@ fn add_readiness_findings(view: &MemberView, primary: MemberId, to: MemberId, ch
                 continue;
             }
             let text = format!("{}: {found}", view.settings.name(member));
+            // A switchover is a remedy for a primary that cannot hold the virtual address.
+            if found.check == vip::CHECK && member == primary {
+                checks.push(Check::note(vip::CHECK, text));
+                continue;
+            }
             // The clients of a failing pooler are cut off with or without a switchover, and the clients of the other poolers
             // need not be affected.
             let forbids = found.check != POOLER;

@@ -16,7 +16,6 @@ use crate::daemon::health::no_quorum::is_apart;
 use crate::daemon::health::promotable::unpromotable;
 use crate::daemon::health::readiness;
 use crate::daemon::health::sites::{sites, words};
-use crate::daemon::health::vip;
 use crate::daemon::requests::{pause, switchover};
 use crate::events::{Fencing, Heartbeat, MemberId, PostgresState, Verdict};
 use crate::pooler::Trouble;
@@ -35,7 +34,6 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
     faults.extend(failover_loss.as_ref().and_then(FailoverLoss::fault));
     let comparison = beside.comparison.as_deref().filter(|_| primary.is_some());
     faults.extend(comparison.into_iter().flat_map(sentences::faults));
-    faults.extend(vip::port_fault(config));
     let small_loss = failover_loss.as_ref().filter(|loss| !loss.is_fault()).map(FailoverLoss::sentence);
     let health = if primary.is_none() {
         Health::NoPrimary

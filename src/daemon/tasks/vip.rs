@@ -4,7 +4,7 @@
 use crate::actors::TaskFindings;
 use crate::config::Config;
 use crate::control::{Subscriber, SubscriberProblem};
-use crate::daemon::health::vip::CHECK;
+use crate::daemon::health::vip::{CHECK, port_finding};
 use crate::daemon::routing::Publisher;
 use crate::daemon::subscribers::Expected;
 use crate::set_up::systemd;
@@ -32,14 +32,21 @@ pub(crate) async fn watch(publisher: Publisher, findings: TaskFindings, logger: 
         missing: problem("is not running"),
         silent: problem("hangs"),
     };
-    let starting = async {
-        let (Some(trigger), mut config) = (&trigger, publisher.config.clone()) else { return };
-        while config.changed().await.is_ok() {
+    let following_reloads = async {
+        let mut config = publisher.config.clone();
+        loop {
+            findings.set("vip.port", Vec::from_iter(port_finding(&config.borrow_and_update())));
+            if config.changed().await.is_err() {
+                return;
+            }
             let is_configured = config.borrow().active_vip().is_some();
-            if is_configured && let Err(why) = tokio::fs::write(trigger, "").await {
+            if let Some(trigger) = trigger.as_ref().filter(|_| is_configured)
+                && let Err(why) = tokio::fs::write(trigger, "").await
+            {
                 warn!(logger, "could not ask systemd to start pgfo-vip.service"; "why" => %why);
             }
         }
     };
-    tokio::join!(expected.watch(publisher.config.clone(), publisher.subscribers.clone(), findings), starting);
+    let watching = expected.watch(publisher.config.clone(), publisher.subscribers.clone(), findings.clone());
+    tokio::join!(watching, following_reloads);
 }
