@@ -5,7 +5,7 @@ use super::membership::Member;
 use super::reader::Section;
 use super::values;
 use super::words::FencingMode;
-use crate::set_up::network::server_of;
+use crate::postgres::ConnInfo;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
@@ -136,8 +136,10 @@ pub(super) fn validate(vip: &Vip, fencing: FencingMode, members: &[Member], find
     }
     let is_vip = |host: &str| host.parse::<IpAddr>() == Ok(vip.address.ip);
     let owner = members.iter().find(|member| {
-        let server = member.conninfo.as_ref().and_then(|conninfo| server_of(conninfo.expose()));
-        is_vip(member.address.host()) || server.is_some_and(|(host, _)| is_vip(&host))
+        let given = member.conninfo.as_ref().and_then(|it| ConnInfo::parameters_of(it.expose()).ok());
+        let names_vip =
+            |key: &&str| given.as_ref().and_then(|it| it.get(*key)).is_some_and(|host| is_vip(host));
+        is_vip(member.address.host()) || ["host", "hostaddr"].iter().any(names_vip)
     });
     if let Some(owner) = owner {
         let problem = format!("{} is the address of the member {}", vip.address.ip, owner.name);

@@ -97,10 +97,10 @@ fn the_virtual_address_follows_the_lease() {
 
     // Without its process, the address expires. A standby reports in advance what would fail after its promotion.
     hosts.run("node1", "systemctl kill --signal=STOP pgfo-vip");
-    hosts.run("node2", &format!("ip address add {VIP}/24 dev lo"));
+    hosts.run("node2", &format!("ip address add {VIP}/32 dev lo"));
     hosts.await_run("node1", "expired", &format!("! {{ {HOLDS}; }}"), HEALTHY_WITHIN);
     await_fault(&hosts, "node2: the virtual address 10.0.0.100 is also configured on lo");
-    hosts.run("node2", &format!("ip address delete {VIP}/24 dev lo; systemctl stop pgfo-vip"));
+    hosts.run("node2", &format!("ip address delete {VIP}/32 dev lo; systemctl stop pgfo-vip"));
     hosts.run("node1", "systemctl kill --signal=KILL pgfo-vip");
     await_fault(&hosts, "node2: `pgfo vip` is not running");
     let said = hosts.run("node1", "if pgfo switchover 2>&1; then exit 1; fi");
