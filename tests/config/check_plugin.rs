@@ -76,7 +76,7 @@ fn what_prevents_an_answer_is_unknown_unless_the_daemon_has_stopped() {
     };
     is_unknown(check(&["--no-such"]), "--no-such");
     is_unknown(check(&["-c", "/etc/pgfo/pgfo.toml"]), "--config");
-    is_unknown(check(&["-t", "0"]), "must not be 0");
+    is_unknown(check(&["-t", "0"]), "the duration is zero");
     is_unknown(check(&["--cluster", "../x"]), "not the name of a cluster");
     is_unknown(check_at(&socket, &["-w", "2", "-c", "1"]), "must not exceed");
     is_unknown(check_at(&socket, &["--cluster", "a"]), "cannot be used with");

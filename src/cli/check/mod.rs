@@ -105,11 +105,7 @@ fn read_threshold(text: &str) -> Result<u64, String> {
 fn read_timeout(text: &str) -> Result<Duration, String> {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let length = read_duration(&if is_number { format!("{text}s") } else { text.to_owned() })?;
-    if length.0 == 0 {
-        Err("the timeout must not be 0".to_owned())
-    } else {
-        Ok(Duration::from_nanos(length.0))
-    }
+    Ok(Duration::from_nanos(length.0))
 }
 
 fn read_cluster(text: &str) -> Result<String, String> {

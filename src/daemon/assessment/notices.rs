@@ -73,6 +73,8 @@ struct Notice {
     /// The term that a switchover ends, unless it was aborted.
     term: Option<Term>,
     has_had_effect: bool,
+    /// Since when the member's heartbeats have been normal again.
+    normal_since: Option<Instant>,
     ended: Option<Instant>,
 }
 
@@ -263,6 +265,7 @@ impl Known {
             due,
             term: None,
             has_had_effect: false,
+            normal_since: None,
             ended: None,
         });
     }
@@ -303,7 +306,12 @@ impl Known {
                 }
                 None => notice.has_had_effect || now - notice.begun >= TAKES_EFFECT_WITHIN,
             };
-            notice.ended = (is_normal && is_done).then_some(now);
+            notice.normal_since = (is_normal && is_done).then(|| notice.normal_since.unwrap_or(now));
+            // In a heartbeat, a pause hides the lease that a restarted daemon waits out (L4).
+            let may_be_silent = heartbeat.able == Err(Refusal::Paused)
+                && matches!(notice.kind, WorkKind::DaemonRestart | WorkKind::MembershipChange);
+            let wait = Duration::from_nanos(if may_be_silent { settings.lease_duration.0 } else { 0 });
+            notice.ended = notice.normal_since.filter(|since| now - *since >= wait).map(|_| now);
         }
         self.notices.retain(|notice| !notice.is_over(settings, now));
     }
