@@ -25,7 +25,7 @@ check: lint ## Runs `make lint` and all tests that need no PostgreSQL cluster.
 
 lint: ## Checks the formatting, and runs shellcheck, eslint and clippy.
 	$(CARGO) fmt --all --check
-	grep -rlE --exclude='*.rs' '^#!.*[/ ](ba)?sh$$' .ci dist scripts tests | xargs shellcheck
+	grep -rlE --exclude='*.rs' '^#!.*[/ ](ba)?sh$$' .ci contrib dist scripts tests | xargs shellcheck
 	NODE_PATH=/usr/share/nodejs eslint --format unix --max-warnings 0 src/http/pages/assets
 	$(CARGO) clippy --workspace --all-targets --all-features --locked -- -D warnings
 

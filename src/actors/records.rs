@@ -36,7 +36,7 @@ impl DurableRecords {
     }
 
     /// Keeps a batch until it is flushed.
-    pub(super) fn appended(&self, batch: &[Record]) {
+    pub(crate) fn appended(&self, batch: &[Record]) {
         let Some(last) = batch.last() else { return };
         self.0.next.set(last.seq.next());
         if self.0.sender.receiver_count() == 0 {
@@ -49,7 +49,7 @@ impl DurableRecords {
     }
 
     /// Delivers the records up to and including `last`, which are on disk.
-    pub(super) fn flushed(&self, last: Seq) {
+    pub(crate) fn flushed(&self, last: Seq) {
         let mut unflushed = self.0.unflushed.borrow_mut();
         let durable = unflushed.partition_point(|record| record.seq <= last);
         for record in unflushed.drain(..durable) {

@@ -30,6 +30,10 @@ enum Command {
     Status(cli::status::StatusArgs),
     /// Checks whether the cluster could fail over, as a plugin for Nagios and similar monitors. Any user can run it.
     Check(cli::check::CheckArgs),
+    /// Prints this member's recent events, such as promotions, fences and the results of hooks.
+    Events(cli::events::EventsArgs),
+    /// Tries a hook, repeats its failed run, or dismisses the failure.
+    Hook(cli::hook::HookArgs),
     /// Prints event logs as text and verifies every recorded decision by computing it again.
     Replay(cli::replay::ReplayArgs),
     /// Lists, shows and exports incidents: the event log records of failovers and of failed failover attempts.
@@ -123,6 +127,8 @@ fn main() -> ExitCode {
         Command::Replay(args) => args.with_default_log().and_then(|args| {
             if args.what_if.is_asked() { what_if::run(&args) } else { cli::replay::run(&args) }
         }),
+        Command::Events(args) => cli::events::run(args),
+        Command::Hook(args) => cli::hook::run(args),
         Command::Incident(args) => cli::incident::run(args),
         Command::Explain(args) => cli::explain::run(args),
         Command::Adopt(args) => cli::adopt::run(args),

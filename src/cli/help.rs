@@ -11,6 +11,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         &[
             "status",
             "check",
+            "events",
             "switchover",
             "restart",
             "pause",
@@ -19,6 +20,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "reload",
             "member",
             "rotate",
+            "hook",
             "postgres",
         ],
     ),

@@ -1,5 +1,6 @@
 //! `pgfo status`: queries one daemon for the state of the cluster and prints it.
 
+mod matrix;
 mod page;
 
 use super::width::width;
@@ -28,6 +29,9 @@ pub struct StatusArgs {
     /// Refreshes the status every second until interrupted.
     #[arg(long, conflicts_with = "json")]
     watch: bool,
+    /// Measures which daemons and PostgreSQL instances each member reaches, and how fast. Exits with 1 if one is unreachable.
+    #[arg(long)]
+    matrix: bool,
 }
 
 /// Queries the daemon and prints the status. Failures exit with `Exit::Unreachable`, because exit code 2 means a cluster
@@ -42,7 +46,11 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
     };
     let mut out = pipe::stdout();
     loop {
-        let exit = show(args, &config, &mut out)?;
+        let exit = if args.matrix {
+            matrix::show(&config, args.json, &mut out)?
+        } else {
+            show(args, &config, &mut out)?
+        };
         if !args.watch || out.is_closed() {
             return Ok(exit);
         }

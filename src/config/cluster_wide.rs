@@ -1,6 +1,7 @@
 //! The keys of pgfo's configuration that should have the same value on all members.
 
 use super::effective::{Entry, entries};
+use super::hooks::Hook;
 use super::schema::Config;
 use crate::postgres::inventory::{Kind, Property, Value};
 
@@ -67,6 +68,12 @@ impl Config {
         let mode = entries(self).into_iter().find(|entry| entry.path == "failover.mode");
         let mode = mode.map(|entry| hint(&entry.path, entry.shown.trim_matches('"')));
         let present = commands.into_iter().filter(|(_, is_set)| *is_set);
-        present.map(|(name, _)| hint(name, "set")).chain(mode).collect()
+        // Clients may depend on the hook that runs at a promotion. One member is enough for a notification.
+        let hooks = self.hooks.commands.keys().filter_map(|hook| match hook {
+            Hook::Promote | Hook::Repmgr => Some(Property::new(Kind::Pgfo, hook.path(), Value::plain("set"))),
+            Hook::Health | Hook::All => None,
+            Hook::Follow | Hook::Fence | Hook::Switchover | Hook::Rejoin => Some(hint(hook.path(), "set")),
+        });
+        present.map(|(name, _)| hint(name, "set")).chain(mode).chain(hooks).collect()
     }
 }

@@ -24,7 +24,9 @@ impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let none = "(none)";
         let (old, new) = (self.old.as_deref().unwrap_or(none), self.new.as_deref().unwrap_or(none));
-        if old == new {
+        if old == new && self.key.starts_with("hooks.") {
+            write!(f, "{}: the command changed", self.key)?;
+        } else if old == new {
             write!(f, "{}: the password changed", self.key)?;
         } else {
             write!(f, "{}: {old} -> {new}", self.key)?;

@@ -5,6 +5,7 @@
 
 use super::command_line::CommandLine;
 use super::conninfo::Conninfo;
+use super::hooks;
 use super::schema::Config;
 use super::units::{age_text, duration_text};
 use super::words::word_of;
@@ -141,6 +142,7 @@ pub(super) fn entries(config: &Config) -> Vec<Entry> {
     http(config, &mut out);
     sharing(config, &mut out);
     vip(config, &mut out);
+    hook_entries(config, &mut out);
     membership(config, &mut out);
     poolers(config, &mut out);
     out.list
@@ -270,6 +272,27 @@ fn vip(config: &Config, out: &mut Entries) {
     out.text("address", &vip.address.to_string());
     if let Some(interface) = &vip.interface {
         out.text("interface", interface);
+    }
+}
+
+fn hook_entries(config: &Config, out: &mut Entries) {
+    let configured = &config.hooks;
+    out.section("[hooks]", Applies::Live);
+    for (hook, command) in &configured.commands {
+        out.put(hook.key(), quoted(&command.masked()), command.expose());
+    }
+    if configured.shell {
+        out.raw("shell", &true);
+    }
+    if configured.timeout != hooks::TIMEOUT {
+        out.duration("timeout", configured.timeout);
+    }
+    for (key, list) in
+        [("repmgr_events", &configured.repmgr_events), ("repmgr_nodes", &configured.repmgr_nodes)]
+    {
+        if !list.is_empty() {
+            out.raw(key, &toml::Value::from(list.clone()));
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use super::units::ByteCount;
 use super::words::{
     FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, RejoinMode, ReplicationMode,
 };
-use super::{http, pooler, sharing, validate, values, vip};
+use super::{hooks, http, pooler, sharing, validate, values, vip};
 use crate::core::Nanos;
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -63,6 +63,7 @@ fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Con
         http: http::read(root.section("http")),
         sharing: sharing::read(root.section("config")),
         vip: written(root.section("vip"), vip::read),
+        hooks: hooks::read(root.section("hooks")),
         membership: Membership::empty(),
         poolers: root.sections("pooler").into_iter().map(pooler::read).collect(),
     };

@@ -4,6 +4,7 @@
 
 use super::command_line::CommandLine;
 use super::conninfo::Conninfo;
+use super::hooks::Hooks;
 use super::http::Http;
 use super::membership::Membership;
 use super::pooler::Pooler;
@@ -55,6 +56,8 @@ pub struct Config {
     pub vip: Option<Vip>,
     /// `[config]`: the intended differences between the members, and the permission for `pgfo config`.
     pub sharing: Sharing,
+    /// `[hooks]`: the commands that run after events.
+    pub hooks: Hooks,
     /// Whether the daemon runs in shadow mode (`pgfo daemon --shadow`), in which it changes nothing.
     pub shadow: bool,
 }

@@ -4,6 +4,7 @@
 
 mod conf;
 mod draft;
+mod hooks;
 mod nodes;
 mod patroni;
 mod patroni_keys;

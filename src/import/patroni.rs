@@ -126,6 +126,7 @@ impl Patroni {
         self.postgres(&mut draft, &own, host)?;
         self.failover(&mut draft);
         self.rejoin(&mut draft);
+        super::hooks::of_patroni(&mut draft, &self.settings);
         // Ignore this member if it is listed, so that the same command line works on every host.
         let others = others.iter().filter(|other| name_of(&other.name) != own.name);
         for member in others.chain([&own]) {

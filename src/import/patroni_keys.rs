@@ -4,7 +4,7 @@ use super::{JOURNAL, Note, PASSFILE, SourceLocation};
 use crate::text::closest;
 
 /// The paths that contain further settings.
-pub(super) const SECTIONS: [&str; 10] = [
+pub(super) const SECTIONS: [&str; 11] = [
     "bootstrap",
     "bootstrap.dcs",
     "bootstrap.dcs.postgresql",
@@ -12,6 +12,7 @@ pub(super) const SECTIONS: [&str; 10] = [
     "postgresql",
     "postgresql.authentication",
     "postgresql.authentication.superuser",
+    "postgresql.callbacks",
     "postgresql.pg_rewind",
     "postgresql.superuser",
     "tags",
@@ -33,7 +34,7 @@ const PAUSE: &str =
     "not copied: pgfo fails over automatically once it runs; to prevent that, run `pgfo pause`";
 const STANDBY_CLUSTER: &str =
     "no equivalent: the primary must be one of the members, so do not use pgfo for a standby cluster";
-const CALLBACKS: &str = "no equivalent: to move an IP address, set `failover.promote_command` to a command that also promotes PostgreSQL";
+const CALLBACKS: &str = "no equivalent: pgfo runs no hook when PostgreSQL restarts or reloads";
 const CITUS: &str =
     "no equivalent: pgfo treats each group as a separate cluster, and does not notify Citus of a new primary";
 const NO_STREAM: &str = "no equivalent: pgfo makes every standby stream; to prevent its promotion, set `priority = 0` in [failover]";
@@ -152,7 +153,11 @@ const KEYS: &[(&str, &str)] = &[
         "not needed: pgfo derives it from the options that PostgreSQL was last started with",
     ),
     ("postgresql.pgpass", PASSFILE),
-    ("postgresql.callbacks", CALLBACKS),
+    ("postgresql.callbacks.on_role_change", TAKEN),
+    ("postgresql.callbacks.on_start", TAKEN),
+    ("postgresql.callbacks.on_stop", TAKEN),
+    ("postgresql.callbacks.on_restart", CALLBACKS),
+    ("postgresql.callbacks.on_reload", CALLBACKS),
     ("postgresql.before_stop", "no equivalent: run it from a custom `stop_command`"),
     ("postgresql.proxy_address", API),
     ("postgresql.create_replica_methods", REPLICAS),

@@ -62,6 +62,8 @@ impl Repmgr {
             self.postgres(&mut draft, host)?;
             self.failover(&mut draft, own)?;
         }
+        let (command, filter) = (self.get("event_notification_command"), self.get("event_notifications"));
+        super::hooks::of_repmgr(&mut draft, command, filter, nodes);
         self.location(&mut draft, own, nodes);
         members(&mut draft, nodes)?;
         draft.notes.push(Note::overall(

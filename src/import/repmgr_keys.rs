@@ -11,8 +11,6 @@ const SWITCHOVER: &str = "not copied: see the --timeout option of `pgfo switchov
 const THRESHOLD: &str =
     "no equivalent: `pgfo status` shows replication lag and archiving failures, but has no thresholds";
 const CHILDREN: &str = "not needed: the guard stops a primary that cannot reach a majority";
-const EVENTS: &str = "no equivalent: pgfo does not run commands on events; its text log records the events, and `pgfo status --json` \
-     reports current problems";
 const CLONING: &str = "not copied: repmgr uses it to clone a standby; existing standbys keep their settings";
 const OWN: &str = "not needed: it only applies to repmgr's own programs";
 const NO_SSH: &str = "not needed: pgfo uses no SSH";
@@ -37,8 +35,8 @@ const KEYS: &[(&str, &str)] = &[
     ("failover_validation_command", TAKEN),
     (
         "promote_command",
-        "not copied: pgfo promotes the standby itself. If the command does more, such as moving an IP address, set \
-         `failover.promote_command` to a command that does both without repmgr",
+        "not copied: pgfo promotes the standby itself. If the command does more, such as moving an IP address, put that part \
+         into `hooks.promote`",
     ),
     ("follow_command", "not copied: pgfo points the standbys at the new primary itself"),
     (
@@ -93,8 +91,8 @@ const KEYS: &[(&str, &str)] = &[
     ("child_nodes_disconnect_min_count", CHILDREN),
     ("child_nodes_disconnect_timeout", CHILDREN),
     ("child_nodes_disconnect_command", CHILDREN),
-    ("event_notification_command", EVENTS),
-    ("event_notifications", EVENTS),
+    ("event_notification_command", TAKEN),
+    ("event_notifications", TAKEN),
     ("monitoring_history", "not needed: each member records its observations in its event log"),
     ("degraded_monitoring_timeout", "not needed: the daemon never stops monitoring"),
     ("witness_sync_interval", "not needed: a witness does not keep a copy of the node table"),
@@ -138,11 +136,10 @@ const KEYS: &[(&str, &str)] = &[
 ];
 
 /// The settings whose notes affect safety.
-pub(super) const SAFETY: [&str; 5] = [
+pub(super) const SAFETY: [&str; 4] = [
     "promote_command",
     "service_promote_command",
     "child_nodes_disconnect_command",
-    "event_notification_command",
     "recovery_min_apply_delay",
 ];
 

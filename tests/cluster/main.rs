@@ -20,6 +20,7 @@ mod failover_choice;
 mod failover_frozen;
 mod forced_adoption;
 mod histories;
+mod hooks;
 mod identity;
 mod log_lost;
 mod member_slots;

@@ -38,6 +38,19 @@ validation_command = "v"
 promote_timeout = "61s"
 follow_timeout = "62s"
 validation_timeout = "29s"
+[hooks]
+promote = "p"
+follow = "f"
+fence = ["/f"]
+switchover = "s"
+rejoin = "r"
+health = "h"
+all = "a"
+repmgr = "r"
+shell = true
+timeout = "9s"
+repmgr_events = ["node_rejoin"]
+repmgr_nodes = ["b=1"]
 [rejoin]
 mode = "rebuild"
 keep = "copy"

@@ -7,6 +7,7 @@ mod config_effective;
 mod config_errors;
 mod config_units;
 mod daemon_check;
+mod hooks;
 mod import;
 mod runbook_docs;
 mod systemd_services;

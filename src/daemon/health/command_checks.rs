@@ -2,10 +2,11 @@
 //! otherwise be discovered only during a failover. This module runs none of the commands, and skips command lines that only a
 //! shell can interpret.
 
-use crate::config::Config;
+use crate::config::{Config, Hook, HookCommand};
 use crate::postgres::shell_quote;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
+use std::io::Read as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -14,7 +15,41 @@ pub(crate) fn missing(config: &Config) -> Vec<(&'static str, String)> {
     let wrong = |(key, line): (&'static str, &crate::config::CommandLine)| {
         Some((key, trouble(program(line.expose())?)?))
     };
-    config.commands().filter_map(wrong).collect()
+    let hooks =
+        config.hooks.commands.iter().filter(|(hook, _)| config.postgres.is_some() || !hook.needs_postgres());
+    let wrong_hook = |(hook, command): (&Hook, &HookCommand)| Some((hook.path(), hook_trouble(command)?));
+    config.commands().filter_map(wrong).chain(hooks.filter_map(wrong_hook)).collect()
+}
+
+fn hook_trouble(command: &HookCommand) -> Option<String> {
+    let program = command.program()?;
+    if matches!(command, HookCommand::Shell(_)) {
+        return trouble(program);
+    }
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let file = match program.contains('/') {
+        true => Some(program.into()),
+        false => {
+            std::env::split_paths(&path).map(|dir| dir.join(program)).find(|file| no_program(file).is_none())
+        }
+    };
+    let Some(file) = file else { return Some(format!("{program} was not found in PATH")) };
+    no_program(&file).or_else(|| no_interpreter(&file)).map(|why| format!("{program} {why}"))
+}
+
+/// Returns why the kernel would not run an executable script. Without a shell, nothing else runs it.
+fn no_interpreter(script: &Path) -> Option<String> {
+    let mut start = Vec::new();
+    crate::limited::open(script).ok()?.0.take(256).read_to_end(&mut start).ok()?;
+    let start = String::from_utf8_lossy(&start);
+    let Some(line) = start.strip_prefix("#!").and_then(|rest| rest.split('\n').next()) else {
+        return (!start.contains('\0')).then(|| "does not begin with a line such as #!/bin/sh".to_owned());
+    };
+    if line.ends_with('\r') {
+        return Some("has Windows line endings".to_owned());
+    }
+    let interpreter = line.split_whitespace().next()?;
+    no_program(Path::new(interpreter)).map(|why| format!("needs the interpreter {interpreter}, which {why}"))
 }
 
 /// Returns the program at the start of a command line, unless its name needs shell expansion.
@@ -75,6 +110,24 @@ mod tests {
         ] {
             assert_eq!(program(line), named, "{line}");
         }
+    }
+
+    #[test]
+    fn a_hook_that_the_kernel_would_not_run_is_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("my hook");
+        let of =
+            |program: &str| hook_trouble(&HookCommand::Words(vec![program.to_owned()])).unwrap_or_default();
+        for (text, why) in [
+            ("#!/bin/sh\r\nexit\r\n", "has Windows line endings"),
+            ("\u{feff}#!/bin/sh\n", "does not begin with a line such as #!/bin/sh"),
+            ("#!/no/python -u\n", "needs the interpreter /no/python, which does not exist"),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o700)).unwrap();
+            assert!(of(file.to_str().unwrap()).ends_with(why), "{text:?}");
+        }
+        assert_eq!([of("sh"), of("exec")], ["", "exec was not found in PATH"]);
     }
 
     #[test]

@@ -135,7 +135,7 @@ impl OwnParts {
             let age_s = |f: &RoleFailures| view.now.nanos_since(f.last_at) / 1_000_000_000;
             found.extend(view.health.role_failures.filter(|f| age_s(f) < LATELY_S).and_then(|f| failing(&f)));
         }
-        if config.commands().next().is_none() {
+        if config.commands().next().is_none() && config.hooks.commands.is_empty() {
             return found;
         }
         // If the check times out, nothing is reported.
@@ -144,7 +144,7 @@ impl OwnParts {
             tokio::time::timeout(HOOKS_MAX, check_task).await.ok().and_then(Result::ok).unwrap_or_default();
         found.extend(missing.into_iter().map(|(key, why)| {
             new_finding(
-                COMMAND,
+                if key.starts_with("hooks.") { crate::daemon::api::hooks::CHECK } else { COMMAND },
                 format!("{key} cannot be run: {why}"),
                 "install the program at that path, or correct the setting".to_owned(),
             )

@@ -58,6 +58,7 @@ fn heading(check: &str) -> Heading {
     match check {
         GUARD | monitor::CHECK => Heading::Unguarded,
         COMMAND => Heading::CommandFails,
+        crate::daemon::api::hooks::CHECK => Heading::HookFails,
         "http" => Heading::HttpFails,
         vip::CHECK => Heading::VipFails,
         REFUSED_RELOAD => Heading::ReloadRefused,

@@ -13,9 +13,11 @@ use crate::core::{MemberView, Nanos};
 use crate::daemon::api::call::Call as _;
 use crate::daemon::api::comparison::Compare;
 use crate::daemon::api::handle::Daemon;
+use crate::daemon::api::matrix::MeasureMatrix;
 use crate::daemon::api::monitoring::Monitoring;
 use crate::daemon::api::reload::ReloadRequest;
 use crate::daemon::calls::Calls;
+use crate::daemon::cluster_events::serve::{EventServer, Query};
 use crate::daemon::details::Collector;
 use crate::daemon::health::losses;
 use crate::daemon::incidents::Incidents;
@@ -38,6 +40,7 @@ pub(crate) struct Around {
     pub(crate) incidents: Incidents,
     pub(crate) publisher: Publisher,
     pub(crate) details: Collector,
+    pub(crate) events: EventServer,
     pub(crate) keys: watch::Receiver<KeyList>,
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) start_checks: StartChecks,
@@ -93,7 +96,7 @@ pub(crate) async fn answer(
                 | Request::Monitoring
                 | Request::Events { .. }
                 | Request::Export { .. }
-        ) && !matches!(&request, Request::Call { name, .. } if name == Compare::NAME);
+        ) && !matches!(&request, Request::Call { name, .. } if name == Compare::NAME || name == MeasureMatrix::NAME);
         if changes && around.config().shadow {
             end(reply, Err(shadow_refusal()));
             continue;
@@ -208,7 +211,17 @@ pub(crate) async fn answer(
                     end(reply, Ok(json!(Monitoring { status, assessment, incidents, members })));
                 });
             }
-            Request::Events { .. } => end(reply, Ok(Value::Null)),
+            Request::Events { count, since_ms, follow } => {
+                let around = around.clone();
+                actix::spawn(async move {
+                    let (query, settings) = (
+                        Query { count, since_ms, follow },
+                        crate::daemon::settings::settings(&around.config()),
+                    );
+                    let answer = around.events.serve(query, around.api.records(), settings, &reply).await;
+                    end(reply, answer);
+                });
+            }
             Request::Members => {
                 let around = around.clone();
                 actix::spawn(async move {

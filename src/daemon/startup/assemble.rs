@@ -8,6 +8,7 @@ use crate::actors::{GetLog, spawn_vital};
 use crate::config::Config;
 use crate::control::{CONTROL_SOCKET, ControlServer};
 use crate::daemon::api::handle::Daemon;
+use crate::daemon::cluster_events::serve::EventServer;
 use crate::daemon::health::obstacles::Obstacles;
 use crate::daemon::last_role;
 use crate::daemon::listen::Listening;
@@ -56,6 +57,7 @@ pub(crate) async fn serve(
     let control_path = config.node.run_directory.join(CONTROL_SOCKET);
     let api = new_api(&parts, &config, listening)?;
     crate::daemon::check_socket::start(&config, api.clone(), &logger).await;
+    background::run_hooks(&parts, &config, api.clone());
     let _control = serve_control_socket(&parts, &config, api, &control_path)?;
     background::keep_http_server(&parts);
     background::watch_vip(&parts);
@@ -141,6 +143,7 @@ fn serve_control_socket(
         calls: parts.calls.clone(),
         publisher: parts.publisher.clone(),
         details: parts.details.clone(),
+        events: EventServer::new(parts.log.clone()),
         keys: parts.peers.keys(),
         config: parts.configured.subscribe(),
         start_checks: parts.start_checks.clone(),

@@ -7,9 +7,11 @@ use crate::actors::{
 };
 use crate::config::Config;
 use crate::core::RejoinJob;
+use crate::daemon::api::handle::Daemon;
 use crate::daemon::certificate;
 use crate::daemon::health::components::{OwnParts, check_units};
 use crate::daemon::health::saved_config::SavedConfig;
+use crate::daemon::hooks::HookParts;
 use crate::daemon::tasks::archive_gap::ArchiveGapWatch;
 use crate::daemon::tasks::disk::watch_the_disk;
 use crate::daemon::tasks::guard::keep_guard;
@@ -195,6 +197,25 @@ pub(super) fn maintain_postgres(
         logger: logger.clone(),
     };
     spawn_vital("member slots", logger, slots.run());
+}
+
+/// Runs the commands in `[hooks]`. A shadow runs none.
+pub(super) fn run_hooks(parts: &Parts, config: &Config, api: Daemon) {
+    if config.shadow {
+        return;
+    }
+    let hooks = HookParts {
+        api,
+        calls: parts.calls.clone(),
+        log: parts.log.clone(),
+        first_record: parts.first_record,
+        config: parts.configured.subscribe(),
+        view: parts.view.clone(),
+        observer: parts.observer(Actor::HookRunner),
+        findings: parts.task_findings.clone(),
+        logger: parts.logger.clone(),
+    };
+    spawn_vital("hook runner", &parts.logger, hooks.run());
 }
 
 /// Exits the process if an actor stops or hangs.

@@ -31,6 +31,12 @@ pub(super) fn register(parts: &Parts) {
         let has_unit = view.borrow().instance.unit.is_some();
         set_settings::serve(from, call, config.borrow().clone(), has_unit, logger.clone())
     });
+    crate::daemon::matrix::serve(
+        &parts.calls,
+        parts.configured.subscribe(),
+        parts.readiness.subscribe(),
+        parts.peers.clone(),
+    );
     parts.comparer.serve(parts.configured.subscribe());
 }
 

@@ -47,6 +47,8 @@ pub(super) struct Parts {
     pub(super) path: PathBuf,
     pub(super) logger: Logger,
     pub(super) log: Arc<EventLog<Event>>,
+    /// The first record of this process.
+    pub(super) first_record: pgfo_replay::Seq,
     pub(super) sequencer: Addr<Sequencer>,
     /// The view that the sequencer publishes.
     pub(super) view: watch::Receiver<MemberView>,
@@ -234,6 +236,7 @@ impl Parts {
             path,
             logger: logger.clone(),
             log,
+            first_record: next,
             sequencer,
             view,
             records,

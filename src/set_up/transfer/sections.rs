@@ -4,7 +4,7 @@ use crate::config::Sharing;
 use anyhow::{Context as _, ensure};
 use toml::{Table, Value};
 
-const CLUSTER_WIDE: [&str; 11] = [
+const CLUSTER_WIDE: [&str; 12] = [
     "failover",
     "rejoin",
     "heartbeat",
@@ -16,6 +16,7 @@ const CLUSTER_WIDE: [&str; 11] = [
     "config",
     "pooler",
     "vip",
+    "hooks",
 ];
 /// The sections that have no meaning on a witness.
 const OF_DATA_MEMBERS: [&str; 3] = ["failover", "rejoin", "vip"];
@@ -38,7 +39,7 @@ pub fn extract(file: &[u8], cluster: &str, member: &str) -> anyhow::Result<Strin
 
 /// Returns whether the sections have a pooler's connection string or a command. Both can hold a password.
 pub fn may_hold_secret(sections: &str) -> bool {
-    ["conninfo", "_command"].iter().any(|key| sections.contains(key))
+    ["conninfo", "_command", "[hooks]"].iter().any(|key| sections.contains(key))
 }
 
 /// Returns the section `[config]`.
@@ -55,8 +56,15 @@ pub(super) fn commands(sections: &str) -> Vec<(String, String)> {
     let table: Table = sections.parse().unwrap_or_default();
     let keys = table.get("failover").and_then(Value::as_table).into_iter().flatten();
     let commands = keys.filter(|(key, _)| key.ends_with("_command"));
+    // Only the program of the hook is returned, because its arguments may be secret.
+    let promote = table.get("hooks").and_then(|hooks| match hooks.get("promote")? {
+        Value::Array(words) => Some(words.first()?.as_str()?.to_owned()),
+        line => shlex::split(line.as_str()?)?.into_iter().next(),
+    });
+    let promote = promote.filter(|program| program.starts_with('/'));
     commands
         .filter_map(|(key, value)| Some((format!("failover.{key}"), value.as_str()?.to_owned())))
+        .chain(promote.map(|program| ("hooks.promote".to_owned(), crate::postgres::shell_quote(&program))))
         .collect()
 }
 
