@@ -2,7 +2,7 @@
 
 CARGO ?= cargo
 
-.PHONY: help setup demo deb rpm check lint test upgrade-test model campaign coverage mutants disturbances verify
+.PHONY: help setup demo deb rpm check lint test upgrade-test compare-patroni model campaign coverage mutants disturbances verify
 
 help: ## Lists the targets.
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -38,6 +38,10 @@ OLD ?= 40734d8
 upgrade-test: ## Builds release 0.2.0 from git, and tests a rolling upgrade from it. This takes several minutes.
 	@CARGO="$(CARGO)" scripts/upgrade-test $(OLD)
 
+# To record Patroni's answers for the fast tests: make compare-patroni RECORD=1
+compare-patroni: ## Compares the HTTP API with a real Patroni in the same states. This needs root and etcd, and takes several minutes.
+	$(CARGO) build --locked --bin pgfo
+	scripts/compare-patroni $(if $(RECORD),--record) "$${CARGO_TARGET_DIR:-target}/debug/pgfo"
 model: ## Runs the model checker on the larger models. This takes several minutes.
 	$(CARGO) run --locked --release --example model_campaign
 

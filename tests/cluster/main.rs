@@ -19,6 +19,7 @@ mod failover;
 mod failover_choice;
 mod failover_frozen;
 mod forced_adoption;
+mod health_checks;
 mod histories;
 mod hooks;
 mod identity;

@@ -120,3 +120,64 @@ impl KnownMember {
         now.nanos_since(at) < self.last.valid_for.0
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn second(n: u64) -> BootNanos {
+        BootNanos(n * 1_000_000_000)
+    }
+
+    /// Returns the state of a daemon that has just started.
+    fn starting() -> MemberState {
+        MemberState { valid_for: Nanos::from_millis(15_000), ..MemberState::default() }
+    }
+
+    fn standby(started: i64) -> MemberState {
+        let answer = Answer {
+            system_id: SystemId(1),
+            in_recovery: true,
+            timeline: None,
+            received: None,
+            replayed: None,
+            streaming: true,
+            receiver: true,
+            waits_for_wal: true,
+            postmaster_started: started,
+        };
+        let postgres =
+            InstanceState { condition: Condition::Running, answer: Some(answer), is_replica: true };
+        MemberState { postgres: Some(postgres), ..starting() }
+    }
+
+    fn measured() -> MemberState {
+        MemberState {
+            other_is_primary: Some(true),
+            server: Some(Arc::new(ServerDetails { started: 7, ..ServerDetails::default() })),
+            lag: Some(Lag { received: 1, replayed: 2 }),
+            sync_role: Some(SyncRole::Sync),
+            ..standby(7)
+        }
+    }
+
+    #[test]
+    fn measurements_bridge_a_restart_of_the_daemon_and_then_expire() {
+        let mut known = KnownMember::default();
+        known.update(measured(), second(100));
+        known.update(starting(), second(105));
+        assert_eq!(known.at(second(106)), measured());
+        known.update(standby(7), second(110));
+        assert_eq!(known.at(second(114)), measured());
+        assert_eq!(known.at(second(115)), MemberState { server: measured().server, ..standby(7) });
+        assert!(known.is_current(second(124)) && !known.is_current(second(125)));
+    }
+
+    #[test]
+    fn a_new_postmaster_inherits_no_measurement() {
+        let mut known = KnownMember::default();
+        known.update(measured(), second(100));
+        known.update(standby(8), second(101));
+        assert_eq!(known.at(second(101)), MemberState { other_is_primary: Some(true), ..standby(8) });
+    }
+}

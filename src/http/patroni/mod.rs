@@ -58,3 +58,6 @@ pub(super) async fn respond(source: &Source, request: &Parts) -> Option<Response
 fn member(source: &Source) -> Member {
     Member::now(&source.config, &source.role.borrow())
 }
+
+#[cfg(test)]
+mod tests;
