@@ -70,10 +70,14 @@ impl Collector {
 
     /// Keeps the details current for as long as they are wanted.
     pub(crate) async fn run(self, logger: Logger) {
+        // A query that hangs must not delay the calls.
+        tokio::join!(self.query_when_wanted(&logger), self.ask_with_http());
+    }
+
+    async fn query_when_wanted(&self, logger: &Logger) {
         let mut config = self.0.config.clone();
         loop {
-            // A query that hangs must not delay the calls.
-            tokio::join!(self.query_while_wanted(&logger), self.ask_while_wanted());
+            self.query_while_wanted(logger).await;
             tokio::select! {
                 () = self.0.asked.notified() => {}
                 changed = config.changed() => if changed.is_err() { return },
@@ -128,14 +132,20 @@ impl Collector {
         self.0.own.take();
     }
 
-    async fn ask_while_wanted(&self) {
-        // `[http]` may be turned on while another member keeps the queries running.
-        while self.is_wanted() {
-            let others = self.0.view.borrow().settings.others();
-            for member in others.filter(|member| self.has_http() && self.0.view.borrow().reaches(*member)) {
-                actix::spawn(self.clone().ask(member));
+    async fn ask_with_http(&self) {
+        let mut config = self.0.config.clone();
+        loop {
+            while self.has_http() {
+                let others = self.0.view.borrow().settings.others();
+                for member in others.filter(|member| self.0.view.borrow().reaches(*member)) {
+                    actix::spawn(self.clone().ask(member));
+                }
+                sleep_about(ROUND).await;
             }
-            sleep_about(ROUND).await;
+            self.0.others.borrow_mut().clear();
+            if config.changed().await.is_err() {
+                return;
+            }
         }
     }
 

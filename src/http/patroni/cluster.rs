@@ -37,7 +37,7 @@ pub(super) fn members(monitoring: &Monitoring, is_paused: bool) -> Result<Value,
     Ok(body)
 }
 
-fn entry(member: &Member, info: &MemberInfo, is_leader: bool) -> Value {
+pub(super) fn entry(member: &Member, info: &MemberInfo, is_leader: bool) -> Value {
     let role = match info.sync_role {
         _ if is_leader => "leader",
         SyncRole::Sync => "sync_standby",

@@ -10,7 +10,7 @@ use crate::events::{Answer, Lsn, SystemId, Timeline};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-const RECORDED: &str = include_str!("../../../tests/golden/patroni.json");
+const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/patroni.json");
 const DOCS: &str = include_str!("../../../docs/monitoring.md");
 const STATES: [&str; 10] = [
     "healthy",
@@ -33,7 +33,8 @@ fn member(state: &str, name: &str) -> Member {
     let (streams, lag) = (!since("archive recovery"), if state == "lagging" { 5 << 20 } else { 0 });
     let (sync_role, sync_state) = match state {
         "synchronous" => (SyncRole::Sync, "sync"),
-        "quorum" => (SyncRole::Quorum, "quorum"),
+        // Patroni writes no `ANY` for a single standby.
+        "quorum" => (SyncRole::Quorum, "sync"),
         _ => (SyncRole::Async, "async"),
     };
     let answer = Answer {
@@ -61,7 +62,6 @@ fn member(state: &str, name: &str) -> Member {
     let server = ServerDetails {
         version: 150_004,
         replayed_at: Some(1_700_000_001_000_000),
-        is_replay_paused: lag > 0,
         wal_senders: Vec::from_iter((!is_standby && streams).then_some(sender)),
         has_restore_command: !streams,
         pending_restart: pending.into_iter().collect(),
@@ -167,7 +167,7 @@ fn listed(member: &Member) -> Value {
 
 #[test]
 fn the_answers_are_those_of_patroni() {
-    let recorded: Value = serde_json::from_str(RECORDED).unwrap();
+    let recorded: Value = serde_json::from_slice(&std::fs::read(RECORDED).unwrap()).unwrap();
     for (state, (at, name)) in STATES.into_iter().flat_map(|state| [(state, (0, "a")), (state, (1, "b"))]) {
         let (member, theirs) = (member(state, name), &recorded[format!("{state} {name}")]);
         assert_eq!(passing(&member, recorded["paths"].as_str().unwrap()), theirs["passes"], "{state} {name}");
