@@ -155,7 +155,8 @@ fn effective_text_has_every_key_and_reads_back_to_itself() {
     for line in EVERY_KEY.lines().filter(|line| line.contains('=')) {
         for key in line.split(['{', ',']).filter_map(|part| part.split_once(" = ")) {
             let name = key.0.trim();
-            let written = effective.text.lines().any(|l| l.starts_with(&format!("{name} = ")));
+            let is_tag = |l: &str| l.starts_with("tags = ") && l.contains(&format!(" {name} = "));
+            let written = effective.text.lines().any(|l| l.starts_with(&format!("{name} = ")) || is_tag(l));
             assert!(written || effective.text.contains(&format!("[{name}]")), "{name} is missing");
         }
     }
