@@ -29,7 +29,8 @@ finish_installation() {
     return 0
   fi
   # The daemon shuts down cleanly during a pause, and is back within a second or two. The guard then executes the new program in
-  # the same process, and is armed again. PostgreSQL keeps serving clients throughout.
+  # the same process, and is armed again. PostgreSQL keeps serving clients throughout. The HTTP server needs no signal: it executes
+  # the new program by itself as soon as the new daemon runs.
   if systemctl --quiet is-active pgfo.service; then
     invoke restart pgfo.service || echo "pgfo: the daemon did not start; see journalctl -u pgfo" >&2
   fi

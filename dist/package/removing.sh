@@ -35,6 +35,8 @@ prepare_removal() {
     # The guard has been disarmed. A guard that has fenced does not exit on SIGTERM, so systemd kills it after 5 s.
     systemctl stop pgfo-guard.service
     systemctl reset-failed pgfo-guard.service 2>/dev/null || true
+    # The HTTP server outlives the daemon, so that a refused removal has not failed a health check.
+    systemctl stop pgfo-http.service
   fi
   rm -rf /run/pgfo /run/pgfo-check
 }

@@ -1,7 +1,7 @@
 //! The steps that `pgfo init` and `pgfo join` share: writing pgfo's files on this host and starting pgfo.
 
 use super::{ask, load};
-use crate::config::{Config, ConfigWriter, PeerAddress, VipAddress};
+use crate::config::{Config, ConfigWriter, Http, PeerAddress, VipAddress};
 use crate::control::Request;
 use crate::daemon::api::status::StatusReport;
 use crate::events::ListedMember;
@@ -104,6 +104,7 @@ pub(super) fn config_text(
     cluster: &str,
     member: &str,
     beside: Option<&Beside>,
+    http: Option<&Http>,
     members: &[ListedMember],
 ) -> String {
     let mut file = ConfigWriter::default();
@@ -128,6 +129,9 @@ pub(super) fn config_text(
     }
     file.section("[tls]").key("ca", format!("{TLS_DIR}/ca.crt"));
     file.key("certificate", format!("{TLS_DIR}/{member}.crt")).key("key", format!("{TLS_DIR}/{member}.key"));
+    if let Some(http) = http {
+        file.http(http);
+    }
     file.section("").comment(
         "The members at the time this file was written. `pgfo member list` shows the current members.",
     );

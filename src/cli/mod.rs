@@ -19,6 +19,7 @@ pub mod help;
 pub mod hook;
 mod host;
 pub mod http;
+mod http_option;
 pub mod import;
 pub mod incident;
 pub mod init;

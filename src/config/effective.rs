@@ -235,23 +235,8 @@ fn pace(config: &Config, out: &mut Entries) {
 fn http(config: &Config, out: &mut Entries) {
     let Some(http) = &config.http else { return };
     out.section("[http]", Applies::Live);
-    out.text("listen", &http.listen.to_string());
-    if let Some(address) = &http.connect_address {
-        out.text("connect_address", &address.to_string());
-    }
-    if let Some(username) = &http.username {
-        out.text("username", username);
-    }
-    let files = [
-        ("password_file", &http.password_file),
-        ("token_file", &http.token_file),
-        ("certificate", &http.certificate),
-        ("key", &http.key),
-    ];
-    for (key, path) in files {
-        if let Some(path) = path {
-            out.path(key, path);
-        }
+    for (key, value) in http.keys() {
+        out.text(key, &value);
     }
 }
 

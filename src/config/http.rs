@@ -46,6 +46,21 @@ impl Http {
         }
     }
 
+    /// Returns the keys that are set, each with its value.
+    pub(super) fn keys(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.to_string_lossy().into_owned());
+        let keys = [
+            ("listen", Some(self.listen.to_string())),
+            ("connect_address", self.connect_address.as_ref().map(PeerAddress::to_string)),
+            ("certificate", path(&self.certificate)),
+            ("key", path(&self.key)),
+            ("username", self.username.clone()),
+            ("password_file", path(&self.password_file)),
+            ("token_file", path(&self.token_file)),
+        ];
+        keys.into_iter().filter_map(|(key, value)| Some((key, value?)))
+    }
+
     pub const fn has_tls(&self) -> bool {
         self.certificate.is_some()
     }

@@ -1,6 +1,7 @@
 //! Writes a configuration file for the commands that set up a member. Operators edit the file afterwards, so it has comments
 //! and contains only the settings that differ from the defaults.
 
+use super::http::Http;
 use crate::events::ListedMember;
 use std::fmt::Write as _;
 
@@ -52,6 +53,15 @@ impl ConfigWriter {
         }
         if let Some(upstream) = &member.upstream {
             self.key("upstream", upstream.as_str());
+        }
+        self
+    }
+
+    /// Writes the section of the HTTP server.
+    pub fn http(&mut self, http: &Http) -> &mut Self {
+        self.section("[http]");
+        for (key, value) in http.keys() {
+            self.key(key, value);
         }
         self
     }

@@ -165,7 +165,7 @@ async fn until_orphaned(source: &Source, detached: Option<&HttpLock>) -> &'stati
         };
         let role = source.role.borrow();
         if lock.is_removed() {
-            return "its run directory was removed";
+            return "its lock file was removed";
         } else if role.is_connected() || role.postgres_is_running() {
             needed_at = Instant::now();
         } else if needed_at.elapsed() > ORPHAN_GRACE {

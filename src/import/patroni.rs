@@ -1,6 +1,8 @@
 //! Converts the configuration of a Patroni member to pgfo's. A Patroni file does not list the other members, so the operator
 //! specifies them on the command line.
 
+mod restapi;
+
 use super::draft::{Candidate, Draft, command, log_level, name_of};
 use super::patroni_keys::SUPERUSERS;
 use super::patroni_settings::{SOCKETS, Settings};
@@ -127,6 +129,7 @@ impl Patroni {
         self.failover(&mut draft);
         self.rejoin(&mut draft);
         super::hooks::of_patroni(&mut draft, &self.settings);
+        self.restapi(&mut draft, host)?;
         // Ignore this member if it is listed, so that the same command line works on every host.
         let others = others.iter().filter(|other| name_of(&other.name) != own.name);
         for member in others.chain([&own]) {

@@ -15,6 +15,7 @@ pub(super) const SECTIONS: [&str; 11] = [
     "postgresql.callbacks",
     "postgresql.pg_rewind",
     "postgresql.superuser",
+    "restapi",
     "tags",
 ];
 
@@ -24,6 +25,8 @@ pub(super) const SUPERUSERS: [&str; 3] =
 
 const VOTES: &str = "not needed: pgfo uses no DCS, because the members vote among themselves";
 const OWN: &str = "not needed: it only applies to Patroni's own process";
+const READ_ONLY: &str = "not needed: it protects only the requests that change something, which pgfo refuses; to protect reading \
+     too, set `http.username` and `http.password_file`";
 const NEW: &str = "not needed: it only applies when a new cluster is created";
 const TIMES: &str = "not copied: pgfo detects failures differently, and has its own timing settings in [lease], [heartbeat] and [escalation]";
 const SYNCHRONOUS: &str = "no equivalent: pgfo assumes asynchronous replication, so a failover may lose the latest commits; check the value \
@@ -67,7 +70,20 @@ const KEYS: &[(&str, &str)] = &[
     ("exhibitor", VOTES),
     ("kubernetes", VOTES),
     ("raft", VOTES),
-    ("restapi", API),
+    ("restapi.listen", TAKEN),
+    ("restapi.connect_address", TAKEN),
+    ("restapi.certfile", TAKEN),
+    ("restapi.keyfile", TAKEN),
+    ("restapi.verify_client", TAKEN),
+    ("restapi.keyfile_password", "not copied: `http.key` must have no passphrase; `openssl pkey` removes it"),
+    ("restapi.cafile", "not needed: pgfo's HTTP server asks for no client certificate"),
+    ("restapi.ciphers", "not needed: pgfo's HTTP server offers only TLS 1.2 and 1.3 with modern ciphers"),
+    ("restapi.authentication", READ_ONLY),
+    ("restapi.allowlist", READ_ONLY),
+    ("restapi.allowlist_include_members", READ_ONLY),
+    ("restapi.request_queue_size", OWN),
+    ("restapi.thread_pool_size", OWN),
+    ("restapi.server_tokens", "not needed: pgfo sends no Server header"),
     ("ctl", "not needed: `pgfo` commands connect to the local daemon"),
     (
         "watchdog",

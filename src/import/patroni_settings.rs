@@ -16,10 +16,14 @@ const ONLY_LOCAL: [&str; 4] = ["connect_address", "listen", "data_dir", "authent
 pub(super) const SOCKETS: &str = "postgresql.parameters.unix_socket_directories";
 
 /// The environment variables that affect the import, without the prefix `PATRONI_`, each with its setting.
-const VARIABLES: [(&str, &str); 7] = [
+const VARIABLES: [(&str, &str); 11] = [
     ("NAME", "name"),
     ("SCOPE", "scope"),
     ("LOG_LEVEL", "log.level"),
+    ("RESTAPI_LISTEN", "restapi.listen"),
+    ("RESTAPI_CONNECT_ADDRESS", "restapi.connect_address"),
+    ("RESTAPI_CERTFILE", "restapi.certfile"),
+    ("RESTAPI_KEYFILE", "restapi.keyfile"),
     ("POSTGRESQL_LISTEN", "postgresql.listen"),
     ("POSTGRESQL_CONNECT_ADDRESS", "postgresql.connect_address"),
     ("POSTGRESQL_DATA_DIR", "postgresql.data_dir"),

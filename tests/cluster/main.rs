@@ -22,6 +22,7 @@ mod forced_adoption;
 mod health_checks;
 mod histories;
 mod hooks;
+mod http_server;
 mod identity;
 mod log_lost;
 mod member_slots;

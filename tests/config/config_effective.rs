@@ -271,7 +271,9 @@ fn the_examples_load_without_a_warning() {
         // A key that is shown as a comment exists, and shows its default unless it has none.
         let uncommented: String = text
             .lines()
-            .map(|line| line.strip_prefix("# ").filter(|rest| is_key(rest)).unwrap_or(line))
+            .map(|line| {
+                line.strip_prefix("# ").filter(|rest| is_key(rest) || *rest == "[http]").unwrap_or(line)
+            })
             .fold(String::new(), |all, line| all + line + "\n");
         let (shown, _) = Config::parse(path, &uncommented).unwrap_or_else(|errors| panic!("{errors}"));
         for change in diff(&config, &shown) {

@@ -65,3 +65,16 @@ fn the_daemon_comes_back_and_leaves_its_children_alone() {
     // PostgreSQL must not go down with the daemon: that is the guard's decision.
     assert!(!DAEMON.contains("BindsTo=") && !GUARD.contains("pgfo.service\n"));
 }
+
+#[test]
+fn the_http_server_is_started_with_the_daemon_and_outlives_it() {
+    let server = include_str!("../../dist/pgfo-http.service");
+    assert_lines(DAEMON, &["Wants=pgfo-http.service pgfo-http.path"]);
+    assert_lines(server, &["User=postgres", "Restart=always", "NoNewPrivileges=yes"]);
+    for bound in ["BindsTo=", "Requires=", "Requisite=", "PartOf="] {
+        assert!(!server.lines().any(|line| line.starts_with(bound)), "{bound}");
+    }
+    let trigger =
+        DAEMON.lines().find_map(|line| line.strip_prefix("Environment=PGFO_HTTP_TRIGGER=")).unwrap();
+    assert_lines(include_str!("../../dist/pgfo-http.path"), &[&format!("PathChanged={trigger}")]);
+}

@@ -2,7 +2,7 @@
 
 use crate::hosts::{self, Hosts, Layout, package};
 use crate::quick_start::{MADE, set_up_and_fail_over};
-use crate::support::{CHECK, CONFIG, HEALTHY_WITHIN, postmaster, upgrade};
+use crate::support::{CHECK, CONFIG, HEALTHY_WITHIN, IS_PRIMARY, postmaster, upgrade};
 use std::process::Command;
 
 const DROP_INS: &str = "ls /etc/systemd/system/*.service.d/pgfo.conf 2>/dev/null | cat";
@@ -84,6 +84,32 @@ fn the_debian_package_never_stops_a_running_postgresql() {
     let policies = hosts.run("node1", policies);
     assert!(policies.ends_with("refused") || !policies.contains("SCHED_OTHER"), "{policies}");
 
+    // A reload by the daemon's user starts the HTTP server in its own unit, which outlives the daemon.
+    assert_eq!(hosts.run("node1", "systemctl is-active pgfo-http || true"), "inactive");
+    let add = format!(
+        "printf '[http]\\nlisten = \"0.0.0.0:8008\"\\n' >> {CONFIG}; runuser -u postgres -- pgfo reload"
+    );
+    hosts.run("node1", &add);
+    hosts.await_run(
+        "node1",
+        "checked",
+        &format!("{IS_PRIMARY} && systemctl is-active pgfo-http"),
+        HEALTHY_WITHIN,
+    );
+    // systemd restarts a server that is killed while the daemon is stopped.
+    hosts.run("node1", &format!("systemctl stop pgfo; {IS_PRIMARY}; systemctl kill --signal=KILL pgfo-http"));
+    hosts.await_run("node1", "checked without a daemon", IS_PRIMARY, HEALTHY_WITHIN);
+    hosts.run("node1", "systemctl start pgfo");
+    hosts.await_run("node1", "healthy", "pgfo status", HEALTHY_WITHIN);
+    // No check may fail from here until after the upgrade.
+    let server = hosts.run("node1", "systemctl show -P MainPID pgfo-http");
+    let poller =
+        format!("while sleep 0.02; do {IS_PRIMARY} && echo passed || date; done >> /root/checks 2>&1");
+    hosts.run(
+        "node1",
+        &format!("cat > poller <<'END'\n{poller}\nEND\nsystemd-run --unit poller bash /root/poller"),
+    );
+
     // The guard is killed and then stopped, and systemd reloads its units while the guard is stopped.
     hosts.run("node1", "systemctl kill --signal=KILL pgfo-guard");
     hosts.await_run(
@@ -114,6 +140,10 @@ fn the_debian_package_never_stops_a_running_postgresql() {
         HEALTHY_WITHIN,
     );
 
+    let upgraded = format!("test /proc/{server}/exe -ef /usr/bin/pgfo && {IS_PRIMARY}");
+    hosts.await_run("node1", "serving from the new program", &upgraded, HEALTHY_WITHIN);
+    assert_eq!(hosts.run("node1", "sort -u checks; systemctl stop poller"), "passed");
+
     assert_unsafe_removal_is_refused(&hosts, "node1", "apt remove -y pgfo");
     assert_eq!(pids(), before);
 
@@ -121,8 +151,8 @@ fn the_debian_package_never_stops_a_running_postgresql() {
     let mode = "pgfo status --json | grep -o '\"mode\": *\"[a-z]*\"'";
     hosts.run("node1", "pgfo pause --for 1m && systemctl start pgfo-shadow");
     hosts.await_run("node1", "shadowed", &format!("{mode} | grep shadow"), HEALTHY_WITHIN);
-    let units = "systemctl is-active pgfo pgfo-guard || true";
-    assert_eq!(hosts.run("node1", &format!("{units}; {DROP_INS}")), "inactive\ninactive");
+    let units = "systemctl is-active pgfo pgfo-guard pgfo-http || true";
+    assert_eq!(hosts.run("node1", &format!("{units}; {DROP_INS}")), "inactive\ninactive\ninactive");
     assert_eq!(pids(), before);
     hosts.run("node1", "systemctl start pgfo");
     hosts.await_run(
@@ -139,7 +169,8 @@ fn the_debian_package_never_stops_a_running_postgresql() {
     );
     assert_eq!(hosts.run("node1", "systemctl is-active pgfo-shadow || true"), "inactive");
 
-    hosts.run("node1", "apt remove -y pgfo");
+    hosts.run("node1", "systemctl is-active pgfo-http && apt remove -y pgfo");
+    assert_eq!(hosts.run("node1", "pgrep -a pgfo || true"), "");
     assert_eq!((pids(), hosts.run("node1", DROP_INS)), (before.clone(), String::new()));
     hosts.run("node1", "apt install ./pgfo_*.deb && apt purge -y pgfo");
     assert_eq!(pids(), before);

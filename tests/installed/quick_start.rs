@@ -2,7 +2,9 @@
 
 use crate::hosts::{self, Hosts, Layout};
 use crate::observed::{Observed, make_untidy};
-use crate::support::{CONFIG, HEALTHY_WITHIN, NODES, await_healthy, carry, invite, postmaster, upgrade};
+use crate::support::{
+    CONFIG, HEALTHY_WITHIN, IS_PRIMARY, NODES, await_healthy, carry, invite, postmaster, upgrade,
+};
 
 const QUICK_START: &str = include_str!("../../docs/quick-start.md");
 /// The hosts of the quick start.
@@ -39,7 +41,7 @@ fn set_up(hosts: &Hosts) {
                 Layout::Rpm => blocks[blocks.len() - 1],
             };
             for line in block.lines() {
-                // `pgfo init` asks on a terminal for confirmation, and whether to accept configuration changes.
+                // `pgfo init` asks on a terminal for confirmation, whether to accept configuration changes, and whether to serve HTTP.
                 match line.strip_prefix("pgfo init ") {
                     Some(_) => hosts.run(host, &format!("yes | script -qec '{line}' /dev/null")),
                     None => hosts.run(host, line),
@@ -111,6 +113,8 @@ pub(crate) fn set_up_and_fail_over(hosts: &mut Hosts, spare: &[&str]) -> Observe
     observed.assert_untidy();
     hosts.kill("node1");
     hosts.await_run("node2", "writable", WRITES, HEALTHY_WITHIN);
+    // node2 has taken over the HTTP server that node1 chose in `pgfo init`.
+    hosts.await_run("node2", "found by a load balancer", IS_PRIMARY, HEALTHY_WITHIN);
     observed.assert_same_on(hosts, "node2");
     hosts.boot_one("node1");
     for host in MADE {

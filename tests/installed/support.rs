@@ -6,6 +6,8 @@ use std::time::Duration;
 
 pub(crate) const NODES: [&str; 3] = ["node1", "node2", "node3"];
 pub(crate) const CONFIG: &str = "/etc/pgfo/pgfo.toml";
+/// A command that succeeds if the host's HTTP server says that it is the primary.
+pub(crate) const IS_PRIMARY: &str = r"(exec 3<>/dev/tcp/127.0.0.1/8008 && printf 'OPTIONS /primary HTTP/1.0\r\n\r\n' >&3 && grep -q '^HTTP/1.. 200' <&3)";
 /// The time for a restart of PostgreSQL and the cluster's recovery, on a loaded machine.
 pub(crate) const HEALTHY_WITHIN: Duration = Duration::from_secs(240);
 

@@ -1,5 +1,6 @@
-//! Links between members.
+//! Links between members, the control socket and the HTTP server.
 
+mod http_server;
 mod peer_clones;
 mod peer_control;
 mod peer_keys;

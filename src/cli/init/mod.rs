@@ -5,11 +5,12 @@ mod undo;
 
 use super::consent::{self, Consent};
 use super::host::{self, Beside, config_text, own_address};
+use super::http_option::{self, HttpOption};
 use super::member::with_port;
 use super::pipe::say;
 use super::report::{Change, Report};
 use super::{cert, load, vip};
-use crate::config::{PeerAddress, VipAddress, copy_members, is_name};
+use crate::config::{Http, PeerAddress, VipAddress, copy_members, is_name};
 use crate::daemon::unit::{Units, monitor};
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
@@ -61,6 +62,8 @@ pub struct InitArgs {
     vip: Option<VipAddress>,
     #[command(flatten)]
     consent: Consent,
+    #[command(flatten)]
+    http: HttpOption,
     /// Does not ask for confirmation.
     #[arg(long)]
     yes: bool,
@@ -109,6 +112,7 @@ impl Plan {
 struct HostState {
     cluster: String,
     member: ListedMember,
+    address: PeerAddress,
     instance: Instance,
     server: Server,
     changes: Changes,
@@ -145,13 +149,24 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
         return Ok(());
     }
     let accepts = args.consent.accept_changes.or((args.yes || found.has_config).then_some(false));
+    let asks_http = !(args.http.is_given() || args.yes || found.has_config);
+    let mut http = None;
     if !found.has_config {
+        http = args.http.settings(&found.member.name, &found.address, None)?;
         plan.add(consent::planned(accepts), Vec::new());
+        plan.add(
+            if asks_http { http_option::TO_ASK.to_owned() } else { http_option::planned(http.as_ref()) },
+            Vec::new(),
+        );
     }
     if !plan.confirm(args, report)? {
         return Ok(());
     }
-    found.apply(accepts.map_or_else(consent::ask, Ok)?)?;
+    let accepts = accepts.map_or_else(consent::ask, Ok)?;
+    if asks_http {
+        http = http_option::ask(&found.address)?;
+    }
+    found.apply(accepts, http.as_ref())?;
     let config = load(Path::new(CONFIG))?;
     let me = &found.member.name;
     host::await_report(&config, LEADS_WITHIN, |report| match report.primary.as_ref() == Some(me) {
@@ -169,6 +184,11 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
             .then_some(())
             .ok_or_else(String::new)
     });
+    if let Some(url) = config.http_url() {
+        say(&format!(
+            "The HTTP server is at {url}: open its port in the firewall for load balancers and monitors."
+        ));
+    }
     say(&format!("{me} is the primary of {}. Next, for each other host:", found.cluster));
     say("    pgfo invite node2 --address 10.0.0.2 > node2.invite");
     say(&format!("Keep a copy of {AUTHORITY} in a safe place: it is needed to add members."));
@@ -219,6 +239,7 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
     let address = own_address(&with_port(args.address.as_deref().unwrap_or_default()))?;
     let before = host::configured()?;
     args.consent.require_same(before.as_ref())?;
+    args.http.require_same(before.as_ref())?;
     if let Some(before) = &before
         && (before.cluster.name != args.cluster || before.node.name != name)
     {
@@ -318,6 +339,7 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
         unguarded: units.unguarded()?,
         units,
         member,
+        address,
         instance,
         server,
         changes,
@@ -421,7 +443,7 @@ impl HostState {
         plan
     }
 
-    fn apply(&self, accept_changes: bool) -> Result<(), Refusal> {
+    fn apply(&self, accept_changes: bool, http: Option<&Http>) -> Result<(), Refusal> {
         let Self { changes, member, instance, .. } = self;
         self.units.try_drop_in()?;
         files::make_dir(Path::new("/etc/pgfo"), 0o755, Owner::ROOT)?;
@@ -463,7 +485,8 @@ impl HostState {
                 accept_changes,
                 vip: self.vip,
             };
-            let text = config_text(&self.cluster, &member.name, Some(&beside), std::slice::from_ref(member));
+            let text =
+                config_text(&self.cluster, &member.name, Some(&beside), http, std::slice::from_ref(member));
             files::write(Path::new(CONFIG), &text, 0o644, Owner::ROOT)?;
         }
         renew(instance, changes, self.runs)?;

@@ -151,6 +151,10 @@ fn stop() -> Result<(), Refusal> {
     }
     unit::remove(Path::new(CONFIG))?;
     systemd::run(&["stop", "pgfo-guard.service"])?;
+    // A manual installation may lack this unit.
+    if systemd::run(&["is-active", "pgfo-http.service"]).is_ok() {
+        systemd::run(&["stop", "pgfo-http.service"])?;
+    }
     Ok(())
 }
 

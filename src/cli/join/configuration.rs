@@ -5,7 +5,7 @@ use crate::cli::consent::Consent;
 use crate::cli::difference;
 use crate::cli::pipe::say;
 use crate::cli::report::{Change, Report};
-use crate::config::{Config, Sharing};
+use crate::config::{Config, Http, Sharing};
 use crate::exit::Refusal;
 use crate::postgres::Postmaster;
 use crate::set_up::access::Access;
@@ -48,7 +48,7 @@ impl PrimaryConfiguration {
         }
         if snapshot.sections.is_none() {
             report.warn(format!(
-                "could not read {CONFIG} on {name}, so this host gets the default timing settings and no poolers: compare \
+                "could not read {CONFIG} on {name}, so this host gets the default timing settings, no poolers and no HTTP server: compare \
                  them with `pgfo config diff` after the join"
             ));
         }
@@ -142,6 +142,11 @@ impl PrimaryConfiguration {
             postmaster.signal(Signal::HUP).context("could not reload PostgreSQL")?;
         }
         Ok(())
+    }
+
+    /// Returns the primary's name and its `[http]`, if it has one.
+    pub(super) fn http(&self) -> Option<(&str, Http)> {
+        Some((&self.snapshot.member, sections::http(self.snapshot.sections.as_deref()?)?))
     }
 
     /// Returns whether this member accepts configuration changes: as the primary does, unless the operator says otherwise.

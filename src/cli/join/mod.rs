@@ -9,11 +9,12 @@ mod port;
 use super::clone::CopyArgs;
 use super::consent::{self, Consent};
 use super::host::{self, Beside, config_text, own_address};
+use super::http_option::{self, HttpOption};
 use super::init::renew;
 use super::pipe::{self, say};
 use super::report::Report;
 use super::{keys, load, member};
-use crate::config::{Config, PeerAddress, keep_members, read_duration};
+use crate::config::{Config, Http, PeerAddress, keep_members, read_duration};
 use crate::core::Nanos;
 use crate::daemon::api::membership::Members;
 use crate::daemon::api::status::{State, StatusReport};
@@ -54,6 +55,8 @@ pub struct JoinArgs {
     copy: CopyArgs,
     #[command(flatten)]
     consent: Consent,
+    #[command(flatten)]
+    http: HttpOption,
     /// Data directory to use, if pgfo cannot determine it.
     #[arg(long, value_name = "DIR")]
     data_directory: Option<PathBuf>,
@@ -85,6 +88,7 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     let listed = listed.context("the invitation names no member")?;
     let configured = host::configured()?;
     args.consent.require_same(configured.as_ref())?;
+    args.http.require_same(configured.as_ref())?;
     if let Some(config) = &configured {
         if config.cluster.name != *cluster || config.node.name != *member {
             let (is, of) = (&config.node.name, &config.cluster.name);
@@ -116,12 +120,19 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     let sources = sources(&invitation)?;
     let primary = sources.primary().map_err(|why| Refusal { exit: Exit::Unreachable, why })?;
     let primary = PrimaryConfiguration::read(primary, &invitation, report)?;
+    let http = match configured {
+        Some(_) => None,
+        None => args.http.settings(member, &address, primary.http())?,
+    };
     let place = match &listed.conninfo {
         Some(_) => data_member(args, &invitation, listed, configured.as_ref(), (&sources, &primary), report)?,
         None => None,
     };
     if configured.is_none() {
         report.add(format!("Write the configuration, certificate and password of {member} to /etc/pgfo."));
+        if http.is_some() {
+            report.add(http_option::planned(http.as_ref()));
+        }
         if listed.conninfo.is_some() {
             let accepts = consent::planned(Some(primary.is_accepted(&args.consent)));
             report.add(accepts.to_owned());
@@ -142,7 +153,7 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
         host::write_password(&invitation.password)?;
     }
     if configured.is_none() {
-        write_config(args, &invitation, place.as_ref(), &primary)?;
+        write_config(args, &invitation, place.as_ref(), http.as_ref(), &primary)?;
     }
     let mut config = load(Path::new(CONFIG))?;
     keys::take_over(&config, &invitation)?;
@@ -179,6 +190,7 @@ fn write_config(
     args: &JoinArgs,
     invitation: &Invitation,
     place: Option<&LocalInstallation>,
+    http: Option<&Http>,
     primary: &PrimaryConfiguration,
 ) -> Result<(), Refusal> {
     let Invitation { cluster, member, members, ca, certificate, key, .. } = invitation;
@@ -202,7 +214,7 @@ fn write_config(
     // The member's own vote counts once it has joined.
     let soon =
         members.members.iter().map(|m| ListedMember { votes: m.votes || m.name == *member, ..m.clone() });
-    let text = config_text(cluster, member, beside.as_ref(), &soon.collect::<Vec<_>>());
+    let text = config_text(cluster, member, beside.as_ref(), http, &soon.collect::<Vec<_>>());
     primary.write_config(&text)
 }
 

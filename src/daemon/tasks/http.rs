@@ -8,6 +8,7 @@ use crate::daemon::http_lock::HttpLock;
 use crate::daemon::routing::Publisher;
 use crate::daemon::subscribers::Expected;
 use crate::events::ReadinessFinding;
+use crate::os::if_there;
 use crate::set_up::systemd;
 use anyhow::Context as _;
 use slog::{Logger, warn};
@@ -39,6 +40,12 @@ pub(crate) struct HttpKeeper {
 
 impl HttpKeeper {
     pub(crate) async fn run(self) {
+        // A server that an earlier daemon started exits when its lock file is gone. The other failover manager may need the port.
+        let lock = HttpLock::path(&self.config.borrow().node.run_directory);
+        let is_shadow = self.config.borrow().shadow;
+        if is_shadow && let Err(why) = if_there(tokio::fs::remove_file(lock).await) {
+            warn!(self.logger, "could not end the HTTP server of an earlier daemon"; "why" => %why);
+        }
         let is_packaged = systemd::runs_this_process() && self.path == Path::new(PACKAGED_CONFIG);
         let trigger = std::env::var_os(TRIGGER_VARIABLE).filter(|_| is_packaged).map(PathBuf::from);
         let (config, subscribers) = (self.config.clone(), self.publisher.subscribers.clone());

@@ -76,7 +76,7 @@ fn a_member_keeps_what_means_the_same() {
 fn what_differs_is_reported_with_its_line() {
     let imported = import(FILE, &["pg_2=10.0.0.2"]).unwrap();
     for (key, says) in [
-        ("restapi", "Some(3) no equivalent"),
+        ("restapi.listen", "Some(3) imported as [http]"),
         ("etcd3", "Some(4) not needed"),
         ("bootstrap.dcs", "Some(8) Patroni reads this section only when it bootstraps"),
         ("bootstrap.dcs.ttl", "Some(8) not copied"),
@@ -92,6 +92,33 @@ fn what_differs_is_reported_with_its_line() {
     assert!(
         renamed.config.contains("name = \"pg-1\"") && renamed.said("name").contains("was renamed to pg-1")
     );
+}
+
+#[test]
+fn the_rest_api_becomes_the_http_server() {
+    let with = |restapi: &str| {
+        let line = FILE.lines().find(|line| line.starts_with("restapi")).unwrap();
+        import(&FILE.replace(line, &format!("restapi: {{{restapi}}}")), &[]).unwrap()
+    };
+    for (restapi, url) in [
+        ("listen: '0.0.0.0:8008', connect_address: 'db1.example:443'", Some("http://db1.example:443")),
+        ("listen: '*:8009'", Some("http://10.0.0.1:8009")),
+        ("listen: ':8009'", Some("http://10.0.0.1:8009")),
+        ("listen: 'db1:8008'", Some("http://10.0.0.1:8008")),
+        ("listen: 'localhost:8008'", Some("http://127.0.0.1:8008")),
+        ("listen: '[fd00::1]:8008', certfile: /etc/both.pem", Some("https://[fd00::1]:8008")),
+        ("", None),
+    ] {
+        assert_eq!(with(restapi).parsed().http_url().as_deref(), url, "{restapi}");
+    }
+    let guarded = with(
+        "listen: '0.0.0.0:8008', certfile: /c, keyfile: /k, keyfile_password: s3cret, verify_client: required, \
+         authentication: {username: u, password: s3cret}",
+    );
+    assert_eq!(guarded.parsed().http.unwrap().key.as_deref(), Some(Path::new("/k")));
+    assert!(guarded.said("restapi.verify_client").contains("every client"));
+    assert!(guarded.said("restapi.authentication").contains("not needed"));
+    assert!(!format!("{guarded:?}").contains("s3cret"));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Copies the sections of `pgfo.toml` that are the same on all members.
 
-use crate::config::Sharing;
+use crate::config::{Http, Sharing};
 use anyhow::{Context as _, ensure};
 use toml::{Table, Value};
 
@@ -23,7 +23,7 @@ const OF_DATA_MEMBERS: [&str; 3] = ["failover", "rejoin", "vip"];
 /// The keys of those sections that each member sets for itself.
 const OWN_KEYS: [(&str, &str); 2] = [("failover", "priority"), ("vip", "interface")];
 
-/// Returns the cluster-wide sections of the file of the named member.
+/// Returns the cluster-wide sections of the file of the named member, and `[http]`, which a new member adapts to its host.
 pub fn extract(file: &[u8], cluster: &str, member: &str) -> anyhow::Result<String> {
     let text = crate::text::decode(file).map_err(|why| anyhow::anyhow!("{why}"))?;
     // The parser's message would quote a line, which can hold a password.
@@ -33,7 +33,7 @@ pub fn extract(file: &[u8], cluster: &str, member: &str) -> anyhow::Result<Strin
         name("cluster") == Some(cluster) && name("node") == Some(member),
         "the file is not that of {member}"
     );
-    table.retain(|section, _| CLUSTER_WIDE.contains(&section));
+    table.retain(|section, _| CLUSTER_WIDE.contains(&section) || section == "http");
     Ok(table.to_string())
 }
 
@@ -49,6 +49,20 @@ pub fn sharing(sections: &str) -> Sharing {
     let may_differ = listed.into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect();
     let accepts = table.get("config").and_then(|config| config.get("accept_changes")?.as_bool());
     Sharing { may_differ, accept_changes: accepts.unwrap_or(false) }
+}
+
+/// Returns the section `[http]`, without the address by which other hosts reach the member that it comes from.
+pub fn http(sections: &str) -> Option<Http> {
+    let table: Table = sections.parse().unwrap_or_default();
+    let text = |key: &str| table.get("http")?.get(key)?.as_str();
+    Some(Http {
+        certificate: text("certificate").map(Into::into),
+        key: text("key").map(Into::into),
+        username: text("username").map(Into::into),
+        password_file: text("password_file").map(Into::into),
+        token_file: text("token_file").map(Into::into),
+        ..Http::plain(text("listen")?.parse().ok()?)
+    })
 }
 
 /// Returns the custom commands of the sections, each with its key.

@@ -1,11 +1,12 @@
-//! Measures the cost of an idle cluster of three members: the CPU time and memory of each daemon and each guard, and the growth
+//! Measures the cost of an idle cluster of three members: the CPU time and memory of each daemon, guard and HTTP server, and the growth
 //! rate of the event log.
 
 use super::phases::records;
-use super::{Bench, Measured, word};
+use super::{Bench, Measured, checker, healthy, word};
 use crate::lab::testbed::Node;
 use crate::os;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,6 +16,8 @@ const SETTLING: Duration = Duration::from_secs(30);
 const CPU_MAX: f64 = 0.1;
 /// The limit for each process, in resident megabytes.
 const RESIDENT_MAX_MB: f64 = 20.0;
+/// The limit for all processes of a member that answers health checks, in megabytes of proportional set size.
+const WITH_HTTP_MAX_MB: f64 = 25.0;
 /// The unit of CPU time in `/proc`: `USER_HZ`, which is part of the kernel's interface.
 const TICKS_A_SECOND: f64 = 100.0;
 const SECONDS_A_DAY: f64 = 86_400.0;
@@ -38,36 +41,50 @@ struct Watched<'a> {
     before: Counted,
 }
 
-/// Builds a cluster, lets it warm up, and measures it.
-pub(super) fn measure(bench: &Bench, length: Duration) -> anyhow::Result<Measured> {
+/// Builds a cluster, lets it warm up, and measures it. With `http`, every member is checked ten times a second.
+pub(super) fn measure(bench: &Bench, length: Duration, http: bool) -> anyhow::Result<Measured> {
     bench.say("idle: warming up a cluster of three members");
-    let (cluster, primary) = bench.cluster(0)?;
-    std::thread::sleep(SETTLING);
+    // Members that shared one executable would also share its pages, and appear smaller than on hosts of their own.
+    let (cluster, primary) =
+        if http { healthy(bench.builder(0).http().own_programs())? } else { bench.cluster(0)? };
+    let wait = |length| {
+        if http {
+            return checker::check_for(&cluster, &primary, length);
+        }
+        std::thread::sleep(length);
+        Ok(())
+    };
+    // The primary's server may learn its role a moment after the members have agreed.
+    std::thread::sleep(SETTLING / 10);
+    wait(SETTLING - SETTLING / 10)?;
     let mut watched = Vec::new();
     for node in cluster.nodes() {
         let role = if node.name() == primary { "primary" } else { "standby" };
         let daemon = node.daemon_pid().map(|pid| ("daemon", pid));
         let guards = node.guard_pids().into_iter().map(|pid| ("guard", pid));
-        for (process, pid) in daemon.into_iter().chain(guards) {
+        for (process, pid) in daemon.into_iter().chain(guards).chain(node.http_pid().map(|pid| ("http", pid)))
+        {
             watched.push(Watched { member: node.name(), role, process, pid, before: count(pid)? });
         }
     }
     bench.say(&format!("idle: measuring {} processes for {} s", watched.len(), length.as_secs()));
     let begun = os::boot_now();
-    std::thread::sleep(length);
+    wait(length)?;
     let seconds = os::boot_now().nanos_since(begun) as f64 / 1e9;
     let mut text = format!(
         "idle for {seconds:.0} s{:>28}{:>14}{:>12}{:>9}\n",
         "CPU s/min", "resident MB", "wakeups/s", "threads"
     );
     let (mut processes, mut reached) = (Vec::new(), true);
+    let together = proportional_mb(&watched)?;
     for Watched { member, role, process, pid, before } in watched {
         let now = count(pid)?;
         let cpu_s = (now.cpu_ticks - before.cpu_ticks) as f64 / TICKS_A_SECOND;
         let (cpu_s_a_minute, resident_mb) = (cpu_s * 60.0 / seconds, now.resident_kib as f64 * 1024.0 / 1e6);
         // How often the threads of the process yielded the processor voluntarily.
         let wakeups_a_second = now.switches.saturating_sub(before.switches) as f64 / seconds;
-        reached &= cpu_s_a_minute < CPU_MAX && resident_mb < RESIDENT_MAX_MB;
+        // The server is not idle: its CPU time depends on the rate of the checks.
+        reached &= (cpu_s_a_minute < CPU_MAX || process == "http") && resident_mb < RESIDENT_MAX_MB;
         let name = format!("{member} ({role}) {process}");
         text += &format!("{name:<30}{cpu_s_a_minute:>10.3}{resident_mb:>14.1}");
         text += &format!("{wakeups_a_second:>12.1}{:>9}\n", now.threads);
@@ -86,13 +103,33 @@ pub(super) fn measure(bench: &Bench, length: Duration) -> anyhow::Result<Measure
         records_a_day = records_a_day.max((counted as f64 / span * SECONDS_A_DAY) as u64);
     }
     let within = word(reached);
-    text += &format!("each process below {CPU_MAX} CPU s/min and {RESIDENT_MAX_MB} MB: {within}\n");
+    let except = if http { ", except for the server's CPU time" } else { "" };
+    text += &format!("each process below {CPU_MAX} CPU s/min and {RESIDENT_MAX_MB} MB{except}: {within}\n");
+    if http {
+        let largest = together.values().copied().fold(0.0, f64::max);
+        reached &= largest < WITH_HTTP_MAX_MB;
+        let within = word(largest < WITH_HTTP_MAX_MB);
+        text += &format!(
+            "daemon, guard and server together (PSS): at most {largest:.1} MB, below {WITH_HTTP_MAX_MB} MB: {within}\n"
+        );
+    }
     text += &format!("the event log grows by {records_a_day} records per day\n");
     let json = json!({
-        "seconds": seconds, "processes": processes, "cpu_max": CPU_MAX, "resident_max_mb": RESIDENT_MAX_MB,
-        "log": { "records_a_day": records_a_day }, "reached": reached,
-    });
+           "seconds": seconds, "processes": processes, "cpu_max": CPU_MAX, "resident_max_mb": RESIDENT_MAX_MB,
+           "log": { "records_a_day": records_a_day }, "reached": reached,
+    "http": http, "proportional_mb": together,
+       });
     Ok(Measured { json, text, reached })
+}
+
+/// Returns the proportional set size of each member's processes together. It divides each page among the processes that share it.
+fn proportional_mb<'a>(watched: &[Watched<'a>]) -> anyhow::Result<BTreeMap<&'a str, f64>> {
+    let mut members = BTreeMap::new();
+    for Watched { member, pid, .. } in watched {
+        let rollup = crate::limited::read_to_string(format!("/proc/{pid}/smaps_rollup"))?;
+        *members.entry(*member).or_default() += named(&rollup, "Pss:") as f64 * 1024.0 / 1e6;
+    }
+    Ok(members)
 }
 
 /// Stops a daemon cleanly, so that its event log is complete.

@@ -2,6 +2,7 @@
 //! the results with their targets. The benchmark measures temporary clusters from the outside, and must never tune the system
 //! that it measures.
 
+mod checker;
 mod endurance;
 mod idle;
 mod log;
@@ -72,6 +73,9 @@ pub struct BenchArgs {
     /// How long to measure the idle cluster, after a warm-up of 30 seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(5..=86_400))]
     idle: u64,
+    /// In the idle benchmark, gives every member an HTTP server, and checks each ten times per second.
+    #[arg(long)]
+    http: bool,
     /// How long the endurance or noise benchmark runs.
     #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = read_duration)]
     length: Nanos,
@@ -176,6 +180,10 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
         anstream::eprintln!("pgfo: --through applies only to `pgfo bench outage`");
         return Ok(Exit::Usage);
     }
+    if args.http && ![What::Idle, What::All].contains(&args.what) {
+        anstream::eprintln!("pgfo: --http applies only to `pgfo bench idle`");
+        return Ok(Exit::Usage);
+    }
     clean_up_on_interrupt()?;
     let sandbox = SandboxOptions {
         keep: args.keep,
@@ -210,8 +218,9 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
     // Each rejoin takes minutes, so one is enough when all benchmarks run.
     let rejoins = if args.what == What::Rejoin { args.runs } else { 1 };
     let rejoin = wants(What::Rejoin).then(|| rejoin::measure(&bench, rejoins, args.megabytes)).transpose()?;
-    let idle =
-        wants(What::Idle).then(|| idle::measure(&bench, Duration::from_secs(args.idle))).transpose()?;
+    let idle = wants(What::Idle)
+        .then(|| idle::measure(&bench, Duration::from_secs(args.idle), args.http))
+        .transpose()?;
     let records_a_day = idle.as_ref().and_then(|idle| idle.json["log"]["records_a_day"].as_u64());
     let log = wants(What::Log).then(|| log::measure(&bench, records_a_day)).transpose()?;
     let simulator = wants(What::Simulate).then(|| simulate::measure(&bench)).transpose()?;
