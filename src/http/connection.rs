@@ -129,10 +129,13 @@ async fn answer(shared: &Shared, request: Request<Incoming>, slot: &Slot) -> Res
     response
 }
 
-/// Answers every client, because a load balancer has no credentials. Without them, the response is only the status code.
+/// Answers every client, because a load balancer has no credentials. Without them, the response is only the status code,
+/// or the fixed page that leads a browser to the login.
 async fn health_check(shared: &Shared, request: &Parts) -> Response {
     let mut response = routes::respond(&shared.source, request).await;
-    if !shared.credentials.borrow().admit(&request.headers) {
+    let is_page =
+        response.headers().get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"text/html"));
+    if !is_page && !shared.credentials.borrow().admit(&request.headers) {
         *response.body_mut() = Body::default();
         response.headers_mut().remove(CONTENT_TYPE);
         response.headers_mut().remove(CONTENT_LENGTH);

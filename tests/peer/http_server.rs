@@ -1,6 +1,6 @@
 //! The HTTP server of a witness, which needs no PostgreSQL: its limits, TLS, authentication, and its life beside the daemon.
 
-use pgfo::http::{CLIENT_TIMEOUT, CONNECTIONS_MAX, REQUEST_BYTES_MAX};
+use pgfo::http::{CLIENT_TIMEOUT, CONNECTIONS_MAX, REQUEST_BYTES_MAX, STREAMS_MAX};
 use pgfo::lab::testbed::PortBlock;
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 use std::fs::File;
@@ -160,6 +160,18 @@ fn no_client_keeps_a_connection_or_delays_a_health_check() {
     half_closed.write_all(CHECK.as_bytes()).and_then(|()| half_closed.shutdown(Shutdown::Write)).unwrap();
     assert_eq!(code(&io::read_to_string(half_closed).unwrap()), "503");
 
+    // Event streams have their own limit, and the slot of a client that has left becomes free.
+    let open_stream = || {
+        let (mut stream, mut start) = (member.connect().unwrap(), [0; 12]);
+        stream.write_all(b"GET /ui/events HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
+        stream.read_exact(&mut start).unwrap();
+        start.ends_with(b"200").then_some(stream)
+    };
+    let streams: Vec<_> = (0..STREAMS_MAX).map(|_| open_stream().unwrap()).collect();
+    assert!(open_stream().is_none());
+    drop(streams);
+    member.wait("a free slot", || open_stream().is_some());
+
     // HAProxy resets each connection.
     let logged = member.log();
     for _ in 0..50 {
@@ -262,7 +274,7 @@ fn tls_and_authentication_follow_their_files() {
     for wrong in ["", other_user, "Basic !", "Bearer s3cret", "Bearer ", "Digest t0ken"] {
         assert!(code(&status(wrong)) == "401" && status(wrong).contains("Basic realm"), "{wrong}");
     }
-    for path in ["/patroni", "/cluster", "/config", "/metrics", "/primary/../status"] {
+    for path in ["/patroni", "/cluster", "/config", "/metrics", "/ui/", "/ui/events", "/primary/../status"] {
         assert_eq!(code(&ask(&format!("GET {path} HTTP/1.0\r\n\r\n")).unwrap()), "401", "{path}");
     }
     let check = ask(CHECK).unwrap();
