@@ -4,7 +4,7 @@ use super::{JOURNAL, Note, PASSFILE, SourceLocation};
 use crate::text::closest;
 
 /// The paths that contain further settings.
-pub(super) const SECTIONS: [&str; 11] = [
+pub(super) const SECTIONS: [&str; 12] = [
     "bootstrap",
     "bootstrap.dcs",
     "bootstrap.dcs.postgresql",
