@@ -1,7 +1,7 @@
 //! The record of one run of a hook. No decision depends on it.
 
-use crate::core::Nanos;
 use crate::prelude::*;
+use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 
 /// One run of a command in `[hooks]`.
