@@ -27,7 +27,7 @@ pub use assertions::{Forbidden, assert_allowed};
 pub use effects::{Effect, RejoinJob, Urgency, effects, is_sweep, urgency};
 pub use escalation_tracker::EscalationTracker;
 pub use pgfo_replay::{BootNanos, Nanos};
-pub use promoter::Promoter;
+pub use promoter::{Promoter, precedes};
 pub use quorum::{Quorum, kth_largest};
 pub use roles::{CORE_REVISION, Role, ViewRole, roles};
 pub use shape::Shape;

@@ -249,7 +249,7 @@ impl Promoter {
 
 /// E5: returns whether one member ranks before another, by position, location, priority and name. Members are numbered in the
 /// order of their names.
-pub(in crate::core) fn precedes(
+pub fn precedes(
     one: MemberId,
     one_position: Option<Position>,
     one_preference: Preference,

@@ -36,7 +36,7 @@ use crate::events::{
 };
 use crate::prelude::*;
 use automatic_rejoin::AutomaticRejoin;
-pub(super) use candidacy::precedes;
+pub use candidacy::precedes;
 use candidate::{Candidate, Phase};
 use fence::Orders;
 use follow::Follower;

@@ -1,8 +1,8 @@
 //! Predicts the election that would follow if the primary's host failed now.
 
 use super::planned::Work;
-use crate::core::MemberView;
 use crate::core::instances::postgres_of;
+use crate::core::{MemberView, precedes};
 use crate::daemon::api::assessment::{Blocker, BlockerKind, Failover};
 use crate::daemon::api::status::{Member, Role, State, StatusReport};
 use crate::daemon::health::exposure::{is_behind_for_long, momentary_loss};
@@ -137,8 +137,8 @@ impl Prospects<'_> {
         };
         let placed = self.standbys().filter(is_candidate);
         let placed = placed.map(|(id, member)| (id, self.position(id, member), self.preference(id)));
-        let rank = |it: &(MemberId, Option<Position>, Preference)| (it.1, it.2, std::cmp::Reverse(it.0));
-        placed.max_by_key(rank).map(|(id, ..)| id)
+        let first = placed.reduce(|a, b| if precedes(a.0, a.1, a.2, b.0, b.1, b.2) { a } else { b });
+        first.map(|(id, ..)| id)
     }
 
     /// E7: a standby beyond `failover.lag_max` first fetches the WAL of a standby that is not elected automatically.
