@@ -139,7 +139,9 @@ struct PostmasterSearch {
 impl PostmasterSearch {
     /// Returns the postmaster that gave the last answer, or starts the search for it.
     fn postmaster(&mut self, view: &MemberView, data_dir: &Path) -> Option<Postmaster> {
-        let (started, answered_at) = (view.local.answer?.postmaster_started, view.instance.answered_at);
+        // I2: the answer of an unidentified instance says nothing about the postmaster of the data directory.
+        let answer = view.local.answer.filter(|_| !view.is_unidentified())?;
+        let (started, answered_at) = (answer.postmaster_started, view.instance.answered_at);
         let found = self.found.filter(|(of, _)| *of == started).map(|(_, postmaster)| postmaster);
         if found.is_none() && self.running.is_none() && self.searched_at != answered_at {
             let data_dir = data_dir.to_owned();

@@ -162,6 +162,7 @@ impl World {
         }
         if self.reports_facts {
             self.noted.examine(&self.nodes[usize::from(id.0)], &batch);
+            self.node_mut(id).publish(now);
         }
         self.node_mut(id).log.records.append(&mut batch);
         self.scratch.batch = batch;

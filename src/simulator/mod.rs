@@ -45,6 +45,7 @@ mod slab;
 mod snapshots;
 mod start;
 mod stray_timeline;
+mod subscribers;
 mod swarm;
 mod swarm_copies;
 mod swarm_rare;

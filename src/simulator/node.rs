@@ -9,6 +9,7 @@ use super::postgres::Postgres;
 use super::queue::Run;
 use super::role_faults::Poison;
 use super::shared_view::Team;
+use super::subscribers::Subscribers;
 use super::time::{HostClock, SimNanos};
 use super::visibility::Sight;
 use crate::core::{Effect, MemberView, Nanos, RestartBudget, Watch};
@@ -162,6 +163,7 @@ pub struct Node {
     pub grain: (Nanos, SimNanos),
     /// Where the daemon and the guard expect to find PostgreSQL.
     pub sight: Sight,
+    pub subscribers: Subscribers,
 }
 
 impl Node {

@@ -179,6 +179,7 @@ impl World {
             rejects: None,
             grain: (Nanos(0), SimNanos(0)),
             sight: super::visibility::Sight::Whole,
+            subscribers: super::subscribers::Subscribers::default(),
             settings,
         }
     }

@@ -30,6 +30,7 @@ mod core_rejoin;
 mod core_repoint;
 mod core_requests;
 mod core_restart;
+mod core_routing;
 mod core_rules;
 mod core_stale_standby;
 mod core_start;

@@ -427,6 +427,12 @@ fn cases() -> Vec<Case> {
         case(Plant::RolledBackKeepsPause, 0, &["M7"], kept("273_snapshot_restored_in_a_pause")),
         case(Plant::StartsBeforePeersAreHeard, 0, &["M7"], kept("274_snapshot_restored_without_peers")),
         case(Plant::StandDownAwaitsDisk, 1, &["S9"], kept("261_daemon_killed_before_its_guard_stands_down")),
+        // The former primary's postmaster runs for an instant when its host resumes.
+        case(Plant::CheckIgnoresClock, 0, &["L13"], {
+            scenario(three(), vec![(20_000, Fault::FreezeHost { member: A, for_ms: 20_000 })])
+        }),
+        // The successor is promoted long before the released lease would have ended.
+        case(Plant::CheckOutlivesPostmaster, 0, &["L13"], scenario(three(), vec![kill(20_000)])),
         case(Plant::LoggedLeaseCounts, 0, &["L12"], kept("264_restarted_daemon_hears_its_guard_late")),
         case(
             Plant::DiscardsBeyondLimit,

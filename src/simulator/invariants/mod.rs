@@ -18,6 +18,7 @@ mod i1_shown;
 mod i4_serving;
 mod i5_clones;
 mod l12_guard_deadline;
+mod l13_routing;
 mod l1_promise_kept;
 mod l3_grants;
 mod l5_lineage;
@@ -207,6 +208,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         v2_agreement::invariant(),
         v3_standbys::invariant(),
         v4_refused::invariant(),
+        l13_routing::invariant(),
         s11_audit::invariant(),
     ]
 }

@@ -4,7 +4,7 @@
 //! then fences at once. If a guard is killed in the last second of the lease and the daemon cannot fence either, the restarted
 //! guard fences up to one second later.
 
-use super::{Fact, Invariant, REST};
+use super::{Fact, Invariant, REST, World};
 use crate::core::Nanos;
 use crate::events::{Fencing, MemberId};
 
@@ -21,17 +21,8 @@ pub(super) fn invariant() -> Invariant {
             if !matches!(fact, Fact::WritabilityChanged) || world.scenario.fencing == Fencing::Off {
                 return Ok(());
             }
-            let now = world.now();
-            let is_excepted = |w: &MemberId| {
-                let node = world.node(*w);
-                let thawed = node.thawed_at.0 > 0 && now.since(node.thawed_at) < AFTER_THAW;
-                // The host's own thaw event may still be queued at this instant.
-                let unguarded = now < node.daemon_frozen_until() || node.daemon.is_none();
-                let late = unguarded && node.guard.is_late(node.boot(now), node.settings.fence_reserve);
-                late || thawed && (node.guard.fencing || node.thawed_at == now)
-            };
             let mut writers = world.writers();
-            writers.retain(|w| !is_excepted(w));
+            writers.retain(|w| !is_excepted(world, *w));
             if writers.len() > 1 {
                 Err(format!("members {writers:?} accept writes at the same time"))
             } else {
@@ -39,4 +30,14 @@ pub(super) fn invariant() -> Invariant {
             }
         },
     )
+}
+
+/// Returns whether one of the two exceptions applies to a member now.
+pub(super) fn is_excepted(world: &World, member: MemberId) -> bool {
+    let (now, node) = (world.now(), world.node(member));
+    let thawed = node.thawed_at.0 > 0 && now.since(node.thawed_at) < AFTER_THAW;
+    // The host's own thaw event may still be queued at this instant.
+    let unguarded = now < node.daemon_frozen_until() || node.daemon.is_none();
+    let late = unguarded && node.guard.is_late(node.boot(now), node.settings.fence_reserve);
+    late || thawed && (node.guard.fencing || node.thawed_at == now)
 }
