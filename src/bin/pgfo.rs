@@ -88,6 +88,8 @@ enum Command {
     Import(cli::import::ImportArgs),
     /// Creates and shows the cluster's TLS certificates.
     Cert(cli::cert::CertArgs),
+    /// Prints a configuration for HAProxy that routes clients to the primary and to the standbys.
+    Haproxy(cli::haproxy::HaproxyArgs),
     /// Demonstrates failovers on temporary clusters on this machine.
     Demo(commands::demo::DemoArgs),
     /// Measures failover time, the cost of an idle cluster and event log performance on this machine.
@@ -151,6 +153,7 @@ fn main() -> ExitCode {
         Command::Sweep(args) => commands::sweep::run(args),
         Command::Import(args) => cli::import::run(args),
         Command::Cert(args) => cli::cert::run(args).map(|()| Exit::Ok),
+        Command::Haproxy(args) => cli::haproxy::run(args),
         Command::Demo(args) => commands::demo::run(args),
         Command::Bench(args) => commands::bench::run(args),
         Command::Generate(args) => cli::generate::run(args, Cli::command()),

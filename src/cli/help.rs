@@ -5,7 +5,7 @@ use clap::Command;
 
 /// The tasks and their commands, as in docs/commands.md.
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Set up a cluster", &["init", "invite", "join", "clone", "import", "cert"]),
+    ("Set up a cluster", &["init", "invite", "join", "clone", "import", "cert", "haproxy"]),
     (
         "Monitor and maintain a cluster",
         &[

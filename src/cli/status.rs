@@ -1,5 +1,6 @@
 //! `pgfo status`: queries one daemon for the state of the cluster and prints it.
 
+mod connection_string;
 mod matrix;
 mod page;
 
@@ -32,6 +33,9 @@ pub struct StatusArgs {
     /// Measures which daemons and PostgreSQL instances each member reaches, and how fast. Exits with 1 if one is unreachable.
     #[arg(long)]
     matrix: bool,
+    /// Prints the recommended connection string for applications instead of the status.
+    #[arg(long, value_enum, value_name = "FORMAT", num_args = 0..=1, default_missing_value = "libpq", conflicts_with_all = ["watch", "matrix"])]
+    connection_string: Option<connection_string::Format>,
 }
 
 /// Queries the daemon and prints the status. Failures exit with `Exit::Unreachable`, because exit code 2 means a cluster
@@ -45,6 +49,9 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<Exit> {
         }
     };
     let mut out = pipe::stdout();
+    if let Some(format) = args.connection_string {
+        return connection_string::print(&config, format, args.json, &mut out).map(|()| Exit::Ok);
+    }
     loop {
         let exit = if args.matrix {
             matrix::show(&config, args.json, &mut out)?

@@ -20,6 +20,7 @@ mod failover_choice;
 mod failover_frozen;
 mod forced_adoption;
 mod health_checks;
+mod haproxy;
 mod histories;
 mod hooks;
 mod http_server;

@@ -11,6 +11,7 @@ pub mod details;
 pub mod events;
 pub(super) mod handle;
 pub mod hooks;
+pub mod http_endpoint;
 pub mod incidents;
 pub mod matrix;
 pub mod member_state;

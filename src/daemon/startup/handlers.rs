@@ -2,6 +2,7 @@
 
 use super::parts::Parts;
 use crate::daemon::api::call::Ping;
+use crate::daemon::api::http_endpoint::{FindHttp, HttpEndpoint};
 use crate::daemon::api::restart::QueryLimits;
 use crate::daemon::api::sync::{ApplySnapshot, ReadSnapshot};
 use crate::daemon::calls::set_settings;
@@ -37,6 +38,8 @@ pub(super) fn register(parts: &Parts) {
         parts.readiness.subscribe(),
         parts.peers.clone(),
     );
+    let config = parts.configured.subscribe();
+    parts.calls.serve(move |_, FindHttp {}| std::future::ready(Ok(HttpEndpoint::of(&config.borrow()))));
     parts.comparer.serve(parts.configured.subscribe());
 }
 

@@ -1,15 +1,22 @@
 //! Starts a real HAProxy or PgBouncer in front of a cluster on the loopback interface.
 
+use super::application::conninfo;
 use super::cluster::Cluster;
 use super::error::{DemoError, Result};
 use super::node::Node;
 use super::processes::Signal;
+use super::sandbox::Sandbox;
 use super::service::{Service, find_program};
+use super::session::Session;
 use super::wait::Deadline;
+use std::collections::BTreeSet;
 use std::process::Command;
+use std::time::Duration;
 
 /// The timeout for a proxy to start, and for the primary's daemon to find it.
 const READY_WITHIN_SECS: u64 = 60;
+/// The timeout of a command or a query.
+const STEP_WITHIN: Duration = Duration::from_secs(30);
 
 /// A running proxy.
 #[derive(Debug)]
@@ -52,13 +59,50 @@ pub fn pgbouncer(cluster: &Cluster, primary: &Node) -> Result<Proxy> {
     Ok(Proxy { port, service })
 }
 
+/// Starts HAProxy with the configuration that `pgfo haproxy` prints, and waits until it leads to `primary`. Also returns the
+/// read-only port.
+pub fn haproxy(cluster: &Cluster, primary: &Node) -> Result<(Proxy, u16)> {
+    let (port, read_only) = (cluster.sandbox().port()?, cluster.sandbox().port()?);
+    let config = format!("--config={}", primary.config_file().display());
+    let ports = [format!("--read-write-port={port}"), format!("--read-only-port={read_only}")];
+    let printed =
+        primary.pgfo(&["haproxy", &config, "--bind=127.0.0.1", &ports[0], &ports[1]], STEP_WITHIN)?;
+    if !printed.status.success() {
+        let output = String::from_utf8_lossy(&printed.stderr).into_owned();
+        return Err(DemoError::Program {
+            program: "pgfo haproxy".to_owned(),
+            status: printed.status,
+            output,
+        });
+    }
+    let service = haproxy_with(cluster.sandbox(), "haproxy", &String::from_utf8_lossy(&printed.stdout))?;
+    await_members(&service, port, &[primary.name()], Deadline::secs(READY_WITHIN_SECS))?;
+    Ok((Proxy { port, service }, read_only))
+}
+
 /// Starts HAProxy with `configuration`, which it stores in the sandbox's directory `name`.
-pub fn haproxy_with(cluster: &Cluster, name: &str, configuration: &str) -> Result<Service> {
-    let dir = cluster.sandbox().directory(name)?;
+pub fn haproxy_with(sandbox: &Sandbox, name: &str, configuration: &str) -> Result<Service> {
+    let dir = sandbox.directory(name)?;
     // Only root can change the user and the group.
-    let is_root = cluster.sandbox().user().is_other();
+    let is_root = sandbox.user().is_other();
     let is_kept = |line: &&str| is_root || !matches!(line.split_whitespace().next(), Some("user" | "group"));
     let text: String = configuration.split_inclusive('\n').filter(is_kept).collect();
-    cluster.sandbox().write(&dir.join("haproxy.cfg"), &text)?;
-    Service::start(Command::new(find_program("haproxy")?).args(["-db", "-f", "haproxy.cfg"]), &dir)
+    let file = dir.join("haproxy.cfg");
+    sandbox.write(&file, &text)?;
+    Service::start(Command::new(find_program("haproxy")?).args(["-db", "-f"]).arg(file), &dir)
+}
+
+/// Waits until four simultaneous sessions through a proxy's port reach exactly these members, which must be sorted.
+pub fn await_members(proxy: &Service, port: u16, members: &[&str], deadline: Deadline) -> Result<()> {
+    let open = |_| -> Result<(Session, String)> {
+        let mut session = Session::open("the proxy", &conninfo("127.0.0.1", port), STEP_WITHIN)?;
+        let member =
+            session.query("SHOW cluster_name", STEP_WITHIN)?.into_iter().flatten().flatten().collect();
+        Ok((session, member))
+    };
+    proxy.wait_until(&format!("port {port} to lead to {members:?}"), deadline, || {
+        let sessions: Vec<_> = (0..4).map(open).collect::<Result<_>>().map_err(|why| why.to_string())?;
+        let reached: BTreeSet<&str> = sessions.iter().map(|(_, member)| member.as_str()).collect();
+        if reached.iter().eq(members) { Ok(()) } else { Err(format!("it leads to {reached:?}")) }
+    })
 }

@@ -14,6 +14,8 @@ const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(30);
 /// A way in which clients reach the primary.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Through {
+    /// HAProxy with the configuration that `pgfo haproxy` prints.
+    Haproxy,
     /// A PgBouncer in transaction pooling that the daemons redirect.
     Pgbouncer,
     /// A virtual address. The members and the client get network namespaces, which requires root.
@@ -25,6 +27,7 @@ impl Through {
     /// milliseconds.
     const fn facts(self) -> (&'static str, &'static str, f64) {
         match self {
+            Self::Haproxy => ("haproxy", "through HAProxy", 150.0),
             Self::Pgbouncer => ("pgbouncer", "through PgBouncer", 50.0),
             Self::Vip => ("vip", "through the virtual address", 50.0),
         }
@@ -33,6 +36,13 @@ impl Through {
     /// Measures one failover on a new cluster.
     fn one_run(self, bench: &Bench, clients: u16) -> anyhow::Result<Seen> {
         match self {
+            Self::Haproxy => {
+                let (cluster, primary) = super::healthy(bench.builder(clients).http())?;
+                let (proxy, _) = proxies::haproxy(&cluster, cluster.node(&primary))?;
+                // The kill must not always hit the same phase of HAProxy's checks.
+                std::thread::sleep(Duration::from_millis(rand::random_range(0..1_000)));
+                fail_over(&cluster, &primary, &[application::conninfo("127.0.0.1", proxy.port)], clients)
+            }
             Self::Pgbouncer => {
                 let (cluster, primary) = bench.cluster(clients)?;
                 let proxy = proxies::pgbouncer(&cluster, cluster.node(&primary))?;

@@ -1,0 +1,141 @@
+//! `pgfo haproxy`: asks each data member for its HTTP server, and prints a configuration for HAProxy.
+
+mod text;
+
+use super::call::call;
+use super::servers::{self, Server};
+use super::{Target, load, pipe};
+use crate::config::{Config, PeerAddress};
+use crate::daemon::api::call::CallError;
+use crate::daemon::api::http_endpoint::{FindHttp, HttpEndpoint};
+use crate::exit::{Exit, Refusal};
+use std::io::Write as _;
+use std::time::Duration;
+use text::{Checked, Options};
+
+/// A daemon answers from memory.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Arguments of `pgfo haproxy`.
+#[derive(clap::Args, Debug)]
+pub struct HaproxyArgs {
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    options: Options,
+    /// Uses this HTTP server for a member instead of asking its daemon, as in node2=https://10.0.0.2:8008. Can be repeated.
+    #[arg(long, value_name = "MEMBER=URL", value_parser = member_url)]
+    http_url: Vec<(String, HttpEndpoint)>,
+}
+
+/// Prints the configuration, or nothing if HAProxy could not find every possible primary with it.
+pub fn run(args: &HaproxyArgs) -> anyhow::Result<Exit> {
+    let config = load(&args.target.config)?;
+    let servers = servers::of(&config)?;
+    anyhow::ensure!(
+        args.options.read_write_port != args.options.read_only_port,
+        "--read-write-port and --read-only-port must differ"
+    );
+    for (name, _) in &args.http_url {
+        let is_known = servers.iter().any(|server| server.member == *name);
+        anyhow::ensure!(
+            is_known,
+            "--http-url names {name:?}, which is no data member; see `pgfo member list`"
+        );
+    }
+    let (mut members, mut exit) = (Vec::new(), Exit::Ok);
+    for server in servers {
+        let given = args.http_url.iter().rfind(|(name, _)| *name == server.member);
+        let answer = match given {
+            Some((_, endpoint)) => Ok(Some(endpoint.clone())),
+            None => match ask(&config, &server.member) {
+                Ok(answer) => answer,
+                Err(refusal) => return Ok(refusal.report()),
+            },
+        };
+        match checked(server, answer) {
+            Ok(member) => members.push(member),
+            Err(refusal) => exit = refusal.report(),
+        }
+    }
+    if exit == Exit::Ok {
+        write!(pipe::stdout(), "{}", text::configuration(&config.cluster.name, &members, &args.options))?;
+    }
+    Ok(exit)
+}
+
+type Answer = Result<Option<HttpEndpoint>, CallError>;
+
+fn ask(config: &Config, member: &str) -> Result<Answer, Refusal> {
+    call(config, member, &FindHttp {}, REPLY_TIMEOUT)
+}
+
+/// Returns how HAProxy checks a member. Without a check, clients could not reach the member after its promotion.
+fn checked(server: Server, answer: Answer) -> Result<Checked, Refusal> {
+    let name = &server.member;
+    let fix = |problem: &str| {
+        Refusal::refused(format!(
+            "{problem}, so HAProxy cannot check it; in pgfo.toml on {name}, set `listen` in the section [http] to an address \
+             that HAProxy reaches, such as \"0.0.0.0:8008\", and run `pgfo reload` there"
+        ))
+    };
+    let http = match answer {
+        Ok(None) => return Err(fix(&format!("{name} has no HTTP server"))),
+        Ok(Some(http)) if http.is_loopback_only => {
+            return Err(fix(&format!("the HTTP server of {name} listens only on {}", http.address)));
+        }
+        Ok(Some(http)) => http,
+        Err(CallError::Unsupported) => {
+            return Err(Refusal::refused(format!(
+                "the release of pgfo on {name} has no HTTP server; upgrade it"
+            )));
+        }
+        Err(why) => {
+            let why = format!(
+                "could not ask {name} for its HTTP server: {why}; start that daemon, or pass --http-url {name}=http://HOST:PORT"
+            );
+            return Err(Refusal { exit: Exit::Unreachable, why });
+        }
+    };
+    let invalid = |why| Refusal::refused(format!("the HTTP address {:?} of {name} {why}", http.address));
+    let check = PeerAddress::parse(&http.address).map_err(invalid)?;
+    Ok(Checked { server, check, tls: http.tls, is_wildcard: http.is_wildcard })
+}
+
+fn member_url(text: &str) -> Result<(String, HttpEndpoint), String> {
+    let expected = || "write MEMBER=http://HOST:PORT or MEMBER=https://HOST:PORT".to_owned();
+    let (member, url) = text.split_once('=').ok_or_else(expected)?;
+    let (tls, address) = match url.split_once("://") {
+        Some(("http", address)) => (false, address),
+        Some(("https", address)) => (true, address),
+        _ => return Err(expected()),
+    };
+    let address = PeerAddress::parse(address.trim_end_matches('/'));
+    let address = address.map_err(|why| format!("the URL {why}; {}", expected()))?.to_string();
+    Ok((member.to_owned(), HttpEndpoint { address, tls, is_wildcard: false, is_loopback_only: false }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_that_haproxy_cannot_check_is_refused_with_a_remedy() {
+        let server =
+            Server { member: "db2".to_owned(), address: PeerAddress::parse("10.0.0.2:5432").unwrap() };
+        let (_, local) = member_url("db2=http://127.0.0.1:8008/").unwrap();
+        assert!(checked(server.clone(), Ok(Some(local.clone()))).is_ok());
+        let hidden = HttpEndpoint { is_loopback_only: true, ..local.clone() };
+        let forged = HttpEndpoint { address: "db2\n  lua-load x:1".to_owned(), ..local };
+        for (answer, exit, words) in [
+            (Ok(None), Exit::Refused, "in pgfo.toml on db2, set `listen`"),
+            (Ok(Some(hidden)), Exit::Refused, "listens only on 127.0.0.1:8008"),
+            (Ok(Some(forged)), Exit::Refused, "the HTTP address"),
+            (Err(CallError::Unsupported), Exit::Refused, "upgrade it"),
+            (Err(CallError::Unreachable), Exit::Unreachable, "--http-url db2="),
+        ] {
+            let refusal = checked(server.clone(), answer).unwrap_err();
+            assert!(refusal.exit == exit && refusal.why.contains(words), "{refusal:?}");
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The call that asks a member where load balancers reach its health checks.
+
+use super::call::Call;
+use crate::config::Config;
+use serde::{Deserialize, Serialize};
+
+/// Asks for the HTTP server in the configuration that the daemon has loaded.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct FindHttp {}
+
+impl Call for FindHttp {
+    const NAME: &'static str = "find-http";
+    /// `None` without `[http]`.
+    type Reply = Option<HttpEndpoint>;
+}
+
+/// A member's HTTP server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HttpEndpoint {
+    /// The `host:port` by which other hosts reach the server.
+    pub address: String,
+    pub tls: bool,
+    /// Whether the server also answers at the host's other addresses.
+    pub is_wildcard: bool,
+    /// Whether other hosts reach the member, but not its server.
+    pub is_loopback_only: bool,
+}
+
+impl HttpEndpoint {
+    pub fn of(config: &Config) -> Option<Self> {
+        let http = config.http.as_ref()?;
+        Some(Self {
+            address: config.http_address()?,
+            tls: http.has_tls(),
+            is_wildcard: http.listen.ip().is_unspecified() && http.connect_address.is_none(),
+            is_loopback_only: config.http_is_loopback_only(),
+        })
+    }
+}
