@@ -2,9 +2,8 @@
 //! never contains a secret itself.
 
 use super::finding::{ConfigFault, Findings};
-use super::membership::{Member, PeerAddress};
+use super::membership::PeerAddress;
 use super::reader::Section;
-use super::schema::Config;
 use super::values;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -18,7 +17,7 @@ pub const HTTP_PORT: u16 = 8008;
 pub struct Http {
     /// `listen`: the address of the server. Without it, there is no server.
     pub listen: SocketAddr,
-    /// `connect_address`: the address by which other hosts reach the server. Default: see [`Config::http_address`].
+    /// `connect_address`: the address by which other hosts reach the server. Default: see [`Config::http_address`](super::Config::http_address).
     pub connect_address: Option<PeerAddress>,
     /// `certificate`: the PEM file with the server's certificate chain. With it, the server accepts only TLS.
     pub certificate: Option<PathBuf>,
@@ -71,33 +70,6 @@ impl Http {
     }
 }
 
-impl Config {
-    /// Returns the `host:port` by which other hosts reach this member's HTTP server: `http.connect_address`, or else `http.listen`
-    /// with the member's host in place of a wildcard address.
-    pub fn http_address(&self) -> Option<String> {
-        let http = self.http.as_ref()?;
-        let (host, port) = (self.this_member().address.host(), http.listen.port());
-        Some(match &http.connect_address {
-            Some(address) => address.to_string(),
-            None if !http.listen.ip().is_unspecified() => http.listen.to_string(),
-            None if host.contains(':') => format!("[{host}]:{port}"),
-            None => format!("{host}:{port}"),
-        })
-    }
-
-    /// Returns the URL of this member's HTTP server, without a path or a final slash.
-    pub fn http_url(&self) -> Option<String> {
-        let scheme = if self.http.as_ref()?.has_tls() { "https" } else { "http" };
-        Some(format!("{scheme}://{}", self.http_address()?))
-    }
-
-    /// Returns whether other hosts reach this member, but cannot reach its HTTP server.
-    pub fn http_is_loopback_only(&self) -> bool {
-        let is_hidden = |http: &Http| http.listen.ip().is_loopback() && http.connect_address.is_none();
-        self.http.as_ref().is_some_and(is_hidden) && !self.this_member().address.is_loopback()
-    }
-}
-
 pub(super) fn read(mut section: Section<'_, '_>) -> Option<Http> {
     // A section without `listen` would silently leave the server off.
     let listen = match section.is_written() {
@@ -127,8 +99,8 @@ fn with_port(fault: ConfigFault) -> ConfigFault {
 }
 
 /// Reports keys that lack their partner, and a port that the daemon uses itself.
-pub(super) fn validate(config: &Config, members: &[Member], findings: &mut Findings<'_>) {
-    let Some(http) = &config.http else { return };
+pub(super) fn validate(http: Option<&Http>, daemon_port: Option<u16>, findings: &mut Findings<'_>) {
+    let Some(http) = http else { return };
     let pairs = [
         (("http.certificate", http.certificate.is_some()), ("http.key", http.key.is_some())),
         (("http.username", http.username.is_some()), ("http.password_file", http.password_file.is_some())),
@@ -141,8 +113,6 @@ pub(super) fn validate(config: &Config, members: &[Member], findings: &mut Findi
             findings.error(set, fault);
         }
     }
-    let own = members.iter().find(|member| member.name == config.node.name);
-    let daemon_port = config.node.listen.map(|it| it.port()).or(own.map(|it| it.address.port()));
     if daemon_port == Some(http.listen.port()) {
         let problem = format!("the daemon uses port {} for the other members", http.listen.port());
         findings.error(

@@ -14,6 +14,7 @@ mod finding;
 mod hook_command;
 mod hooks;
 mod http;
+mod http_address;
 mod listed;
 mod membership;
 mod pooler;

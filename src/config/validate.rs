@@ -27,12 +27,17 @@ pub(super) fn validate(config: &Config, members: &[Member], findings: &mut Findi
     retention(config, findings);
     fencing(config, findings);
     secrets(config, members, findings);
-    super::http::validate(config, members, findings);
+    super::http::validate(config.http.as_ref(), daemon_port(config, members), findings);
     pooler::validate(&config.poolers, findings);
     if let Some(vip) = config.active_vip() {
         vip::validate(vip, config.fencing.mode, members, findings);
     }
     validate_times::validate(config, findings);
+}
+
+fn daemon_port(config: &Config, members: &[Member]) -> Option<u16> {
+    let own = members.iter().find(|member| member.name == config.node.name);
+    config.node.listen.map(|it| it.port()).or(own.map(|it| it.address.port()))
 }
 
 fn key(index: usize, key: &str) -> String {

@@ -274,11 +274,14 @@ fn tls_and_authentication_follow_their_files() {
     for wrong in ["", other_user, "Basic !", "Bearer s3cret", "Bearer ", "Digest t0ken"] {
         assert!(code(&status(wrong)) == "401" && status(wrong).contains("Basic realm"), "{wrong}");
     }
-    for path in ["/patroni", "/cluster", "/config", "/metrics", "/ui/", "/ui/events", "/primary/../status"] {
+    for path in ["/patroni", "/cluster", "/config", "/metrics", "/ui/", "/ui/events"] {
         assert_eq!(code(&ask(&format!("GET {path} HTTP/1.0\r\n\r\n")).unwrap()), "401", "{path}");
     }
-    let check = ask(CHECK).unwrap();
-    assert!(code(&check) == "503" && check.ends_with("\r\n\r\n"), "{check}");
+    // As in Patroni, a path that contains a role is a health check.
+    for path in ["/primary", "/primary/../status", "/metrics/replica"] {
+        let check = ask(&format!("GET {path} HTTP/1.0\r\n\r\n")).unwrap();
+        assert!(code(&check) == "503" && check.ends_with("\r\n\r\n"), "{path}: {check}");
+    }
     assert!(
         !ask("GET /primary HTTP/1.0\r\nAuthorization: Bearer t0ken\r\n\r\n").unwrap().ends_with("\r\n\r\n")
     );
