@@ -277,8 +277,8 @@ fn tls_and_authentication_follow_their_files() {
     for path in ["/patroni", "/cluster", "/config", "/metrics", "/ui/", "/ui/events"] {
         assert_eq!(code(&ask(&format!("GET {path} HTTP/1.0\r\n\r\n")).unwrap()), "401", "{path}");
     }
-    // As in Patroni, a path that contains a role is a health check.
-    for path in ["/primary", "/primary/../status", "/metrics/replica"] {
+    // As in Patroni, a path that begins with a role is a health check.
+    for path in ["/primary", "/primary/../status"] {
         let check = ask(&format!("GET {path} HTTP/1.0\r\n\r\n")).unwrap();
         assert!(code(&check) == "503" && check.ends_with("\r\n\r\n"), "{path}: {check}");
     }
