@@ -40,7 +40,7 @@ impl Assigned {
 
     /// Returns whether the address has the form in which pgfo adds it. pgfo removes no other address, because the host may depend on it.
     const fn is_managed(&self) -> bool {
-        self.dynamic && self.deprecated
+        self.dynamic && self.deprecated && matches!(self.prefixlen, 32 | 128)
     }
 }
 
@@ -154,6 +154,7 @@ mod tests {
             {"local":"10.0.9.1","prefixlen":16},{"local":"10.0.9.7","prefixlen":16},{}]},
         {"ifname":"ens3","flags":["UP","LOWER_UP"],"link_type":"ether","address":"02:00:00:00:00:02","addr_info":[
             {"local":"10.0.0.1","prefixlen":24,"dynamic":true},{"local":"fd00::1","prefixlen":128,"dynamic":true},
+            {"local":"fd00::7","prefixlen":64,"dynamic":true,"deprecated":true},
             {"local":"10.0.0.100","prefixlen":32,"dynamic":true,"deprecated":true}]},
         {"ifname":"off","flags":["NO-CARRIER","UP"],"link_type":"ether","address":"02:00:00:00:00:03","addr_info":[
             {"local":"10.1.0.1","prefixlen":24}]},
@@ -179,6 +180,7 @@ mod tests {
             ("10.2.0.100/24", None, "not an Ethernet interface"),
             ("10.0.9.7/16", None, "on wide outside pgfo"),
             ("10.0.0.1/24", None, "on ens3 outside pgfo"),
+            ("fd00::7/64", None, "on ens3 outside pgfo"),
         ] {
             let found = host.problems(&vip(address, interface));
             assert!(found.len() == 1 && found[0].what.contains(what), "{address}: {found:?}");
