@@ -45,9 +45,11 @@ fn assert_kept(hosts: &Hosts, host: &str, work: impl FnOnce()) {
 }
 
 fn set_up(hosts: &Hosts) {
-    for host in ["node1", "node2", CLIENT] {
-        hosts.run(host, "dpkg -i pgfo_*.deb");
-    }
+    std::thread::scope(|scope| {
+        for host in ["node1", "node2", CLIENT] {
+            scope.spawn(move || hosts.run(host, "dpkg -i pgfo_*.deb"));
+        }
+    });
     let init = "pgfo init --address 10.0.0.1 --yes --vip";
     refused(hosts, "node1", &format!("{init} 10.0.0.2/24"), 5, "another host, with the MAC address");
     refused(hosts, "node1", &format!("{init} 10.0.1.100/24"), 5, "no network interface has a subnet");
@@ -98,9 +100,9 @@ fn the_virtual_address_follows_the_lease() {
     // Without its process, the address expires. A standby reports in advance what would fail after its promotion.
     hosts.run("node1", "systemctl kill --signal=STOP pgfo-vip");
     hosts.run("node2", &format!("ip address add {VIP}/32 dev lo"));
-    hosts.await_run("node1", "expired", &format!("! {{ {HOLDS}; }}"), HEALTHY_WITHIN);
     await_fault(&hosts, "node2: the virtual address 10.0.0.100 is also configured on lo");
     hosts.run("node2", &format!("ip address delete {VIP}/32 dev lo; systemctl stop pgfo-vip"));
+    hosts.await_run("node1", "expired", &format!("! {{ {HOLDS}; }}"), HEALTHY_WITHIN);
     hosts.run("node1", "systemctl kill --signal=KILL pgfo-vip");
     await_fault(&hosts, "node2: `pgfo vip` is not running");
     let said = hosts.run("node1", "if pgfo switchover 2>&1; then exit 1; fi");
