@@ -7,6 +7,7 @@ use crate::core::routing::Route;
 use crate::core::{BootNanos, MemberView};
 use crate::daemon::api::routing::Routing;
 use crate::daemon::api::vip::VipSettings;
+use crate::daemon::health::vip::should_be_held_by_other;
 use crate::daemon::member_state::StateReader;
 use crate::guard::procs;
 use crate::guard::protocol::{Postmaster, ProcessId};
@@ -84,6 +85,8 @@ impl Publisher {
         let mut reader = (subscriber == Subscriber::Http).then(|| self.member.clone());
         let mut sent: Option<Routing> = None;
         loop {
+            let shares_vip =
+                subscriber == Subscriber::Vip && !config.borrow().sharing.lets_differ("vip.address");
             let (mut routing, interval) = {
                 let view = self.view.borrow();
                 let postmaster = self.data_dir.as_deref().and_then(|dir| search.postmaster(&view, dir));
@@ -93,6 +96,7 @@ impl Publisher {
                     published_at: view.now,
                     reloads: *reloads.borrow(),
                     vip: vip.clone(),
+                    expects_vip_answer: shares_vip && should_be_held_by_other(&view),
                     member: reader.as_mut().map(|reader| reader.read(&view)),
                 };
                 (routing, view.settings.heartbeat_interval)

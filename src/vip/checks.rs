@@ -6,8 +6,10 @@ use super::link;
 use super::monitor::Observed;
 use crate::config::Vip;
 use crate::control::SubscriberProblem;
-use crate::daemon::api::vip::VipSettings;
+use crate::core::Nanos;
+use crate::daemon::api::vip::{UNANSWERED, VipSettings};
 use crate::journal::Priority;
+use crate::os::boot_now;
 use crate::subscription::LocalRole;
 use rustix::thread::{CapabilitySet, capabilities, capability_is_in_ambient_set};
 use std::convert::Infallible;
@@ -24,10 +26,14 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const TICK: Duration = Duration::from_secs(1);
 /// A former primary can answer for a moment after a failover, so another holder is reported after so many answers in a row.
 const ANSWERS_REPORTED: u32 = 2;
+/// A frame can be lost, and the role can lag behind, so an absence is reported after so many checks in a row.
+const ABSENCES_REPORTED: u32 = 5;
 
 pub(super) struct Checks<'a> {
     pub(super) vip: &'a Vip,
     pub(super) settings: &'a VipSettings,
+    /// The age at which a published role counts as outdated.
+    pub(super) role_age_max: Nanos,
     pub(super) role: watch::Receiver<LocalRole>,
     pub(super) observed: watch::Receiver<Observed>,
     pub(super) failure: watch::Receiver<Option<SubscriberProblem>>,
@@ -36,11 +42,20 @@ pub(super) struct Checks<'a> {
 impl Checks<'_> {
     /// Keeps `reported` up to date.
     pub(super) async fn run(&self, reported: &watch::Sender<Vec<SubscriberProblem>>) -> Infallible {
-        let (mut answers, mut checked) = (0, None);
+        let (mut answers, mut silences, mut unwatched, mut checked) = (0, 0, 0, None);
         loop {
             let role = self.role.borrow().clone();
-            let state = (role.is_primary(), role.postgres_is_running(), self.known_problems(&role));
-            let is_settled = answers == 0 && reported.borrow().is_empty();
+            let current = role.routing().filter(|it| {
+                role.is_connected() && boot_now().nanos_since(it.published_at) < self.role_age_max.0
+            });
+            let is_running = role.postgres_is_running();
+            let is_unwatched = !is_running && current.is_some_and(|it| it.route.writable.is_some());
+            unwatched = if is_unwatched { unwatched + 1 } else { 0 };
+            let mut known = self.known_problems(&role);
+            known.extend((unwatched >= ABSENCES_REPORTED).then(unwatched_postmaster));
+            let expects_answer = known.is_empty() && current.is_some_and(|it| it.expects_vip_answer);
+            let state = (role.is_primary(), is_running, known, expects_answer);
+            let is_settled = answers == 0 && silences == 0 && reported.borrow().is_empty();
             let is_recent = |(at, before): &(Instant, _)| at.elapsed() < INTERVAL && *before == state;
             if !(is_settled && checked.as_ref().is_some_and(is_recent)) {
                 let mut problems = state.2.clone();
@@ -49,6 +64,9 @@ impl Checks<'_> {
                 let foreign = if state.0 { self.foreign_holder().await } else { None };
                 answers = if foreign.is_some() { answers + 1 } else { 0 };
                 problems.extend(foreign.filter(|_| answers >= ANSWERS_REPORTED));
+                let silence = if expects_answer { self.silent_primary().await } else { None };
+                silences = if silence.is_some() { silences + 1 } else { 0 };
+                problems.extend(silence.filter(|_| silences >= ABSENCES_REPORTED));
                 reported.send_if_modified(|before| {
                     for new in problems.iter().filter(|it| !before.contains(it)) {
                         log(Priority::Warning, &format!("{}; {}", new.what, new.remedy));
@@ -87,11 +105,26 @@ impl Checks<'_> {
         let interface = host.chosen(self.vip).ok().filter(|_| host.problems(self.vip).is_empty())?;
         match link::other_holder(&host, interface, address).await {
             Ok(found) => found.map(|mac| foreign_holder(address.ip, mac)),
-            Err(why) => missing_capabilities().is_none().then(|| SubscriberProblem {
-                what: format!("could not send a probe for the virtual address {}: {why:#}", address.ip),
-                remedy: "allow packet sockets for `pgfo vip`, which needs them to announce the address"
+            Err(why) => missing_capabilities().is_none().then(|| failed_probe(address.ip, &why)),
+        }
+    }
+
+    /// Probes from a standby. A probe does not cross a router, so an answer shows that this member is on the primary's segment.
+    async fn silent_primary(&self) -> Option<SubscriberProblem> {
+        let host = self.observed.borrow().clone().ok()?;
+        let (address, interface) = (self.vip.address, host.chosen(self.vip).ok()?);
+        match link::other_holder(&host, interface, address).await {
+            Ok(Some(_)) => None,
+            Ok(None) => Some(SubscriberProblem {
+                what: format!(
+                    "{UNANSWERED} {} on {}, so the primary lacks the address or is on another network segment",
+                    address.ip, interface.name
+                ),
+                remedy: "check `ip address` on the primary, and connect both members to one Ethernet segment or correct \
+                         vip.interface"
                     .to_owned(),
             }),
+            Err(why) => Some(failed_probe(address.ip, &why)),
         }
     }
 
@@ -121,6 +154,24 @@ pub(super) fn foreign_holder(ip: IpAddr, mac: Mac) -> SubscriberProblem {
         remedy: "remove the address from that host and stop any keepalived or vip-manager that sets it, or choose another \
                  vip.address"
             .to_owned(),
+    }
+}
+
+fn failed_probe(ip: IpAddr, why: &anyhow::Error) -> SubscriberProblem {
+    SubscriberProblem {
+        what: format!("could not send a probe for the virtual address {ip}: {why:#}"),
+        remedy: "allow packet sockets for `pgfo vip`, which needs them to announce the address".to_owned(),
+    }
+}
+
+/// PostgreSQL answers the daemon, but this process sees no postmaster, so it would never count this member as the primary.
+fn unwatched_postmaster() -> SubscriberProblem {
+    SubscriberProblem {
+        what: "`pgfo vip` cannot watch the postmaster, so this member cannot hold the virtual address"
+            .to_owned(),
+        remedy:
+            "run it as PostgreSQL's user and in the same PID namespace, and check postgres.data_directory"
+                .to_owned(),
     }
 }
 

@@ -79,6 +79,7 @@ async fn serve(
         let checks = Checks {
             vip: &vip,
             settings: &settings,
+            role_age_max: config.lease.duration,
             role: role.subscribe(),
             observed: observed.subscribe(),
             failure: failure.subscribe(),

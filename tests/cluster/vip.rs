@@ -26,19 +26,16 @@ fn an_ipv6_address_moves_at_once_and_its_former_holder_refuses_clients() {
 
     // Another host uses the address at first.
     ip(CLIENT, &format!("address add {ADDRESS}/64 dev {CLIENT} nodad"));
+    // One standby is on a segment of its own.
+    ip(CLIENT, "link set node3 nomaster");
     let config = old.config_file().display().to_string();
-    let reported = || {
+    let reported = |words: &str| {
         let status = old.pgfo(&["status", "--json", "--config", &config], Duration::from_secs(20)).unwrap();
         let status = String::from_utf8_lossy(&status.stdout).into_owned();
-        if status.contains("02:77:00:00:00:01") && status.contains("vip-fails") {
-            Ok(())
-        } else {
-            Err(status)
-        }
+        if status.contains(words) && status.contains("vip-fails") { Ok(()) } else { Err(status) }
     };
-    cluster.wait_until("the other holder to be reported", soon(), reported).unwrap();
+    cluster.wait_until("the other holder to be reported", soon(), || reported("02:77:00:00:00:01")).unwrap();
     ip(CLIENT, &format!("address delete {ADDRESS}/64 dev {CLIENT}"));
-    cluster.wait_healthy(soon()).unwrap();
     network.wait_held(old.name(), ADDRESS, soon()).unwrap();
     assert!(ip(old.name(), "route get fd77::250").contains("src fd77::130"));
 
@@ -52,6 +49,11 @@ fn an_ipv6_address_moves_at_once_and_its_former_holder_refuses_clients() {
         &format!("ntable change name ndisc_cache dev {CLIENT} base_reachable 600000 delay_probe 600000"),
     );
     takeover::prepare(&cluster, old).unwrap();
+    cluster
+        .wait_until("the other segment to be reported", soon(), || reported("node3: no host answers"))
+        .unwrap();
+    ip(CLIENT, &format!("link set node3 master {CLIENT}"));
+    cluster.wait_healthy(soon()).unwrap();
     let conninfos = [application::conninfo(ADDRESS, SHARED_PORT)];
     let seen =
         network.on_client(|| application::measure(old, &conninfos, 0, Duration::from_secs(30))).unwrap();

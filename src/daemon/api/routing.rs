@@ -22,6 +22,9 @@ pub struct Routing {
     /// The virtual address that the daemon has loaded.
     #[serde(default)]
     pub vip: Option<VipSettings>,
+    /// Whether another member should answer for that address now. Only `pgfo vip` receives it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expects_vip_answer: bool,
     /// The state for the other health checks. Only the HTTP server receives it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberState>,

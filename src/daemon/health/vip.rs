@@ -1,11 +1,27 @@
-//! Checks that the virtual address leads to the same port on every member. `pgfo vip` checks everything else.
+//! The checks of the virtual address that need facts about other members. `pgfo vip` checks everything else.
 
 use crate::config::Config;
-use crate::events::ReadinessFinding;
+use crate::core::MemberView;
+use crate::daemon::api::vip::UNANSWERED;
+use crate::events::{ReadinessFinding, Verdict};
 use crate::set_up::network::server_of;
 
 /// The name of the checks of the virtual address.
 pub(crate) const CHECK: &str = "vip";
+
+/// Returns whether another member is a running primary that reports no problem with the virtual address.
+pub(crate) fn should_be_held_by_other(view: &MemberView) -> bool {
+    let Some(primary) = view.primary().filter(|primary| *primary != view.me()) else { return false };
+    let postgres = view.heartbeat(primary).and_then(|heartbeat| heartbeat.postgres);
+    view.primary_status.verdict == Verdict::Reachable
+        && postgres.is_some_and(|it| it.alive && it.in_recovery == Some(false))
+        && view.readiness_of(primary).is_some_and(|it| it.found.iter().all(|one| one.check != CHECK))
+}
+
+/// Returns whether a standby's finding may be the primary's fault. If two members are on different segments, either can be the wrong one.
+pub(crate) fn may_blame_primary(finding: &ReadinessFinding) -> bool {
+    finding.what.starts_with(UNANSWERED)
+}
 
 /// Returns a finding if a failover would change the port at which clients reach PostgreSQL through the virtual address.
 pub(crate) fn port_finding(config: &Config) -> Option<ReadinessFinding> {

@@ -251,7 +251,7 @@ fn add_readiness_findings(view: &MemberView, primary: MemberId, to: MemberId, ch
             }
             let text = format!("{}: {found}", view.settings.name(member));
             // A switchover is a remedy for a primary that cannot hold the virtual address.
-            if found.check == vip::CHECK && member == primary {
+            if found.check == vip::CHECK && (member == primary || vip::may_blame_primary(found)) {
                 checks.push(Check::note(vip::CHECK, text));
                 continue;
             }
