@@ -24,7 +24,9 @@ pub(crate) struct Daemon {
 pub(crate) trait StatusSource {
     fn read(&self) -> StatusReport;
     fn read_assessed(&self) -> (StatusReport, Assessment);
+    fn keep_checking(&self);
     fn refresh(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
+    fn refresh_for_check(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
 }
 
 /// The future reply to a command.
@@ -47,7 +49,18 @@ impl Daemon {
     /// Like [`Self::status`], with the judgement for monitors. While monitors call this, the daemon repeats the checks of a
     /// refresh in the background, at a rate that does not depend on the number of calls.
     pub(crate) fn assessed_status(&self) -> (StatusReport, Assessment) {
+        self.status.keep_checking();
         self.status.read_assessed()
+    }
+
+    /// Like [`Self::assessed_status`], for `pgfo check`. It starts no background checks, because that command causes a refresh.
+    pub(crate) fn assessed_status_for_check(&self) -> (StatusReport, Assessment) {
+        self.status.read_assessed()
+    }
+
+    /// Like [`Self::refresh_status`], for `pgfo check`, which every local user may run. It reuses the last search of the databases.
+    pub(crate) async fn refresh_for_check(&self) {
+        self.status.refresh_for_check().await;
     }
 
     /// Runs the checks that an idle daemon omits, so that the next [`Self::status`] includes their results, and starts a round

@@ -40,6 +40,8 @@ pub(crate) struct Patience {
 impl Patience {
     /// For the status, which is due within three seconds.
     pub(crate) const BRIEF: Self = Self { timeout: Duration::from_millis(1600), ..Self::THOROUGH };
+    /// For `pgfo check`. A search for the usage connects to every database, so a local user must not cause one at will.
+    pub(crate) const CHECK: Self = Self { usage_age_max: Self::IDLE.usage_age_max, ..Self::BRIEF };
     /// For a command that depends on the result.
     pub(crate) const THOROUGH: Self = Self {
         description_age_max: Duration::ZERO,

@@ -108,7 +108,7 @@ impl Status {
         }
     }
 
-    async fn run_checks(&self) {
+    async fn run_checks(&self, patience: Patience) {
         // The findings arrive in time for the next request: an operator who fixes something asks again.
         self.check_now.notify_one();
         self.pooler_drivers.recheck();
@@ -122,7 +122,7 @@ impl Status {
         // A failover in progress must not wait for the comparison's queries.
         let comparing = async {
             if snapshot.primary().is_some() {
-                self.comparer.compare(Patience::BRIEF).await;
+                self.comparer.compare(patience).await;
             }
         };
         tokio::join!(self.query_and_read(&snapshot.view), comparing);
@@ -165,7 +165,6 @@ impl StatusSource for Status {
     }
 
     fn read_assessed(&self) -> (StatusReport, Assessment) {
-        self.monitored.notify_one();
         let (snapshot, config) = (self.snapshot(), self.config.borrow());
         let (view, beside) = (&snapshot.view, self.beside(&snapshot.view, &config));
         let status = report::status(&snapshot, &config, &beside);
@@ -174,8 +173,16 @@ impl StatusSource for Status {
         (status, assessment)
     }
 
+    fn keep_checking(&self) {
+        self.monitored.notify_one();
+    }
+
     fn refresh(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
-        Box::pin(self.run_checks())
+        Box::pin(self.run_checks(Patience::BRIEF))
+    }
+
+    fn refresh_for_check(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+        Box::pin(self.run_checks(Patience::CHECK))
     }
 }
 
