@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::process::Command;
@@ -56,6 +57,33 @@ fn thresholds_apply_to_the_loss() {
         (code, &printed["level"], &printed["failover"]["successor"]),
         (2, &json!("critical"), &json!("b"))
     );
+}
+
+#[test]
+fn planned_work_on_the_only_standby_exceeds_no_threshold() {
+    let mut restarting = answer(5 << 20, &[]);
+    restarting["expected"] = json!([{"kind": "not-streaming", "what": "b does not stream", "runbook": "R"}]);
+    let codes = [0, 1].map(|streaming| {
+        restarting["standbys_streaming"] = json!(streaming);
+        check_answer(&restarting, &["-c", "1MB"]).0
+    });
+    assert_eq!(codes, [0, 2]);
+}
+
+#[test]
+fn a_socket_in_a_directory_of_another_user_is_not_asked() {
+    // Only root can give a directory away.
+    if !rustix::process::geteuid().is_root() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o1777)).unwrap();
+    let directory = dir.path().join("db-check");
+    std::fs::create_dir(dir.path().join("db")).unwrap();
+    std::fs::create_dir(&directory).unwrap();
+    std::os::unix::fs::chown(&directory, Some(65_534), None).unwrap();
+    let (code, text) = check_at(&directory.join("check.sock"), &[]);
+    assert!(code == 3 && text.contains("belongs to user 65534"), "{code}: {text}");
 }
 
 #[test]

@@ -53,7 +53,7 @@ pub fn run(args: &CheckArgs) -> Exit {
     };
     match report {
         Ok(mut report) => {
-            thresholds.apply(&mut report.assessment);
+            thresholds.apply(&mut report);
             let text = if args.json {
                 serde_json::json!(report).to_string()
             } else {

@@ -1,6 +1,6 @@
 //! Formats the result by the conventions for Nagios plugins: one line with the performance data after a `|`, then the details.
 
-use crate::daemon::api::assessment::{Assessment, Level, Problem};
+use crate::daemon::api::assessment::{Level, Problem};
 use crate::daemon::api::check::CheckReport;
 use crate::daemon::api::status::{HealthFault, bytes};
 use crate::runbook::Heading;
@@ -16,14 +16,17 @@ pub(super) struct Thresholds {
 }
 
 impl Thresholds {
-    pub(super) fn apply(self, assessment: &mut Assessment) {
+    pub(super) fn apply(self, report: &mut CheckReport) {
+        let (has_no_stream, assessment) = (report.standbys_streaming == 0, &mut report.assessment);
         let Some(loss) = assessment.failover.loss_bytes else { return };
         let heading = Heading::StandbysBehind;
         if self.warning.is_some() {
             assessment.problems.retain(|problem| problem.fault.kind != heading.kind());
         }
-        // The only standby is far behind while it restarts or rejoins.
-        let is_expected = assessment.expected.iter().any(|fault| fault.kind == heading.kind());
+        // The only standby falls behind while it restarts or rejoins. A threshold may be below the loss that is a fault.
+        let stopped = [Heading::PostgresDown, Heading::NotStreaming, Heading::CannotFollow];
+        let explains = |cause: Heading| assessment.expected.iter().any(|fault| fault.kind == cause.kind());
+        let is_expected = explains(heading) || (has_no_stream && stopped.into_iter().any(explains));
         let limits = [(Level::Critical, self.critical), (Level::Warning, self.warning)];
         let exceeded =
             limits.into_iter().find_map(|(level, limit)| Some((level, limit.filter(|it| loss > *it)?)));

@@ -3,6 +3,7 @@
 use crate::daemon::api::assessment::Level;
 use crate::daemon::api::check::CheckReport;
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
@@ -52,7 +53,24 @@ pub(super) fn only_one_in(directory: &Path) -> Result<PathBuf, Failure> {
     }
 }
 
+/// Returns the owner of the socket's directory, if that is another user than root and the daemon's. Beside a run directory in a
+/// place such as `/dev/shm`, any user can create that directory first. The daemon then does not use it.
+fn foreign_owner(socket: &Path) -> Option<u32> {
+    let directory = socket.parent()?;
+    let run_directory = directory.to_str()?.strip_suffix("-check")?;
+    let is_public = std::fs::metadata(directory.parent()?).ok()?.mode() & 0o002 != 0;
+    let owner = std::fs::symlink_metadata(directory).ok()?.uid();
+    let daemon = std::fs::metadata(run_directory).ok()?.uid();
+    (is_public && owner != 0 && owner != daemon).then_some(owner)
+}
+
 pub(super) fn ask(path: &Path, timeout: Duration) -> Result<CheckReport, Failure> {
+    if let Some(owner) = foreign_owner(path) {
+        return Err(Failure::unknown(format!(
+            "the directory of {} belongs to user {owner}, who does not run the daemon: remove it, and restart pgfo",
+            path.display()
+        )));
+    }
     let (sender, answer) = mpsc::channel();
     let (socket, retry_until) = (path.to_owned(), Instant::now() + RESTART_WAIT_MAX.min(timeout / 2));
     // Even the connection blocks if the daemon is suspended and its backlog is full.
