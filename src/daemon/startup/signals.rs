@@ -67,7 +67,8 @@ impl Running<'_> {
                     }
                     let result = self.reload_all(&mut config, logger).await;
                     if let Some(request) = request {
-                        actix::spawn(reply(request, result, self.parts.view.clone()));
+                        let records = self.parts.request_feed.records.subscribe();
+                        actix::spawn(reply(request, result, self.parts.view.clone(), records));
                     }
                     continue;
                 }
@@ -236,14 +237,18 @@ impl Running<'_> {
 async fn reply(
     request: ReloadRequest,
     result: Result<Reloaded, String>,
-    mut view: watch::Receiver<MemberView>,
+    view: watch::Receiver<MemberView>,
+    mut records: watch::Receiver<()>,
 ) {
-    let agrees = |view: &MemberView| {
+    let agrees = || {
+        let view = view.borrow();
         let mut found = view.readiness_of(view.me()).into_iter().flat_map(|own| &own.found);
         found.any(|finding| finding.check == REFUSED_RELOAD) == result.is_err()
     };
+    // The view changes without a notification, so each record stands in for one.
+    let agreed = async { while !agrees() && records.changed().await.is_ok() {} };
     // The result holds even if the checks are slow.
-    drop(timeout(STATUS_WAIT_MAX, view.wait_for(agrees)).await);
+    drop(timeout(STATUS_WAIT_MAX, agreed).await);
     let remedy = "correct that, and reload again";
     // The client may have stopped waiting.
     _ = request.send(result.map_err(|why| ControlError::new("reload-refused", why, remedy)));
