@@ -15,13 +15,15 @@ use std::convert::Infallible;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// The delay between two attempts to reach the daemon. A restarted daemon must be found well within one lease.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 /// The interval between reports. The daemon concludes from missing ones that the subscriber hangs.
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+/// How long the daemon may name a postmaster that the subscriber does not see. The daemon notices an exit a moment after it.
+const UNSEEN_MAX: Duration = Duration::from_secs(2);
 
 /// What a subscriber knows. It can be saved for the subscriber's next process in the same boot.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -91,6 +93,11 @@ impl LocalRole {
     /// Returns whether the subscription is open.
     pub const fn is_connected(&self) -> bool {
         self.is_connected
+    }
+
+    /// Returns the postmaster that the daemon names, if this process does not see it running.
+    fn unseen_postmaster(&self) -> Option<Postmaster> {
+        self.routing.as_ref()?.postmaster.filter(|_| !self.postgres_is_running())
     }
 
     fn update(&mut self, mut routing: Routing) {
@@ -174,8 +181,11 @@ pub async fn keep_reporting(
     mut role: watch::Receiver<LocalRole>,
     mut problems: watch::Receiver<Vec<SubscriberProblem>>,
 ) -> Infallible {
+    let mut unseen = Unseen::default();
     while role.wait_for(LocalRole::is_connected).await.is_ok() {
-        let current = problems.borrow_and_update().clone();
+        let mut current = problems.borrow_and_update().clone();
+        let postmaster = role.borrow().unseen_postmaster();
+        current.extend(unseen.problem(subscriber, postmaster, Instant::now()));
         // The daemon reports a subscriber whose reports do not arrive, and `follow` logs why the daemon is unreachable.
         let sent = tokio::time::timeout(REPORT_INTERVAL, report(control, subscriber, current)).await;
         let pause = if matches!(sent, Ok(Ok(()))) { REPORT_INTERVAL } else { REPORT_INTERVAL / 6 };
@@ -186,4 +196,50 @@ pub async fn keep_reporting(
         }
     }
     std::future::pending().await
+}
+
+/// The postmaster that the subscriber does not see, and since when. Such a subscriber never routes a client to its member.
+#[derive(Default)]
+struct Unseen(Option<(Postmaster, Instant)>);
+
+impl Unseen {
+    /// Returns a problem once the same postmaster has been unseen for [`UNSEEN_MAX`].
+    fn problem(
+        &mut self,
+        subscriber: Subscriber,
+        postmaster: Option<Postmaster>,
+        now: Instant,
+    ) -> Option<SubscriberProblem> {
+        self.0 = self.0.filter(|(of, _)| Some(*of) == postmaster).or_else(|| postmaster.map(|it| (it, now)));
+        let (postmaster, _) = self.0.filter(|(_, since)| now.duration_since(*since) >= UNSEEN_MAX)?;
+        let command = match subscriber {
+            Subscriber::Http => "pgfo http",
+            Subscriber::Vip => "pgfo vip",
+        };
+        Some(SubscriberProblem {
+            what: format!(
+                "`{command}` cannot see the postmaster (process {}), so it routes no client to this member",
+                postmaster.pid
+            ),
+            remedy: format!("run `{command}` as the daemon's user, in the PID namespace of PostgreSQL"),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::guard::protocol::ProcessId;
+
+    #[test]
+    fn a_postmaster_that_stays_unseen_is_a_problem() {
+        let own = procs::hold(ProcessId(std::process::id().try_into().unwrap())).unwrap().unwrap().postmaster;
+        let (start, mut unseen) = (Instant::now(), Unseen::default());
+        let mut at =
+            |postmaster, after: Duration| unseen.problem(Subscriber::Http, postmaster, start + after);
+        assert_eq!(at(Some(own), Duration::ZERO), None);
+        assert!(at(Some(own), UNSEEN_MAX).unwrap().what.contains("`pgfo http` cannot see the postmaster"));
+        assert_eq!(at(None, UNSEEN_MAX * 2), None);
+        assert_eq!(at(Some(own), UNSEEN_MAX * 3), None);
+    }
 }
