@@ -73,16 +73,23 @@ fn ask(config: &Config, member: &str) -> Result<Answer, Refusal> {
 /// Returns how HAProxy checks a member. Without a check, clients could not reach the member after its promotion.
 fn checked(server: Server, answer: Answer) -> Result<Checked, Refusal> {
     let name = &server.member;
-    let fix = |problem: &str| {
+    let fix = |problem: &str, any: &str| {
         Refusal::refused(format!(
             "{problem}, so HAProxy cannot check it; in pgfo.toml on {name}, set `listen` in the section [http] to an address \
-             that HAProxy reaches, such as \"0.0.0.0:8008\", and run `pgfo reload` there"
+             that HAProxy reaches, such as \"{any}:8008\", and run `pgfo reload` there"
         ))
     };
+    let any = if server.address.host().contains(':') { "[::]" } else { "0.0.0.0" };
     let http = match answer {
-        Ok(None) => return Err(fix(&format!("{name} has no HTTP server"))),
+        Ok(None) => return Err(fix(&format!("{name} has no HTTP server"), any)),
         Ok(Some(http)) if http.is_loopback_only => {
-            return Err(fix(&format!("the HTTP server of {name} listens only on {}", http.address)));
+            return Err(fix(&format!("the HTTP server of {name} listens only on {}", http.address), any));
+        }
+        Ok(Some(http)) if http.lacks_ipv6 => {
+            return Err(fix(
+                &format!("the HTTP server of {name} listens only on IPv4, not on {}", http.address),
+                "[::]",
+            ));
         }
         Ok(Some(http)) => http,
         Err(CallError::Unsupported) => {
@@ -112,7 +119,10 @@ fn member_url(text: &str) -> Result<(String, HttpEndpoint), String> {
     };
     let address = PeerAddress::parse(address.trim_end_matches('/'));
     let address = address.map_err(|why| format!("the URL {why}; {}", expected()))?.to_string();
-    Ok((member.to_owned(), HttpEndpoint { address, tls, is_wildcard: false, is_loopback_only: false }))
+    Ok((
+        member.to_owned(),
+        HttpEndpoint { address, tls, is_wildcard: false, is_loopback_only: false, lacks_ipv6: false },
+    ))
 }
 
 #[cfg(test)]
@@ -126,10 +136,12 @@ mod tests {
         let (_, local) = member_url("db2=http://127.0.0.1:8008/").unwrap();
         assert!(checked(server.clone(), Ok(Some(local.clone()))).is_ok());
         let hidden = HttpEndpoint { is_loopback_only: true, ..local.clone() };
+        let ipv4 = HttpEndpoint { lacks_ipv6: true, ..local.clone() };
         let forged = HttpEndpoint { address: "db2\n  lua-load x:1".to_owned(), ..local };
         for (answer, exit, words) in [
             (Ok(None), Exit::Refused, "in pgfo.toml on db2, set `listen`"),
             (Ok(Some(hidden)), Exit::Refused, "listens only on 127.0.0.1:8008"),
+            (Ok(Some(ipv4)), Exit::Refused, "such as \"[::]:8008\""),
             (Ok(Some(forged)), Exit::Refused, "the HTTP address"),
             (Err(CallError::Unsupported), Exit::Refused, "upgrade it"),
             (Err(CallError::Unreachable), Exit::Unreachable, "--http-url db2="),

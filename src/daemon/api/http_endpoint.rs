@@ -24,15 +24,21 @@ pub struct HttpEndpoint {
     pub is_wildcard: bool,
     /// Whether other hosts reach the member, but not its server.
     pub is_loopback_only: bool,
+    /// Whether `address` is an IPv6 address, although the server listens only on the host's IPv4 addresses.
+    #[serde(default)]
+    pub lacks_ipv6: bool,
 }
 
 impl HttpEndpoint {
     pub fn of(config: &Config) -> Option<Self> {
         let http = config.http.as_ref()?;
+        let address = config.http_address()?;
+        let is_wildcard = http.listen.ip().is_unspecified() && http.connect_address.is_none();
         Some(Self {
-            address: config.http_address()?,
+            lacks_ipv6: is_wildcard && http.listen.is_ipv4() && address.starts_with('['),
+            address,
             tls: http.has_tls(),
-            is_wildcard: http.listen.ip().is_unspecified() && http.connect_address.is_none(),
+            is_wildcard,
             is_loopback_only: config.http_is_loopback_only(),
         })
     }
