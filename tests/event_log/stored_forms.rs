@@ -1,6 +1,10 @@
 //! Recorded samples of the small formats beside the event log.
 
-use pgfo::events::Lsn;
+use crate::replay_support::{Cluster, NODE2, args, promoted, replay_json, write_all};
+use bincode::Options as _;
+use pgfo::core::Nanos;
+use pgfo::events::{Actor, HookEnd, HookRun, Lsn, Observation};
+use pgfo::exit::Exit;
 use pgfo::postgres::ArchiveGap;
 use pgfo::rejoin::DivergenceMark;
 
@@ -30,4 +34,34 @@ fn the_state_and_the_request_of_an_adoption_keep_their_form() {
     let sent = r#"{"request":"adoption","name":"a","vouched":false,"others_gone":true,"replace_history":false,"dry_run":true}"#;
     let request: pgfo::control::Request = serde_json::from_str(sent).unwrap();
     assert_eq!(serde_json::to_string(&request).unwrap(), sent);
+}
+
+#[test]
+fn the_record_of_a_hook_keeps_its_form_and_replays() {
+    let mut cluster = Cluster::new();
+    cluster.begin();
+    let samples: [(HookEnd, &[u8]); 4] = [
+        (HookEnd::Exited(1), b"\x30\x03all\x05fence\x00\x02\x07\x02ok"),
+        (HookEnd::Signalled(9), b"\x30\x03all\x05fence\x01\x12\x07\x02ok"),
+        (HookEnd::TimedOut, b"\x30\x03all\x05fence\x02\x07\x02ok"),
+        (HookEnd::NotStarted("no".to_owned()), b"\x30\x03all\x05fence\x03\x02no\x07\x02ok"),
+    ];
+    for (end, stored) in samples {
+        let run = HookRun {
+            hook: "all".to_owned(),
+            event: "fence".to_owned(),
+            end,
+            took: Nanos(7),
+            output: "ok".to_owned(),
+        };
+        let observation = Observation::HookCompleted(run.into());
+        assert_eq!(bincode::options().serialize(&observation).unwrap(), stored);
+        assert_eq!(bincode::options().deserialize::<Observation>(stored).unwrap(), observation);
+        cluster.observe(NODE2, Actor::HookRunner, observation);
+    }
+    cluster.crash_primary();
+    cluster.promote(promoted());
+    let dir = tempfile::tempdir().unwrap();
+    let (exit, replayed) = replay_json(&args(&write_all(&mut cluster, dir.path())));
+    assert_eq!(exit, Exit::Ok, "{replayed:#}");
 }
