@@ -119,8 +119,13 @@ impl Settings {
         if self.listener.as_ref().is_some_and(|listener| listener.address == address) {
             return Ok(());
         }
-        self.listener.take_if(|listener| listener.address.port() == address.port());
-        self.listener = Some(Listener::bind(address)?);
+        let mut bound = Listener::bind(address);
+        let is_in_use = bound.as_ref().is_err_and(|why| why.kind() == ErrorKind::AddrInUse);
+        if is_in_use && self.listener.as_ref().is_some_and(|it| it.address.port() == address.port()) {
+            self.listener = None;
+            bound = Listener::bind(address);
+        }
+        self.listener = Some(bound?);
         let protocol = if self.http.has_tls() { "HTTPS" } else { "HTTP" };
         journal::report(Priority::Info, format_args!("pgfo: serving {protocol} on {address}"));
         Ok(())

@@ -328,6 +328,15 @@ fn the_daemon_keeps_a_server_running_and_reports_one_that_fails() {
     member.wait_fault(None);
     assert_eq!(code(&member.ask(CHECK)), "503");
 
+    // The server does not apply a refused reload, which would close its port.
+    member.configure(Some("certificate = '/nonexistent'\nkey = '/nonexistent'"));
+    assert_ne!(member.run(&["reload"]).0, 0);
+    let refused_at = Instant::now();
+    while refused_at.elapsed() < Duration::from_secs(1) {
+        assert_eq!(code(&member.ask(CHECK)), "503");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+
     // A reload moves it to another port.
     let (first, previous) = (member.server().unwrap(), member.port);
     member.port = member.ports.next().unwrap();

@@ -91,6 +91,7 @@ pub(super) fn keep_http_server(parts: &Parts) {
     let keeper = HttpKeeper {
         path: parts.path.clone(),
         config: parts.configured.subscribe(),
+        refused_reload: parts.refused_reload.subscribe(),
         publisher: parts.publisher.clone(),
         findings: parts.task_findings.clone(),
         logger: parts.logger.clone(),

@@ -33,6 +33,8 @@ pub(crate) struct HttpKeeper {
     /// The configuration file.
     pub(crate) path: PathBuf,
     pub(crate) config: watch::Receiver<Config>,
+    /// Why the last reload was refused. It is set before `config` announces that reload.
+    pub(crate) refused_reload: watch::Receiver<Option<String>>,
     pub(crate) publisher: Publisher,
     pub(crate) findings: TaskFindings,
     pub(crate) logger: Logger,
@@ -85,16 +87,16 @@ impl HttpKeeper {
         }
     }
 
-    /// Tells the subscribers about each reload, and starts the unit in case the reload has added `[http]`.
+    /// Tells the subscribers about each accepted reload, and starts the unit in case the reload has added `[http]`.
     async fn follow_reloads(&self, trigger: Option<&Path>) {
         let mut config = self.config.clone();
         loop {
-            let (is_configured, hint) = {
+            let (http, hint) = {
                 let config = config.borrow_and_update();
-                (config.http.is_some(), loopback_hint(&config))
+                (config.http.clone(), loopback_hint(&config))
             };
             self.findings.set("http.listen", Vec::from_iter(hint));
-            if let Some(trigger) = trigger.filter(|_| is_configured)
+            if let Some(trigger) = trigger.filter(|_| http.is_some())
                 && let Err(why) = tokio::fs::write(trigger, "").await
             {
                 warn!(self.logger, "could not ask systemd to start the HTTP server"; "why" => %why);
@@ -102,7 +104,10 @@ impl HttpKeeper {
             if config.changed().await.is_err() {
                 return;
             }
-            self.publisher.reloads.send_modify(|count| *count += 1);
+            // The server reads the file itself, so it would apply a section that the daemon has refused.
+            if self.refused_reload.borrow().is_none() || config.borrow().http != http {
+                self.publisher.reloads.send_modify(|count| *count += 1);
+            }
         }
     }
 
