@@ -16,6 +16,8 @@ use std::sync::Arc;
 const FILE_BYTES_MAX: u64 = 256 * 1024;
 /// How many days before its expiry a certificate is reported. Automatic renewal usually happens well before that.
 const WARNING_DAYS: i64 = 14;
+/// A short-lived certificate is reported only in the last of this many parts of its lifetime.
+const LIFETIME_PARTS: i64 = 6;
 
 /// A problem with the file that a key names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +44,7 @@ impl From<&FileProblem> for SubscriberProblem {
 #[derive(Clone)]
 pub struct HttpTls {
     pub server: Arc<ServerConfig>,
+    begins_unix_s: i64,
     expires_unix_s: i64,
     /// The texts of both files. They are parsed again only when they change.
     pem: (String, String),
@@ -78,7 +81,9 @@ impl HttpFiles {
             ("http.token_file", &http.token_file),
         ];
         files.warnings.extend(private.into_iter().filter_map(|(key, path)| exposure(key, path.as_ref()?)));
-        files.warnings.extend(files.tls.as_ref().and_then(|tls| expiry(tls.expires_unix_s)));
+        files
+            .warnings
+            .extend(files.tls.as_ref().and_then(|tls| expiry(tls.begins_unix_s, tls.expires_unix_s)));
         files
     }
 }
@@ -130,8 +135,9 @@ fn read_tls(certificate: &Path, key: &Path, previous: Option<HttpTls>) -> Result
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.0.as_bytes()).collect();
     let chain = chain.map_err(|_| no_certificate())?;
     let parsed = chain.first().and_then(|first| x509_parser::parse_x509_certificate(first).ok());
-    let expires_unix_s =
-        parsed.map(|(_, it)| it.validity().not_after.timestamp()).ok_or_else(no_certificate)?;
+    let (begins_unix_s, expires_unix_s) = parsed
+        .map(|(_, it)| (it.validity().not_before.timestamp(), it.validity().not_after.timestamp()))
+        .ok_or_else(no_certificate)?;
     let private_key = PrivateKeyDer::from_pem_slice(pem.1.as_bytes()).map_err(|_| {
         let remedy = "name a PEM file with a key that has no passphrase; `openssl pkey` removes one";
         FileProblem::new("http.key", format!("{key:?} contains no usable private key"), remedy)
@@ -147,7 +153,7 @@ fn read_tls(certificate: &Path, key: &Path, previous: Option<HttpTls>) -> Result
                 remedy,
             )
         })?;
-    Ok(HttpTls { server: Arc::new(server), expires_unix_s, pem })
+    Ok(HttpTls { server: Arc::new(server), begins_unix_s, expires_unix_s, pem })
 }
 
 /// Reports a secret that every user can access. A group may, so that a monitoring agent can share the file.
@@ -157,7 +163,11 @@ fn exposure(key: &'static str, path: &Path) -> Option<FileProblem> {
     (mode & 0o006 != 0).then(|| FileProblem::new(key, what, format!("run `chmod o= {}`", path.display())))
 }
 
-fn expiry(expires_unix_s: i64) -> Option<FileProblem> {
+fn expiry(begins_unix_s: i64, expires_unix_s: i64) -> Option<FileProblem> {
+    let last_part_s = (expires_unix_s - begins_unix_s).max(0) / LIFETIME_PARTS;
+    if certificate::days_until(expires_unix_s - last_part_s) >= 0 {
+        return None;
+    }
     let when = match certificate::days_until(expires_unix_s) {
         ..0 => "has expired".to_owned(),
         0 => "expires within a day".to_owned(),
@@ -166,4 +176,19 @@ fn expiry(expires_unix_s: i64) -> Option<FileProblem> {
     };
     let remedy = "renew it; the server loads the new files by itself";
     Some(FileProblem::new("http.certificate", format!("the certificate {when}"), remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_lived_certificate_is_reported_only_near_its_end() {
+        let now = crate::os::wall_now().0.div_euclid(1_000_000_000);
+        let is_reported = |hours_old: i64, hours_left: i64| {
+            expiry(now - hours_old * 3600, now + hours_left * 3600).is_some()
+        };
+        assert!(!is_reported(16, 8) && is_reported(22, 2) && is_reported(25, -1));
+        assert!(!is_reported(350 * 24, 15 * 24) && is_reported(352 * 24, 13 * 24));
+    }
 }
