@@ -7,6 +7,7 @@ use crate::cli::{host, member};
 use crate::config::{Config, Postgres, copy_members, keep_members, read_members};
 use crate::daemon::api::check::CHECK_DIRECTORY;
 use crate::daemon::credentials::files::{KEYS, PASSWORD, places};
+use crate::daemon::http_lock::HttpLock;
 use crate::daemon::unit;
 use crate::exit::{Exit, Refusal};
 use crate::guard::seal;
@@ -76,6 +77,8 @@ pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> 
         return Ok(());
     }
     stop()?;
+    // A server that the daemon started exits when its lock file is gone. It would otherwise call this host the primary for good.
+    files::remove(&HttpLock::path(&config.node.run_directory))?;
     files::remove(&Path::new(CHECK_DIRECTORY).join(format!("{}.sock", config.cluster.name)))?;
     if let Some(server) = &server {
         settings::take_back(server)?;
