@@ -42,6 +42,7 @@ upgrade-test: ## Builds release 0.2.0 from git, and tests a rolling upgrade from
 compare-patroni: ## Compares the HTTP API with a real Patroni in the same states. This needs root and etcd, and takes several minutes.
 	$(CARGO) build --locked --bin pgfo
 	scripts/compare-patroni $(if $(RECORD),--record) "$${CARGO_TARGET_DIR:-target}/debug/pgfo"
+
 model: ## Runs the model checker on the larger models. This takes several minutes.
 	$(CARGO) run --locked --release --example model_campaign
 

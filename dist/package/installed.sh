@@ -8,7 +8,7 @@ finish_installation() {
 
   [ -d /run/systemd/system ] || return 0
   systemctl --system daemon-reload
-  for unit in pgfo.service pgfo-guard.service; do
+  for unit in pgfo.service pgfo-guard.service pgfo-http.service pgfo-vip.service; do
     if [ -e "/etc/systemd/system/$unit" ]; then
       echo "pgfo: /etc/systemd/system/$unit overrides the packaged unit. To use the packaged unit, run: rm /etc/systemd/system/$unit && systemctl reenable $unit" >&2
     fi

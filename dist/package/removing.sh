@@ -36,6 +36,9 @@ prepare_removal() {
     systemctl stop pgfo-guard.service
     systemctl reset-failed pgfo-guard.service 2>/dev/null || true
     # The HTTP server outlives the daemon, so that a refused removal has not failed a health check.
+    if systemctl --quiet is-active pgfo-http.service; then
+      echo "pgfo: the HTTP server stops, so a load balancer that checks it drops this host" >&2
+    fi
     systemctl stop pgfo-http.service
   fi
   rm -rf /run/pgfo /run/pgfo-check

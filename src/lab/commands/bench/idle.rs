@@ -115,10 +115,10 @@ pub(super) fn measure(bench: &Bench, length: Duration, http: bool) -> anyhow::Re
     }
     text += &format!("the event log grows by {records_a_day} records per day\n");
     let json = json!({
-           "seconds": seconds, "processes": processes, "cpu_max": CPU_MAX, "resident_max_mb": RESIDENT_MAX_MB,
-           "log": { "records_a_day": records_a_day }, "reached": reached,
-    "http": http, "proportional_mb": together,
-       });
+        "seconds": seconds, "processes": processes, "cpu_max": CPU_MAX, "resident_max_mb": RESIDENT_MAX_MB,
+        "log": { "records_a_day": records_a_day }, "reached": reached,
+        "http": http, "proportional_mb": together,
+    });
     Ok(Measured { json, text, reached })
 }
 
