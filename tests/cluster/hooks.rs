@@ -164,6 +164,12 @@ fn hooks_and_events_follow_the_primary() {
     assert_eq!(pgfo(witness, &["hook", "retry", "switchover", "--member", "node1"]).0, 0);
     received(&cluster, one, "switchover", ("previous_primary", "node2"));
     await_hook_fault(&cluster, witness, None);
+    std::fs::write(one.dir().join("fail"), "").unwrap();
+    assert_eq!(pgfo(one, &["hook", "test", "switchover"]).0, 1);
+    await_hook_fault(&cluster, witness, Some("hooks.switchover failed for the event test"));
+    assert_eq!(pgfo(witness, &["hook", "clear", "switchover", "--member", "node1"]).0, 0);
+    await_hook_fault(&cluster, witness, None);
+    assert_eq!(pgfo(one, &["hook", "retry", "switchover"]).0, 5, "the failure is forgotten");
 
     assert_eq!(pgfo(two, &["hook", "test", "promote"]).0, 5, "a standby must not take the address");
     assert_eq!(pgfo(two, &["hook", "test", "all"]).0, 0);

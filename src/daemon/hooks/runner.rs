@@ -78,10 +78,7 @@ impl Runner {
     }
 
     fn enqueue(self: &Rc<Self>, hook: Hook, job: Job) {
-        let dropped = self.lane(hook, |lane| {
-            lane.waiting.push_back(job);
-            if lane.waiting.len() > QUEUE_MAX { lane.waiting.pop_front() } else { None }
-        });
+        let dropped = self.lane(hook, |lane| lane.push(job));
         if let Some(mut job) = dropped {
             let (this, why) =
                 (Rc::clone(self), format!("{QUEUE_MAX} later events are waiting for this hook"));
@@ -235,7 +232,8 @@ impl Runner {
             let remedy = match job.event.test {
                 true => "if the command changes nothing while PGFO_TEST is true, add --force".to_owned(),
                 false => {
-                    format!("the event is out of date: dismiss the failure with `pgfo hook clear {key}`")
+                    let clear = format!("pgfo hook clear {key} --member {}", job.event.member);
+                    format!("the event is out of date: dismiss the failure with `{clear}`")
                 }
             };
             let why = format!("this member is {role}, so {path} could misdirect clients");

@@ -82,10 +82,25 @@ pub(super) struct Lane {
 }
 
 impl Lane {
+    /// Queues a job. Returns the oldest one if it had to be dropped.
+    pub(super) fn push(&mut self, job: Job) -> Option<Job> {
+        self.waiting.push_back(job);
+        if self.waiting.len() > QUEUE_MAX { self.waiting.pop_front() } else { None }
+    }
+
     /// Notes the result of a run.
     pub(super) fn conclude(&mut self, job: &Job, run: &RunSeen) {
         // A test says nothing about the work that a failed real run has left undone.
         if job.event.test && self.failure.as_ref().is_some_and(|failure| !failure.job.event.test) {
+            return;
+        }
+        // One promotion is several events for repmgr, and a script typically acts on only one of them.
+        let is_sibling = |failed: &Job| {
+            failed.event.record.is_some()
+                && failed.event.record == job.event.record
+                && failed.name != job.name
+        };
+        if self.failure.as_ref().is_some_and(|failure| is_sibling(&failure.job)) {
             return;
         }
         let failure = || Failure { job: Job::new(&job.event, &job.name), run: run.clone() };
@@ -128,5 +143,64 @@ impl State {
             })
         };
         self.lanes.iter().filter_map(finding).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file that release 0.3 wrote.
+    const SAMPLE: &str = include_str!("../../../tests/golden/hooks.json");
+
+    fn sample() -> State {
+        serde_json::from_str(SAMPLE).unwrap()
+    }
+
+    fn failure() -> Failure {
+        sample().lanes.into_values().find_map(|lane| lane.failure).unwrap()
+    }
+
+    fn job(name: &str, record: u64) -> Job {
+        Job::new(&ClusterEvent { record: Some(record), test: false, ..failure().job.event }, name)
+    }
+
+    #[test]
+    fn a_stored_file_is_read_without_loss() {
+        let stored: serde_json::Value = serde_json::from_str(SAMPLE).unwrap();
+        assert_eq!(serde_json::to_value(sample()).unwrap(), stored);
+        let findings = sample().findings();
+        assert_eq!(findings.len(), 1);
+        assert!(findings[0].what.ends_with("exited with code 9 (no route)"), "{}", findings[0].what);
+    }
+
+    #[test]
+    fn a_full_queue_drops_its_oldest_job() {
+        let (mut lane, max) = (Lane::default(), u64::try_from(QUEUE_MAX).unwrap());
+        let dropped: Vec<Option<u64>> = (1..=max + 2)
+            .filter_map(|record| lane.push(job("start", record)))
+            .map(|dropped| dropped.event.record)
+            .collect();
+        assert_eq!(dropped, [Some(1), Some(2)]);
+        assert!(lane.waiting.iter().filter_map(|job| job.event.record).eq(3..=max + 2));
+    }
+
+    #[test]
+    fn a_failure_outlasts_a_test_and_another_name_of_its_event() {
+        let failed = failure().run;
+        let succeeded = RunSeen { exit_code: Some(0), ..failed.clone() };
+        let mut test = job("test", 8);
+        test.event.test = true;
+        for (next, remains) in [
+            (job("repmgrd_failover_promote", 7), true),
+            (test, true),
+            (job("standby_promote", 7), false),
+            (job("standby_follow", 8), false),
+        ] {
+            let mut lane = Lane::default();
+            lane.conclude(&job("standby_promote", 7), &failed);
+            lane.conclude(&next, &succeeded);
+            assert_eq!(lane.failure.is_some(), remains, "{}", next.name);
+        }
     }
 }
