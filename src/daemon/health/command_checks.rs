@@ -26,6 +26,14 @@ fn hook_trouble(command: &HookCommand) -> Option<String> {
     if matches!(command, HookCommand::Shell(_)) {
         return trouble(program);
     }
+    // `env` is the way to give a hook variables. It may set PATH, so only an absolute path after it is checked.
+    if let HookCommand::Words(words) = command
+        && ["env", "/usr/bin/env", "/bin/env"].contains(&program)
+    {
+        let program =
+            words.iter().skip(1).find(|word| !word.contains('=')).filter(|word| word.starts_with('/'))?;
+        return no_program(Path::new(program)).map(|why| format!("{program} {why}"));
+    }
     let path = std::env::var_os("PATH").unwrap_or_default();
     let file = match program.contains('/') {
         true => Some(program.into()),
@@ -128,6 +136,11 @@ mod tests {
             assert!(of(file.to_str().unwrap()).ends_with(why), "{text:?}");
         }
         assert_eq!([of("sh"), of("exec")], ["", "exec was not found in PATH"]);
+        let after_env = |program: &str| {
+            hook_trouble(&HookCommand::Words(["env", "A=/b", program].map(str::to_owned).to_vec()))
+        };
+        assert_eq!(after_env("/no/such/hook").as_deref(), Some("/no/such/hook does not exist"));
+        assert_eq!((after_env("/bin/sh"), after_env("-i")), (None, None));
     }
 
     #[test]

@@ -142,6 +142,8 @@ fn supervise(
     if shared.lock().is_killed {
         shared.kill();
     }
+    // A hook must not inherit the daemon's protection, or the kernel would kill PostgreSQL when a hook uses up the memory.
+    let _already_gone = std::fs::write(format!("/proc/{}/oom_score_adj", child.id()), "0");
     let _unawaited = Leader::of(pid.as_raw_nonzero().get()).map(|leader| announce.send(leader));
     let mut buffer = vec![0; PIPE_BYTES];
     loop {
