@@ -122,8 +122,12 @@ pub fn merged(
 /// Replaces a section where it stands, or appends it. Comments that precede the next section stay.
 fn replaced(text: &str, name: &str, new: &str) -> String {
     let (mut out, mut comments, mut new, mut is_inside) = (String::new(), String::new(), Some(new), false);
+    let mut before = String::new();
     for line in text.lines() {
-        if let Some(header) = line.trim_start().strip_prefix('[') {
+        // A line of a hook's script can begin with a bracket too. The text before such a line is incomplete.
+        let header = line.trim_start().strip_prefix('[').filter(|_| before.parse::<Table>().is_ok());
+        before.extend([line, "\n"]);
+        if let Some(header) = header {
             is_inside = header.trim_start_matches('[').split(']').next().unwrap_or_default().trim() == name;
             out.push_str(std::mem::take(&mut comments).trim_start());
             out.extend(new.take_if(|_| is_inside));
@@ -161,6 +165,24 @@ mod tests {
         assert_eq!(merged(&text, &sections, |_| false).unwrap(), (text, Vec::new()));
         let (witness, changed) = merged("[tls]\n", &sections, |key| key == "lease.duration").unwrap();
         assert_eq!(changed, ["pooler"], "{witness}");
+    }
+
+    #[test]
+    fn a_member_gets_the_hooks_and_only_the_program_of_promote_is_named() {
+        let primary =
+            "[cluster]\nname = 'c'\n[node]\nname = 'a'\n[hooks]\npromote = ['/my hooks/move', 's3cret']\n";
+        let sections = extract(primary.as_bytes(), "c", "a").unwrap();
+        assert!(may_hold_secret(&sections));
+        assert_eq!(commands(&sections), [("hooks.promote".to_owned(), "'/my hooks/move'".to_owned())]);
+        let script =
+            "[postgres]\n[hooks]\nshell = true\nall = \"\"\"\n[ -e /quiet ] || notify\n\"\"\"\n[tls]\n";
+        for own in ["[postgres]\n[tls]\n", "[tls]\n", script] {
+            let (text, changed) = merged(own, &sections, |_| false).unwrap();
+            let table: Table = text.parse().unwrap();
+            assert_eq!(changed, ["hooks"]);
+            assert_eq!(table["hooks"], primary.parse::<Table>().unwrap()["hooks"]);
+            assert!(table.contains_key("tls"), "{text}");
+        }
     }
 
     #[test]
