@@ -39,7 +39,14 @@ pub(super) fn show(config: &Config, json: bool, out: &mut impl Write) -> anyhow:
         true => writeln!(out, "{}", serde_json::to_string_pretty(&matrix)?)?,
         false => print(&matrix, width(), out)?,
     }
-    Ok(if failures(&matrix).next().is_none() { Exit::Ok } else { Exit::Degraded })
+    Ok(if is_sound(&matrix) { Exit::Ok } else { Exit::Degraded })
+}
+
+/// Returns whether no measurement failed. The member's own row must be known, because it shows the members that sent no row.
+fn is_sound(matrix: &Matrix) -> bool {
+    let has_own_row =
+        matrix.rows.iter().any(|row| row.from == matrix.member && row.unknown_because.is_none());
+    has_own_row && failures(matrix).next().is_none()
 }
 
 /// Returns a sentence for each measurement that failed.
@@ -93,4 +100,35 @@ fn print(matrix: &Matrix, width: usize, out: &mut impl Write) -> io::Result<()> 
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_of_an_earlier_release_is_no_failure() {
+        let reached = |time_us| Some(Measurement { reachable: true, time_us, error: None });
+        let links = vec![
+            Link { to: "new".to_owned(), daemon: None, postgres: reached(Some(1250)) },
+            Link { to: "old".to_owned(), daemon: reached(None), postgres: reached(Some(2000)) },
+        ];
+        let unknown = |from: &str| Row {
+            from: from.to_owned(),
+            unknown_because: Some("why".to_owned()),
+            links: Vec::new(),
+        };
+        let rows = vec![Row { from: "new".to_owned(), unknown_because: None, links }, unknown("old")];
+        let mut matrix = Matrix { cluster: "c".to_owned(), member: "new".to_owned(), rows };
+        let mut out = Vec::new();
+        print(&matrix, 80, &mut out).unwrap();
+        let text = anstream::adapter::strip_str(&String::from_utf8(out).unwrap()).to_string();
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        for part in ["new - connected old unknown unknown", "new 1.2 ms 2.0 ms", "could not ask old"] {
+            assert!(text.contains(part), "{text}");
+        }
+        assert!(is_sound(&matrix));
+        matrix.rows[0] = unknown("new");
+        assert!(!is_sound(&matrix), "nothing was measured");
+    }
 }
