@@ -31,9 +31,10 @@ export function verdict({ status, assessment }) {
     return { tone: 'good', title: 'Healthy', detail: `${primary}, and ${standbys}.` };
   }
   const count = Math.max(1, problems.length);
+  const isOnlyBlocked = status.health === 'healthy' && problems.some((problem) => problem.kind === 'failover-impossible');
   return {
     tone: assessment.level === 'critical' ? 'bad' : 'warn',
-    title: status.health === 'healthy' ? 'No automatic failover' : 'Degraded',
+    title: isOnlyBlocked ? 'No automatic failover' : 'Degraded',
     detail: `${primary}, but ${counted(count, 'problem')} ${count === 1 ? 'needs' : 'need'} attention.`,
   };
 }
@@ -70,6 +71,8 @@ function lease({ status, lease_ms: full }) {
   if (status.fencing.startsWith('off')) return fact('Lease', 'Off', 'fencing is disabled');
   const left = holder && known(holder.lease_left_ms) ? holder.lease_left_ms : 0;
   const meter = h('div', { class: 'meter', 'aria-hidden': 'true', '--share': Math.min(1, left / full).toFixed(2) });
+  // Other voters may renew the lease of a primary whose heartbeats do not arrive here.
+  if (left === 0 && status.primary !== null) return fact('Lease', 'Not known', `${status.primary} has not reported it`, { tone: 'warn', meter });
   if (left === 0) return fact('Lease', 'None', 'no valid lease is known', { tone: 'bad', meter });
   return fact('Lease', `${(left / 1000).toFixed(1)} s left`, `held by ${holder.name}`, { meter });
 }
