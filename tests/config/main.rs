@@ -8,6 +8,7 @@ mod config_errors;
 mod config_units;
 mod daemon_check;
 mod hooks;
+mod http_docs;
 mod import;
 mod runbook_docs;
 mod systemd_services;

@@ -31,15 +31,26 @@ fn anchor(heading: &str) -> String {
 
 #[test]
 fn links_lead_to_headings_that_exist() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
-    let links: Vec<&str> = DOCS.split("](").skip(1).map(|rest| rest.split(')').next().unwrap()).collect();
-    assert!(!links.is_empty());
-    for link in links {
-        let (page, place) = link.split_once('#').unwrap_or((link, ""));
-        let page = if page.is_empty() { "runbook.md" } else { page };
-        let text = std::fs::read_to_string(root.join(page)).unwrap_or_else(|why| panic!("{link}: {why}"));
-        let headings = text.lines().filter(|line| line.starts_with('#'));
-        let mut anchors = headings.map(|line| anchor(line.trim_start_matches('#').trim_start()));
-        assert!(place.is_empty() || anchors.any(|anchor| anchor == place), "{link}");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let docs = std::fs::read_dir(root.join("docs")).unwrap().map(|entry| entry.unwrap().path());
+    let docs = docs.filter(|path| path.extension().is_some_and(|ending| ending == "md"));
+    let mut checked = 0;
+    for source in docs.chain([root.join("README.md"), root.join("CHANGELOG.md")]) {
+        let text = std::fs::read_to_string(&source).unwrap();
+        let links = text.split("](").skip(1).map(|rest| rest.split(')').next().unwrap());
+        for link in links.filter(|link| !link.contains("://")) {
+            let (page, place) = link.split_once('#').unwrap_or((link, ""));
+            let target = if page.is_empty() { source.clone() } else { source.parent().unwrap().join(page) };
+            assert!(target.exists(), "{}: {link}", source.display());
+            checked += 1;
+            if place.is_empty() {
+                continue;
+            }
+            let linked = std::fs::read_to_string(target).unwrap();
+            let headings = linked.lines().filter(|line| line.starts_with('#'));
+            let mut anchors = headings.map(|line| anchor(line.trim_start_matches('#').trim_start()));
+            assert!(anchors.any(|anchor| anchor == place), "{}: {link}", source.display());
+        }
     }
+    assert!(checked > 100, "{checked}");
 }
