@@ -4,11 +4,9 @@
 
 use crate::actors::spawn_vital;
 use crate::config::Config;
-use crate::daemon::api::assessment::Assessment;
 use crate::daemon::api::check::{CHECK_DIRECTORY, CHECK_SOCKET, CheckReport};
 use crate::daemon::api::handle::Daemon;
 use crate::os::if_there;
-use crate::runbook::Heading;
 use anyhow::{Context as _, ensure};
 use serde_json::json;
 use slog::{Logger, warn};
@@ -112,8 +110,7 @@ async fn serve(listener: UnixListener, api: Daemon) {
                 refreshed = Some(Instant::now());
             }
             if !is_within(answered, REUSED_FOR) {
-                let (status, mut assessment) = api.assessed_status_for_check();
-                withhold_hook_output(&mut assessment);
+                let (status, assessment) = api.assessed_status_for_check();
                 answer = format!("{}\n", json!(CheckReport::new(&status, assessment)));
                 answered = Some(Instant::now());
             }
@@ -124,35 +121,9 @@ async fn serve(listener: UnixListener, api: Daemon) {
     }
 }
 
-/// Removes the output of failed hooks, which their faults quote in parentheses. A script can print a secret that pgfo cannot recognize.
-fn withhold_hook_output(assessment: &mut Assessment) {
-    for problem in &mut assessment.problems {
-        let fault = &mut problem.fault;
-        if fault.kind == Heading::HookFails.kind()
-            && let Some(at) = fault.what.find(" (")
-        {
-            fault.what.replace_range(at.., "; `pgfo status` shows the details and the remedy");
-        }
-    }
-    assessment.conclude();
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::daemon::api::assessment::{Level, Problem};
-    use crate::daemon::api::status::HealthFault;
-
-    #[test]
-    fn local_users_do_not_read_the_output_of_a_hook() {
-        let fault = HealthFault::new(Heading::HookFails, "n1: hooks.all failed (key s3cret); retry");
-        let problems = vec![Problem { level: Level::Warning, fault }];
-        let mut assessment = Assessment { problems, ..Assessment::default() };
-        assessment.conclude();
-        withhold_hook_output(&mut assessment);
-        let text = json!(assessment).to_string();
-        assert!(text.contains("hooks.all failed") && !text.contains("s3cret"), "{text}");
-    }
 
     #[test]
     fn the_socket_is_outside_the_run_directory() {

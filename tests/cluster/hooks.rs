@@ -159,7 +159,13 @@ fn hooks_and_events_follow_the_primary() {
     assert_eq!(exit, 0, "{said}");
     received(&cluster, one, "promote", ("reason", "switchover"));
     received(&cluster, two, "fence", ("reason", "switchover"));
-    await_hook_fault(&cluster, witness, Some("exited with code 9 (no route to https://chat.test/********)"));
+    await_hook_fault(&cluster, witness, Some("exited with code 9"));
+    assert!(!pgfo(witness, &["status"]).1.contains("no route"), "monitors read faults without a login");
+    let recorded = || {
+        let events = pgfo(one, &["events"]).1;
+        if events.contains("no route to https://chat.test/********") { Ok(()) } else { Err(events) }
+    };
+    cluster.wait_until("the hook's output", within(10), recorded).unwrap();
     std::fs::remove_file(one.dir().join("fail")).unwrap();
     assert_eq!(pgfo(witness, &["hook", "retry", "switchover", "--member", "node1"]).0, 0);
     received(&cluster, one, "switchover", ("previous_primary", "node2"));

@@ -122,23 +122,22 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Returns a finding for each hook whose last run failed.
+    /// Returns a finding for each hook whose last run failed. Monitors read findings without a login, and a script can print a
+    /// secret that pgfo cannot recognize, so the finding omits the output.
     pub(super) fn findings(&self) -> Vec<ReadinessFinding> {
         let finding = |(hook, lane): (&Hook, &Lane)| {
             let Failure { job, run } = lane.failure.as_ref()?;
-            let last_line = run.output.lines().rfind(|line| !line.trim().is_empty());
-            let output = last_line.map_or_else(String::new, |line| format!(" ({line:.200})"));
             let (path, key, member) = (hook.path(), hook.key(), &job.event.member);
             Some(ReadinessFinding {
                 hint: false,
                 check: CHECK.to_owned(),
                 what: format!(
-                    "{path} failed for the event {} of {}: it {}{output}",
+                    "{path} failed for the event {} of {}: it {}",
                     run.event, job.event.time, run.outcome
                 ),
                 remedy: format!(
-                    "fix the cause and run `pgfo hook retry {key} --member {member}`, or dismiss the failure with `pgfo hook \
-                     clear {key} --member {member}`"
+                    "read its output with `pgfo events` on {member}, fix the cause and run `pgfo hook retry {key} --member \
+                     {member}`, or dismiss the failure with `pgfo hook clear {key} --member {member}`"
                 ),
             })
         };
@@ -171,7 +170,7 @@ mod tests {
         assert_eq!(serde_json::to_value(sample()).unwrap(), stored);
         let findings = sample().findings();
         assert_eq!(findings.len(), 1);
-        assert!(findings[0].what.ends_with("exited with code 9 (no route)"), "{}", findings[0].what);
+        assert!(findings[0].what.ends_with("exited with code 9"), "{}", findings[0].what);
     }
 
     #[test]
