@@ -70,8 +70,8 @@ impl KeyObjection {
         match self {
             Self::Retired => format!(
                 "the key {key} of {name} was retired, because its host, certificate or invitation was replaced: on a \
-                 replaced host, run `systemctl disable --now pgfo pgfo-guard` and stop PostgreSQL; otherwise use the \
-                 newer certificate or invitation, or create a certificate with `pgfo cert member`"
+                 replaced host, run `systemctl disable --now pgfo pgfo-guard pgfo-http pgfo-vip` and stop PostgreSQL; \
+                 otherwise use the newer certificate or invitation, or create a certificate with `pgfo cert member`"
             ),
             Self::InvitationExpired => format!(
                 "the invitation of {name} expired before it was used: create a new one with `pgfo invite {name}`, and run \
