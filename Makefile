@@ -2,7 +2,7 @@
 
 CARGO ?= cargo
 
-.PHONY: help setup demo deb rpm check lint test upgrade-test compare-patroni model campaign coverage mutants disturbances verify
+.PHONY: help setup demo deb rpm check lint doc test upgrade-test compare-patroni model campaign coverage mutants disturbances verify
 
 help: ## Lists the targets.
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -28,6 +28,9 @@ lint: ## Checks the formatting, and runs shellcheck, eslint and clippy.
 	grep -rlE --exclude='*.rs' '^#!.*[/ ](ba)?sh$$' .ci contrib dist scripts tests | xargs shellcheck
 	NODE_PATH=/usr/share/nodejs eslint --format unix --max-warnings 0 src/http/pages/assets
 	$(CARGO) clippy --workspace --all-targets --all-features --locked -- -D warnings
+
+doc: ## Builds the documentation of the source code, and fails on a warning.
+	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps --locked
 
 test: ## Runs all tests. The tests that use PostgreSQL need `make setup` first.
 	@CARGO="$(CARGO)" scripts/test
