@@ -21,7 +21,15 @@ pub struct Subscribers {
     /// The last postmaster with which `prompt` has passed and then failed.
     failed_with: Option<i64>,
     /// Whether `prompt` has passed again after that, which means that its clients were disconnected needlessly.
-    pub(super) flapped: bool,
+    flapped: bool,
+}
+
+impl Subscribers {
+    /// Returns whether the primary check failed for a while although the member remained the primary. That is correct if its lease
+    /// had ended, and must not happen during planned work.
+    pub const fn flapped(&self) -> bool {
+        self.flapped
+    }
 }
 
 impl Node {

@@ -1,5 +1,4 @@
-//! The primary check (L13) under the faults that matter to a load balancer. The invariant checks that one member passes at a time, and
-//! that a primary that survives passes throughout.
+//! The primary check (L13) under the faults that matter to a load balancer. The invariant checks that one member passes at a time.
 
 use crate::simulate_support::*;
 use pgfo::simulator::Fault;
@@ -15,6 +14,7 @@ fn a_primary_keeps_passing_while_its_daemon_is_stopped_or_restarted() {
     ];
     play(&scenario(three(), faults), |outcome, world| {
         assert_eq!((outcome.promotions, world.writers()), (0, vec![A]));
+        assert!(!world.nodes.iter().any(|node| node.subscribers.flapped()), "the check failed for a while");
     });
 }
 

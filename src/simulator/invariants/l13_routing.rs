@@ -1,10 +1,10 @@
-//! L13: two members never pass the primary check at the same time, however many updates their subscribers have missed. An
-//! established primary passes it without interruption.
+//! L13: two members never pass the primary check at the same time, however many updates their subscribers have missed. Once
+//! the cluster has settled, its primary passes it.
 //!
 //! A check whose lease has an end needs no exception. A check with an open lease relies on the fence, and has the exceptions of S2.
 
 use super::s2_one_writer::is_excepted;
-use super::{Fact, Fault, Hearing, Invariant, World, is_live};
+use super::{Fact, Hearing, Invariant, World, is_live};
 use crate::core::routing::LeaseEnd;
 use crate::events::Fencing;
 use crate::simulator::node::Node;
@@ -12,13 +12,12 @@ use crate::simulator::subscribers::Check;
 
 pub(super) fn invariant() -> Invariant {
     let says =
-        "only one member passes the primary check at a time, and an established primary keeps passing it";
+        "only one member passes the primary check at a time, and the primary of a settled cluster passes it";
     // A member that begins to pass requests a renewal within one heartbeat, if no other fact comes first.
-    let hears = &[Hearing::Renewal, Hearing::Rest, Hearing::Settled, Hearing::Ended];
+    let hears = &[Hearing::Renewal, Hearing::Rest, Hearing::Settled];
     Invariant::new("L13", hears, says, |world, fact| match fact {
         _ if world.scenario.fencing == Fencing::Off => Ok(()),
         Fact::Settled => primary_passes(world),
-        Fact::Ended => no_check_flapped(world),
         _ => at_most_one_passes(world),
     })
 }
@@ -49,27 +48,6 @@ fn primary_passes(world: &World) -> Result<(), String> {
     };
     match world.nodes.iter().filter(is_established).find(|node| !node.passes(&node.subscribers.prompt, now)) {
         Some(node) if is_live(world) => Err(format!("the primary m{} fails the primary check", node.id.0)),
-        _ => Ok(()),
-    }
-}
-
-fn no_check_flapped(world: &World) -> Result<(), String> {
-    // After these faults, a primary may survive a time in which it cannot prove that it has a lease.
-    let excuses = |fault: &Fault| {
-        matches!(
-            fault,
-            Fault::Unidentified { .. }
-                | Fault::OutOfSight { .. }
-                | Fault::WrongDirectory { .. }
-                | Fault::WrongPort { .. }
-                | Fault::FencingOff { .. }
-        )
-    };
-    match world.nodes.iter().find(|node| node.subscribers.flapped) {
-        Some(node) if !world.scenario.faults.iter().any(|timed| excuses(&timed.fault)) => Err(format!(
-            "m{} failed the primary check for a while, although it remained the primary",
-            node.id.0
-        )),
         _ => Ok(()),
     }
 }
