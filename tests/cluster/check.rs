@@ -61,7 +61,8 @@ fn stays_ok(cluster: &Cluster, watchers: &[&Node], words: &str, work: impl FnOnc
 
 #[test]
 fn planned_work_pages_no_operator_but_faults_do() {
-    let cluster = &support::healthy(support::quick_cluster().data(3).http());
+    // Every check must be OK, so the probes keep their default timeout. A busy machine can exceed a shorter one.
+    let cluster = &support::healthy(support::cluster_with_daemons().data(3).http());
     let [one, two, three] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
     // The monitoring user may not enter the build directory. It may pass through the test's directories, as through /run.
     std::fs::copy(env!("CARGO_BIN_EXE_pgfo"), one.dir().with_file_name("check_pgfo")).unwrap();

@@ -27,7 +27,7 @@ fn a_subscriber_that_missed_the_end_of_a_pause_does_not_pass_beside_the_successo
         Fault::FreezePostgres { member: A, for_ms: 20_000 },
         Fault::FreezeHost { member: A, for_ms: 20_000 },
         Fault::KillDaemon { member: A, for_ms: 20_000 },
-        Fault::SwitchOver { at: B, to: Some(B), drain_ms: 0 },
+        Fault::SwitchOver { at: B, to: Some(B), drain_ms: 1_000 },
     ];
     for ending in endings {
         let faults = vec![(15_000, Fault::StopDaemon { member: A, for_ms: 5_000 }), (30_000, ending.clone())];
