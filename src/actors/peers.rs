@@ -8,7 +8,8 @@ use crate::peer::{CallFrame, DisconnectReason, Hello, PeerEvent, Refusal, Refuse
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 use slog::{Logger, info, warn};
-use tokio::sync::{mpsc, watch};
+use std::sync::Arc;
+use tokio::sync::{Notify, mpsc, watch};
 
 /// A message together with the number of the sender's record that sent it. The number allows several event logs to be ordered
 /// causally.
@@ -29,12 +30,14 @@ fn identity(hello: &Hello) -> ProcessIdentity {
 }
 
 /// Reports the connections and messages of peers for as long as the link runs. The frames of calls go to `on_call`.
+/// `check_now` is notified when a peer's PostgreSQL has restarted or reloaded, since it may no longer be where it was.
 pub async fn listen_to_peers(
     mut events: mpsc::Receiver<PeerEvent<Envelope>>,
     observer: Observer,
     logger: Logger,
     names: Vec<String>,
     view: watch::Receiver<MemberView>,
+    check_now: Arc<Notify>,
     on_call: impl Fn(MemberId, CallFrame),
 ) {
     let name = |m: MemberId| names.get(usize::from(m.0)).cloned().unwrap_or_default();
@@ -59,6 +62,12 @@ pub async fn listen_to_peers(
                 let Envelope { sent_by, message } = message;
                 let admitted = removed::admitted(&view.borrow(), member, message);
                 if let Some(message) = admitted {
+                    if let Message::ReadinessChecked(new) = &message
+                        && new.loaded != 0
+                        && view.borrow().readiness_of(member).is_none_or(|old| old.loaded != new.loaded)
+                    {
+                        check_now.notify_one();
+                    }
                     observer.report(Observation::MessageReceived { from: member, sent_by, message }).await;
                 }
             }

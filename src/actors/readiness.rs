@@ -5,7 +5,7 @@ mod others;
 mod passing;
 mod upstream;
 
-pub use others::{InstanceOf, LOWER_SETTING, WRONG_INSTANCE};
+pub use others::{InstanceOf, LOWER_SETTING, WRONG_INSTANCE, misses_postgres_of};
 pub use upstream::WRONG_UPSTREAM;
 
 use super::controller::config::ControllerConfig;
@@ -28,6 +28,9 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use upstream::Upstream;
+
+/// How the finding begins that the local PostgreSQL instance is not at the address in `postgres.conninfo`.
+pub const LOCAL_UNREACHED: &str = "PostgreSQL is running, but cannot be reached";
 
 /// The interval between full rounds of checks.
 const ROUND: Duration = Duration::from_secs(60);
@@ -145,7 +148,10 @@ impl Ahead {
 
     /// Returns the time until the next round.
     fn pause(&self) -> Duration {
-        if self.local.is_some() && self.own.is_none() && self.found.is_empty() || self.others.any_untried() {
+        if self.local.is_some() && self.own.is_none() && self.found.is_empty()
+            || self.others.any_untried()
+            || self.others.any_suspect()
+        {
             FIRST
         } else {
             SOON
@@ -270,9 +276,7 @@ impl Ahead {
                         vec![new_finding("login", false, what, remedy)]
                     }
                     Refused::NotReached(words) if view.local.runs == Some(true) => {
-                        let what = format!(
-                            "PostgreSQL is running, but cannot be reached with \"{conninfo}\": {words}"
-                        );
+                        let what = format!("{LOCAL_UNREACHED} with \"{conninfo}\": {words}");
                         let remedy = "correct conninfo in [postgres], or PostgreSQL's listen_addresses, port and unix_socket_directories";
                         self.passing.lasting(vec![new_finding("login", false, what, remedy)], Instant::now())
                     }

@@ -1,13 +1,15 @@
 //! Checks what this member needs from the other members' PostgreSQL instances: it must be able to log in to each and to stream
 //! from each, whichever becomes the primary. An instance that refused is not tried again until a minute has passed or it has
-//! reloaded its configuration, because each refusal is an error in its log.
+//! reloaded its configuration, because each refusal is an error in its log. Any instance is tried again after a reload or a
+//! restart, which may have changed its port or whom it admits.
 
 use super::passing::Passing;
 use super::{ROUND, ReadinessConfig, SOON, new_finding, postgres_of};
 use crate::core::MemberView;
 use crate::events::{MemberId, ReadinessFinding};
 use crate::postgres::{
-    self, ConnInfo, Connector, Instance, InstanceReadiness, ReadinessChecker, Refused, Stream, Streamed,
+    self, ConnInfo, Connector, Instance, InstanceReadiness, ProbeOutcome, ReadinessChecker, Refused, Stream,
+    Streamed,
 };
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -21,6 +23,29 @@ pub const LOWER_SETTING: &str = "lower-setting";
 
 /// The name of the check that finds a member's connection string that leads to another instance.
 pub const WRONG_INSTANCE: &str = "wrong-instance";
+
+/// The name of the check that finds no connection to another member's running PostgreSQL.
+const UNREACHED: &str = "unreached";
+
+/// How long a standby's port must refuse connections while its daemon gets answers. Unlike a timeout, load does not cause that.
+const CLOSED_FOR: Duration = Duration::from_secs(5);
+
+/// Returns whether a finding says that the connection string of the member `name` does not lead to its PostgreSQL.
+pub fn misses_postgres_of(name: &str, finding: &ReadinessFinding) -> bool {
+    match finding.check.as_str() {
+        UNREACHED => finding.what.starts_with(&cannot_query(name, "")),
+        WRONG_INSTANCE => finding.what.starts_with(&leads_to(name, "")),
+        _ => false,
+    }
+}
+
+fn cannot_query(name: &str, words: &str) -> String {
+    format!("this member cannot query PostgreSQL on {name}: {words}")
+}
+
+fn leads_to(name: &str, target: &str) -> String {
+    format!("the conninfo of {name} leads to {target}")
+}
 
 /// Asks a member's daemon which instance it operates. The result is `None` if that is unknown.
 pub type InstanceOf = Rc<dyn Fn(MemberId) -> Pin<Box<dyn Future<Output = Option<Instance>>>>>;
@@ -52,6 +77,30 @@ struct Tried {
     seen: bool,
     found: Vec<ReadinessFinding>,
     passing: Passing,
+    /// Whether the port was closed, but not for long enough to report it.
+    is_suspect: bool,
+}
+
+impl Tried {
+    /// Records the result of a check. `passing` comes from the previous check of that member.
+    fn new(answer: Answer, mut passing: Passing, loaded: i64, at: Instant) -> Self {
+        let (seen, is_closed) = (matches!(answer, Answer::Checked(_)), matches!(answer, Answer::Closed(_)));
+        let found = match answer {
+            Answer::Checked(found) => {
+                passing = Passing::default();
+                found
+            }
+            Answer::NotYet(what) => passing.lasting(vec![what], at),
+            Answer::Closed(what) => passing.lasting_for(CLOSED_FOR, vec![what], at),
+        };
+        Self { at, loaded, seen, is_suspect: is_closed && found.is_empty(), found, passing }
+    }
+
+    /// Whether to check again. `loaded` is what the member reports now, or 0 if it does not know.
+    fn is_due(&self, loaded: i64) -> bool {
+        let has_reloaded = self.loaded != loaded && (loaded != 0 || !self.found.is_empty());
+        has_reloaded || self.is_suspect || self.at.elapsed() >= if self.seen { ROUND } else { SOON }
+    }
 }
 
 /// The checks of all other members.
@@ -66,6 +115,8 @@ enum Answer {
     Checked(Vec<ReadinessFinding>),
     /// The finding to report if the condition persists.
     NotYet(ReadinessFinding),
+    /// Like `NotYet`, for a standby that answers its own daemon while its port refuses the connection.
+    Closed(ReadinessFinding),
 }
 
 impl Others {
@@ -101,6 +152,11 @@ impl Others {
         self.tried.len() < self.members.len() && self.started.elapsed() < ROUND
     }
 
+    /// Whether a closed port was seen a moment ago, and has to be confirmed.
+    pub(super) fn any_suspect(&self) -> bool {
+        self.tried.values().any(|t| t.is_suspect && t.at.elapsed() < SOON)
+    }
+
     /// Checks the members that are due, and returns the current findings for all members.
     pub(super) async fn round(
         &mut self,
@@ -111,41 +167,31 @@ impl Others {
         // Nothing is known about an instance that is not running, and the status already reports it.
         self.tried.retain(|m, _| runs(m));
         let loaded = |m: &MemberId| view.readiness_of(*m).map_or(0, |f| f.loaded);
-        let due = self.members.iter().filter(|(m, _)| runs(m)).filter(|(m, _)| {
-            self.tried.get(m).is_none_or(|t| {
-                let again = !t.found.is_empty() && t.loaded != loaded(m);
-                again || t.at.elapsed() >= if t.seen { ROUND } else { SOON }
-            })
-        });
+        let due = self
+            .members
+            .iter()
+            .filter(|(m, _)| runs(m))
+            .filter(|(m, _)| self.tried.get(m).is_none_or(|t| t.is_due(loaded(m))));
         // The checks run concurrently, so that a hung instance does not use up the time of the others.
         let asked = due.map(|(member, other)| {
             let (other, own) = (other.clone(), own.cloned());
             let leads = view.primary() == Some(*member);
-            (*member, loaded(member), actix::spawn(async move { other.ask(own.as_ref(), leads).await }))
+            let stands_by = postgres_of(view, *member).is_some_and(|p| p.in_recovery == Some(true));
+            let answer = actix::spawn(async move { other.ask(own.as_ref(), leads, stands_by).await });
+            (*member, loaded(member), answer)
         });
         let asked: Vec<_> = asked.collect();
         for (member, loaded, answer) in asked {
             let Ok(answer) = answer.await else { continue };
             let passing = self.tried.remove(&member).map(|t| t.passing).unwrap_or_default();
-            let mut tried = Tried { at: Instant::now(), loaded, seen: true, found: Vec::new(), passing };
-            match answer {
-                Answer::Checked(found) => {
-                    tried.passing = Passing::default();
-                    tried.found = found;
-                }
-                Answer::NotYet(what) => {
-                    tried.seen = false;
-                    tried.found = tried.passing.lasting(vec![what], tried.at);
-                }
-            }
-            self.tried.insert(member, tried);
+            self.tried.insert(member, Tried::new(answer, passing, loaded, Instant::now()));
         }
         self.tried.values().flat_map(|t| t.found.iter().cloned()).collect()
     }
 }
 
 impl Other {
-    async fn ask(&self, own: Option<&InstanceReadiness>, leads: bool) -> Answer {
+    async fn ask(&self, own: Option<&InstanceReadiness>, leads: bool, stands_by: bool) -> Answer {
         let name = &self.name;
         let deadline = Instant::now() + ASK_TIMEOUT;
         let mut checker = ReadinessChecker::new(self.connector.clone());
@@ -153,8 +199,12 @@ impl Other {
             Ok(there) => there,
             Err(error) => {
                 let because = postgres::refused(&error, self.connector.conninfo());
-                let what = |words: &str| format!("this member cannot query PostgreSQL on {name}: {words}");
-                return self.answered(because, "login-elsewhere", what, false);
+                let what = |words: &str| cannot_query(name, words);
+                let is_closed = stands_by && matches!(error.outcome, ProbeOutcome::Refused);
+                return match self.answered(because, "login-elsewhere", what, false) {
+                    Answer::NotYet(finding) if is_closed => Answer::Closed(finding),
+                    answer => answer,
+                };
             }
         };
         checker.close();
@@ -206,7 +256,7 @@ impl Other {
                         "other-cluster",
                         false,
                         what,
-                        "correct conninfo in that member's [[member]] section",
+                        format!("correct it with `pgfo member set {name} conninfo=…`"),
                     ));
                 }
             }
@@ -233,9 +283,8 @@ impl Other {
     async fn wrong_instance(&self, own: Option<&InstanceReadiness>, found: Instance) -> Option<Answer> {
         let name = &self.name;
         let finding = |target: &str| {
-            let what = format!(
-                "the conninfo of {name} leads to {target}, so this member could neither monitor nor follow {name}"
-            );
+            let what =
+                format!("{}, so this member could neither monitor nor follow {name}", leads_to(name, target));
             let remedy = format!(
                 "run `pgfo member set {name} conninfo=…` with a host and port that lead to {name} from every host"
             );
@@ -265,11 +314,12 @@ impl Other {
             }
             Refused::NotReached(words) => {
                 let remedy = format!(
-                    "the daemon on {} reports that PostgreSQL is running: check the network, firewalls, name \
-                     resolution, listen_addresses on that host, and conninfo in its [[member]] section",
-                    self.name
+                    "the daemon on {name} reports that PostgreSQL is running: if its host or port has changed, run \
+                     `pgfo member set {name} conninfo=…`; otherwise check the network, firewalls, name resolution, and \
+                     listen_addresses on that host",
+                    name = self.name
                 );
-                Answer::NotYet(new_finding(check, hint, what(&words), remedy))
+                Answer::NotYet(new_finding(UNREACHED, hint, what(&words), remedy))
             }
             Refused::NotReady(words) => {
                 let remedy =
@@ -277,5 +327,46 @@ impl Other {
                 Answer::NotYet(new_finding("unseen", true, what(&words), remedy))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn unreached(name: &str) -> ReadinessFinding {
+        new_finding(UNREACHED, false, cannot_query(name, "Connection refused"), "correct it")
+    }
+
+    #[test]
+    fn a_sound_member_is_checked_again_after_a_restart() {
+        let tried = Tried::new(Answer::Checked(Vec::new()), Passing::default(), 7, Instant::now());
+        assert!(tried.is_due(8));
+        assert!(!tried.is_due(7) && !tried.is_due(0));
+    }
+
+    #[test]
+    fn a_closed_port_is_confirmed_sooner_than_a_timeout() {
+        let twice = |answer: fn(ReadinessFinding) -> Answer| {
+            let start = Instant::now();
+            let first = Tried::new(answer(unreached("a")), Passing::default(), 7, start);
+            assert!(first.found.is_empty());
+            let is_due = first.is_due(7);
+            let second = Tried::new(answer(unreached("a")), first.passing, 7, start + CLOSED_FOR);
+            assert!(!second.is_suspect);
+            (is_due, second.found)
+        };
+        assert_eq!(twice(Answer::Closed), (true, vec![unreached("a")]));
+        assert_eq!(twice(Answer::NotYet), (false, Vec::new()));
+    }
+
+    #[test]
+    fn a_finding_names_the_member_that_was_missed() {
+        assert!(misses_postgres_of("node1", &unreached("node1")));
+        assert!(!misses_postgres_of("node1", &unreached("node10")));
+        let wrong = new_finding(WRONG_INSTANCE, false, leads_to("node1", "another instance"), "");
+        assert!(misses_postgres_of("node1", &wrong) && !misses_postgres_of("node", &wrong));
+        let rejected = new_finding("login-elsewhere", false, cannot_query("node1", "no entry"), "");
+        assert!(!misses_postgres_of("node1", &rejected));
     }
 }

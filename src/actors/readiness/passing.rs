@@ -21,6 +21,16 @@ impl Passing {
 
     /// Records all conditions seen `now`, and returns the persistent ones.
     pub(super) fn lasting(&mut self, seen: Vec<ReadinessFinding>, now: Instant) -> Vec<ReadinessFinding> {
+        self.lasting_for(LASTS, seen, now)
+    }
+
+    /// Records all conditions seen `now`, and returns those that have been seen over `span`.
+    pub(super) fn lasting_for(
+        &mut self,
+        span: Duration,
+        seen: Vec<ReadinessFinding>,
+        now: Instant,
+    ) -> Vec<ReadinessFinding> {
         self.0.retain(|check, _| seen.iter().any(|one| one.check == *check));
         for one in seen {
             let (_, known) = self.0.entry(one.check.clone()).or_insert_with(|| (now, one.clone()));
@@ -29,7 +39,7 @@ impl Passing {
                 *known = one;
             }
         }
-        let lasts = self.0.values().filter(|(since, _)| now.duration_since(*since) >= LASTS);
+        let lasts = self.0.values().filter(|(since, _)| now.duration_since(*since) >= span);
         lasts.map(|(_, one)| one.clone()).collect()
     }
 }

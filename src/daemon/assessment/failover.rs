@@ -7,7 +7,7 @@ use crate::daemon::api::assessment::{Blocker, BlockerKind, Failover};
 use crate::daemon::api::status::{Member, Role, State, StatusReport};
 use crate::daemon::health::exposure::{is_behind_for_long, momentary_loss};
 use crate::daemon::health::local_status::Beside;
-use crate::daemon::health::readiness::bars_promotion;
+use crate::daemon::health::readiness::{bars_promotion, is_cut_off};
 use crate::events::{MemberId, Position, Preference, Refusal, Unelectable};
 use crate::runbook::Heading;
 
@@ -75,8 +75,16 @@ impl Prospects<'_> {
                 && (m.state != State::NoHeartbeat || returns(id, Heading::NoHeartbeat));
             (is_paused || is_away) && self.may_run(id, m)
         };
-        if self.successor().is_none() && !self.standbys().any(is_awaited) {
+        let successor = self.successor();
+        if successor.is_none() && !self.standbys().any(is_awaited) {
             return Some(self.no_candidate());
+        }
+        // Its promotion would succeed, so the election would not move on to another standby.
+        if let Some(successor) = successor.filter(|id| is_cut_off(view, *id)) {
+            let name = view.settings.name(successor);
+            let what =
+                format!("{name} would be elected, but the other members cannot connect to its PostgreSQL");
+            return blocker(BlockerKind::NoStandby, &what);
         }
         let survives = |member: MemberId| {
             let ability = match member == view.me() {

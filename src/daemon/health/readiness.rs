@@ -3,7 +3,7 @@
 
 use super::components::{COMMAND, GUARD, POOLER};
 use super::{duplicates, vip};
-use crate::actors::{POOLER_AHEAD, WRONG_INSTANCE, WRONG_UPSTREAM};
+use crate::actors::{LOCAL_UNREACHED, POOLER_AHEAD, WRONG_INSTANCE, WRONG_UPSTREAM, misses_postgres_of};
 use crate::core::MemberView;
 use crate::daemon::api::reload::REFUSED_RELOAD;
 use crate::daemon::api::status::{HealthFault, MemberFinding};
@@ -28,7 +28,7 @@ fn is_known_better(view: &MemberView, member: MemberId, one: &ReadinessFinding) 
 
 pub(crate) fn faults(view: &MemberView) -> Vec<HealthFault> {
     let reported = described_findings(view, false).into_iter();
-    reported.map(|(one, text)| HealthFault::new(heading(&one.check), text)).collect()
+    reported.map(|(one, text)| HealthFault::new(heading(one), text)).collect()
 }
 
 /// Returns the findings that are only informational.
@@ -52,10 +52,10 @@ fn described_findings(view: &MemberView, hints: bool) -> Vec<(&ReadinessFinding,
     said.into_iter().map(|(names, one)| (one, format!("{}: {one}", names.join(", ")))).collect()
 }
 
-/// Returns the runbook heading for a check. Another release may have checks that this release does not know. They are all
+/// Returns the runbook heading for a finding. Another release may have checks that this release does not know. They are all
 /// readiness checks, so they get the general heading.
-fn heading(check: &str) -> Heading {
-    match check {
+fn heading(finding: &ReadinessFinding) -> Heading {
+    match finding.check.as_str() {
         GUARD | monitor::CHECK => Heading::Unguarded,
         COMMAND => Heading::CommandFails,
         crate::daemon::api::hooks::CHECK => Heading::HookFails,
@@ -67,9 +67,9 @@ fn heading(check: &str) -> Heading {
         POOLER | POOLER_AHEAD => Heading::PoolerLost,
         certificate::CHECK | "server-certificate" | "client-certificate" => Heading::CertificateExpires,
         "upkeep" | "role" => Heading::DaemonTrouble,
-        "login" | "login-elsewhere" | "replication" | "other-cluster" | WRONG_INSTANCE => {
-            Heading::LoginRefused
-        }
+        "login" if finding.what.starts_with(LOCAL_UNREACHED) => Heading::FailoverWouldFail,
+        "other-cluster" | WRONG_INSTANCE => Heading::FailoverWouldFail,
+        "login" | "login-elsewhere" | "replication" => Heading::LoginRefused,
         WRONG_UPSTREAM => Heading::NotStreaming,
         "disk-full" => Heading::DiskFull,
         "archive" => Heading::ArchiveFails,
@@ -105,6 +105,20 @@ pub(crate) fn awaits_its_delay(view: &MemberView, member: MemberId) -> bool {
     all(view).any(|(m, one)| m == member && one.check == REPLAY_DELAYED)
 }
 
+/// Returns whether none of the other reachable members can connect to a member's PostgreSQL. The election does not know that:
+/// the member would be elected, be found unreachable, and be elected again.
+pub(crate) fn is_cut_off(view: &MemberView, member: MemberId) -> bool {
+    let is_heard = |m: &MemberId| *m != member && (*m == view.me() || view.heartbeat(*m).is_some());
+    let reports = view.settings.ids().filter(is_heard).filter_map(|m| view.readiness_of(m));
+    all_miss(view.settings.name(member), reports.map(|report| report.found.as_slice()))
+}
+
+/// Returns whether there are reports, and each says that the PostgreSQL of the member `name` was not reached.
+fn all_miss<'a>(name: &str, reports: impl Iterator<Item = &'a [ReadinessFinding]>) -> bool {
+    let misses = reports.map(|found| found.iter().any(|one| misses_postgres_of(name, one)));
+    misses.reduce(|a, b| a && b).unwrap_or(false)
+}
+
 /// Returns a short reason why a member's promotion would fail, based on its own findings. The fault has the full text.
 pub(crate) fn bars_promotion(view: &MemberView, member: MemberId) -> Option<&'static str> {
     let needed = |one: &ReadinessFinding, any: &[&str]| any.iter().any(|part| one.what.contains(part));
@@ -122,4 +136,30 @@ pub(crate) fn bars_promotion(view: &MemberView, member: MemberId) -> Option<&'st
         _ => None,
     };
     all(view).filter(|(m, one)| *m == member && !one.hint).find_map(|(_, one)| why(one))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finding(check: &str, what: &str) -> ReadinessFinding {
+        ReadinessFinding { hint: false, check: check.into(), what: what.into(), remedy: String::new() }
+    }
+
+    #[test]
+    fn a_member_is_cut_off_only_if_all_others_miss_it() {
+        let missed = [finding("unreached", "this member cannot query PostgreSQL on a: Connection refused")];
+        let (missed, fine) = (&missed[..], &missed[..0]);
+        assert!(all_miss("a", [missed, missed].into_iter()));
+        assert!(!all_miss("a", [missed, fine].into_iter()));
+        assert!(!all_miss("b", [missed, missed].into_iter()));
+        assert!(!all_miss("a", std::iter::empty()));
+    }
+
+    #[test]
+    fn a_failed_connection_is_not_a_rejected_login() {
+        assert_eq!(heading(&finding("unreached", "")), Heading::FailoverWouldFail);
+        assert_eq!(heading(&finding("login", LOCAL_UNREACHED)), Heading::FailoverWouldFail);
+        assert_eq!(heading(&finding("login", "pgfo cannot log in")), Heading::LoginRefused);
+    }
 }

@@ -39,7 +39,7 @@ pub(crate) fn port_finding(config: &Config) -> Option<ReadinessFinding> {
                 "PostgreSQL's port differs ({}), so clients of the virtual address {ip} would not find the next primary",
                 ports.join(", ")
             ),
-            remedy: "use one port on all members; if clients try each port, add \"port\" to config.may_differ".to_owned(),
+            remedy: "use one port on all members (see \"Change a member's port\" in docs/members.md); if clients try each port, add \"port\" to config.may_differ".to_owned(),
         }
     })
 }

@@ -60,7 +60,15 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     let heard = parts.observer(Actor::PeerLink);
     let (calls, view) = (parts.calls.clone(), parts.view.clone());
     let on_call = move |member, frame| calls.receive(member, view.borrow().has_left(member), frame);
-    let listening = listen_to_peers(sources.peers, heard, logger.clone(), names, parts.view.clone(), on_call);
+    let listening = listen_to_peers(
+        sources.peers,
+        heard,
+        logger.clone(),
+        names,
+        parts.view.clone(),
+        parts.check_now.clone(),
+        on_call,
+    );
     spawn_vital("peer link", logger, listening);
     let announcing = parts.notices.clone().announce_own(parts.calls.clone(), parts.view.clone());
     spawn_vital("announcement of planned work", logger, announcing);
