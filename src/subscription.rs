@@ -242,4 +242,16 @@ mod tests {
         assert_eq!(at(None, UNSEEN_MAX * 2), None);
         assert_eq!(at(Some(own), UNSEEN_MAX * 3), None);
     }
+
+    /// The sample has the format of `PGFO_HTTP_ROLE`, and the values of the recorded `last-role.json`. Never adapt it to the code.
+    #[test]
+    fn the_role_from_an_earlier_http_server_keeps_its_lease_and_postmaster() {
+        let role: LocalRole = serde_json::from_str(include_str!("../tests/golden/http-role.json")).unwrap();
+        assert_eq!(serde_json::json!(role.lease()), serde_json::json!({ "term": 1, "end": "open" }));
+        assert_eq!(
+            serde_json::json!(role.check.postmaster()),
+            serde_json::json!({ "pid": 42, "start": 3_067_976 })
+        );
+        assert!(role.routing().is_some() && role.member().quorum_at().is_some());
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::effective::{Entry, entries};
 use super::hooks::Hook;
+use super::membership::PeerAddress;
 use super::schema::Config;
 use crate::postgres::inventory::{Kind, Property, Value};
 
@@ -36,7 +37,7 @@ impl Config {
         shared.chain(self.failover_choices()).chain(self.http_properties()).collect()
     }
 
-    /// Returns what a load balancer needs on every member that can become the primary. Addresses, ports and files may differ. TLS and
+    /// Returns what a load balancer needs on every member that can become the primary. Addresses and files may differ. TLS and
     /// authentication can be set for each server in a load balancer or monitor, so a difference in them is a hint.
     fn http_properties(&self) -> Vec<Property> {
         let Some(http) = self.http.as_ref().filter(|_| self.postgres.is_some()) else { return Vec::new() };
@@ -47,7 +48,27 @@ impl Config {
             is_harmless: true,
             ..Property::new(Kind::Pgfo, name, Value::plain("set"))
         });
-        hints.chain([Property::new(Kind::Pgfo, "http.listen", Value::plain(reach))]).collect()
+        hints
+            .chain([Property::new(Kind::Pgfo, "http.listen", Value::plain(reach))])
+            .chain(self.http_port())
+            .collect()
+    }
+
+    /// Returns the port of the health checks, unless this member shares its host and so needs a port of its own.
+    fn http_port(&self) -> Option<Property> {
+        let (http, own) = (self.http.as_ref()?, &self.this_member().address);
+        let on_host =
+            self.membership.members().iter().filter(|it| !it.removed && it.address.host() == own.host());
+        if own.is_loopback() || on_host.count() > 1 {
+            return None;
+        }
+        let port = http.connect_address.as_ref().map_or(http.listen.port(), PeerAddress::port).to_string();
+        // With the default, a member that lists no port does not count as different.
+        Some(Property {
+            is_harmless: true,
+            default: Some(Value::plain(port.as_str())),
+            ..Property::new(Kind::Pgfo, "http.port", Value::plain(port.as_str()))
+        })
     }
 
     /// Returns the keys that an operator may set on purpose for one member only, so that a difference is a hint. A command can
@@ -75,5 +96,18 @@ impl Config {
             Hook::Follow | Hook::Fence | Hook::Switchover | Hook::Rejoin => Some(hint(hook.path(), "set")),
         });
         present.map(|(name, _)| hint(name, "set")).chain(mode).chain(hooks).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_http_port_is_compared_only_between_hosts() {
+        let port = |own, other| Config::example(own, other, "http.listen = '0.0.0.0:8009'").http_port();
+        let compared = port("a:1", "b:1").unwrap();
+        assert!(compared.is_harmless && compared.value.text == "8009");
+        assert!(port("a:1", "a:2").is_none() && port("127.0.0.1:1", "127.0.0.2:1").is_none());
     }
 }

@@ -20,6 +20,20 @@ pub struct Change {
     pub applies: Applies,
 }
 
+impl Change {
+    /// What the text of a change ends with if the change needs a restart.
+    pub const NEEDS_RESTART: &'static str = " (needs a restart)";
+}
+
+impl Config {
+    /// Adjusts a newly loaded file to the daemon that runs with `running`, so that only real changes remain between the two.
+    #[must_use]
+    pub fn replacing(self, running: &Self) -> Self {
+        let new = self.keeping_default_lease(running);
+        if running.shadow { new.into_shadow() } else { new }
+    }
+}
+
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let none = "(none)";
@@ -33,7 +47,7 @@ impl fmt::Display for Change {
         }
         match self.applies {
             Applies::Live => Ok(()),
-            Applies::NeedsRestart => f.write_str(" (needs a restart)"),
+            Applies::NeedsRestart => f.write_str(Self::NEEDS_RESTART),
             Applies::NeedsAllStopped => {
                 write!(f, " (use `pgfo member` to change it: see {})", Heading::MembersChanged)
             }

@@ -118,6 +118,18 @@ impl Config {
         Err(findings.into_errors())
     }
 
+    /// Returns the configuration of the first of two data members with these addresses. `rest` has further dotted keys.
+    #[cfg(test)]
+    pub(crate) fn example(own: &str, other: &str, rest: &str) -> Self {
+        let text = format!(
+            "cluster.name = 'c'\nnode.name = 'a'\ntls = {{ ca = '/x', certificate = '/x', key = '/x' }}\n\
+             postgres = {{ conninfo = 'host=/x', data_directory = '/x', bin_directory = '/x' }}\n\
+             member = [{{ name = 'a', address = '{own}', conninfo = 'host=a' }}, \
+             {{ name = 'b', address = '{other}', conninfo = 'host=b' }}]\n{rest}"
+        );
+        Self::parse("pgfo.toml".as_ref(), &text).unwrap().0
+    }
+
     /// Returns this member's ID.
     pub const fn me(&self) -> MemberId {
         self.membership.me()

@@ -38,3 +38,22 @@ pub(crate) fn read(run_dir: &Path) -> io::Result<Option<Routing>> {
     let last: LastRole = serde_json::from_slice(&bytes)?;
     Ok((last.boot == boot()?).then_some(last.routing))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// The sample was written by a primary's daemon. Only its boot ID was replaced. Never adapt it to the code.
+    #[test]
+    fn the_file_of_an_earlier_release_keeps_its_lease_and_postmaster() {
+        let (dir, sample) = (tempfile::tempdir().unwrap(), include_str!("../../tests/golden/last-role.json"));
+        std::fs::write(dir.path().join(FILE), sample).unwrap();
+        assert_eq!(read(dir.path()).unwrap(), None, "the sample is from another boot");
+        std::fs::write(dir.path().join(FILE), sample.replace(&"0".repeat(32), &boot().unwrap())).unwrap();
+        let routing = read(dir.path()).unwrap().unwrap();
+        assert_eq!(json!(routing.route.lease), json!({ "term": 1, "end": "open" }));
+        assert_eq!(json!(routing.postmaster), json!({ "pid": 42, "start": 3_067_976 }));
+        assert!(routing.member.is_some());
+    }
+}

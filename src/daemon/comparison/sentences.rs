@@ -190,6 +190,12 @@ fn sentence(difference: &Difference, more: usize) -> String {
             format!("pgfo's {name} differs: {values}; a load balancer may not find the next primary"),
             "set it to an address that other hosts reach in each member's pgfo.toml",
         ),
+        Kind::Pgfo if name == "http.port" => (
+            format!(
+                "the port of the HTTP server differs: {values}; a load balancer that checks one port misses a member"
+            ),
+            "use one port in http.listen on all members",
+        ),
         Kind::Pgfo => {
             (format!("pgfo's {name} differs: {values}"), "set the same value in each member's pgfo.toml")
         }

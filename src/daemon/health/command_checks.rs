@@ -3,12 +3,28 @@
 //! shell can interpret.
 
 use crate::config::{Config, Hook, HookCommand};
-use crate::postgres::shell_quote;
+use crate::postgres::{Environment, shell_quote};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 use std::io::Read as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
+
+const NOT_EXECUTABLE: &str = "is not executable by user";
+
+/// Returns the remedy for a problem that [`missing`] has found.
+pub(crate) fn remedy(problem: &str) -> &'static str {
+    if problem.contains(NOT_EXECUTABLE) {
+        "run `chmod +x` on the file, and make sure that this user can enter its directory"
+    } else {
+        "install the program at that path, or correct the setting"
+    }
+}
+
+/// Returns the name and the ID of this process's user. The name is a guess if /etc/passwd does not list the user.
+fn user() -> String {
+    format!("{} (ID {})", Environment::of_process().os_user(), rustix::process::geteuid())
+}
 
 /// Returns the configuration key and the problem of each command that cannot be run.
 pub(crate) fn missing(config: &Config) -> Vec<(&'static str, String)> {
@@ -93,7 +109,7 @@ fn no_program(path: &Path) -> Option<String> {
     match accessat(CWD, path, Access::EXEC_OK, AtFlags::EACCESS) {
         Ok(()) => path.is_dir().then(|| "is a directory".to_owned()),
         Err(Errno::NOENT | Errno::NOTDIR) => Some("does not exist".to_owned()),
-        Err(Errno::ACCESS) => Some(format!("is not executable by user {}", rustix::process::geteuid())),
+        Err(Errno::ACCESS) => Some(format!("{NOT_EXECUTABLE} {}", user())),
         Err(_) => None,
     }
 }
@@ -154,6 +170,7 @@ mod tests {
         mode(0o600);
         // Even root can execute a file only if some execute bit is set.
         assert!(said().contains("is not executable by user"), "{}", said());
+        assert!(said().ends_with(&user()) && remedy(&said()).contains("chmod +x"), "{}", said());
         mode(0o700);
         assert_eq!(said(), "");
         assert!(trouble(dir.path().to_str().unwrap()).unwrap().ends_with("is a directory"));

@@ -6,7 +6,8 @@ use super::{command_checks, duplicates};
 use crate::actors::{GetView, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch, sleep_about};
 use crate::config::{Config, FencingMode};
 use crate::core::RoleFailures;
-use crate::daemon::api::reload::REFUSED_RELOAD;
+use crate::daemon::api::http_endpoint::HttpEndpoint;
+use crate::daemon::api::reload::{REFUSED_RELOAD, refusal_remedy};
 use crate::daemon::certificate;
 use crate::daemon::credentials::Credentials;
 use crate::daemon::unit::{Units, monitor};
@@ -110,12 +111,13 @@ impl OwnParts {
         if config.fencing.mode != FencingMode::Off {
             found.extend(self.units.borrow_and_update().iter().cloned());
         }
-        let invalid = self.saved_config.errors().await.map(|errors| {
-            format!("the saved configuration is invalid, so the daemon would not start again: {errors}")
+        let saved = self.saved_config.finding(&config).await;
+        let refused = self.refused_reload.borrow().clone().map(|why| {
+            let remedy = format!("{} there", refusal_remedy(&why));
+            new_finding(REFUSED_RELOAD, why, remedy)
         });
-        found.extend(self.refused_reload.borrow().clone().or(invalid).map(|why| {
-            new_finding(REFUSED_RELOAD, why, "correct that, and run `systemctl reload pgfo` there".to_owned())
-        }));
+        found.extend(refused.or(saved));
+        found.extend(http_lacks_ipv6(&config));
         let upkeep = self.upkeep.borrow_and_update().clone();
         found.extend(upkeep.map(|why| {
             let what = format!("event log maintenance has failed, so no incident files are written and old records are not removed: {why}");
@@ -146,7 +148,7 @@ impl OwnParts {
             new_finding(
                 if key.starts_with("hooks.") { crate::daemon::api::hooks::CHECK } else { COMMAND },
                 format!("{key} cannot be run: {why}"),
-                "install the program at that path, or correct the setting".to_owned(),
+                command_checks::remedy(&why).to_owned(),
             )
         }));
         found
@@ -221,6 +223,19 @@ pub(crate) fn unguarded(seen: &GuardSeen, config: &Config) -> Option<ReadinessFi
     Some(new_finding(GUARD, what, remedy))
 }
 
+/// Returns a hint if this member has an IPv6 address, at which its HTTP server does not listen.
+fn http_lacks_ipv6(config: &Config) -> Option<ReadinessFinding> {
+    let address = HttpEndpoint::of(config).filter(|http| http.lacks_ipv6)?.address;
+    let port = config.http.as_ref()?.listen.port();
+    let what = format!(
+        "the HTTP server listens only on IPv4, so load balancers and monitors cannot reach it at {address}"
+    );
+    let remedy = format!(
+        "set http.listen to \"[::]:{port}\", or set http.connect_address, and run `systemctl reload pgfo` there"
+    );
+    Some(ReadinessFinding { hint: true, ..new_finding("http", what, remedy) })
+}
+
 /// Reports that a role has failed, even though it was rebuilt each time.
 fn failing(failures: &RoleFailures) -> Option<ReadinessFinding> {
     let role = Actor::from_number(failures.role)?.name();
@@ -248,5 +263,14 @@ mod tests {
         };
         assert!(of(1).hint && of(1).what.contains("(most recently the voter) failed once"), "{}", of(1));
         assert!(of(3).hint && !of(4).hint);
+    }
+
+    #[test]
+    fn an_ipv6_member_whose_http_server_has_only_ipv4_gets_a_hint() {
+        let of =
+            |own, listen| http_lacks_ipv6(&Config::example(own, "b:1", &format!("http.listen = '{listen}'")));
+        let found = of("[fd00::1]:1", "0.0.0.0:8008").unwrap();
+        assert!(found.hint && found.what.ends_with("[fd00::1]:8008"), "{found}");
+        assert_eq!((of("[fd00::1]:1", "[::]:8008"), of("10.0.0.1:1", "0.0.0.0:8008")), (None, None));
     }
 }

@@ -1,17 +1,24 @@
-//! Notices that the configuration file was saved with an error, so that the daemon would not start again.
+//! Notices that the configuration file was saved with an error, so that the daemon would not start again, or with
+//! changes that the daemon has not loaded.
 
-use crate::config::Config;
+use crate::config::{Applies, Change, Config, diff};
+use crate::daemon::api::reload::REFUSED_RELOAD;
+use crate::events::ReadinessFinding;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
-/// The minimum interval between checks of a valid file.
+/// The minimum interval between checks of a file without a finding.
 const INTERVAL: Duration = Duration::from_secs(15);
-/// An error counts once the file has stayed the same for this long. Until then, it may still be being written.
+/// A finding counts once the file has stayed the same for this long. Until then, it may still be being written or reloaded.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
 /// How long one call waits for the result. The file may be on a hung disk.
 const WAIT_MAX: Duration = Duration::from_secs(1);
+/// The sections that clients or alerts depend on. A change to them that is not in effect is a fault.
+const FAULT_SECTIONS: [&str; 4] = ["http.", "vip.", "hooks.", "pooler."];
+/// How many changed keys a finding names.
+const KEYS_MAX: usize = 8;
 
 /// The modification time of the file, or `None` if the file is missing.
 type Modified = Option<SystemTime>;
@@ -19,14 +26,14 @@ type Modified = Option<SystemTime>;
 /// What is known about the configuration file.
 pub(crate) struct SavedConfig {
     path: PathBuf,
-    /// The latest version that is known to be valid. It is not parsed again.
+    /// The latest version that is known to match the running configuration. It is not parsed again.
     valid: Modified,
-    /// The current version if it is invalid, and when it was first seen.
-    invalid: Option<(Modified, Instant)>,
-    reported: Option<String>,
+    /// The current version if it has a finding, and when it was first seen.
+    suspect: Option<(Modified, Instant)>,
+    reported: Option<ReadinessFinding>,
     checked_at: Instant,
     /// The check in progress. A hung disk blocks only one thread.
-    running: Option<JoinHandle<(Modified, Option<String>)>>,
+    running: Option<JoinHandle<(Modified, Option<ReadinessFinding>)>>,
 }
 
 impl SavedConfig {
@@ -35,41 +42,42 @@ impl SavedConfig {
         Self {
             path: path.to_owned(),
             valid: modified(path),
-            invalid: None,
+            suspect: None,
             reported: None,
             checked_at: Instant::now(),
             running: None,
         }
     }
 
-    /// Returns the errors in the file, if it has any.
-    pub(super) async fn errors(&mut self) -> Option<String> {
-        if self.invalid.is_none() && self.checked_at.elapsed() < INTERVAL {
+    /// Returns a finding if the file is invalid, or differs from `config`, with which the daemon runs.
+    pub(super) async fn finding(&mut self, config: &Config) -> Option<ReadinessFinding> {
+        if self.suspect.is_none() && self.checked_at.elapsed() < INTERVAL {
             return None;
         }
         self.checked_at = Instant::now();
-        let (path, valid) = (self.path.clone(), self.valid);
-        let mut task = self.running.take().unwrap_or_else(|| spawn_blocking(move || examine(&path, valid)));
+        let (path, valid, config) = (self.path.clone(), self.valid, config.clone());
+        let mut task =
+            self.running.take().unwrap_or_else(|| spawn_blocking(move || examine(&path, valid, &config)));
         let ended = timeout(WAIT_MAX, &mut task).await;
         match ended {
-            Ok(Ok((version, errors))) => self.record(version, errors, Instant::now()),
-            Ok(Err(why)) => self.record(None, Some(why.to_string()), Instant::now()),
+            Ok(Ok((version, found))) => self.record(version, found, Instant::now()),
+            Ok(Err(why)) => self.record(None, Some(invalid(&why)), Instant::now()),
             Err(_) => self.running = Some(task),
         }
         self.reported.clone()
     }
 
-    fn record(&mut self, version: Modified, errors: Option<String>, now: Instant) {
-        if errors.is_none() {
+    fn record(&mut self, version: Modified, found: Option<ReadinessFinding>, now: Instant) {
+        if found.is_none() {
             self.valid = version;
-            self.invalid = None;
+            self.suspect = None;
             self.reported = None;
             return;
         }
-        let since = self.invalid.filter(|(seen, _)| *seen == version).map_or(now, |(_, since)| since);
-        self.invalid = Some((version, since));
+        let since = self.suspect.filter(|(seen, _)| *seen == version).map_or(now, |(_, since)| since);
+        self.suspect = Some((version, since));
         if now.duration_since(since) >= SETTLED_AFTER {
-            self.reported = errors;
+            self.reported = found;
         }
     }
 }
@@ -78,18 +86,84 @@ fn modified(path: &Path) -> Modified {
     path.metadata().and_then(|meta| meta.modified()).ok()
 }
 
-/// Returns the version of the file, and its errors unless it is the version `valid`.
-fn examine(path: &Path, valid: Modified) -> (Modified, Option<String>) {
+/// Returns the version of the file, and its finding unless it is the version `valid`.
+fn examine(path: &Path, valid: Modified, running: &Config) -> (Modified, Option<ReadinessFinding>) {
     let version = modified(path);
     if version == valid {
         return (version, None);
     }
-    (version, Config::load(path).err().map(|errors| errors.to_string()))
+    match Config::load(path) {
+        Ok((saved, _)) => (version, not_loaded(running, saved)),
+        Err(errors) => (version, Some(invalid(&errors))),
+    }
+}
+
+fn invalid(errors: &dyn std::fmt::Display) -> ReadinessFinding {
+    ReadinessFinding {
+        hint: false,
+        check: REFUSED_RELOAD.to_owned(),
+        what: format!("the saved configuration is invalid, so the daemon would not start again: {errors}"),
+        remedy: "correct that, and run `systemctl reload pgfo` there".to_owned(),
+    }
+}
+
+/// Returns a finding with the keys that a reload would change. It names no value, because all members receive it.
+fn not_loaded(running: &Config, saved: Config) -> Option<ReadinessFinding> {
+    let saved = saved.replacing(running);
+    let mut changes = diff(running, &saved);
+    // The daemon applies a member list that commands maintain by itself, and that list can set the priority.
+    if [running, &saved].iter().any(|config| config.membership.list().is_some()) {
+        let sets_priority = [running, &saved].iter().any(|config| config.this_member().priority.is_some());
+        let is_listed = |key: &str| key.starts_with("member.") || sets_priority && key == "failover.priority";
+        changes.retain(|change| !is_listed(&change.key));
+    }
+    if changes.is_empty() {
+        return None;
+    }
+    let needs = |applies: Applies| changes.iter().any(|change| change.applies == applies);
+    let remedy = if needs(Applies::NeedsAllStopped) {
+        "revert the [[member]] sections there, and change members with `pgfo member`"
+    } else if needs(Applies::NeedsRestart) {
+        "run `systemctl restart pgfo` there, or revert the file"
+    } else {
+        "run `systemctl reload pgfo` there, or revert the file"
+    };
+    let is_fault = |change: &Change| FAULT_SECTIONS.iter().any(|section| change.key.starts_with(section));
+    let keys: Vec<&str> = changes.iter().take(KEYS_MAX).map(|change| change.key.as_str()).collect();
+    let more = match changes.len() - keys.len() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    Some(ReadinessFinding {
+        hint: !changes.iter().any(is_fault),
+        check: REFUSED_RELOAD.to_owned(),
+        what: format!(
+            "the saved configuration has changes that are not in effect: {}{more}",
+            keys.join(", ")
+        ),
+        remedy: remedy.to_owned(),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn config(rest: &str) -> Config {
+        Config::example("a:1", "b:1", rest)
+    }
+
+    #[test]
+    fn a_forgotten_reload_is_reported_with_its_keys_and_its_command() {
+        let (running, vip) = (config(""), "vip.address = '10.0.0.100/24'");
+        let fault = not_loaded(&running, config(vip)).unwrap();
+        assert!(!fault.hint && fault.what.ends_with(": vip.address"), "{fault}");
+        assert!(fault.remedy.contains("systemctl reload"), "{fault}");
+        let hint = not_loaded(&running, config("log.directory = '/elsewhere'")).unwrap();
+        assert!(hint.hint && hint.remedy.contains("systemctl restart"), "{hint}");
+        assert_eq!(not_loaded(&config(vip), config(vip)), None);
+        assert_eq!(not_loaded(&config(vip).into_shadow(), config(vip)), None);
+    }
 
     #[test]
     fn an_error_is_reported_once_the_changed_file_has_settled() {
@@ -97,9 +171,9 @@ mod tests {
         let path = dir.path().join("pgfo.toml");
         std::fs::write(&path, "[cluster").unwrap();
         let mut saved = SavedConfig::loaded(&path);
-        assert_eq!(examine(&path, saved.valid).1, None, "an unchanged file is not parsed");
+        assert_eq!(examine(&path, saved.valid, &config("")).1, None, "an unchanged file is not parsed");
         let earlier = Some(SystemTime::UNIX_EPOCH);
-        let (version, errors) = examine(&path, earlier);
+        let (version, errors) = examine(&path, earlier, &config(""));
         assert!(errors.is_some());
 
         let start = Instant::now();

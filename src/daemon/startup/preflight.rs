@@ -284,6 +284,7 @@ fn commands(config: &Config, check: &mut HostCheck) {
         }
     }
     for (key, why) in command_checks::missing(config) {
-        check.warn(key, why, "install the program at that path, or correct the setting");
+        let remedy = command_checks::remedy(&why);
+        check.warn(key, why, remedy);
     }
 }

@@ -9,7 +9,9 @@ use crate::config::{Config, reload_changes};
 use crate::control::ControlError;
 use crate::core::MemberView;
 use crate::daemon::api::assessment::WorkKind;
-use crate::daemon::api::reload::{REFUSED_RELOAD, ReloadRequest, Reloaded};
+use crate::daemon::api::reload::{
+    REFUSED_RELOAD, ReloadRequest, Reloaded, moved_checks_warning, refusal_remedy,
+};
 use crate::daemon::assessment::notices::{announce, leave_note};
 use crate::daemon::logging::LogFlusher;
 use crate::daemon::member_list::Change;
@@ -192,13 +194,12 @@ impl Running<'_> {
         for warning in &warnings {
             warn!(logger, "{}", warning);
         }
-        let new = new.keeping_default_lease(old);
-        let new = if old.shadow { new.into_shadow() } else { new };
+        let new = new.replacing(old);
         let changes = reload_changes(old, &new).map_err(|refused| refuse(&refused))?;
         if new.http != old.http {
             http_files::check(&new, &self.parts.path).map_err(|errors| refuse(&errors))?;
         }
-        let reloaded = Reloaded {
+        let mut reloaded = Reloaded {
             changes: changes.iter().map(ToString::to_string).collect(),
             warnings: warnings.iter().map(ToString::to_string).collect(),
         };
@@ -211,6 +212,10 @@ impl Running<'_> {
         let operator = settings::operator(&new).map_err(|why| refuse(&why))?;
         for change in &changes {
             info!(logger, "configuration changed"; "key" => &change.key, "old" => change.old.as_deref().unwrap_or("-"), "new" => change.new.as_deref().unwrap_or("-"));
+        }
+        if let Some(warning) = moved_checks_warning(old, &new) {
+            warn!(logger, "{}", warning);
+            reloaded.warnings.push(warning);
         }
         self.text.set_level(new.log.level);
         self.keeper.set_limits(settings::limits(&new));
@@ -249,7 +254,7 @@ async fn reply(
     let agreed = async { while !agrees() && records.changed().await.is_ok() {} };
     // The result holds even if the checks are slow.
     drop(timeout(STATUS_WAIT_MAX, agreed).await);
-    let remedy = "correct that, and reload again";
+    let remedy = result.as_ref().err().map_or("", |why| refusal_remedy(why));
     // The client may have stopped waiting.
     _ = request.send(result.map_err(|why| ControlError::new("reload-refused", why, remedy)));
 }

@@ -74,7 +74,7 @@ impl Environment {
         }
     }
 
-    pub(in crate::postgres) fn os_user(&self) -> &str {
+    pub(crate) fn os_user(&self) -> &str {
         &self.os_user
     }
 

@@ -18,8 +18,8 @@ const CLUSTER_WIDE: [&str; 12] = [
     "vip",
     "hooks",
 ];
-/// The sections that have no meaning on a witness.
-const OF_DATA_MEMBERS: [&str; 3] = ["failover", "rejoin", "vip"];
+/// The sections that have no meaning on a witness. It gets `[vip]` for the connection string that it prints.
+const OF_DATA_MEMBERS: [&str; 2] = ["failover", "rejoin"];
 /// The keys of those sections that each member sets for itself.
 const OWN_KEYS: [(&str, &str); 2] = [("failover", "priority"), ("vip", "interface")];
 
@@ -186,12 +186,13 @@ mod tests {
     }
 
     #[test]
-    fn a_data_member_gets_the_virtual_address_and_keeps_its_interface() {
+    fn a_member_gets_the_virtual_address_and_keeps_its_interface() {
         let theirs = "[vip]\naddress = '10.0.0.100/24'\ninterface = 'eth0'\n";
         let copy = |own, theirs| merged(own, theirs, |_| false).unwrap().0;
         assert_eq!(copy("[postgres]\n", theirs), "[postgres]\n\n[vip]\naddress = \"10.0.0.100/24\"\n");
         let own = "[postgres]\n[vip]\naddress = '10.0.0.99/24'\ninterface = 'ens3'\n";
         assert!(copy(own, theirs).ends_with("address = \"10.0.0.100/24\"\ninterface = \"ens3\"\n"));
-        assert_eq!((copy(own, "").as_str(), copy("[tls]\n", theirs).as_str()), ("[postgres]\n", "[tls]\n"));
+        assert_eq!(copy(own, ""), "[postgres]\n");
+        assert_eq!(copy("[tls]\n", theirs), "[tls]\n\n[vip]\naddress = \"10.0.0.100/24\"\n");
     }
 }
