@@ -32,9 +32,9 @@ pub const fn return_large_buffers() -> bool {
 /// # Errors
 /// Returns an error if the mappings cannot be read or the kernel refuses. The process is not affected by that.
 #[allow(unsafe_code)]
-pub fn release_startup_pages() -> anyhow::Result<()> {
+pub fn release_code_pages() -> anyhow::Result<()> {
     let maps = std::fs::read("/proc/self/maps").context("could not read /proc/self/maps")?;
-    let own_code = (release_startup_pages as *const ()).addr();
+    let own_code = (release_code_pages as *const ()).addr();
     for range in unmodified_mappings(&String::from_utf8_lossy(&maps), own_code) {
         let start = std::ptr::with_exposed_provenance_mut(range.start);
         // SAFETY: the range is a read-only mapping of a file that was never written to, so it reads the same afterwards.
@@ -76,7 +76,7 @@ mod tests {
                     a000-b000 r-xp 00000000 00:00 0 \n";
         assert_eq!(super::unmodified_mappings(maps, 0x3000), [0x1000..0x2000, 0x2000..0x5000]);
         assert_eq!(super::unmodified_mappings(maps, 0xa100), [], "anonymous code would be lost");
-        super::release_startup_pages().unwrap();
+        super::release_code_pages().unwrap();
     }
 
     #[test]

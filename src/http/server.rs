@@ -101,7 +101,7 @@ async fn serve(
     // The daemon's start must not wait for this server, and a port that is taken is reported in the status. Without systemd the
     // notification fails, which is harmless.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
-    if let Err(why) = allocator::release_startup_pages() {
+    if let Err(why) = allocator::release_code_pages() {
         journal::report(Priority::Warning, format_args!("pgfo: {why:#}"));
     }
 

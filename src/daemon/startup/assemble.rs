@@ -68,9 +68,7 @@ pub(crate) async fn serve(
     // The notification fails without systemd, which is harmless.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     info!(logger, "running"; "version" => env!("CARGO_PKG_VERSION"), "control" => %control_path.display());
-    if let Err(why) = crate::allocator::release_startup_pages() {
-        warn!(logger, "could not release the memory that was needed only at the start"; "why" => format!("{why:#}"));
-    }
+    actix::spawn(background::release_unused_code(logger.clone()));
 
     let running = Running { parts: &parts, config: &config, keeper: &keeper, text: &text };
     let ended = running.until_stop_signal(&mut inputs.orders, &mut inputs.reloads, &logger).await?;

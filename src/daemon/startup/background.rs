@@ -2,8 +2,8 @@
 
 use super::parts::{EventSources, Parts, PostgresInputs};
 use crate::actors::{
-    PoolerDrivers, StorageWatch, Watchdog, beat, listen_to_peers, run_readiness_checks, spawn_vital,
-    watch_postmaster,
+    PoolerDrivers, StorageWatch, Watchdog, beat, listen_to_peers, run_readiness_checks, sleep_about,
+    spawn_vital, watch_postmaster,
 };
 use crate::config::Config;
 use crate::core::RejoinJob;
@@ -26,7 +26,9 @@ use crate::daemon::tasks::vip;
 use crate::events::Actor;
 use crate::events::rejoin::RejoinRequest;
 use crate::retention::Keeper;
+use slog::{Logger, warn};
 use std::rc::Rc;
+use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 /// Connects to the guard and watches the postmaster. A witness has neither.
@@ -225,6 +227,17 @@ pub(super) fn run_hooks(parts: &Parts, config: &Config, api: Daemon) {
         logger: parts.logger.clone(),
     };
     spawn_vital("hook runner", &parts.logger, hooks.run());
+}
+
+/// Unmaps the executable's pages regularly, because the start, a failover and each command use code that an idle daemon does not.
+pub(super) async fn release_unused_code(logger: Logger) {
+    const INTERVAL: Duration = Duration::from_secs(30);
+    loop {
+        if let Err(why) = crate::allocator::release_code_pages() {
+            return warn!(logger, "could not release the pages of unused code"; "why" => format!("{why:#}"));
+        }
+        sleep_about(INTERVAL).await;
+    }
 }
 
 /// Exits the process if an actor stops or hangs.
