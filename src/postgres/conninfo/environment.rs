@@ -74,7 +74,7 @@ impl Environment {
         }
     }
 
-    pub(crate) fn os_user(&self) -> &str {
+    pub fn os_user(&self) -> &str {
         &self.os_user
     }
 
