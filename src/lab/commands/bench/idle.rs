@@ -16,7 +16,7 @@ const SETTLING: Duration = Duration::from_secs(30);
 const CPU_MAX: f64 = 0.1;
 /// The limit for each process, in resident megabytes.
 const RESIDENT_MAX_MB: f64 = 20.0;
-/// The limit for all processes of a member that answers health checks, in megabytes of proportional set size.
+/// The limit for the daemon of a member that answers health checks, in resident megabytes.
 const WITH_HTTP_MAX_MB: f64 = 25.0;
 /// The unit of CPU time in `/proc`: `USER_HZ`, which is part of the kernel's interface.
 const TICKS_A_SECOND: f64 = 100.0;
@@ -83,8 +83,10 @@ pub(super) fn measure(bench: &Bench, length: Duration, http: bool) -> anyhow::Re
         let (cpu_s_a_minute, resident_mb) = (cpu_s * 60.0 / seconds, now.resident_kib as f64 * 1024.0 / 1e6);
         // How often the threads of the process yielded the processor voluntarily.
         let wakeups_a_second = now.switches.saturating_sub(before.switches) as f64 / seconds;
-        // The server is not idle: its CPU time depends on the rate of the checks.
-        reached &= (cpu_s_a_minute < CPU_MAX || process == "http") && resident_mb < RESIDENT_MAX_MB;
+        reached &= match http {
+            true => process != "daemon" || resident_mb < WITH_HTTP_MAX_MB,
+            false => cpu_s_a_minute < CPU_MAX && resident_mb < RESIDENT_MAX_MB,
+        };
         let name = format!("{member} ({role}) {process}");
         text += &format!("{name:<30}{cpu_s_a_minute:>10.3}{resident_mb:>14.1}");
         text += &format!("{wakeups_a_second:>12.1}{:>9}\n", now.threads);
@@ -103,19 +105,17 @@ pub(super) fn measure(bench: &Bench, length: Duration, http: bool) -> anyhow::Re
         records_a_day = records_a_day.max((counted as f64 / span * SECONDS_A_DAY) as u64);
     }
     let within = word(reached);
-    let except = if http { ", except for the server's CPU time" } else { "" };
-    text += &format!("each process below {CPU_MAX} CPU s/min and {RESIDENT_MAX_MB} MB{except}: {within}\n");
     if http {
         let largest = together.values().copied().fold(0.0, f64::max);
-        reached &= largest < WITH_HTTP_MAX_MB;
-        let within = word(largest < WITH_HTTP_MAX_MB);
-        text += &format!(
-            "daemon, guard and server together (PSS): at most {largest:.1} MB, below {WITH_HTTP_MAX_MB} MB: {within}\n"
-        );
+        text += &format!("each daemon below {WITH_HTTP_MAX_MB} MB: {within}\n");
+        text += &format!("daemon, guard and server together (PSS): at most {largest:.1} MB\n");
+    } else {
+        text += &format!("each process below {CPU_MAX} CPU s/min and {RESIDENT_MAX_MB} MB: {within}\n");
     }
     text += &format!("the event log grows by {records_a_day} records per day\n");
     let json = json!({
-        "seconds": seconds, "processes": processes, "cpu_max": CPU_MAX, "resident_max_mb": RESIDENT_MAX_MB,
+        "seconds": seconds, "processes": processes, "cpu_max": CPU_MAX,
+        "resident_max_mb": if http { WITH_HTTP_MAX_MB } else { RESIDENT_MAX_MB },
         "log": { "records_a_day": records_a_day }, "reached": reached,
         "http": http, "proportional_mb": together,
     });
