@@ -118,9 +118,10 @@ impl Config {
         Err(findings.into_errors())
     }
 
-    /// Returns the configuration of the first of two data members with these addresses. `rest` has further dotted keys.
-    #[cfg(test)]
-    pub(crate) fn example(own: &str, other: &str, rest: &str) -> Self {
+    /// Returns the configuration of the first of two data members with these addresses. `rest` has further dotted keys. It serves
+    /// the unit tests of this crate and of higher ones, and panics if the result is invalid.
+    #[doc(hidden)]
+    pub fn example(own: &str, other: &str, rest: &str) -> Self {
         let text = format!(
             "cluster.name = 'c'\nnode.name = 'a'\ntls = {{ ca = '/x', certificate = '/x', key = '/x' }}\n\
              postgres = {{ conninfo = 'host=/x', data_directory = '/x', bin_directory = '/x' }}\n\
