@@ -101,11 +101,13 @@ fn planned_work_pages_no_operator_but_faults_do() {
     run(one, &["resume"]);
 
     // Only the checks of a refresh find this obstacle, and nothing here runs `pgfo status`.
-    support::leave_target(three, "");
-    three.restart_postgres().unwrap();
-    await_check(cluster, one, 1, "node3 cannot be promoted");
-    three.kill_node().unwrap();
-    await_check(cluster, one, 2, "1 of 3 voters could vote, and 2 are needed");
+    let primary = cluster.wait_primary(Some("node2"), within(30)).unwrap();
+    let standby = if primary.name() == "node1" { three } else { one };
+    support::wait_followed(cluster, primary, &[standby.name()], within(30));
+    support::restart_with_target(cluster, primary, standby);
+    await_check(cluster, primary, 1, &format!("{} cannot be promoted", standby.name()));
+    standby.kill_node().unwrap();
+    await_check(cluster, primary, 2, "1 of 3 voters could vote, and 2 are needed");
     support::finish(cluster);
 }
 

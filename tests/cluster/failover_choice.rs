@@ -6,7 +6,7 @@ use pgfo::lab::testbed::{Builder, Cluster};
 use std::process::Command;
 use support::log_messages::{Reason, wait_said};
 use support::{
-    await_said, finish, healthy, leave_target, member_status, receive_lsn, wait_followed, wait_member,
+    await_said, finish, healthy, member_status, receive_lsn, restart_with_target, wait_followed, wait_member,
     wait_received, within,
 };
 
@@ -102,18 +102,7 @@ fn a_standby_that_stops_at_a_recovery_target_is_not_promoted() {
     let cluster = healthy(node3_preferred());
     let (primary, stuck) = (cluster.node("node1"), cluster.node("node3"));
     let mark = stuck.log_mark();
-    // The standby must reach a consistent state before it stops at a commit.
-    primary.query("CHECKPOINT").unwrap();
-    let written = primary.query_one("SELECT pg_current_wal_flush_lsn()").unwrap();
-    let replayed = cluster.wait_until("the checkpoint to be replayed", within(10), || {
-        match stuck.query_one(&format!("SELECT pg_last_wal_replay_lsn() >= '{written}'")) {
-            Ok(yes) if yes == "t" => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
-    });
-    replayed.unwrap();
-    leave_target(stuck, "");
-    stuck.restart_postgres().unwrap();
+    restart_with_target(&cluster, primary, stuck);
     primary.query("CREATE TABLE kept AS SELECT generate_series(1, 1000) AS id").unwrap();
     for standby in ["node2", "node3"] {
         wait_received(&cluster, primary, cluster.node(standby));

@@ -236,6 +236,22 @@ pub(crate) fn leave_target(node: &Node, more: &str) {
     writeln!(file, "recovery_target_time = '2024-01-01 00:00:00+00'\n{more}").unwrap();
 }
 
+/// Restarts a standby with a recovery target, at which it stops replaying with the next commit.
+pub(crate) fn restart_with_target(cluster: &Cluster, primary: &Node, standby: &Node) {
+    // The standby must reach a consistent state before it stops at a commit.
+    primary.query("CHECKPOINT").unwrap();
+    let written = primary.query_one("SELECT pg_current_wal_flush_lsn()").unwrap();
+    let replayed = cluster.wait_until("the checkpoint to be replayed", within(10), || {
+        match standby.query_one(&format!("SELECT pg_last_wal_replay_lsn() >= '{written}'")) {
+            Ok(yes) if yes == "t" => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    replayed.unwrap();
+    leave_target(standby, "");
+    standby.restart_postgres().unwrap();
+}
+
 /// Rebuilds `node` as a standby of `primary` from a new base backup. Does nothing if `node` is that primary: a killed primary
 /// that restarts with all WAL may win the election itself.
 pub(crate) fn rebuild(node: &Node, primary: &Node) {
