@@ -30,7 +30,12 @@ fn a_subscriber_that_missed_the_end_of_a_pause_does_not_pass_beside_the_successo
         Fault::SwitchOver { at: B, to: Some(B), drain_ms: 1_000 },
     ];
     for ending in endings {
-        let faults = vec![(15_000, Fault::StopDaemon { member: A, for_ms: 5_000 }), (30_000, ending.clone())];
+        let mut faults =
+            vec![(15_000, Fault::StopDaemon { member: A, for_ms: 5_000 }), (30_000, ending.clone())];
+        // A simulated checkpoint sometimes fails, which cancels the switchover.
+        if matches!(ending, Fault::SwitchOver { .. }) {
+            faults.extend([45_000, 60_000].map(|at_ms| (at_ms, ending.clone())));
+        }
         play(&scenario(three(), faults), |outcome, _| assert_eq!(outcome.promotions, 1, "{ending:?}"));
     }
 }
