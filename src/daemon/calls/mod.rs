@@ -51,6 +51,11 @@ struct Shared {
 }
 
 impl Calls {
+    /// Drops all handlers. Some of them hold this handle, so nothing that a handler holds would be dropped otherwise.
+    pub(crate) fn close(&self) {
+        drop(self.0.handlers.take());
+    }
+
     pub(crate) fn new(me: MemberId, peers: PeerHandle<Envelope>) -> Self {
         Self(Rc::new(Shared {
             me,

@@ -73,6 +73,8 @@ pub(crate) async fn serve(
     let running = Running { parts: &parts, config: &config, keeper: &keeper, text: &text };
     let ended = running.until_stop_signal(&mut inputs.orders, &mut inputs.reloads, &logger).await?;
     stop_keeper(&parts, keeper).await?;
+    // Handlers hold the event log, which flushes its last records only when it is dropped.
+    parts.calls.close();
     // A restart in the same process is over before a subscriber could use the file.
     if let Some(role) = parts.publisher.last_role().filter(|_| !matches!(ended, Ended::ToRestart))
         && let Err(why) = last_role::save(&config.node.run_directory, role)
