@@ -140,6 +140,17 @@ ruled! {
     SurvivorBesideQuorum, "O1", "A member continues alone although it reaches a quorum.";
     FormerDataCounts, "O2", "Data from before the history was replaced counts as the cluster's.";
     ChangedDataLeads, "O3", "A primary whose data changed during a pause remains the primary after the pause.";
+    WitnessIgnoresSyncState, "Q2", "A witness accepts a synchronous state without remembering it.";
+    PromotesBeforeRecord, "Q2", "A winner is promoted before a synchronous state of its term is in force.";
+    SyncStateAcceptedAfterVote, "Q2", "A voter accepts a synchronous state although it voted for another member in a later term.";
+    NewLogLacksSyncState, "Q2", "A new log is registered before it has the newest synchronous state.";
+    OnePositionTooFew, "Q3", "A candidate needs the position of one standby less than the synchronous state requires.";
+    UnfrozenPositionProves, "Q3", "A standby that has not frozen proves a candidate complete with the position of its last probe.";
+    FloorIgnored, "Q3", "A candidate may lack WAL that the last winner had when it was promoted.";
+    SettingBeforeRecord, "Q4", "The primary weakens synchronous_standby_names before the weaker state is in force.";
+    EarlierCommitsNotAwaited, "Q4", "The primary records a stronger state before the standbys have the earlier commits.";
+    GoneBackCounts, "Q5", "The position of data that may have gone back proves a candidate complete.";
+    PauseKeepsSyncState, "Q6", "A pause begins while the synchronous state still relies on the standbys.";
 }
 
 /// Whether this build includes the planted bugs.

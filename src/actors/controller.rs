@@ -489,6 +489,7 @@ impl Handler<Perform> for PostgresController {
             Effect::CatchUp { term, from, until } => {
                 self.begin(async move { tools.catch_up(term, from, until).await });
             }
+            Effect::Synchronize(_) => {}
             Effect::Repoint { upstream } => self.repoint(upstream),
             Effect::Fence { why } => self.fence(why),
             Effect::PrepareSwitchover { drain } => {
@@ -497,6 +498,7 @@ impl Handler<Perform> for PostgresController {
             Effect::Restart { postmaster_started } => {
                 self.begin(async move { tools.restart(postmaster_started).await });
             }
+            Effect::WalStore(_) => {}
             Effect::SwitchOver { until } => self.begin(async move { tools.switch_over(until).await }),
             Effect::Start { unit } => {
                 let held = self.postmaster.clone();

@@ -5,7 +5,7 @@
 //! see.
 
 use super::{MemberView, Quorum};
-use crate::events::{CandidacyKind, Decision, Term};
+use crate::events::{CandidacyKind, Decision, SyncDecision, Term};
 use crate::prelude::*;
 use core::fmt::Arguments;
 
@@ -70,6 +70,11 @@ pub fn assert_allowed(view: &MemberView, decision: &Decision) -> Result<(), Forb
         Decision::PrimaryAnnounced(a) => {
             let second = view.winners.history.iter().any(|w| w.term == a.term && w.primary != view.me());
             rule(!second, "S1", format_args!("a second winner of term {}", a.term))
+        }
+        Decision::QuorumCommit(SyncDecision::Proposed { state, .. }) => {
+            let known = view.quorum_commit.state.as_ref();
+            let is_new = known.is_none_or(|known| known.version != state.version || known == state);
+            rule(is_new, "Q2", format_args!("two synchronous states have the same version"))
         }
         _ => Ok(()),
     }

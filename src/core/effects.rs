@@ -8,7 +8,7 @@ use crate::core::{BootNanos, Nanos, Plant, planted};
 use crate::events::loss::DiscardVerdict;
 use crate::events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, ListedRoster, Lsn, MemberId, Message,
-    Observation, Record, Settings, Term, rejoin,
+    Observation, Record, Settings, SyncDecision, SyncMessage, SyncOrder, Term, rejoin,
 };
 use crate::prelude::*;
 use alloc::sync::Arc;
@@ -105,6 +105,22 @@ pub enum Effect {
     Repoint {
         upstream: MemberId,
     },
+    /// Change or check `synchronous_standby_names`, and report the outcome within the freeze timeout. Orders are performed one at
+    /// a time and in order, but beside all other operations (Q4).
+    Synchronize(SyncOrder),
+    /// Control the WAL store of this witness (Q9).
+    WalStore(WalStoreOrder),
+}
+
+/// An order for the WAL store. A new process receives nothing until it is ordered to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WalStoreOrder {
+    /// Receive WAL from this winner, for as long as it is a primary on the announced timeline.
+    Receive(Announcement),
+    /// Stop receiving and confirming WAL, and then report the end of the stored WAL for this term.
+    Stop { term: Term },
+    /// Stop receiving, and remove the stored WAL.
+    Discard,
 }
 
 /// A job for the actor that runs `pgfo rejoin`. The core orders one job at a time.
@@ -184,6 +200,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::RejoinEnded(_)
         | Observation::PoolerReported(_)
         | Observation::HookCompleted(_)
+        | Observation::QuorumCommit(_)
         | Observation::MembersKept(_)
         | Observation::RestartNoticed(_)
         | Observation::RefusedAsDuplicate { .. }
@@ -194,6 +211,18 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
 fn decision_urgency(decision: &Decision) -> Urgency {
     match decision {
         Decision::VoteGranted { .. } if planted(Plant::VoteUnflushed) => Urgency::Overtakes,
+        Decision::QuorumCommit(decision) => match decision {
+            SyncDecision::Proposed { .. } | SyncDecision::Adopted(_) | SyncDecision::Accepted { .. } => {
+                Urgency::Durable
+            }
+            SyncDecision::Shared { .. }
+            | SyncDecision::Ordered(_)
+            | SyncDecision::PositionReported { .. }
+            | SyncDecision::Proven(_)
+            | SyncDecision::Excluded { .. }
+            | SyncDecision::ReceivingOrdered(_)
+            | SyncDecision::DiscardOrdered => Urgency::InOrder,
+        },
         Decision::LeaseGranted { first: false, .. }
         | Decision::LeaseRefused { .. }
         | Decision::LeaseRequested(_)
@@ -339,6 +368,33 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         Decision::FreezePromised { term, .. } if settings.has_postgres() => {
             out.push(Effect::Freeze { term: *term });
         }
+        Decision::FreezePromised { term, .. } if settings.keeps_wal() => {
+            out.push(Effect::WalStore(WalStoreOrder::Stop { term: *term }));
+        }
+        Decision::QuorumCommit(decision) => match decision {
+            SyncDecision::Proposed { state, roster_number } => {
+                let proposal =
+                    SyncMessage::Proposed { state: Arc::clone(state), roster_number: *roster_number };
+                everybody(Message::QuorumCommit(proposal), out);
+            }
+            SyncDecision::Accepted { to, version } => {
+                unless_me(*to, Message::QuorumCommit(SyncMessage::Accepted(*version)), out);
+            }
+            SyncDecision::Shared { to, state } => {
+                unless_me(*to, Message::QuorumCommit(SyncMessage::Shared(Arc::clone(state))), out);
+            }
+            SyncDecision::PositionReported { to, term, nonce, position } => {
+                let report =
+                    SyncMessage::PositionReported { term: *term, nonce: *nonce, position: *position };
+                unless_me(*to, Message::QuorumCommit(report), out);
+            }
+            SyncDecision::Ordered(order) => out.push(Effect::Synchronize(order.clone())),
+            SyncDecision::ReceivingOrdered(winner) => {
+                out.push(Effect::WalStore(WalStoreOrder::Receive(*winner)))
+            }
+            SyncDecision::DiscardOrdered => out.push(Effect::WalStore(WalStoreOrder::Discard)),
+            SyncDecision::Adopted(_) | SyncDecision::Proven(_) | SyncDecision::Excluded { .. } => {}
+        },
         Decision::FreezeReported { to, nonce, term, position, electable } => unless_me(
             *to,
             Message::FreezeReported {

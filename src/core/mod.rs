@@ -24,7 +24,7 @@ mod witness;
 pub use crate::planted::Planting;
 pub use crate::planted::{PLANTS_BUILT_IN, Plant, planted};
 pub use assertions::{Forbidden, assert_allowed};
-pub use effects::{Effect, RejoinJob, Urgency, effects, is_sweep, urgency};
+pub use effects::{Effect, RejoinJob, Urgency, WalStoreOrder, effects, is_sweep, urgency};
 pub use escalation_tracker::EscalationTracker;
 pub use pgfo_replay::{BootNanos, Nanos};
 pub use promoter::{Promoter, precedes};
@@ -37,8 +37,8 @@ pub use supervision::{DEADLINE_AGAIN, Remedy, RestartBudget, catch_panics, remed
 pub(crate) use supervision::{freeze_overdue, report_overdue};
 pub use view::{
     Adoption, Freeze, Health, Leadership, Lease, Local, LocalData, LocalInstance, MemberView, Membership,
-    Pauses, Peer, PrimaryStatus, Promise, RESTART_WAIT, RoleFailures, TAKEOVER_GAP_MAX, Unserved, Vote,
-    Voting, Winners,
+    Pauses, Peer, PrimaryStatus, Promise, QuorumCommit, RESTART_WAIT, RoleFailures, TAKEOVER_GAP_MAX,
+    Unserved, Vote, Voting, Winners,
 };
 pub use voter::Voter;
 pub use watch::Watch;

@@ -21,6 +21,7 @@ mod pauses;
 mod preference;
 mod primary_status;
 mod projection;
+mod quorum_commit;
 mod requests;
 mod serving;
 mod standing;
@@ -46,6 +47,7 @@ pub use membership::Membership;
 pub use pauses::Pauses;
 use pgfo_replay::{Seq, WallNanos};
 pub use primary_status::PrimaryStatus;
+pub use quorum_commit::QuorumCommit;
 use serde::{Deserialize, Serialize};
 pub use serving::Unserved;
 pub(crate) use switchover::{BegunSwitchover, RefusedSwitchover, Stop};
@@ -136,6 +138,7 @@ pub struct MemberView {
     pub pauses: Pauses,
     pub instance: LocalInstance,
     pub data: LocalData,
+    pub quorum_commit: QuorumCommit,
 }
 
 impl MemberView {
@@ -161,6 +164,7 @@ impl MemberView {
             pauses: Pauses::default(),
             instance: LocalInstance::default(),
             data: LocalData::default(),
+            quorum_commit: QuorumCommit::default(),
         }
     }
 

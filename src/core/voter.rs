@@ -7,12 +7,13 @@ mod grants;
 mod isolation;
 mod pause;
 mod projection;
+mod quorum_commit;
 mod rosters;
 
 use crate::core::{BootNanos, MemberView, Plant, ViewRole, freeze_overdue, planted, report_overdue};
 use crate::events::{
     CandidacyKind, Deadline, Decision, Event, GuardReport, LogFound, MemberId, Message, Observation,
-    OperatorRequest, Position, Record, Settings, Term, Verdict, VoteAsk,
+    OperatorRequest, Position, Record, Settings, SyncDecision, SyncObservation, Term, Verdict, VoteAsk,
 };
 use crate::prelude::*;
 use isolation::Isolation;
@@ -125,6 +126,7 @@ impl Voter {
                 self.end_pause_of_released(from, *term, out);
                 self.freeze_after_all(out);
             }
+            Message::QuorumCommit(message) => self.hear_sync(from, message, out),
             Message::CandidacyEnded { .. } => self.freeze_after_all(out),
             Message::Heartbeat(h) => {
                 self.detect_rollback(from, h, out);
@@ -269,7 +271,18 @@ impl Machine for Voter {
             Event::Observed(Observation::MessageReceived { from, message, .. }) => {
                 self.hear(*from, message, out)
             }
-            Event::Observed(Observation::FreezeCompleted { term, .. }) => self.after_freeze(*term, out),
+            Event::Observed(Observation::FreezeCompleted { term, .. }) => {
+                self.report_sync_position(*term, out);
+                self.after_freeze(*term, out);
+            }
+            Event::Observed(Observation::QuorumCommit(SyncObservation::WalStoreChanged(store))) => {
+                if let Some(term) = store.stopped_for {
+                    self.report_sync_position(term, out);
+                }
+            }
+            Event::Decided(Decision::QuorumCommit(SyncDecision::Proposed { state, roster_number })) => {
+                self.accept_sync_state(me, state, *roster_number, out);
+            }
             // Requests from this member's own promoter are handled like those of any other member.
             Event::Decided(Decision::LeaseRequested(ask)) => self.grant_or_refuse(me, ask, false, out),
             Event::Decided(Decision::RenewalRequested(ask)) => self.grant_or_refuse(me, ask, true, out),

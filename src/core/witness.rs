@@ -4,9 +4,9 @@
 use crate::core::{BootNanos, MemberView, Nanos, ViewRole, earlier_forwarding};
 use crate::events::loss::{Count, LostCommits};
 use crate::events::{
-    Announcement, Deadline, Decision, Event, FlushedMark, Heartbeat, HeartbeatExtensions, MemberId, Message,
-    NoSwitchover, Observation, OperatorRequest, PreVoteResponse, Record, RequestEnvelope, RequestId,
-    RequestRefusal, Settings, Verdict,
+    Announcement, Capability, Deadline, Decision, Event, FlushedMark, Heartbeat, HeartbeatExtensions,
+    MemberId, Message, NoSwitchover, Observation, OperatorRequest, PreVoteResponse, Record, RequestEnvelope,
+    RequestId, RequestRefusal, Settings, SyncDecision, Verdict,
 };
 use crate::prelude::*;
 use alloc::sync::Arc;
@@ -62,6 +62,7 @@ impl Witness {
             lease_left,
             extensions: HeartbeatExtensions {
                 location_rank: view.location_rank(),
+                sync: view.sync_standing(),
                 ..HeartbeatExtensions::default()
             },
         })))
@@ -180,6 +181,13 @@ impl Witness {
                 to: from,
                 history: view.winners.history.clone(),
             }));
+        }
+        if let Some(state) = &view.quorum_commit.state
+            && h.extensions.sync.version < state.version
+            && !view.lacks(from, Capability::QuorumCommit)
+        {
+            let state = Arc::clone(state);
+            out.push(Event::Decided(Decision::QuorumCommit(SyncDecision::Shared { to: from, state })));
         }
         if h.roster_number < view.membership.roster.number {
             out.push(Event::Decided(match &view.membership.listed {

@@ -27,6 +27,8 @@ pub enum Capability {
     Requests = 8,
     /// Calls between daemons, which bypass the roles and the event log.
     Calls = 9,
+    /// Quorum commit (Q1 to Q9).
+    QuorumCommit = 10,
 }
 
 /// A set of capabilities. It may contain capabilities of later releases.
@@ -47,7 +49,8 @@ impl Capabilities {
         .with(Capability::ForcedAdoption)
         .with(Capability::DetailedReasons)
         .with(Capability::Requests)
-        .with(Capability::Calls);
+        .with(Capability::Calls)
+        .with(Capability::QuorumCommit);
 
     #[must_use]
     pub const fn with(self, capability: Capability) -> Self {

@@ -44,6 +44,8 @@ pub enum NoElection {
     NotAllBack { member: MemberId },
     /// The former primary is restarting, and the candidate lacks more than 16 MB of its WAL (E14).
     OldPrimaryRestarts { member: MemberId, lacking_bytes: u64 },
+    /// The candidate may lack an acknowledged commit that only these members have (Q3).
+    MayLackCommits { needed: Vec<MemberId> },
 }
 
 /// The values of one member that a candidate compared to rank the candidates (E5).
@@ -557,6 +559,7 @@ pub enum Decision {
         origin: MemberId,
         answer: RequestAnswer,
     },
+    QuorumCommit(super::SyncDecision),
 }
 
 impl Decision {

@@ -1,11 +1,12 @@
 //! The messages between members. These types are part of the log's format, so new variants must be added at the end.
 
-use super::extension::extensible;
+use super::extension::{FirstField, extensible, next};
 use super::facts::{
     Ability, Announcement, FlushedMark, LeaseAsk, ListedRoster, MemberList, NoSwitchover, PauseId,
     PauseRequest, PlannedPause, Position, Refusal, Roster, Switchover, Unelectable, Verdict, WentOn,
 };
 use super::loss::LostCommits;
+use super::quorum_commit::{SyncMessage, SyncStanding, SyncVersion};
 use super::readiness::Readiness;
 use super::rejoin;
 use super::request::{RequestAnswer, RequestEnvelope, RequestId};
@@ -69,6 +70,8 @@ crate::extensions! {
     pub struct HeartbeatExtensions {
         /// The rank of the sender's location (E5). It also applies to the sender's responses during an election.
         1 => location_rank: u32,
+        /// The sender's part in quorum commit.
+        2 => sync: SyncStanding,
     }
 }
 
@@ -136,6 +139,41 @@ pub enum CandidacyKind {
     OperatorConfirmed,
     /// The operator declared the candidate's data to be the cluster's (O1, O2).
     NewHistory,
+    // The next number marks a vote request with extensions, so a new kind needs a placeholder before it.
+}
+
+/// A [`CandidacyKind`], or the marker of the extended format.
+#[derive(Serialize, Deserialize)]
+enum KindOrMarker {
+    Failover,
+    Incumbent,
+    FirstAdoption,
+    OperatorAdoption,
+    OperatorConfirmed,
+    NewHistory,
+    Marker,
+}
+
+impl FirstField for CandidacyKind {
+    fn marker() -> impl Serialize {
+        KindOrMarker::Marker
+    }
+
+    fn is_marker(&self) -> bool {
+        false
+    }
+
+    fn read<'de, A: serde::de::SeqAccess<'de>>(fields: &mut A) -> Result<Option<Self>, A::Error> {
+        Ok(match next::<KindOrMarker, A>(fields)? {
+            KindOrMarker::Failover => Some(Self::Failover),
+            KindOrMarker::Incumbent => Some(Self::Incumbent),
+            KindOrMarker::FirstAdoption => Some(Self::FirstAdoption),
+            KindOrMarker::OperatorAdoption => Some(Self::OperatorAdoption),
+            KindOrMarker::OperatorConfirmed => Some(Self::OperatorConfirmed),
+            KindOrMarker::NewHistory => Some(Self::NewHistory),
+            KindOrMarker::Marker => None,
+        })
+    }
 }
 
 impl CandidacyKind {
@@ -147,6 +185,7 @@ impl CandidacyKind {
 
 /// A candidate's request for a vote.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct VoteAsk {
     pub kind: CandidacyKind,
     /// The term, number, duration, sending time and process. A vote is also a lease grant (E8).
@@ -158,6 +197,20 @@ pub struct VoteAsk {
     pub roster: Option<Roster>,
     /// Asks the voter to accept a loss, because a better placed member cannot be elected and its WAL cannot be fetched (E7).
     pub accepts_loss: bool,
+    #[serde(default, skip_serializing_if = "VoteExtensions::is_empty")]
+    pub extensions: VoteExtensions,
+}
+
+extensible!(VoteAsk { kind: CandidacyKind, ask, position, system_id, roster, accepts_loss });
+
+crate::extensions! {
+    /// The fields of a vote request that were added after release 0.2.
+    pub struct VoteExtensions {
+        /// The newest synchronous state that the candidate knows (Q3).
+        1 => sync_version: SyncVersion,
+        /// The operator named the candidate, and accepts the loss of acknowledged commits.
+        2 => accepts_data_loss: bool,
+    }
 }
 
 /// A message between members. Large, rare variants are boxed, because a message is moved several times and most messages are
@@ -335,4 +388,5 @@ pub enum Message {
         id: RequestId,
         answer: RequestAnswer,
     },
+    QuorumCommit(SyncMessage),
 }

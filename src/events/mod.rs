@@ -12,6 +12,7 @@ mod observation;
 mod older;
 mod older_encodings;
 mod preference;
+mod quorum_commit;
 mod readiness;
 pub mod rejoin;
 mod request;
@@ -24,10 +25,15 @@ pub use hook::{HookEnd, HookRun};
 pub use ids::{BootId, Incarnation, Lsn, LsnParseError, MemberId, SystemId, Term, Timeline};
 pub use message::{
     CandidacyKind, Heartbeat, HeartbeatExtensions, Message, PostgresState, PreVoteResponse, VoteAsk,
+    VoteExtensions,
 };
 pub use observation::{Deadline, GuardReport, LogFound, Observation, ProcessStart};
 pub use older::for_peer;
 pub use preference::Preference;
+pub use quorum_commit::{
+    SyncDecision, SyncMessage, SyncObservation, SyncObstacle, SyncOrder, SyncPolicy, SyncProof, SyncReport,
+    SyncRule, SyncSender, SyncStanding, SyncState, SyncVersion, WalStoreReport,
+};
 pub use readiness::{Readiness, ReadinessFinding, printable};
 pub use request::{Addressee, OperatorRequest, RequestAnswer, RequestEnvelope, RequestId, RequestRefusal};
 pub use settings::{Fencing, MemberSettings, Settings, SettingsExtensions};

@@ -304,4 +304,5 @@ pub enum Observation {
     },
     /// A command in `[hooks]` ended. No decision depends on it.
     HookCompleted(Arc<super::HookRun>),
+    QuorumCommit(super::SyncObservation),
 }

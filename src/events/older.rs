@@ -5,7 +5,9 @@
 
 use super::capabilities::{Capabilities, Capability};
 use super::facts::{Ability, Refusal, Unelectable, Verdict};
-use super::message::{CandidacyKind, Heartbeat, HeartbeatExtensions, Message, PreVoteResponse, VoteAsk};
+use super::message::{
+    CandidacyKind, Heartbeat, HeartbeatExtensions, Message, PreVoteResponse, VoteAsk, VoteExtensions,
+};
 use super::older_encodings::pack_priority;
 use super::preference::Preference;
 use super::request::{OperatorRequest, RequestEnvelope};
@@ -36,7 +38,12 @@ pub fn for_peer(message: Message, to: Capabilities, location_rank: u32) -> Optio
         }
         Message::VoteRequested(ask) => {
             let kind = of_kind(ask.kind, to)?;
-            Message::VoteRequested(Box::new(VoteAsk { kind, ..*ask }))
+            let extensions = if to.has(Capability::QuorumCommit) {
+                ask.extensions.clone()
+            } else {
+                VoteExtensions::default()
+            };
+            Message::VoteRequested(Box::new(VoteAsk { kind, extensions, ..*ask }))
         }
         added @ (Message::ReadinessChecked(_)
         | Message::SwitchoverRequested { .. }
@@ -61,6 +68,8 @@ pub fn for_peer(message: Message, to: Capabilities, location_rank: u32) -> Optio
         added @ Message::Losses(_) => requiring(Capability::LostCommits, added)?,
         // A primary of an earlier release raises the number of its proposal one at a time.
         added @ Message::RosterNumberTaken(_) => requiring(Capability::RosterNumbers, added)?,
+        // Quorum commit is not switched on while a voter lacks this capability.
+        added @ Message::QuorumCommit(_) => requiring(Capability::QuorumCommit, added)?,
         Message::Request(request) if !to.has(Capability::Requests) => {
             for_peer(of_request(&request)?, to, location_rank)?
         }
@@ -112,6 +121,8 @@ fn of_request(request: &RequestEnvelope) -> Option<Message> {
         OperatorRequest::Stop
         | OperatorRequest::AcknowledgeLosses(_)
         | OperatorRequest::OthersAreGone { .. }
+        | OperatorRequest::AdoptWithLoss { .. }
+        | OperatorRequest::ExcludeFromSync { .. }
         | OperatorRequest::ReplaceHistory => return None,
     })
 }
@@ -231,6 +242,8 @@ fn of_refusal(why: Refusal, to: Capabilities) -> Refusal {
         {
             why
         }
+        Refusal::SyncStateNewer | Refusal::MayLackCommits if to.has(Capability::QuorumCommit) => why,
+        Refusal::SyncStateNewer | Refusal::MayLackCommits => Refusal::NotRegistered,
         Refusal::PostgresNotShown { member } => Refusal::PostgresUnknown { member },
         Refusal::MoreWalElsewhere { .. } => Refusal::CatchingUp,
         Refusal::CandidateBeingRemoved => Refusal::NotRegistered,

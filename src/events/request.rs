@@ -72,6 +72,11 @@ pub enum OperatorRequest {
     },
     /// Make this member the primary, and its data the cluster's (O2).
     ReplaceHistory,
+    /// Like [`Self::Adopt`], or like [`Self::AdoptConfirmed`] if `confirmed` is set. The operator also accepts the loss of
+    /// acknowledged commits (Q3).
+    AdoptWithLoss { member: MemberId, confirmed: bool },
+    /// Keep commits from waiting for this member for this long. A length of 0 ends the exclusion (Q7).
+    ExcludeFromSync { member: MemberId, lasts: Nanos },
 }
 
 /// The member that performs a command.
@@ -89,10 +94,12 @@ impl OperatorRequest {
         match self {
             Self::Adopt { member }
             | Self::AdoptConfirmed { member }
+            | Self::AdoptWithLoss { member, .. }
             | Self::Restart { member, .. }
             | Self::Rejoin { member, .. } => Addressee::Member(*member),
             Self::SwitchOver { .. }
             | Self::Pause(_)
+            | Self::ExcludeFromSync { .. }
             | Self::Resume { confirmed: false }
             | Self::ChangeMembers(_) => Addressee::Primary,
             Self::Stop
@@ -153,4 +160,8 @@ pub enum RequestRefusal {
     Switchover(NoSwitchover),
     Adoption(Refusal),
     ForcedAdoption(NoAdoption),
+    /// The policy is strict, and commits would wait without this member (Q7).
+    NeededForCommits {
+        member: MemberId,
+    },
 }

@@ -2,6 +2,7 @@
 
 use super::extension::extensible;
 use super::older_encodings::strip_shadow_suffix;
+use super::quorum_commit::SyncPolicy;
 use crate::events::MemberId;
 use crate::prelude::*;
 use pgfo_replay::Nanos;
@@ -102,6 +103,12 @@ crate::extensions! {
         2 => locations: Vec<String>,
         /// The preferred locations for the next primary, best first (`failover.locations`).
         3 => preferred_locations: Vec<String>,
+        /// The replication mode that this member is configured for. The synchronous state has the mode in force.
+        4 => sync_policy: SyncPolicy,
+        /// Whether this witness has a WAL store (Q9).
+        5 => wal_store: bool,
+        /// Whether this member has the tag `nosync`.
+        6 => nosync: bool,
     }
 }
 
@@ -134,6 +141,11 @@ impl Settings {
     /// Returns whether this member has a PostgreSQL instance.
     pub fn has_postgres(&self) -> bool {
         self.my_member().is_some_and(|m| !m.witness)
+    }
+
+    /// Returns whether this member is a witness that keeps WAL (Q9).
+    pub fn keeps_wal(&self) -> bool {
+        self.extensions.wal_store && !self.has_postgres()
     }
 
     /// Returns a member's name, or a placeholder for a number outside the membership.

@@ -565,6 +565,7 @@ impl World {
             Effect::Restart { .. } => self.restart_cleanly(id),
             Effect::Rejoin(request) => self.rejoin(id, request.run),
             Effect::RunRejoinJob(job) => self.run_rejoin_job(id, job),
+            Effect::Synchronize(_) | Effect::WalStore(_) => {}
             Effect::Repoint { upstream } => self.repoint(id, upstream),
             Effect::AnswerRejoin { run, verdict } => self.obey_verdict(id, run, verdict),
             Effect::SwitchOver { until } => self.switch_over(id, until),

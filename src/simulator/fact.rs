@@ -141,6 +141,7 @@ pub(super) fn is_of_interest(decision: &Decision) -> bool {
             | Decision::RejoinOrdered(_)
             | Decision::AutomaticRejoinOrdered { .. }
             | Decision::RepointOrdered { .. }
+            | Decision::QuorumCommit(_)
             | Decision::OthersDeclaredGone { .. }
             | Decision::PauseConfirmed { .. }
             | Decision::PauseBegun(_)

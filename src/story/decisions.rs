@@ -400,6 +400,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Descrip
         Decision::RejoinCheckOrdered => standby::check_ordered(scene),
         Decision::AutomaticRejoinOrdered { .. } => rejoin::begun(scene),
         Decision::LossCountOrdered { .. } => standby::count_ordered(scene),
+        Decision::QuorumCommit(decision) => super::quorum_commit::decided(scene, decision),
         Decision::RepointOrdered { upstream, .. } => standby::repoint_ordered(scene, *upstream),
         Decision::RejoinReportSent(_) => rejoin::passed_on(scene),
         Decision::DiscardJudged { verdict, .. } => super::losses::judged(scene, *verdict),

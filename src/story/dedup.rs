@@ -5,7 +5,8 @@ use super::memory::{Noise, StoryMemory};
 use crate::events::rejoin::{News, RejoinReport};
 use crate::events::{
     Capabilities, Decision, Event, FollowOutcome, GuardReport, Heartbeat, MemberId, Message, NoElection,
-    Observation, PreVoteResponse, ProbeFailure, ProbeKind, ProbeReport, Record, Refusal, Unelectable,
+    Observation, PreVoteResponse, ProbeFailure, ProbeKind, ProbeReport, Record, Refusal, SyncMessage,
+    Unelectable,
 };
 use std::mem::discriminant;
 
@@ -64,6 +65,7 @@ fn observed(observation: &Observation, memory: &mut StoryMemory) -> Option<Noise
             GuardReport::Fenced { term } => if_repeated(memory.repeats("guard", LOCAL, (5, Some(*term)))),
             GuardReport::FenceBegun { .. } => None,
         },
+        Observation::QuorumCommit(observation) => super::quorum_commit::noise_observed(observation, memory),
         Observation::RejoinChecked(check) => if_repeated(memory.repeats("rejoin check", LOCAL, check)),
         Observation::RepointCompleted { upstream, outcome } => {
             if_repeated(memory.repeats("repoint outcome", LOCAL, (upstream, outcome)))
@@ -114,6 +116,7 @@ fn heard(from: MemberId, message: &Message, memory: &mut StoryMemory) -> Option<
         | Message::RosterAccepted { .. }
         | Message::RosterAgreed { .. }
         | Message::RosterNumberTaken(_)
+        | Message::QuorumCommit(SyncMessage::Proposed { .. } | SyncMessage::Shared(_))
         | Message::MembersProposed(_)
         | Message::MembersAgreed { .. }
         | Message::MembersCommitted(_)
@@ -128,6 +131,7 @@ fn decided(decision: &Decision, memory: &mut StoryMemory) -> Option<Noise> {
     let mut repeats = |kind, member, what: &dyn HashKey| if_repeated(what.repeats(memory, kind, member));
     let no_member = MemberId(u8::MAX);
     match decision {
+        Decision::QuorumCommit(decision) => super::quorum_commit::noise_decided(decision, memory),
         Decision::MassageOrdered { .. } => Some(Noise::Probe),
         Decision::RejoinReportSent(_) | Decision::LossesShared { .. } | Decision::RejoinCheckOrdered => {
             Some(Noise::Step)
@@ -239,6 +243,9 @@ fn abandonment_key(why: &NoElection) -> impl std::hash::Hash + use<> {
         NoElection::NotFrozen => (5, None, Vec::new()),
         NoElection::OldPrimaryRestarts { member, .. } => {
             (9, Some((vec![*member], Vec::new(), Vec::new(), 0)), Vec::new())
+        }
+        NoElection::MayLackCommits { needed } => {
+            (10, Some((needed.clone(), Vec::new(), Vec::new(), 0)), Vec::new())
         }
         NoElection::NotAllBack { member } => {
             (8, Some((vec![*member], Vec::new(), Vec::new(), 0)), Vec::new())

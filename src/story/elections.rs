@@ -147,6 +147,12 @@ pub(super) fn abandoned(scene: &Scene<'_>, term: Option<Term>, why: &NoElection)
              the election waits for that member for up to two lease durations",
             w.name(*member)
         ),
+        NoElection::MayLackCommits { needed } if needed.is_empty() => {
+            "it lacks WAL that the last primary had at its promotion".to_owned()
+        }
+        NoElection::MayLackCommits { needed } => {
+            format!("it may lack an acknowledged commit that is only on {}", w.names(needed))
+        }
         NoElection::OldPrimaryRestarts { member, lacking_bytes } => format!(
             "it lacks {} bytes of the WAL of {}, more than 16 MB, and waits for that member's PostgreSQL to restart",
             super::grouped(*lacking_bytes),

@@ -155,6 +155,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, from: MemberId, message: &Messa
         Message::Request(request) => super::requests::received(scene, from, request),
         Message::RequestAnswered { id, answer } => super::requests::answered(scene, from, *id, answer),
         Message::RejoinReported(report) => rejoin::reported(peer, &report.news),
+        Message::QuorumCommit(message) => super::quorum_commit::heard(scene, from, message),
         Message::RosterNumberTaken(number) => {
             let text =
                 format!("{peer} has accepted list {number} already, so the proposal needs a higher number");

@@ -13,6 +13,7 @@ mod messages;
 mod observations;
 mod pause;
 mod poolers;
+mod quorum_commit;
 mod rejoin;
 mod requests;
 mod restart;
@@ -25,6 +26,7 @@ pub use adoption::no_adoption;
 pub use losses::{lost_commits, lost_transactions, protection};
 pub use memory::{Folded, StoryMemory};
 pub use pause::{moment, planned};
+pub use quorum_commit::{sync_obstacle, sync_proof, sync_rule, sync_state};
 pub use rejoin::{rejoin_plan, rejoin_progress, rejoin_step};
 pub use requests::request_refusal;
 pub use settings::describe_settings_changes;
@@ -168,6 +170,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::StandbyConfigured(_)
         | Observation::RejoinChecked(_)
         | Observation::RepointCompleted { .. }
+        | Observation::QuorumCommit(_)
         | Observation::DivergenceMeasured { .. }
         | Observation::RejoinEnded(_)
         | Observation::RejoinReported(_)
@@ -229,6 +232,7 @@ fn heard_term(message: &Message) -> Option<Term> {
         | Message::RosterAccepted { .. }
         | Message::RosterAgreed { .. }
         | Message::RosterNumberTaken(_)
+        | Message::QuorumCommit(_)
         | Message::MembersRequestRelayed(_)
         | Message::MembersProposed(_)
         | Message::MembersAgreed { .. }
@@ -339,6 +343,7 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::ReadinessSent { .. }
         | Decision::RosterShared { .. }
         | Decision::RosterNumberTaken { .. }
+        | Decision::QuorumCommit(_)
         | Decision::MembersForwarded { .. }
         | Decision::MembersProposed(_)
         | Decision::MembersAccepted { .. }

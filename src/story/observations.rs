@@ -241,6 +241,13 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
             standby::rejoin_completed(scene, *succeeded)
         }
         Observation::LossCountCompleted { succeeded, .. } => standby::count_completed(scene, *succeeded),
+        Observation::QuorumCommit(observation) => super::quorum_commit::observed(scene, observation),
+        Observation::OperatorRequested(OperatorRequest::AdoptWithLoss { member, .. }) => {
+            super::quorum_commit::adoption_with_loss(scene, *member)
+        }
+        Observation::OperatorRequested(OperatorRequest::ExcludeFromSync { member, lasts }) => {
+            super::quorum_commit::exclusion(scene, "the operator", *member, *lasts)
+        }
         Observation::RepointCompleted { upstream, outcome } => standby::repointed(scene, *upstream, outcome),
         Observation::DivergenceMeasured { found, .. } => super::losses::measured(scene, found),
         Observation::OperatorRequested(OperatorRequest::AcknowledgeLosses(losses)) => {

@@ -3,7 +3,7 @@
 use super::adoption::no_adoption;
 use super::switchover::no_switchover;
 use super::wording::refusal;
-use super::{Description, Level, Scene, description, membership, pause, rejoin, switchover};
+use super::{Description, Level, Scene, description, membership, pause, quorum_commit, rejoin, switchover};
 use crate::events::{
     MemberId, OperatorRequest, RequestAnswer, RequestEnvelope, RequestId, RequestRefusal, Settings,
 };
@@ -26,6 +26,12 @@ pub fn request_refusal(settings: &Settings, by: MemberId, why: &RequestRefusal) 
         }
         RequestRefusal::TooFewVoters => format!("{name} reaches too few of the members that would vote"),
         RequestRefusal::DataChanged => format!("the data of {name} was replaced during the pause"),
+        RequestRefusal::NeededForCommits { member } => {
+            format!(
+                "commits would wait without {}, because replication.policy is strict",
+                settings.name(*member)
+            )
+        }
         RequestRefusal::Switchover(why) => no_switchover(settings, why),
         RequestRefusal::Adoption(why) => refusal(settings, by, why),
         RequestRefusal::ForcedAdoption(why) => no_adoption(settings, *why),
@@ -54,6 +60,10 @@ pub(super) fn received(scene: &Scene<'_>, from: MemberId, request: &RequestEnvel
                 "make {me} the primary, with the confirmation that no process of the paused primary is left"
             ),
         ),
+        OperatorRequest::AdoptWithLoss { member, .. } => quorum_commit::adoption_with_loss(scene, *member),
+        OperatorRequest::ExcludeFromSync { member, lasts } => {
+            quorum_commit::exclusion(scene, "the operator", *member, *lasts)
+        }
         OperatorRequest::SwitchOver { to, .. } => switchover::asked(scene, *to, Some(from)),
         OperatorRequest::Pause(request) => pause::describe_request(scene, request, Some(from)),
         OperatorRequest::Resume { confirmed } => pause::resumed(scene, *confirmed, Some(from)),

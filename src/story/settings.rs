@@ -26,7 +26,16 @@ pub fn describe_settings_changes(old: &Settings, new: &Settings) -> Vec<String> 
         fencing,
         promote_timeout,
         follow_timeout,
-        extensions: SettingsExtensions { shadow: _, locations, preferred_locations, unknown: _ },
+        extensions:
+            SettingsExtensions {
+                shadow: _,
+                locations,
+                preferred_locations,
+                sync_policy,
+                wal_store,
+                nosync,
+                unknown: _,
+            },
     } = new;
     let mut changes = Changes(Vec::new());
     changes.add("cluster.name", &old.cluster_title(), &new.cluster_title());
@@ -61,7 +70,22 @@ pub fn describe_settings_changes(old: &Settings, new: &Settings) -> Vec<String> 
     }
     changes.add("escalation.attempts", &old.escalation_attempts, escalation_attempts);
     changes.add("fencing.mode", &fencing_word(old.fencing), &fencing_word(*fencing));
+    changes.add(
+        "replication",
+        &sync_policy_words(old.extensions.sync_policy),
+        &sync_policy_words(*sync_policy),
+    );
+    changes.add("wal_store", &old.extensions.wal_store, wal_store);
+    changes.add("node.tags.nosync", &old.extensions.nosync, nosync);
     changes.0
+}
+
+fn sync_policy_words(policy: crate::events::SyncPolicy) -> String {
+    match (policy.standbys, policy.strict) {
+        (0, _) => "asynchronous".to_owned(),
+        (standbys, true) => format!("quorum ({standbys}, strict)"),
+        (standbys, false) => format!("quorum ({standbys}, available)"),
+    }
 }
 
 struct Changes(Vec<String>);

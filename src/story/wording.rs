@@ -139,6 +139,8 @@ impl<'a> Words<'a> {
                     self.name(*member)
                 )
             }
+            Refusal::SyncStateNewer => format!("{who} knows a newer synchronous state than the candidate"),
+            Refusal::MayLackCommits => "the member that the operator named may lack an acknowledged commit".to_owned(),
             Refusal::CandidateBeingRemoved => "a pending membership change removes the candidate".to_owned(),
             Refusal::CatchingUp => format!("{who} ranks before the candidate and is still fetching missing WAL"),
             Refusal::Overtaken { term } => {

@@ -258,6 +258,7 @@ fn an_incumbent_gets_the_vote_of_who_sees_it_or_promised_it() {
             system_id: member_support::SYSTEM,
             roster: None,
             accepts_loss: false,
+            extensions: pgfo_core::events::VoteExtensions::default(),
         };
         voted(&c.hear(from, Message::VoteRequested(Box::new(request))))
     };

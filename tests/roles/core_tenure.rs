@@ -456,6 +456,7 @@ fn a_log_without_a_roster_votes_for_the_one_named_only_while_it_hears_all() {
                 system_id: SYSTEM,
                 roster: Some(roster(1)),
                 accepts_loss: false,
+                extensions: pgfo_core::events::VoteExtensions::default(),
             })),
         ))
     };

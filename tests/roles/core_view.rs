@@ -629,6 +629,7 @@ fn a_member_that_has_not_checked_votes_for_no_first_primary() {
             system_id: SYSTEM,
             roster: Some(roster(1)),
             accepts_loss: false,
+            extensions: pgfo_core::events::VoteExtensions::default(),
         };
         new_beside(checked, None).hear(A, Message::VoteRequested(Box::new(request)))
     };

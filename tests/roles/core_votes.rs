@@ -205,6 +205,7 @@ fn what_one_reason_waives_does_not_hide_the_next() {
             system_id: SYSTEM,
             roster: None,
             accepts_loss: false,
+            extensions: pgfo_core::events::VoteExtensions::default(),
         }))
     };
     let said = c.hear(A, by_name(1));

@@ -57,6 +57,8 @@ impl PostgresController {
             | Effect::Rejoin(_)
             | Effect::RunRejoinJob(_)
             | Effect::Repoint { .. }
+            | Effect::Synchronize(_)
+            | Effect::WalStore(_)
             | Effect::AnswerRejoin { .. }
             | Effect::PrepareSwitchover { .. }
             | Effect::SwitchOver { .. }

@@ -7,7 +7,7 @@ use super::{Promoter, decided};
 use crate::core::{BootNanos, Plant, planted};
 use crate::events::{
     CandidacyKind, Decision, Event, LeaseAsk, MemberId, NoElection, Position, Preference, Refusal, Roster,
-    Term, Unelectable, VoteAsk,
+    Term, Unelectable, VoteAsk, VoteExtensions,
 };
 use crate::prelude::*;
 use alloc::collections::BTreeMap;
@@ -82,7 +82,9 @@ impl Promoter {
         if let Some(why) = lagging {
             return self.abandon(Some(*term), NoElection::NotElectable(why), out);
         }
-        self.request_votes(*term, CandidacyKind::Failover, Some(own), None, out);
+        if self.prove_sync(*term, own, answers, over, out) {
+            self.request_votes(*term, CandidacyKind::Failover, Some(own), None, out);
+        }
     }
 
     /// E5: returns whether this member yields to a better placed member that reports being electable. It does not yield
@@ -148,6 +150,11 @@ impl Promoter {
             system_id,
             roster,
             accepts_loss: self.candidate.tries.accepts_loss || self.candidate.tries.accepts_unknown,
+            extensions: VoteExtensions {
+                sync_version: self.view.quorum_commit.version(),
+                accepts_data_loss: self.candidate.tries.accepts_data_loss && kind.is_by_name(),
+                ..VoteExtensions::default()
+            },
         };
         out.push(decided(Decision::VoteRequested(Box::new(ask))));
     }

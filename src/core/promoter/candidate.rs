@@ -90,6 +90,8 @@ pub(super) enum Phase {
 pub(super) struct Tries {
     /// The operator named this member, so it may run for election even in manual mode or with priority 0.
     pub(super) named: bool,
+    /// The operator named this member, and accepts the loss of acknowledged commits (Q3).
+    pub(super) accepts_data_loss: bool,
     /// No WAL could be fetched from a better placed member, so the next candidacy accepts a loss (E7).
     pub(super) accepts_loss: bool,
     /// A voter with an unknown timeline history has more bytes of WAL, which no member can stream, so the next candidacy
@@ -134,9 +136,14 @@ impl Candidate {
             self.hear_answer(view, from, message);
         }
         match view.request_in(observation).map(|request| request.command) {
-            Some(OperatorRequest::Adopt { member }) if member == view.me() => self.name_it(view, false),
+            Some(OperatorRequest::Adopt { member }) if member == view.me() => {
+                self.name_it(view, false, false)
+            }
+            Some(OperatorRequest::AdoptWithLoss { member, confirmed }) if member == view.me() => {
+                self.name_it(view, confirmed, true)
+            }
             Some(OperatorRequest::AdoptConfirmed { member }) if member == view.me() => {
-                self.name_it(view, true)
+                self.name_it(view, true, false)
             }
             _ => {}
         }
@@ -233,10 +240,11 @@ impl Candidate {
     }
 
     /// Records that the operator named this member. That applies only to the current election, not to one weeks later.
-    fn name_it(&mut self, view: &MemberView, confirmed: bool) {
+    fn name_it(&mut self, view: &MemberView, confirmed: bool, accepts_data_loss: bool) {
         if naming_forbidden(view, confirmed).is_some() {
             return;
         }
+        self.tries.accepts_data_loss = accepts_data_loss;
         self.tries.named = view.primary_status.verdict.is_down() || view.announced().is_none();
     }
 

@@ -5,7 +5,7 @@ use super::{Promoter, decided, guard_said};
 use crate::core::{BootNanos, Plant, Vote, planted};
 use crate::events::{
     CandidacyKind, Deadline, Decision, Event, GuardReport, MemberId, Message, NoElection, Observation,
-    Refusal, Term, Verdict,
+    Refusal, SyncMessage, Term, Verdict,
 };
 use crate::prelude::*;
 
@@ -45,7 +45,8 @@ impl Promoter {
             }
             Observation::MessageReceived { message, .. } => match message {
                 Message::PreVoteAnswered(_) => self.plan_when_answered(out),
-                Message::FreezeReported { .. } => self.ask_for_votes(out),
+                Message::FreezeReported { .. }
+                | Message::QuorumCommit(SyncMessage::PositionReported { .. }) => self.ask_for_votes(out),
                 Message::FreezeRefused { .. } => {
                     self.ask_for_votes(out);
                     self.lose(out);

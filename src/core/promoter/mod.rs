@@ -17,6 +17,7 @@ mod pause;
 mod prevote;
 mod projection;
 mod promotion;
+mod quorum_commit;
 mod rejoin;
 mod rejoin_turns;
 mod repoint;
@@ -28,6 +29,7 @@ mod shutdown;
 mod start;
 mod stored;
 mod switchover;
+mod sync_proof;
 
 use crate::core::{BootNanos, MemberView, Plant, ViewRole, planted};
 use crate::events::{
@@ -246,6 +248,8 @@ impl Machine for Promoter {
     }
 
     fn decide(&self, record: &Record, out: &mut Vec<Event>) {
+        // This comes first, so that its decision is folded before any decision that would lead to its next step.
+        self.decide_quorum_commit(&record.event, out);
         if self.is_inactive() {
             if matches!(record.event, Event::Observed(Observation::OperatorRequested(OperatorRequest::Stop)))
             {

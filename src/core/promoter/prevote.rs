@@ -145,6 +145,9 @@ impl Promoter {
         if let Some(why) = exact.and_then(|own| self.old_primary_restarts(own)) {
             return self.abandon(None, why, out);
         }
+        if let Some(needed) = self.view.sync_members_needed() {
+            return self.abandon(None, NoElection::MayLackCommits { needed }, out);
+        }
         if let Some(member) = self.not_back(answers) {
             return self.abandon(None, NoElection::NotAllBack { member }, out);
         }

@@ -104,6 +104,9 @@ impl Promoter {
                 self.candidate.tries.withheld,
             ),
         );
+        if self.candidate.tries.accepts_data_loss {
+            s.put("intent", true);
+        }
         s.put("tried", (self.candidate.tries.yields, self.candidate.tries.patience));
         s.maybe(
             "waited",

@@ -76,7 +76,18 @@ impl Promoter {
         // The operator's choice decides when the rules can elect no member, for example because the only member with the
         // newest timeline history is lost. A voter that sees the primary, or has a promise to it, still refuses.
         let view = &self.view;
-        if view.answer().is_some()
+        // Q3: a member that may lack an acknowledged commit needs an ordinary election, which compares the positions.
+        let needs_proof = view.binding_sync_state().is_some()
+            && !view.has_all_commits_as_primary()
+            && !self.candidate.tries.accepts_data_loss;
+        let has_no_election =
+            view.is_writable() || view.pauses.paused.is_some() || view.sync_members_needed().is_some();
+        if needs_proof && has_no_election {
+            out.push(decided(Decision::AdoptionRefused { why: Refusal::MayLackCommits }));
+            return Err(RequestRefusal::Adoption(Refusal::MayLackCommits));
+        }
+        if !needs_proof
+            && view.answer().is_some()
             && (view.is_writable() || view.announced().is_none() || view.primary_status.verdict.is_down())
         {
             self.open_candidacy(self.next_term(), kind, out);
@@ -169,7 +180,7 @@ impl Promoter {
         self.commit_first_roster(out);
         // E11: a process that has just started has not probed PostgreSQL yet. It may find a running primary, and an order to
         // promote would then report that primary's old fork as a new one.
-        let Some(answer) = self.view.answer() else { return };
+        let Some(answer) = self.view.answer().filter(|_| self.sync_allows_promotion(term)) else { return };
         if answer.in_recovery || self.view.leadership.promotion_ordered == Some(term) {
             return self.order_promotion(term, out);
         }

@@ -94,6 +94,8 @@ impl Repoint {
                 && p.timeline == Some(winner.lineage.timeline)
         });
         let usable = follows && !has_diverged(view, configured) && !self.is_in_cycle(view.me());
+        // Q7: a standby that commits wait for stays with the primary.
+        let usable = usable && !view.is_synchronous(view.me());
         (calm && unfrozen && fits).then_some(if usable { configured } else { winner.primary })
     }
 

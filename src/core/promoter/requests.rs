@@ -32,6 +32,17 @@ impl Promoter {
             OperatorRequest::AdoptConfirmed { .. } => {
                 self.adopt_by_name(CandidacyKind::OperatorConfirmed, out)
             }
+            OperatorRequest::AdoptWithLoss { confirmed, .. } => {
+                let kind = if *confirmed {
+                    CandidacyKind::OperatorConfirmed
+                } else {
+                    CandidacyKind::OperatorAdoption
+                };
+                self.adopt_by_name(kind, out)
+            }
+            OperatorRequest::ExcludeFromSync { member, lasts } => {
+                self.exclude_from_sync(*member, *lasts, out)
+            }
             OperatorRequest::SwitchOver { to, drain } => self.switch_over(request, *to, *drain, out),
             OperatorRequest::Pause(pause) => self.plan_pause(pause, request.resumed, now, out),
             OperatorRequest::Resume { confirmed } => match request.pause {

@@ -8,8 +8,8 @@
 use super::{Promoter, decided, heard};
 use crate::core::{BootNanos, MemberView, Nanos, Plant, Quorum, planted};
 use crate::events::{
-    Decision, Event, Incarnation, ListedRoster, MemberId, MemberList, Message, Observation, RequestAnswer,
-    RequestRefusal, Roster, Term,
+    Decision, Event, Heartbeat, Incarnation, ListedRoster, MemberId, MemberList, Message, Observation,
+    RequestAnswer, RequestRefusal, Roster, Term,
 };
 use crate::prelude::*;
 use alloc::collections::BTreeMap;
@@ -160,7 +160,8 @@ impl Promoter {
             return propose(self.next_roster(settled.members.len()), Some(settled), out);
         }
         let unregistered = self.settings().others().find_map(|m| {
-            let heard = self.view.heartbeat(m)?.incarnation;
+            let heard =
+                self.view.heartbeat(m).filter(|heartbeat| self.has_sync_state(heartbeat))?.incarnation;
             let owed = self.owes_until(m, heard).is_none_or(|until| self.now() < until);
             (!owed).then_some((m, heard))
         });
@@ -170,6 +171,12 @@ impl Promoter {
             *slot = Some(incarnation);
         }
         propose(roster, list, out);
+    }
+
+    /// Q2: a new log needs the newest synchronous state before it votes, because the lost log may have accepted that state.
+    fn has_sync_state(&self, heartbeat: &Heartbeat) -> bool {
+        self.view.sync_state().is_none_or(|state| heartbeat.extensions.sync.version >= state.version)
+            || planted(Plant::NewLogLacksSyncState)
     }
 
     /// Returns the roster in force, resized to `members`, under the next number. That number is never below the edition of its
@@ -259,7 +266,9 @@ impl Promoter {
     fn may_settle(&self) -> bool {
         let view = &self.view;
         let granted_by_both = view.leadership.lease.is_none_or(|lease| self.granted_until() >= lease.until);
-        view.pauses.paused.is_none() && (!view.leases() || granted_by_both)
+        // Q2: the new voters alone must suffice to refuse a candidate that has missed the synchronous state.
+        let is_handed_on = view.sync_state().is_none() || view.sync_state_is_in_force();
+        is_handed_on && view.pauses.paused.is_none() && (!view.leases() || granted_by_both)
             || planted(Plant::MembersSettledEarly)
     }
 

@@ -265,8 +265,11 @@ impl Promoter {
 
     /// M3: a pause needs the agreement of a quorum and of this member itself. Otherwise this member would fence during the
     /// pause when its daemon returns.
-    fn confirm_pause(&self, out: &mut Vec<Event>) {
-        let Some(p) = self.departure.pausing.as_ref().filter(|p| !p.confirmed) else { return };
+    pub(super) fn confirm_pause(&self, out: &mut Vec<Event>) {
+        let Some(p) = self.departure.pausing.as_ref().filter(|p| !p.confirmed && self.sync_allows_pause())
+        else {
+            return;
+        };
         let agreed: Vec<MemberId> = p.agreed.iter().copied().filter(|m| self.view.votes(*m)).collect();
         if self.view.is_quorum(|m| agreed.contains(&m)) && self.view.pauses.paused == Some(p.pause) {
             out.push(decided(Decision::PauseConfirmed { pause: p.pause, agreed }));

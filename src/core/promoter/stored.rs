@@ -48,6 +48,8 @@ pub(super) struct Stored {
     #[serde(default, skip_serializing_if = "is_default")]
     learned_in: Seq,
     named: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    accepts_data_loss: bool,
     accepts_loss: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     accepts_unknown: bool,
@@ -90,6 +92,7 @@ impl From<Promoter> for Stored {
     fn from(p: Promoter) -> Self {
         let Tries {
             named,
+            accepts_data_loss,
             accepts_loss,
             accepts_unknown,
             yields,
@@ -119,6 +122,7 @@ impl From<Promoter> for Stored {
             seen_writing: p.follower.seen_writing,
             learned_in: p.follower.learned_in,
             named,
+            accepts_data_loss,
             accepts_loss,
             accepts_unknown,
             yields,
@@ -165,6 +169,7 @@ impl From<Stored> for Promoter {
                 asked_roster: s.asked_roster,
                 tries: Tries {
                     named: s.named,
+                    accepts_data_loss: s.accepts_data_loss,
                     accepts_loss: s.accepts_loss,
                     accepts_unknown: s.accepts_unknown,
                     yields: s.yields,

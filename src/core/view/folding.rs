@@ -42,6 +42,7 @@ impl MemberView {
             Event::Decided(d) => self.conclude(d),
         }
         self.track_outage(&record.event);
+        self.fold_quorum_commit(record);
     }
 
     fn observe(&mut self, observation: &Observation) {
@@ -425,8 +426,9 @@ impl MemberView {
                 }
             }
             // E2: the WAL receiver runs again, so the frozen position no longer counts.
-            Decision::CatchUpOrdered { .. } => {
-                self.data.attached = None;
+            Decision::CatchUpOrdered { from, .. } => {
+                // Q9: a later timeline from a WAL store is that of the newest winner.
+                self.data.attached = self.settings.is_witness(*from).then(|| self.announced_term());
                 if let Some(f) = self.voting.freeze.as_mut() {
                     f.outcome = None;
                 }

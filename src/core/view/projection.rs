@@ -40,6 +40,9 @@ impl Hash for MemberView {
             .hash(state);
         (&self.membership.listed, &self.membership.listed_agreed, self.membership.kept_edition).hash(state);
         self.adoption.hash(state);
+        if self.quorum_commit.state.is_some() {
+            self.quorum_commit.hash(state);
+        }
     }
 }
 
@@ -132,6 +135,7 @@ impl MemberView {
         s.maybe("cut_off", self.leadership.cut_off_at.map(|at| at.plus_nanos(waited)));
         s.put("left", (&self.instance.unit, self.data.left_at));
         s.maybe("left", self.data.left_at.map(|_| self.started_at.plus_nanos(waited)));
+        self.project_quorum_commit(s);
         for p in &self.peers {
             self.project_peer(p, s);
         }

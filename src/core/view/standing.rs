@@ -189,7 +189,9 @@ impl MemberView {
         if self.health.quarantined {
             return Err(Unelectable::Quarantined);
         }
+        // Q3: the WAL that a proven candidate lacks has no acknowledged commit.
         if let Some(behind_bytes) = self.behind_bytes()
+            && self.binding_sync_state().is_none()
             && self.settings.lag_bytes_max.is_some_and(|max| behind_bytes > max)
         {
             return Err(Unelectable::Lagging { behind_bytes });

@@ -5,8 +5,8 @@ use super::earlier_position::PrimarySamples;
 use super::former_primary::Outage;
 use super::{
     Adoption, BegunSwitchover, Freeze, Health, Leadership, Lease, Local, LocalData, LocalInstance,
-    MemberView, Membership, Pauses, Peer, PrimaryStatus, Promise, RefusedSwitchover, RoleFailures, Unserved,
-    Vote, Voting, Winners,
+    MemberView, Membership, Pauses, Peer, PrimaryStatus, Promise, QuorumCommit, RefusedSwitchover,
+    RoleFailures, Unserved, Vote, Voting, Winners,
 };
 use crate::core::{BootNanos, Nanos};
 use crate::events::loss::LostCommits;
@@ -125,6 +125,8 @@ pub(super) struct Stored {
     losses: Vec<LostCommits>,
     #[serde(default, skip_serializing_if = "Adoption::is_default")]
     adoption: Adoption,
+    #[serde(default, skip_serializing_if = "QuorumCommit::is_default")]
+    quorum_commit: QuorumCommit,
 }
 
 impl From<MemberView> for Stored {
@@ -140,6 +142,7 @@ impl From<MemberView> for Stored {
             local,
             peers,
             adoption,
+            quorum_commit,
             health,
             membership,
             voting,
@@ -280,6 +283,7 @@ impl From<MemberView> for Stored {
             elected_until,
             losses,
             adoption,
+            quorum_commit,
         }
     }
 }
@@ -296,6 +300,7 @@ impl From<Stored> for MemberView {
             local: s.local,
             peers: s.peers,
             adoption: s.adoption,
+            quorum_commit: s.quorum_commit,
             health: Health {
                 log_stalled: s.log_stalled,
                 quarantined: s.quarantined,

@@ -71,6 +71,9 @@ impl Voter {
         if let Some(why) = self.refuses_term(from, ask.ask.term, ask.ask.roster_number, waived) {
             return Ballot::Refuse(why);
         }
+        if let Some(why) = self.refuses_for_sync(from, ask) {
+            return Ballot::Refuse(why);
+        }
         match ask.kind {
             // This request has no roster. A voter that has a roster or knows a winner has already refused it above.
             CandidacyKind::FirstAdoption => Ballot::Grant { own: None, loss_bytes: 0 },
@@ -170,7 +173,7 @@ impl Voter {
         if let Some((member, lsn)) = far_ahead.or_else(|| view.returned_ahead(from, position)) {
             return Ballot::Refuse(Refusal::MoreWalElsewhere { member, lsn });
         }
-        if planted(Plant::FreezeLeftOut) {
+        if planted(Plant::FreezeLeftOut) || planted(Plant::UnfrozenPositionProves) {
             return self.compare(position, ask.accepts_loss, view.rough_position());
         }
         // I2: a member with an unidentified PostgreSQL instance knows no position.

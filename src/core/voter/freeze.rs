@@ -72,7 +72,8 @@ impl Voter {
             out.push(Event::Decided(Decision::FreezeRefused { to, nonce, term, why }));
             return;
         }
-        if planted(Plant::FreezeLeftOut) && to != self.view.me() {
+        if (planted(Plant::FreezeLeftOut) || planted(Plant::UnfrozenPositionProves)) && to != self.view.me() {
+            out.extend(self.view.sync_state().map(|_| self.sync_position_for(to, term, nonce)));
             return out.push(self.report(to, nonce, term, self.view.rough_position()));
         }
         out.push(Event::Decided(Decision::FreezePromised { term, candidate: to, nonce }));

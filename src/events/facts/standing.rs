@@ -157,6 +157,10 @@ pub enum Refusal {
     },
     /// This member has accepted a membership change that removes the candidate (M9).
     CandidateBeingRemoved,
+    /// This member knows a newer synchronous state than the candidate (Q3).
+    SyncStateNewer,
+    /// The member that the operator named may lack an acknowledged commit, and the operator has not accepted that (Q3).
+    MayLackCommits,
 }
 
 /// A member's report of whether it can vote.

@@ -400,6 +400,7 @@ const fn is_answer(message: &Message) -> bool {
             | Message::RosterAccepted { .. }
             | Message::RosterAgreed { .. }
             | Message::RosterNumberTaken(_)
+            | Message::QuorumCommit(_)
             | Message::MembersAgreed { .. }
             | Message::PauseAgreed(_)
     )
@@ -425,6 +426,7 @@ fn is_of_substance(event: &Event) -> bool {
             | Decision::PreVoteAnswered { .. }
             | Decision::RosterShared { .. }
             | Decision::RosterNumberTaken { .. }
+            | Decision::QuorumCommit(_)
             | Decision::MembersShared { .. }
             | Decision::HistoryShared { .. }
             | Decision::ResumeRepeated { .. }

@@ -182,6 +182,7 @@ impl Noted {
                 NoElection::NotAllBack { .. } => Some(Mark::MissingAwaited),
                 NoElection::NotFrozen
                 | NoElection::NotElectable(_)
+                | NoElection::MayLackCommits { .. }
                 | NoElection::OldPrimaryRestarts { .. } => None,
             },
             Decision::ElectionPlanned { free_at, .. } => Mark::PromisesAwaited.when(*free_at > now),

@@ -174,6 +174,8 @@ impl ClusterModel {
             | Effect::Restart { .. }
             | Effect::RunRejoinJob(_)
             | Effect::Repoint { .. }
+            | Effect::Synchronize(_)
+            | Effect::WalStore(_)
             | Effect::AnswerRejoin { .. }
             | Effect::RestartWithNewLog
             | Effect::ChangeMembers(_) => return,

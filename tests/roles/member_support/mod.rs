@@ -466,6 +466,7 @@ pub fn vote_ask(from: MemberId, term: u64) -> Message {
         system_id: SYSTEM,
         roster: None,
         accepts_loss: false,
+        extensions: pgfo_core::events::VoteExtensions::default(),
     }))
 }
 

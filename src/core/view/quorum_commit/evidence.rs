@@ -1,0 +1,225 @@
+//! The positions that prove a candidate to have every acknowledged commit (Q3), and whether this member's own position may serve
+//! as such evidence (Q5).
+
+use crate::core::{BootNanos, MemberView, Plant, planted};
+use crate::events::{
+    Answer, BootId, Decision, Event, Heartbeat, Lsn, MemberId, Message, Observation, Position, ProbeReport,
+    SyncDecision, SyncMessage, SyncObservation, SyncRule, SyncState, Term,
+};
+use crate::prelude::*;
+use serde::{Deserialize, Serialize};
+
+/// The evidence that this member has collected as a candidate, and what it knows about the reliability of its own data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Evidence {
+    /// The term of this member's last candidacy.
+    pub term: Term,
+    /// The responses to that candidacy.
+    pub reported: Vec<(MemberId, Option<Position>)>,
+    /// The last term in which this member proved that it has every acknowledged commit, and its position then.
+    pub proven: Option<(Term, Position)>,
+    /// A position that the local data is known to have had on disk.
+    pub high_water: Option<Position>,
+    /// Set while the local data may lack WAL that it has confirmed.
+    pub gone_back: Option<GoneBack>,
+    /// The boot in which PostgreSQL last ran with `fsync = off`.
+    pub unsynced_in: Option<BootId>,
+    /// The end of the stopped former primary's WAL, as read for the current freeze.
+    pub wal_end: Option<Lsn>,
+}
+
+/// The progress of data that may have gone back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct GoneBack {
+    pub since: BootNanos,
+    /// The primary's position at a later time. The data counts again once it has reached this position.
+    pub until: Option<Position>,
+}
+
+impl SyncState {
+    /// Q3: returns whether a candidate at `own` has every acknowledged commit. `covered` says whether a member is known to have no
+    /// acknowledged commit after `own`. The standbys that remain are too few to have confirmed a commit by themselves.
+    pub fn is_satisfied(&self, own: Option<Position>, covered: impl Fn(MemberId) -> bool) -> bool {
+        let has_floor = own >= self.floor || planted(Plant::FloorIgnored);
+        let SyncRule::Any { count, standbys } = &self.rule else { return has_floor };
+        let unknown = standbys.iter().filter(|member| !covered(**member)).count();
+        let spared = usize::from(*count > 0 && planted(Plant::OnePositionTooFew));
+        has_floor && (covered(self.primary) || unknown < usize::from(*count) + spared)
+    }
+
+    /// Returns the members that may have an acknowledged commit alone, if the members in `covered` do not suffice.
+    pub fn needed(&self, covered: impl Fn(MemberId) -> bool) -> Vec<MemberId> {
+        let holders = core::iter::once(self.primary).chain(self.rule.standbys().iter().copied());
+        holders.filter(|member| !covered(*member)).collect()
+    }
+}
+
+impl MemberView {
+    /// Q3, Q5: returns a position after which this member has no acknowledged commit, if it is frozen for this term.
+    pub fn sync_position(&self, term: Term) -> Option<Position> {
+        let position = match &self.quorum_commit.store {
+            Some(store) => store.range.filter(|_| store.stopped_for >= Some(term)).map(|(_, end)| end),
+            None if planted(Plant::UnfrozenPositionProves) => self.rough_position(),
+            None => self.frozen_position(term).or_else(|| self.stopped_primary_position()),
+        };
+        let intact = !self.may_have_gone_back() && position >= self.quorum_commit.evidence.high_water;
+        position.filter(|_| intact || planted(Plant::GoneBackCounts))
+    }
+
+    /// Q5: returns whether the local data may lack WAL that it has confirmed.
+    pub const fn may_have_gone_back(&self) -> bool {
+        self.quorum_commit.evidence.gone_back.is_some()
+    }
+
+    /// Returns whether this member has every acknowledged commit because it recorded the newest state.
+    pub fn has_all_commits_as_primary(&self) -> bool {
+        self.sync_state().is_some_and(|state| state.primary == self.me()) && !self.may_have_gone_back()
+    }
+
+    /// Returns the position that a member reported for this member's candidacy in `term`.
+    pub fn reported_sync_position(&self, member: MemberId, term: Term) -> Option<Position> {
+        if member == self.me() {
+            return self.sync_position(term);
+        }
+        let evidence = &self.quorum_commit.evidence;
+        evidence.reported.iter().find(|(by, _)| *by == member && evidence.term == term)?.1
+    }
+
+    /// Returns the members that a failover has to wait for, or `None` if the reachable members may suffice. An election can still
+    /// fail for lack of evidence, because only the freeze shows the positions.
+    pub fn sync_members_needed(&self) -> Option<Vec<MemberId>> {
+        let state = self.binding_sync_state()?;
+        let reports = |member| self.reaches(member) && !self.has_left(member);
+        (!state.is_satisfied(state.floor, reports)).then(|| state.needed(reports))
+    }
+
+    fn stopped_primary_position(&self) -> Option<Position> {
+        let lineage = self.announced().filter(|winner| winner.primary == self.me())?.lineage;
+        let intact = self.data.lineage == Some(lineage) && !self.diverged() && !self.is_unidentified();
+        let stopped = self.local.runs == Some(false) && self.leadership.tenure.is_none();
+        let lsn = self.quorum_commit.evidence.wal_end.filter(|_| intact && stopped)?;
+        Some(Position { lineage, lsn })
+    }
+
+    pub(super) fn fold_evidence(&mut self, event: &Event) {
+        match event {
+            Event::Observed(observation) => self.observe_evidence(observation),
+            Event::Decided(decision) => self.conclude_evidence(decision),
+        }
+        // A new or restored log does not know how far the data went. A rejoin forgets the timeline history (R3).
+        if !self.registered() || self.settings.has_postgres() && self.data.lineage.is_none() {
+            self.go_back();
+        }
+    }
+
+    fn conclude_evidence(&mut self, decision: &Decision) {
+        let evidence = &mut self.quorum_commit.evidence;
+        match decision {
+            Decision::CandidacyOpened { term, .. } => {
+                (evidence.term, evidence.reported) = (*term, Vec::new())
+            }
+            Decision::FreezePromised { .. } => evidence.wal_end = None,
+            Decision::QuorumCommit(SyncDecision::Proven(proof)) => {
+                evidence.proven = Some((proof.term, proof.own))
+            }
+            // The data of an announced primary is the cluster's data.
+            Decision::PrimaryAnnounced(_) => evidence.gone_back = None,
+            Decision::QuorumCommit(SyncDecision::DiscardOrdered) => self.go_back(),
+            _ => {}
+        }
+    }
+
+    fn observe_evidence(&mut self, observation: &Observation) {
+        let (me, boot) = (self.me(), self.process.boot_id);
+        let evidence = &mut self.quorum_commit.evidence;
+        match observation {
+            Observation::ProcessStarted(_) => {
+                evidence.wal_end = None;
+                // The clock may be that of another boot, and a power cut loses what was not flushed.
+                if evidence.unsynced_in.take_if(|then| *then != boot).is_some()
+                    || evidence.gone_back.is_some()
+                {
+                    self.go_back();
+                }
+            }
+            Observation::WalEndRead { end } => evidence.wal_end = *end,
+            Observation::PostmasterSeen { .. } => evidence.wal_end = None,
+            Observation::QuorumCommit(SyncObservation::Checked { outcome: Ok(report), .. }) => {
+                evidence.unsynced_in = (!report.fsync).then_some(boot);
+            }
+            Observation::QuorumCommit(SyncObservation::WalStoreChanged(store)) => {
+                let end = store.range.map(|(_, end)| end);
+                self.see_own_wal(end, end);
+            }
+            Observation::ProbeCompleted { target, report: ProbeReport::Answered(answer), took, .. } => {
+                if *target != me {
+                    self.see_primary_wal(*target, answer, BootNanos(self.now.0.saturating_sub(took.0)));
+                } else if let Some(own) =
+                    self.rough_position().filter(|_| answer.in_recovery && self.settled())
+                {
+                    self.see_own_wal(Some(own), answer.replayed.map(|lsn| Position { lsn, ..own }));
+                }
+            }
+            Observation::MessageReceived { from, message, .. } => match message {
+                Message::Heartbeat(heartbeat) => self.see_replayed(heartbeat),
+                Message::QuorumCommit(SyncMessage::PositionReported { term, nonce, position })
+                    if *term == evidence.term && *nonce == self.process.nonce =>
+                {
+                    evidence.reported.retain(|(by, _)| by != from);
+                    evidence.reported.push((*from, *position));
+                    evidence.reported.sort_unstable();
+                }
+                _ => {}
+            },
+            _ => {}
+        }
+    }
+
+    fn go_back(&mut self) {
+        let evidence = &mut self.quorum_commit.evidence;
+        (evidence.gone_back, evidence.high_water) = (Some(GoneBack { since: self.now, until: None }), None);
+    }
+
+    /// `end` is the end of the local WAL, and `durable` is a position that it still has after any restart.
+    fn see_own_wal(&mut self, end: Option<Position>, durable: Option<Position>) {
+        let evidence = &mut self.quorum_commit.evidence;
+        if end < evidence.high_water {
+            return self.go_back();
+        }
+        evidence.high_water = evidence.high_water.max(durable);
+        evidence.gone_back.take_if(|gone| gone.until.is_some() && end >= gone.until);
+    }
+
+    /// Every commit that the data confirmed before it went back lies before the position that a later probe of the primary finds.
+    fn see_primary_wal(&mut self, target: MemberId, answer: &Answer, asked_at: BootNanos) {
+        let Some(winner) = self.announced().filter(|winner| winner.primary == target).copied() else {
+            return;
+        };
+        let writes = !answer.in_recovery
+            && (answer.system_id, answer.timeline) == (winner.system_id, Some(winner.lineage.timeline));
+        let awaits = |gone: &&mut GoneBack| writes && gone.until.is_none() && gone.since <= asked_at;
+        let stored = self.quorum_commit.store.as_ref().and_then(|store| store.range).map(|(_, end)| end);
+        if let Some(gone) = self.quorum_commit.evidence.gone_back.as_mut().filter(awaits) {
+            gone.until = answer.lsn().map(|lsn| Position { lineage: winner.lineage, lsn });
+            // The store of an idle cluster reports no change.
+            if stored.is_some() {
+                self.see_own_wal(stored, stored);
+            }
+        }
+    }
+
+    /// The primary's own position may be unflushed or lie within a record. What a standby has replayed is complete on both disks.
+    fn see_replayed(&mut self, heartbeat: &Heartbeat) {
+        let Some(own) = self.rough_position().filter(|_| self.is_writable() && self.lease_is_valid()) else {
+            return;
+        };
+        let follows =
+            heartbeat.electable.is_ok() && heartbeat.announced.is_some_and(|a| a.lineage == own.lineage);
+        let standby =
+            heartbeat.postgres.filter(|p| follows && p.streaming && p.timeline == Some(own.lineage.timeline));
+        let replayed = standby.and_then(|p| p.replayed).filter(|lsn| *lsn <= own.lsn);
+        let evidence = &mut self.quorum_commit.evidence;
+        evidence.high_water = evidence.high_water.max(replayed.map(|lsn| Position { lsn, ..own }));
+    }
+}

@@ -1,0 +1,246 @@
+//! Which members confirm commits, and the setting that follows from that and from the policy (Q7). The primary judges a standby by
+//! the flush position that PostgreSQL reports, so a standby whose daemon is stopped still counts.
+
+use crate::core::instances::divergence_of;
+use crate::core::{BootNanos, MemberView, Nanos};
+use crate::events::{Lsn, MemberId, SyncObstacle, SyncReport, SyncRule, SyncStanding, SyncState};
+use crate::prelude::*;
+use alloc::collections::BTreeMap;
+use serde::{Deserialize, Serialize};
+
+/// A standby has failed once it has confirmed nothing for this fraction of the lease. Commits then resume within the lease.
+const PATIENCE_DIVISOR: u64 = 5;
+/// After a promotion, a reachable standby has at least this long to follow.
+const FOLLOW_MIN: Nanos = Nanos::from_millis(3_000);
+
+/// The standbys as the primary's process has seen them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Standbys {
+    pub progress: BTreeMap<MemberId, Progress>,
+    /// The end of the primary's WAL in the last report.
+    pub wal_end: Option<Lsn>,
+    /// The members on which work is planned, and until when.
+    pub excluded: BTreeMap<MemberId, BootNanos>,
+    /// Until this instant, the standbys may still be attaching to this new primary.
+    pub follow_until: BootNanos,
+    /// This member's configured upstream.
+    pub own_upstream: Option<MemberId>,
+}
+
+/// The confirmations of one member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Progress {
+    /// The last confirmed position, or `None` if the member does not stream from this primary.
+    pub flushed: Option<Lsn>,
+    /// Since when the member has been behind without any progress.
+    pub stuck_since: Option<BootNanos>,
+    /// Whether the member was stuck for too long in the last report, or shares its name with another receiver.
+    pub has_failed: bool,
+    /// Since when the member has kept up with the primary.
+    pub keeps_up_since: Option<BootNanos>,
+    /// Whether the member has ever failed while it was connected. It then returns only after a quiet time.
+    pub has_stalled: bool,
+}
+
+impl Standbys {
+    pub(super) fn exclude(&mut self, member: MemberId, until: BootNanos) {
+        self.excluded.insert(member, until);
+    }
+}
+
+impl MemberView {
+    /// Begins to track the standbys of a primary that was just promoted. A re-elected primary keeps what it knows.
+    pub(super) fn expect_standbys(&mut self) {
+        let promoted = self.announced().is_some_and(|winner| winner.lineage.opened == winner.term);
+        let follow_until = self.after(self.settings.lease_duration.max(FOLLOW_MIN));
+        let standbys = &mut self.quorum_commit.standbys;
+        if promoted {
+            *standbys = Standbys { follow_until, own_upstream: standbys.own_upstream, ..Standbys::default() };
+        }
+    }
+
+    pub(super) fn track_standbys(&mut self, report: &SyncReport) {
+        let (now, patience) = (self.now, self.settings.lease_duration.0 / PATIENCE_DIVISOR);
+        let earlier_end =
+            self.quorum_commit.standbys.wal_end.replace(report.wal_end).unwrap_or(report.wal_end);
+        for member in self.settings.others() {
+            let may_attach =
+                now < self.quorum_commit.standbys.follow_until && self.heartbeat(member).is_some();
+            let sender = report.senders.iter().find(|sender| sender.member == member);
+            let flushed = sender.map(|sender| sender.flushed);
+            let progress = self.quorum_commit.standbys.progress.entry(member).or_default();
+            // D4: this member's own stall says nothing about the standby.
+            let since = progress
+                .stuck_since
+                .filter(|at| flushed == progress.flushed && *at >= self.health.awake_since);
+            progress.stuck_since = (flushed < Some(report.wal_end)).then(|| since.unwrap_or(now));
+            let is_stuck = progress.stuck_since.is_some_and(|at| now.nanos_since(at) >= patience);
+            progress.has_failed = match sender {
+                Some(sender) => is_stuck || sender.is_ambiguous,
+                None => is_stuck && !may_attach,
+            };
+            progress.has_stalled |= progress.has_failed && sender.is_some();
+            let keeps_up = flushed >= Some(earlier_end) && !progress.has_failed;
+            progress.keeps_up_since = keeps_up.then(|| progress.keeps_up_since.unwrap_or(now));
+            progress.flushed = flushed;
+        }
+    }
+
+    /// Returns why this member cannot confirm commits.
+    pub fn sync_obstacle(&self) -> Option<SyncObstacle> {
+        let own = &self.quorum_commit;
+        let report = own.setting.report.as_ref();
+        let reasons = [
+            (!self.settings.has_postgres() && !self.settings.keeps_wal(), SyncObstacle::KeepsNoWal),
+            (self.settings.extensions.nosync, SyncObstacle::OptedOut),
+            (report.is_some_and(|report| !report.fsync), SyncObstacle::FsyncOff),
+            (report.is_some_and(|report| report.delayed && report.in_recovery), SyncObstacle::Delayed),
+            (self.prefers_cascade(), SyncObstacle::Cascades),
+            (self.diverged(), SyncObstacle::Diverged),
+            (own.store.as_ref().is_some_and(|store| store.failure.is_some()), SyncObstacle::StoreFails),
+            (self.may_have_gone_back(), SyncObstacle::MayHaveGoneBack),
+        ];
+        reasons.into_iter().find_map(|(holds, why)| holds.then_some(why))
+    }
+
+    /// M11: a standby leaves the synchronous standbys before it moves to its upstream, and only once that upstream can replace it.
+    fn prefers_cascade(&self) -> bool {
+        let other = |upstream: &MemberId| *upstream != self.me() && Some(*upstream) != self.primary();
+        self.quorum_commit.standbys.own_upstream.filter(other).is_some_and(|upstream| {
+            let standby = self.heartbeat(upstream).filter(|h| h.postgres.is_some_and(|p| p.streaming));
+            let never_confirms = |obstacle: Option<SyncObstacle>| {
+                !self.votes(upstream) || obstacle.is_some_and(|why| why != SyncObstacle::MayHaveGoneBack)
+            };
+            standby
+                .is_some_and(|h| self.is_synchronous(upstream) || never_confirms(h.extensions.sync.obstacle))
+        })
+    }
+
+    /// Returns whether the newest state names this member as a synchronous standby.
+    pub fn is_synchronous(&self, member: MemberId) -> bool {
+        self.sync_state().is_some_and(|state| state.rule.standbys().contains(&member))
+    }
+
+    /// Returns what this member reports about quorum commit.
+    pub fn sync_standing(&self) -> SyncStanding {
+        let own = &self.quorum_commit;
+        let (version, policy) = (own.flushed, self.settings.extensions.sync_policy);
+        if self.sync_state().is_none() {
+            return SyncStanding {
+                version,
+                policy,
+                applied: own.applied().cloned(),
+                ..SyncStanding::default()
+            };
+        }
+        let report = own.setting.report.as_ref().filter(|report| !report.in_recovery);
+        let confirms =
+            |(_, progress): &(&MemberId, &Progress)| progress.flushed.is_some() && !progress.has_failed;
+        let confirming = own.standbys.progress.iter().filter(|_| report.is_some()).filter(confirms);
+        SyncStanding {
+            version,
+            policy,
+            obstacle: self.sync_obstacle(),
+            applied: own.applied().cloned(),
+            confirming: confirming.map(|(member, _)| *member).collect(),
+            waiting: report.map_or(0, |report| report.waiting),
+            stored: own.store.as_ref().and_then(|store| store.range).map(|(begin, end)| (begin, end.lsn)),
+        }
+    }
+
+    /// Returns what a member reports about quorum commit, if it is this member or its heartbeat is recent.
+    pub fn sync_standing_of(&self, member: MemberId) -> Option<SyncStanding> {
+        match member == self.me() {
+            true => Some(self.sync_standing()),
+            false => self.heartbeat(member).map(|heartbeat| heartbeat.extensions.sync.clone()),
+        }
+    }
+
+    /// Q1: returns whether a member is of a kind that may confirm commits. Only a voter's position is sure to reach a candidate.
+    fn may_be_synchronous(&self, member: MemberId) -> bool {
+        let last = self.peer(member).and_then(|peer| peer.heartbeat.as_ref()).map(|h| &h.extensions.sync);
+        let keeps_wal = last.map_or_else(
+            || self.is_synchronous(member),
+            |sync| sync.version.number > 0 && sync.obstacle != Some(SyncObstacle::KeepsNoWal),
+        );
+        self.settings.votes(member) && (!self.settings.is_witness(member) || keeps_wal)
+    }
+
+    /// Returns whether commits should wait for this member. `is_named` says whether they do so now.
+    fn should_confirm(&self, member: MemberId, is_named: bool) -> bool {
+        let standbys = &self.quorum_commit.standbys;
+        let progress = standbys.progress.get(&member).copied().unwrap_or_default();
+        let is_excluded = standbys.excluded.get(&member).is_some_and(|until| self.now < *until);
+        if !self.may_be_synchronous(member)
+            || is_excluded
+            || self.is_being_removed(member)
+            || progress.has_failed
+        {
+            return false;
+        }
+        let sync = self.heartbeat(member).map(|heartbeat| &heartbeat.extensions.sync);
+        if is_named {
+            return matches!(sync.and_then(|sync| sync.obstacle), None | Some(SyncObstacle::MayHaveGoneBack));
+        }
+        let quiet = if progress.has_stalled { self.settings.lease_duration.0 } else { 0 };
+        sync.is_some_and(|sync| sync.version.number > 0 && sync.obstacle.is_none())
+            && progress.keeps_up_since.is_some_and(|since| self.now.nanos_since(since) >= quiet)
+    }
+
+    /// Returns whether a member is about to stream from this primary, which was just promoted.
+    fn is_expected(&self, member: MemberId) -> bool {
+        self.heartbeat(member).is_some_and(|heartbeat| {
+            let is_standby = heartbeat.postgres.is_some_and(|p| p.alive && p.in_recovery == Some(true));
+            self.settings.is_witness(member) || is_standby && divergence_of(self, member).is_none()
+        })
+    }
+
+    /// Q7: returns the number of confirmations that the policy does not allow to go below.
+    pub fn sync_count_min(&self, state: &SyncState) -> u8 {
+        let possible = self.settings.others().filter(|member| self.may_be_synchronous(*member)).count();
+        let possible = u8::try_from(possible).unwrap_or(u8::MAX);
+        if state.policy.strict { state.reached.min(state.policy.standbys).min(possible) } else { 0 }
+    }
+
+    /// Returns the members that the primary's setting names, or is about to name.
+    fn named_standbys(&self, state: &SyncState) -> Vec<MemberId> {
+        let setting = &self.quorum_commit.setting;
+        match setting.ordered.as_ref().or(setting.report.as_ref().map(|report| &report.setting)) {
+            Some(SyncRule::Any { standbys, .. }) => standbys.clone(),
+            _ if state.rule.count() > 0 => state.rule.standbys().to_vec(),
+            Some(SyncRule::Blocked) if state.rule == SyncRule::Blocked || state.policy.strict => {
+                self.settings.others().filter(|member| self.is_expected(*member)).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the members that commits should wait for.
+    pub fn confirming_standbys(&self, state: &SyncState) -> Vec<MemberId> {
+        let named = self.named_standbys(state);
+        self.settings.others().filter(|member| self.should_confirm(*member, named.contains(member))).collect()
+    }
+
+    /// Q7: returns the setting that this primary should have.
+    pub fn wanted_sync_rule(&self, state: &SyncState) -> SyncRule {
+        if !state.policy.is_quorum() {
+            return SyncRule::Unmanaged;
+        }
+        let mut standbys = self.confirming_standbys(state);
+        let count_min = self.sync_count_min(state);
+        // A name that is added makes an election need one more position, so the present names are preferred.
+        for spare in [self.named_standbys(state), self.settings.others().collect()] {
+            if standbys.len() < usize::from(count_min) {
+                let missing: Vec<MemberId> = spare
+                    .into_iter()
+                    .filter(|m| self.may_be_synchronous(*m) && !standbys.contains(m))
+                    .collect();
+                standbys.extend(missing);
+            }
+        }
+        let count = u8::try_from(standbys.len()).unwrap_or(u8::MAX).min(state.policy.standbys);
+        let confirming = u8::try_from(self.confirming_standbys(state).len()).unwrap_or(u8::MAX);
+        SyncRule::any(count.min(confirming.max(count_min)), standbys)
+    }
+}
