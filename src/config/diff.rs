@@ -57,6 +57,8 @@ impl fmt::Display for Change {
 
 /// Returns the keys that differ, sorted by path.
 pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
+    let comes_with_preset =
+        |key: &str| old.timing != new.timing && new.timing.preset.value(key).is_some() && !new.file.sets(key);
     let (old, new) = (by_path(old), by_path(new));
     let mut changes = BTreeMap::new();
     for (path, entry) in old.iter().chain(&new) {
@@ -68,7 +70,7 @@ pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
             key: path.clone(),
             old: before.map(|e| e.shown.clone()),
             new: after.map(|e| e.shown.clone()),
-            applies: entry.applies,
+            applies: if comes_with_preset(path) { Applies::Live } else { entry.applies },
         };
         changes.insert(path.clone(), change);
     }

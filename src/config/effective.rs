@@ -8,7 +8,7 @@ use super::conninfo::Conninfo;
 use super::hooks;
 use super::schema::Config;
 use super::units::{age_text, duration_text};
-use super::words::word_of;
+use super::words::{Preset, word_of};
 use crate::core::Nanos;
 use sha2::{Digest, Sha256};
 use std::fmt::Write as _;
@@ -57,6 +57,9 @@ impl Config {
             let this_group = entry.path.trim_end_matches(entry.key).to_owned();
             if this_group != group {
                 let _ = writeln!(text, "{}{}", if text.is_empty() { "" } else { "\n" }, entry.section);
+                if let Some(comment) = self.override_comment(entry.section) {
+                    let _ = writeln!(text, "{comment}");
+                }
                 group = this_group;
             }
             let _ = writeln!(text, "{} = {}", entry.key, entry.shown);
@@ -204,6 +207,11 @@ fn pace(config: &Config, out: &mut Entries) {
     out.text("keep", word_of(config.rejoin.keep));
     out.text("loss_max", &config.rejoin.loss_max.to_string());
     out.duration("loss_span_max", config.rejoin.loss_span_max);
+    // The default is left out, so that a file without this section keeps its digest.
+    if config.timing.preset != Preset::Default || config.overrides.timing.value.is_some() {
+        out.section("[timing]", Applies::Live);
+        out.text("preset", word_of(config.timing.preset));
+    }
     out.section("[heartbeat]", Applies::Live);
     out.duration("interval", config.heartbeat.interval);
     out.duration("timeout", config.heartbeat.timeout);
@@ -221,15 +229,18 @@ fn pace(config: &Config, out: &mut Entries) {
     out.duration("rank_delay", config.election.rank_delay);
     out.duration("retry_interval", config.election.retry_interval);
     out.duration("freeze_timeout", config.election.freeze_timeout);
-    // The lease cannot change at run time: the guard holds deadlines based on the old duration, and L4 requires a flush before
-    // a longer lease.
+    // The lease and the reserve change at run time only together with the preset: see `diff`.
     out.section("[lease]", Applies::NeedsRestart);
     out.duration("duration", config.lease.duration);
     out.section("[fencing]", Applies::NeedsRestart);
     out.text("mode", word_of(config.fencing.mode));
     out.duration("reserve", config.fencing.reserve);
-    out.section("[replication]", Applies::NeedsRestart);
+    out.section("[replication]", Applies::Live);
     out.text("mode", word_of(config.replication.mode));
+    if config.replication.is_quorum() {
+        out.raw("standbys", &config.replication.standbys);
+        out.text("policy", word_of(config.replication.policy));
+    }
 }
 
 fn http(config: &Config, out: &mut Entries) {

@@ -6,30 +6,39 @@ use super::membership::{Member, Membership, PeerAddress};
 use super::words::MemberRole;
 use crate::events::{ListedMember, MemberList};
 use crate::os::write_whole;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// Returns the possible locations of the file. The preferred one is next to the log directory, because operators move that
+const FILE: &str = "members.json";
+
+/// Returns the possible locations of a file. The preferred one is next to the log directory, because operators move that
 /// directory away, and a member without its log still needs to know the other members. If that location is not writable, the
 /// file goes inside the log directory.
-fn places(directory: &Path) -> [PathBuf; 2] {
+fn places(directory: &Path, name: &str) -> [PathBuf; 2] {
     let mut beside = directory.as_os_str().to_owned();
-    beside.push(".members.json");
-    [PathBuf::from(beside), directory.join("members.json")]
+    beside.push(format!(".{name}"));
+    [PathBuf::from(beside), directory.join(name)]
 }
 
 /// Returns the preferred location of the file.
 pub fn members_file(directory: &Path) -> PathBuf {
-    let [beside, _] = places(directory);
+    let [beside, _] = places(directory, FILE);
     beside
 }
 
 /// Reads the last known member list of the log in this directory, or the list that a new member received. Returns `None` if
 /// there is no list.
 pub fn read_members(directory: &Path) -> io::Result<Option<MemberList>> {
+    read_near_log(directory, FILE)
+}
+
+/// Reads a JSON file that [`store_near_log`] has written.
+pub(super) fn read_near_log<T: DeserializeOwned>(directory: &Path, name: &str) -> io::Result<Option<T>> {
     // The file inside the directory exists only if the file next to it could not be written.
-    for path in places(directory).into_iter().rev() {
+    for path in places(directory, name).into_iter().rev() {
         match crate::limited::read(&path) {
             Ok(text) => return Ok(Some(serde_json::from_slice(&text)?)),
             // Code that needs the directory reports that it is missing.
@@ -42,14 +51,26 @@ pub fn read_members(directory: &Path) -> io::Result<Option<MemberList>> {
 
 /// Returns when the list of the log in this directory was last stored, if that is known.
 pub fn members_stored_at(directory: &Path) -> Option<SystemTime> {
-    places(directory).iter().filter_map(|path| path.metadata().and_then(|meta| meta.modified()).ok()).max()
+    places(directory, FILE)
+        .iter()
+        .filter_map(|path| path.metadata().and_then(|meta| meta.modified()).ok())
+        .max()
 }
 
 /// Stores the list and returns its path. Removes the stored list if `list` is `None`.
 pub fn keep_members(directory: &Path, list: Option<&MemberList>) -> io::Result<Option<PathBuf>> {
-    let [beside, within] = places(directory);
-    let Some(list) = list else { return remove(&beside).and_then(|()| remove(&within)).map(|()| None) };
-    let text = serde_json::to_vec_pretty(list)?;
+    store_near_log(directory, FILE, list)
+}
+
+/// Stores a value as JSON next to the log directory or in it, and returns its path. Removes the file if `value` is `None`.
+pub(super) fn store_near_log<T: Serialize>(
+    directory: &Path,
+    name: &str,
+    value: Option<&T>,
+) -> io::Result<Option<PathBuf>> {
+    let [beside, within] = places(directory, name);
+    let Some(value) = value else { return remove(&beside).and_then(|()| remove(&within)).map(|()| None) };
+    let text = serde_json::to_vec_pretty(value)?;
     match write_whole(&beside, &text, 0o600) {
         Ok(()) => remove(&within).map(|()| Some(beside)),
         Err(e) if matches!(e.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) => {

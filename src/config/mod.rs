@@ -17,13 +17,16 @@ mod http;
 mod http_address;
 mod listed;
 mod membership;
+mod overrides;
 mod pooler;
 mod reader;
+mod replication;
 mod resolve;
 mod schema;
 mod shadow;
 mod sharing;
 mod tags;
+mod timing;
 mod units;
 mod validate;
 mod validate_times;
@@ -44,20 +47,24 @@ pub use hooks::{Hook, Hooks, REPMGR_EVENTS};
 pub use http::{HTTP_PORT, Http};
 pub use listed::{copy_members, keep_members, members_file, members_stored_at, read_members};
 pub use membership::{MEMBERS_MAX, Member, Membership, PeerAddress};
+pub use overrides::{FileChoices, Override, Overrides};
 pub use pooler::Pooler;
+pub use replication::{Replication, check_synchronous_name};
 pub use schema::{
     Cluster, Config, Election, Escalation, Failover, Fencing, Heartbeat, LOG_AGE_MIN, LOG_SIZE_MIN, Lease,
-    Log, Node, Postgres, Rejoin, Replication, Tls,
+    Log, Node, Postgres, Rejoin, Tls,
 };
 pub use sharing::Sharing;
-pub use tags::{NO_LOAD_BALANCE, TAGS_MAX, TagValue, Tags, check_tag, tags_table};
+pub use tags::{NO_LOAD_BALANCE, NO_SYNC, TAGS_MAX, TagValue, Tags, check_tag, tags_table};
+pub use timing::Timing;
 pub use units::{ByteCount, DURATION_MAX};
 pub use validate_times::LeaseTimes;
 pub use values::is_name;
-pub use values::{ATTEMPTS_MAX, INCIDENTS_MAX, PRIORITY_MAX};
+pub use values::{ATTEMPTS_MAX, INCIDENTS_MAX, PRIORITY_MAX, STANDBYS_MAX};
 pub use vip::{Vip, VipAddress};
 pub use words::{
-    FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, RejoinMode, ReplicationMode,
+    FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, Preset, RejoinMode, ReplicationMode,
+    ReplicationPolicy,
 };
 pub use writer::ConfigWriter;
 
@@ -88,7 +95,9 @@ impl Config {
             ConfigErrors::from(about_file(path, "", fault))
         })?;
         match decode(&bytes) {
-            Ok(text) => Self::parse(path, &text).and_then(|loaded| in_force(path, loaded)),
+            Ok(text) => Self::parse(path, &text)
+                .and_then(|loaded| in_force(path, loaded))
+                .map(|loaded| overridden(path, loaded)),
             Err(error) => {
                 let end = error.before.len();
                 let mut findings = Findings::new(path, &error.before);
@@ -188,6 +197,26 @@ fn in_force(
         }
     }
     Ok((config, warnings))
+}
+
+/// Applies the overrides that commands have set. A member whose copy is damaged still starts, and receives them again.
+fn overridden(path: &Path, (config, mut warnings): (Config, Vec<Warning>)) -> (Config, Vec<Warning>) {
+    let config = match Overrides::read(&config.log.directory) {
+        Ok(overrides) if overrides.is_empty() => return (config, warnings),
+        Ok(overrides) => config.with_overrides(overrides),
+        Err(why) => {
+            let problem = format!(
+                "could not read the values that `pgfo replication` and `pgfo timing` have set: {why}"
+            );
+            let fault =
+                ConfigFault::new(problem, "restart the daemon, which receives them from the other members");
+            warnings.push(Warning(about_file(path, "", fault)));
+            config
+        }
+    };
+    let hidden = config.override_warnings().into_iter();
+    warnings.extend(hidden.map(|(key, fault)| Warning(about_file(path, key, fault))));
+    (config, warnings)
 }
 
 /// Parses a duration in the syntax of the configuration file, such as `300ms`.

@@ -1,19 +1,18 @@
 //! Builds a [`Config`] from a parsed file: reads every key, applies the defaults and runs the validation.
 //!
-//! The defaults are defined only here. `schema.rs` documents them.
+//! The defaults are defined here, except for the durations that a preset provides (`timing.rs`). `schema.rs` documents them.
 
 use super::finding::{ConfigErrors, Findings, Warning};
 use super::membership::{Member, Membership};
+use super::overrides::{FileChoices, Overrides};
 use super::reader::Section;
 use super::schema::{
     Cluster, Config, Election, Escalation, Failover, Fencing, Heartbeat, Lease, Log, Node, Postgres, Rejoin,
-    Replication, Tls,
+    Tls,
 };
 use super::units::ByteCount;
-use super::words::{
-    FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, RejoinMode, ReplicationMode,
-};
-use super::{hooks, http, pooler, sharing, validate, values, vip};
+use super::words::{FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, RejoinMode};
+use super::{hooks, http, pooler, replication, sharing, timing, validate, values, vip};
 use crate::core::Nanos;
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -23,9 +22,6 @@ use toml::de::DeTable;
 const RUN_DIRECTORY: &str = "/run/pgfo";
 /// The directory for event logs. systemd's `StateDirectory=` creates it.
 const STATE_DIRECTORY: &str = "/var/lib/pgfo";
-/// The default lease duration when other timing settings are customized. Those settings may have been chosen for this default
-/// of earlier releases.
-const LEASE_BESIDE_OWN_TIMES: Nanos = Nanos::from_millis(5_000);
 
 /// Reads, resolves and validates a parsed file.
 pub(super) fn resolve(
@@ -47,18 +43,21 @@ fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Con
     let cluster = cluster(root.section("cluster"));
     let mut config = Config {
         shadow: false,
+        overrides: Overrides::default(),
+        file: FileChoices::default(),
         node: node(root.section("node"), &cluster.name),
         log: log(root.section("log"), &cluster.name),
         cluster,
         postgres: written(root.section("postgres"), postgres),
         failover: failover(root.section("failover")),
         rejoin: rejoin(root.section("rejoin")),
+        timing: timing::read(root.section("timing")),
         heartbeat: heartbeat(root.section("heartbeat")),
         escalation: escalation(root.section("escalation")),
         election: election(root.section("election")),
         lease: lease(root.section("lease")),
         fencing: fencing(root.section("fencing")),
-        replication: replication(root.section("replication")),
+        replication: replication::read(root.section("replication")),
         tls: written(root.section("tls"), tls),
         http: http::read(root.section("http")),
         sharing: sharing::read(root.section("config")),
@@ -67,20 +66,11 @@ fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Con
         membership: Membership::empty(),
         poolers: root.sections("pooler").into_iter().map(pooler::read).collect(),
     };
-    if config.lease.is_default && has_own_times(&config, findings) {
-        config.lease.duration = LEASE_BESIDE_OWN_TIMES;
-    }
+    config.file = FileChoices::new(table, config.replication, config.timing.preset);
+    config.apply_preset(config.timing.preset);
+    config.apply_replication(config.replication);
     let members = root.sections("member").into_iter().map(member).collect();
     (config, members)
-}
-
-fn has_own_times(config: &Config, findings: &RefCell<Findings<'_>>) -> bool {
-    let nothing = DeTable::default();
-    let unwritten = || Section::root(&nothing, findings);
-    config.heartbeat != heartbeat(unwritten())
-        || config.escalation != escalation(unwritten())
-        || config.election != election(unwritten())
-        || config.fencing.reserve != fencing(unwritten()).reserve
 }
 
 fn written<'r, 'f, T>(section: Section<'r, 'f>, read: fn(Section<'r, 'f>) -> T) -> Option<T> {
@@ -153,49 +143,49 @@ fn rejoin(mut section: Section<'_, '_>) -> Rejoin {
     }
 }
 
+/// Reads a timing key. If it is not set, the result is a placeholder that the preset replaces.
+fn time(section: &mut Section<'_, '_>, key: &'static str) -> Nanos {
+    section.or(key, values::duration, Nanos(0))
+}
+
 fn heartbeat(mut section: Section<'_, '_>) -> Heartbeat {
     Heartbeat {
-        interval: section.or("interval", values::duration, Nanos::from_millis(1_000)),
-        timeout: section.or("timeout", values::duration, Nanos::from_millis(1_000)),
-        reconnect_interval: section.or("reconnect_interval", values::duration, Nanos::from_millis(10_000)),
+        interval: time(&mut section, "interval"),
+        timeout: time(&mut section, "timeout"),
+        reconnect_interval: time(&mut section, "reconnect_interval"),
     }
 }
 
 fn escalation(mut section: Section<'_, '_>) -> Escalation {
     Escalation {
-        attempts: section.or("attempts", values::attempts, 3),
-        interval: section.or("interval", values::duration, Nanos::from_millis(300)),
-        timeout: section.or("timeout", values::duration, Nanos::from_millis(1_000)),
-        sign_of_life_max: section.or("sign_of_life_max", values::duration, Nanos::from_millis(60_000)),
-        not_serving_max: section.or("not_serving_max", values::duration, Nanos::from_millis(10_000)),
-        recovery_max: section.or("recovery_max", values::duration, Nanos::from_millis(300_000)),
-        proof_interval: section.or("proof_interval", values::duration, Nanos::from_millis(30_000)),
+        attempts: section.or("attempts", values::attempts, timing::ATTEMPTS),
+        interval: time(&mut section, "interval"),
+        timeout: time(&mut section, "timeout"),
+        sign_of_life_max: time(&mut section, "sign_of_life_max"),
+        not_serving_max: time(&mut section, "not_serving_max"),
+        recovery_max: time(&mut section, "recovery_max"),
+        proof_interval: time(&mut section, "proof_interval"),
     }
 }
 
 fn election(mut section: Section<'_, '_>) -> Election {
     Election {
-        testimony_timeout: section.or("testimony_timeout", values::duration, Nanos::from_millis(150)),
-        rank_delay: section.or("rank_delay", values::duration, Nanos::from_millis(200)),
-        retry_interval: section.or("retry_interval", values::duration, Nanos::from_millis(1_000)),
-        freeze_timeout: section.or("freeze_timeout", values::duration, Nanos::from_millis(2_000)),
+        testimony_timeout: time(&mut section, "testimony_timeout"),
+        rank_delay: time(&mut section, "rank_delay"),
+        retry_interval: time(&mut section, "retry_interval"),
+        freeze_timeout: time(&mut section, "freeze_timeout"),
     }
 }
 
 fn lease(mut section: Section<'_, '_>) -> Lease {
-    let written = section.optional("duration", values::duration);
-    Lease { duration: written.unwrap_or(Nanos::from_millis(4_000)), is_default: written.is_none() }
+    Lease { duration: time(&mut section, "duration") }
 }
 
 fn fencing(mut section: Section<'_, '_>) -> Fencing {
     Fencing {
         mode: section.or("mode", values::word, FencingMode::Guard),
-        reserve: section.or("reserve", values::duration, Nanos::from_millis(500)),
+        reserve: time(&mut section, "reserve"),
     }
-}
-
-fn replication(mut section: Section<'_, '_>) -> Replication {
-    Replication { mode: section.or("mode", values::word, ReplicationMode::Asynchronous) }
 }
 
 fn tls(mut section: Section<'_, '_>) -> Tls {

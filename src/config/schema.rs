@@ -7,12 +7,15 @@ use super::conninfo::Conninfo;
 use super::hooks::Hooks;
 use super::http::Http;
 use super::membership::Membership;
+use super::overrides::{FileChoices, Overrides};
 use super::pooler::Pooler;
+use super::replication::Replication;
 use super::sharing::Sharing;
 use super::tags::Tags;
+use super::timing::Timing;
 use super::units::ByteCount;
 use super::vip::Vip;
-use super::words::{FailoverMode, FencingMode, Keep, LogFormat, LogLevel, RejoinMode, ReplicationMode};
+use super::words::{FailoverMode, FencingMode, Keep, LogFormat, LogLevel, RejoinMode};
 use crate::core::Nanos;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -32,6 +35,8 @@ pub struct Config {
     pub failover: Failover,
     /// `[rejoin]`: how a former primary rejoins the cluster.
     pub rejoin: Rejoin,
+    /// `[timing]`: the preset for the keys of the next five sections.
+    pub timing: Timing,
     /// `[heartbeat]`: the regular probes of the primary and of the peers.
     pub heartbeat: Heartbeat,
     /// `[escalation]`: the extra probes after a heartbeat failed.
@@ -60,6 +65,10 @@ pub struct Config {
     pub hooks: Hooks,
     /// Whether the daemon runs in shadow mode (`pgfo daemon --shadow`), in which it changes nothing.
     pub shadow: bool,
+    /// The values that commands have set for the cluster. `replication` and `timing` already reflect them.
+    pub overrides: Overrides,
+    /// What the file says about the settings that an override or a preset can replace.
+    pub file: FileChoices,
 }
 
 /// `[cluster]`.
@@ -154,7 +163,8 @@ pub struct Failover {
 /// `[rejoin]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejoin {
-    /// `mode`: the action that is allowed on data that diverged from the new primary. Default: `manual`.
+    /// `mode`: the action that is allowed on data that diverged from the new primary. Default: `manual`, or `rewind` in
+    /// quorum mode.
     pub mode: RejoinMode,
     /// `keep`: the part of the old data that is preserved. Default: `wal`.
     pub keep: Keep,
@@ -228,8 +238,6 @@ pub struct Lease {
     /// `duration`: the lease duration that the primary requests from the voters. The primary relies on only 98% of it (L1).
     /// Default: 4 s, or 5 s if other timing settings are customized.
     pub duration: Nanos,
-    /// Whether `duration` is absent from the file.
-    pub is_default: bool,
 }
 
 impl Lease {
@@ -246,13 +254,6 @@ pub struct Fencing {
     pub mode: FencingMode,
     /// `reserve`: the time at the end of the lease that is reserved for fencing (L7). Default: 500 ms.
     pub reserve: Nanos,
-}
-
-/// `[replication]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Replication {
-    /// `mode`: the replication mode. Default: `asynchronous`.
-    pub mode: ReplicationMode,
 }
 
 /// `[tls]`: PEM files. If the section is present, all three are required.

@@ -17,6 +17,7 @@ impl Config {
         directory.push(".shadow");
         self.log.directory = directory.into();
         self.rejoin.mode = RejoinMode::Manual;
+        (self.replication, self.overrides.replication) = Default::default();
         self.http = None;
         self.poolers.clear();
         self.vip = None;

@@ -10,16 +10,17 @@ use toml::de::DeValue;
 
 /// The tag that takes a standby out of the health checks for replicas.
 pub const NO_LOAD_BALANCE: &str = "noloadbalance";
+/// The tag that keeps commits from waiting for a standby in quorum mode.
+pub const NO_SYNC: &str = "nosync";
 /// The tags travel with every update of the member's role, so their number and size are limited.
 pub const TAGS_MAX: usize = 32;
 const TEXT_BYTES_MAX: usize = 255;
 
 /// The tags that change Patroni's behavior and would not change pgfo's, each with the way to get that behavior.
-const NOT_OBEYED: [(&str, &str); 7] = [
+const NOT_OBEYED: [(&str, &str); 6] = [
     ("nofailover", "to keep this member from being promoted, set `priority = 0` in [failover]"),
     ("failover_priority", "set `priority` in [failover] instead"),
-    ("nosync", "PostgreSQL's `synchronous_standby_names` selects the synchronous standbys"),
-    ("sync_priority", "PostgreSQL's `synchronous_standby_names` selects the synchronous standbys"),
+    ("sync_priority", "any standby may confirm a commit in quorum mode; exclude one with the tag `nosync`"),
     ("nostream", "pgfo makes every standby stream"),
     ("clonefrom", "pgfo does not select the source of a base backup by a tag"),
     ("replicatefrom", "set this member's `upstream` with `pgfo member set` instead"),
@@ -83,7 +84,10 @@ pub fn check_tag(name: &str, value: &TagValue) -> Result<(), ConfigFault> {
             "would leave this member in the load balancer",
             &format!("did you mean `{NO_LOAD_BALANCE}`?"),
         ),
-        TagValue::Integer(_) | TagValue::Text(_) if name == NO_LOAD_BALANCE => {
+        _ if name != NO_SYNC && letters(name) == NO_SYNC => {
+            refuse("would leave this member a synchronous standby", &format!("did you mean `{NO_SYNC}`?"))
+        }
+        TagValue::Integer(_) | TagValue::Text(_) if name == NO_LOAD_BALANCE || name == NO_SYNC => {
             refuse("is not a boolean", "write true or false, without quotes")
         }
         _ => Ok(()),
@@ -143,6 +147,8 @@ mod tests {
             ("no_load_balance = true", "did you mean `noloadbalance`"),
             ("noloadbalence = true", "did you mean `noloadbalance`"),
             ("noloadbalance = 'true'", "without quotes"),
+            ("no_sync = true", "did you mean `nosync`"),
+            ("nosync = 'yes'", "without quotes"),
             ("rack = 1.5", "is a float"),
             ("rack = \"a\\nb\"", "visible text"),
         ] {

@@ -67,11 +67,12 @@ pub struct LeaseTimes {
 
 impl Config {
     /// Adjusts this configuration for a reload over `running`. A change of the default lease duration would require a restart,
-    /// so the current duration is kept if the new timing settings fit within it.
+    /// so the current duration is kept if the preset is the same and the new timing settings fit within it.
     pub fn keeping_default_lease(mut self, running: &Self) -> Self {
         let times = LeaseTimes { lease: running.lease.duration, ..LeaseTimes::of(&self) };
         let fits = self.fencing.mode == FencingMode::Off || times.outlasts_one_lost_heartbeat().is_ok();
-        if self.lease.is_default && running.lease.is_default && fits {
+        let is_default = !self.file.sets("lease.duration") && !running.file.sets("lease.duration");
+        if is_default && fits && self.timing == running.timing {
             self.lease.duration = times.lease;
         }
         self
@@ -79,7 +80,7 @@ impl Config {
 }
 
 impl LeaseTimes {
-    const fn of(config: &Config) -> Self {
+    pub(super) const fn of(config: &Config) -> Self {
         Self {
             lease: config.lease.duration,
             reserve: config.fencing.reserve,
@@ -106,7 +107,7 @@ impl LeaseTimes {
     /// Checks that the lease survives one lost heartbeat.
     pub fn outlasts_one_lost_heartbeat(self) -> Result<(), ConfigFault> {
         let Self { lease, reserve, heartbeat, timeout } = self;
-        let counted = Lease { duration: lease, is_default: false }.counted();
+        let counted = Lease { duration: lease }.counted();
         let usable = Nanos(counted.0.saturating_sub(reserve.0));
         let needed = Nanos(heartbeat.0.saturating_mul(2).saturating_add(timeout.0));
         if usable > needed {

@@ -25,6 +25,9 @@ pub const INCIDENTS_MAX: u32 = 100_000;
 /// Maximum priority. It allows far more distinct values than there can be members.
 pub const PRIORITY_MAX: u32 = 1_000_000;
 
+/// Maximum `replication.standbys`: all members but the primary.
+pub const STANDBYS_MAX: u8 = 249;
+
 /// Maximum length of a member name. PostgreSQL identifiers and DNS labels have the same limit.
 const NAME_LENGTH_MAX: usize = 63;
 
@@ -87,6 +90,10 @@ pub(super) fn incidents(value: &DeValue<'_>) -> Result<u32, ConfigFault> {
 
 pub(super) fn attempts(value: &DeValue<'_>) -> Result<u32, ConfigFault> {
     whole(value, 1, ATTEMPTS_MAX)
+}
+
+pub(super) fn standbys(value: &DeValue<'_>) -> Result<u8, ConfigFault> {
+    whole(value, 1, u32::from(STANDBYS_MAX)).map(|count| u8::try_from(count).unwrap_or(STANDBYS_MAX))
 }
 
 fn whole(value: &DeValue<'_>, min: u32, max: u32) -> Result<u32, ConfigFault> {

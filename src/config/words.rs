@@ -2,16 +2,12 @@
 
 use super::finding::{ConfigFault, quote};
 use crate::text::closest;
+use serde::{Deserialize, Serialize};
 
 /// A value that is written as one of a few words.
 pub(super) trait Word: Copy + Sized + PartialEq + 'static {
     /// The words and their values, in the order in which messages list them.
     const WORDS: &'static [(&'static str, Self)];
-
-    /// Returns an error for a word that is recognized but not supported.
-    fn unavailable(_word: &str) -> Option<ConfigFault> {
-        None
-    }
 }
 
 pub(super) fn word_of<W: Word>(value: W) -> &'static str {
@@ -22,9 +18,6 @@ pub(super) fn word_of<W: Word>(value: W) -> &'static str {
 pub(super) fn parse_word<W: Word>(text: &str) -> Result<W, ConfigFault> {
     if let Some((_, meaning)) = W::WORDS.iter().find(|(word, _)| *word == text) {
         return Ok(*meaning);
-    }
-    if let Some(fault) = W::unavailable(text) {
-        return Err(fault);
     }
     let words: Vec<&str> = W::WORDS.iter().map(|(word, _)| *word).collect();
     let all = words.iter().map(|word| format!("{word:?}")).collect::<Vec<_>>().join(", ");
@@ -114,22 +107,57 @@ words! {
     }
 }
 
-/// The durability of an acknowledged commit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReplicationMode {
-    /// The commit is durable on the primary. A failover may lose the latest commits, and reports an upper bound in bytes.
-    Asynchronous,
-}
+words! {
+    /// The durability of an acknowledged commit.
+    #[derive(PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    ReplicationMode {
+        /// The commit is durable on the primary. A failover may lose the latest commits, and reports an upper bound in bytes.
+        Asynchronous = "asynchronous",
+        /// The commit is durable on the primary and on standbys, and no election promotes a member that may lack it.
+        Quorum = "quorum",
+    }
 
-impl Word for ReplicationMode {
-    const WORDS: &'static [(&'static str, Self)] = &[("asynchronous", Self::Asynchronous)];
+    /// What happens in quorum mode if too few standbys are left (Q7).
+    #[derive(PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    ReplicationPolicy {
+        /// The primary requires fewer confirmations.
+        Available = "available",
+        /// Commits wait.
+        Strict = "strict",
+    }
 
-    fn unavailable(word: &str) -> Option<ConfigFault> {
-        (word == "quorum").then(|| {
-            ConfigFault::new(
-                "quorum commit is not available in this version",
-                "use \"asynchronous\", and note that a failover may lose the latest commits",
-            )
-        })
+    /// A named set of values for the timing keys.
+    #[derive(Default, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    Preset {
+        #[default]
+        Default = "default",
+        /// For bare metal on a LAN.
+        Fast = "fast",
+        /// For noisy clouds and WANs.
+        Tolerant = "tolerant",
     }
 }
+
+/// Lets commands read and print these settings as the file has them.
+macro_rules! command_words {
+    ($($name:ident),+) => {$(
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(word_of(*self))
+            }
+        }
+
+        impl std::str::FromStr for $name {
+            type Err = String;
+
+            fn from_str(text: &str) -> Result<Self, String> {
+                parse_word(text).map_err(|fault| fault.remedy)
+            }
+        }
+    )+};
+}
+
+command_words!(ReplicationMode, ReplicationPolicy, Preset);

@@ -52,6 +52,8 @@ pub fn settings(config: &Config) -> Settings {
             shadow: config.shadow,
             locations: config.membership.members().iter().map(|m| m.location.clone()).collect(),
             preferred_locations: config.failover.locations.clone(),
+            sync_policy: config.sync_policy(),
+            nosync: config.is_nosync(),
             ..SettingsExtensions::default()
         },
     }

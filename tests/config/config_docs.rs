@@ -124,8 +124,6 @@ fn what_a_change_needs_is_what_a_reload_says() {
         assert_eq!(change.applies, row.needs, "{}", change.key);
         changed.insert(*key);
     }
-    // It has one value only.
-    changed.insert(("replication", "mode"));
     assert!(changed.iter().eq(rows.keys()), "{changed:?}");
 }
 
@@ -150,6 +148,8 @@ fn words_and_bounds_are_reported() {
         "rejoin.keep",
         "rejoin.mode",
         "replication.mode",
+        "replication.policy",
+        "timing.preset",
     ];
     assert_eq!(with_words, expected);
     for (key, bound) in [

@@ -15,7 +15,8 @@ node = { name = "b", run_directory = "/r", listen = "[::]:3", tags = { rack = "r
 log = { directory = "/l", level = "debug", format = "json", age_max = "36h", size_max = "512MB", incidents_max = 7, incidents_size_max = "33MB" }
 fencing = { mode = "daemon", reserve = "700ms" }
 lease = { duration = "1m 7s" }
-replication = { mode = "asynchronous" }
+replication = { mode = "quorum", standbys = 2, policy = "strict" }
+timing = { preset = "tolerant" }
 config = { accept_changes = true, may_differ = ["log_*"] }
 vip = { address = "fd00::100/64", interface = "eth1" }
 tls = { ca = "/t/ca", certificate = "/t/c", key = "/t/k" }

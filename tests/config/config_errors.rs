@@ -67,9 +67,9 @@ fn every_mistake_names_its_place_and_remedy() {
         ),
         (
             "mode = \"asynchronous\"",
-            "mode = \"quorum\"",
+            "mode = \"synchronous\"",
             "28:8: replication.mode",
-            &["quorum commit is not available", "use \"asynchronous\""],
+            &["not valid for this key", "\"asynchronous\", \"quorum\""],
         ),
         (
             "interval = \"1s\"",

@@ -23,7 +23,8 @@ pub(crate) fn link_config(config: &Config, process: &ProcessIdentity, listen: So
         }),
     };
     let members = config.membership.members().iter();
-    let idle = settings::length(config.heartbeat.interval) * 3;
+    // The links outlive a change of the preset, which the members do not apply at the same instant.
+    let idle = settings::length(config.longest_heartbeat_interval()) * 3;
     LinkConfig {
         hello: Hello {
             cluster: config.cluster.name.clone(),

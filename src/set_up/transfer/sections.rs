@@ -4,9 +4,10 @@ use crate::config::{Http, Sharing};
 use anyhow::{Context as _, ensure};
 use toml::{Table, Value};
 
-const CLUSTER_WIDE: [&str; 12] = [
+const CLUSTER_WIDE: [&str; 13] = [
     "failover",
     "rejoin",
+    "timing",
     "heartbeat",
     "escalation",
     "election",
