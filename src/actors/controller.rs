@@ -22,6 +22,7 @@ pub(super) mod shadow;
 mod slots;
 mod start;
 mod switchover;
+mod synchronize;
 pub(super) mod unguarded;
 mod wal_end;
 
@@ -48,6 +49,7 @@ use slog::{Logger, error, info, warn};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
+use synchronize::Synchronizer;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -96,6 +98,7 @@ pub struct PostgresController {
     /// The freeze, promotion or follow operation in progress. Only one runs at a time: a new operation aborts the current one.
     under_way: Option<JoinHandle<()>>,
     starting: Option<JoinHandle<()>>,
+    synchronizer: Synchronizer,
     /// The highest term that the guard was asked to arm for.
     armed: Rc<Cell<Term>>,
     /// The term of the promotion, if the operation in progress is a promotion.
@@ -169,6 +172,7 @@ impl PostgresController {
                 process,
                 under_way: None,
                 starting: None,
+                synchronizer: Synchronizer::default(),
                 armed: Rc::default(),
                 promoting: None,
                 ordered: promotion_ordered,
@@ -457,7 +461,7 @@ impl Handler<GuardReached> for PostgresController {
 impl Handler<Perform> for PostgresController {
     type Result = ();
 
-    fn handle(&mut self, Perform(effect): Perform, _: &mut Context<Self>) {
+    fn handle(&mut self, Perform(effect): Perform, ctx: &mut Context<Self>) {
         if let Some(taken) = &self.shadow
             && !matches!(effect, Effect::WatchPrimary(_))
         {
@@ -489,7 +493,7 @@ impl Handler<Perform> for PostgresController {
             Effect::CatchUp { term, from, until } => {
                 self.begin(async move { tools.catch_up(term, from, until).await });
             }
-            Effect::Synchronize(_) => {}
+            Effect::Synchronize(order) => self.synchronize(order, ctx.address()),
             Effect::Repoint { upstream } => self.repoint(upstream),
             Effect::Fence { why } => self.fence(why),
             Effect::PrepareSwitchover { drain } => {

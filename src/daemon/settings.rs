@@ -151,6 +151,7 @@ pub(crate) fn operator(config: &Config) -> anyhow::Result<Option<ControllerConfi
     Ok(Some(ControllerConfig {
         me: config.me(),
         name: config.node.name.clone(),
+        names: config.membership.members().iter().map(|m| m.name.clone()).collect(),
         data_dir: postgres.data_directory.clone(),
         bin_dir: postgres.bin_directory.clone(),
         run_dir: config.node.run_directory.clone(),

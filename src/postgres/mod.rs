@@ -51,6 +51,7 @@ mod statements;
 mod storage;
 mod switchover;
 mod switchover_standby;
+mod synchronous;
 mod targets;
 mod timelines;
 mod tls;
@@ -108,6 +109,7 @@ pub use start_options::{ALONE, NoConfigFile, StartOptions, keep_last_start, rest
 pub use storage::probe_storage;
 pub use switchover::{Primary, before_switchover};
 pub use switchover_standby::{Limits, Prospects, prospects};
+pub use synchronous::{BLOCKED, MANAGED_SETTINGS, SyncMarker, SyncSession, Synchronized};
 pub use timelines::{
     history_name, local_history, newer_timeline_in_wal, remove_unused_histories, segment_name,
 };

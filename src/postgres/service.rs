@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// Writes a WAL record and takes a transaction ID. Without both, PostgreSQL does not flush at commit
 /// (`RecordTransactionCommit`). The statement needs no table, and any role may run it. It does not wait for a missing standby.
-const COMMIT: &str = "BEGIN READ WRITE; SET LOCAL synchronous_commit = local; \
+pub(super) const COMMIT: &str = "BEGIN READ WRITE; SET LOCAL synchronous_commit = local; \
  SELECT pg_current_xact_id()::text, pg_logical_emit_message(true, 'pgfo', ''); COMMIT";
 /// Shows whether a transaction has ended since the last check, or is in progress.
 const WRITTEN: &str = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text AS next, \

@@ -119,11 +119,28 @@ impl Session {
 
     /// Makes sure that the session is open, so that the next operation needs no new connection.
     pub async fn ensure_open(&mut self, deadline: Instant) -> Result<(), LinkError> {
-        if self.link.as_ref().is_none_or(Link::is_closed) {
-            self.close();
-            self.link = Some(self.connector.open(None, deadline).await?);
+        if !self.is_open() {
+            self.connect(deadline).await?;
             self.warm_up(deadline).await?;
         }
+        Ok(())
+    }
+
+    /// Makes sure that the session is open, without preparing the statements of a failover.
+    pub(super) async fn open_unprepared(&mut self, deadline: Instant) -> Outcome<()> {
+        match self.is_open() {
+            true => Ok(()),
+            false => self.connect(deadline).await.map_err(|e| OperationError::before_sending(&e)),
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| !link.is_closed())
+    }
+
+    async fn connect(&mut self, deadline: Instant) -> Result<(), LinkError> {
+        self.close();
+        self.link = Some(self.connector.open(None, deadline).await?);
         Ok(())
     }
 
@@ -214,6 +231,13 @@ impl Session {
         let together = async { answers(all).await.into_iter().collect::<Result<Vec<_>, _>>() };
         let result = link.within(together, deadline).await.map(drop);
         self.checked(result, "a change of settings")
+    }
+
+    /// Runs statements whose results are not needed.
+    pub(super) async fn execute(&mut self, statements: &str, deadline: Instant) -> Outcome<()> {
+        let link = self.link.as_ref().ok_or_else(|| OperationError::Failed("no open session".to_owned()))?;
+        let result = link.within(link.client.batch_execute(statements), deadline).await;
+        self.checked(result, statements)
     }
 
     /// Runs a prepared query that returns one row.

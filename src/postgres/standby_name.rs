@@ -1,9 +1,10 @@
 //! Chooses the `application_name` under which a member streams from its next upstream.
 
 use super::conninfo::ConnInfo;
-use super::outcome::Outcome;
+use super::outcome::{OperationError, Outcome};
 use super::readiness::lists;
-use super::session::Session;
+use super::session::{Session, alter_set};
+use super::synchronous::BLOCKED;
 use tokio::time::Instant;
 
 /// The settings that the name depends on, besides `primary_conninfo`.
@@ -15,9 +16,13 @@ pub struct Naming {
 
 impl Naming {
     /// Returns the name of `member`, whose `primary_conninfo` is or was `former`. That is the operator's `application_name`, or
-    /// else the member name. `cluster_name` is used only where synchronous replication may depend on it.
+    /// else the member name. `cluster_name` is used only where synchronous replication may depend on it. In quorum mode, it is
+    /// always the member name.
     pub fn name(&self, former: &str, member: &str) -> String {
         let (cluster, synchronous) = (&self.cluster_name, &self.synchronous_standby_names);
+        if synchronous == BLOCKED {
+            return member.to_owned();
+        }
         let is_generic = is_debian_default(cluster);
         // Earlier releases copied Debian's `cluster_name` into `application_name`.
         let given = ConnInfo::application_name_of(former).filter(|name| !(is_generic && name == cluster));
@@ -46,6 +51,25 @@ impl Session {
         let row = self.row(query, &[], deadline).await?;
         Ok(Naming { cluster_name: row.try_get(0)?, synchronous_standby_names: row.try_get(1)? })
     }
+
+    /// Sets `application_name` in `primary_conninfo`. The WAL receiver reconnects at once.
+    pub async fn stream_as(&mut self, name: &str, deadline: Instant) -> Outcome<()> {
+        let failed = |why: &str| OperationError::Failed(why.to_owned());
+        let settings = self.read_upstream_settings(deadline).await?;
+        // E2: a freeze must not be undone.
+        if settings.are_untied() || settings.primary_conninfo.value.is_empty() {
+            return Err(failed("the standby is frozen for an election"));
+        }
+        if self.upstream_is_fixed(deadline).await? {
+            return Err(failed("primary_conninfo is set on PostgreSQL's command line"));
+        }
+        let parameters = ConnInfo::parameters_of(&settings.primary_conninfo.value);
+        let mut parameters =
+            parameters.map_err(|_| failed("primary_conninfo is not a valid connection string"))?;
+        parameters.insert("application_name".to_owned(), name.to_owned());
+        let statement = alter_set("primary_conninfo", &ConnInfo::of_parameters(&parameters));
+        self.alter(&[statement], deadline).await
+    }
 }
 
 #[cfg(test)]
@@ -63,6 +87,7 @@ mod tests {
             ("", "shop", "ANY 1 (Node1, node2)", "node1"),
             ("host=a application_name=mine", "15/main", "node1", "mine"),
             ("", "15/main", "\"15/main\"", "15/main"),
+            ("host=a application_name=mine", "pg1", BLOCKED, "node1"),
             ("", "pg1", "pg2, pg3", "pg1"),
         ] {
             let naming =

@@ -13,6 +13,8 @@ pub struct ControllerConfig {
     pub me: MemberId,
     /// This member's name, used as `application_name`.
     pub name: String,
+    /// The names of all members, including removed ones, in the order of their numbers.
+    pub names: Arc<[String]>,
     pub data_dir: PathBuf,
     pub bin_dir: PathBuf,
     /// The directory in which the guard keeps its deadline.

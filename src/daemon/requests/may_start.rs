@@ -44,6 +44,9 @@ fn answer(view: &MemberView) -> Value {
             "the cluster is paused, but too few members are reachable to rule out a restored snapshot"
                 .to_owned(),
         )
+    } else if view.sync_state().is_some() && view.primary() == Some(view.me()) {
+        // Q8: a restart would show the commits that no standby has confirmed.
+        refused("in quorum mode, a primary that has stopped reopens only after an election".to_owned())
     } else if view.lease_is_valid() {
         allowed("lease", "this member holds a valid lease")
     } else {

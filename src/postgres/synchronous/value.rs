@@ -1,0 +1,80 @@
+//! Converts between a [`SyncRule`] and the value of `synchronous_standby_names` that pgfo writes for it.
+
+use crate::events::{MemberId, SyncRule};
+use crate::postgres::readiness::synchronous_words;
+
+/// The value on every standby in quorum mode. No standby has this name, so no commit is acknowledged (Q2).
+pub const BLOCKED: &str = "ANY 1 (pgfo_awaits_promotion)";
+
+/// Returns the value for `rule`, or `None` if the rule has no value or names an unknown member. `members` has the names in the
+/// order of the members' numbers.
+pub(super) fn value_of(rule: &SyncRule, members: &[String]) -> Option<String> {
+    match rule {
+        SyncRule::Unmanaged => None,
+        SyncRule::Blocked => Some(BLOCKED.to_owned()),
+        SyncRule::Any { count: 0, .. } => Some(String::new()),
+        SyncRule::Any { count, standbys } => {
+            let name = |member: &MemberId| members.get(usize::from(member.0)).map(|name| quoted(name));
+            let names: Vec<String> = standbys.iter().map(name).collect::<Option<_>>()?;
+            Some(format!("ANY {count} ({})", names.join(", ")))
+        }
+    }
+}
+
+/// Returns the rule for which [`value_of`] returns `value`, or else [`SyncRule::Unmanaged`].
+pub(super) fn rule_of(value: &str, members: &[String]) -> SyncRule {
+    let any = || {
+        let words = synchronous_words(value);
+        let [_, count, _, names @ .., _] = words.as_slice() else { return None };
+        let standbys = names.iter().map(|name| member_named(name, members)).collect::<Option<_>>()?;
+        Some(SyncRule::any(count.parse().ok()?, standbys))
+    };
+    let rule = match value {
+        "" => Some(SyncRule::ALONE),
+        BLOCKED => Some(SyncRule::Blocked),
+        _ => any(),
+    };
+    rule.filter(|rule| value_of(rule, members).as_deref() == Some(value)).unwrap_or(SyncRule::Unmanaged)
+}
+
+/// PostgreSQL ignores the case of a standby's name. A name that was removed and added again belongs to the later member.
+pub(super) fn member_named(name: &str, members: &[String]) -> Option<MemberId> {
+    let number = members.iter().rposition(|member| member.eq_ignore_ascii_case(name))?;
+    u8::try_from(number).ok().map(MemberId)
+}
+
+fn quoted(name: &str) -> String {
+    let is_identifier = name.starts_with(|c: char| c.is_ascii_lowercase())
+        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
+    match is_identifier && !matches!(name, "any" | "first") {
+        true => name.to_owned(),
+        false => format!("\"{}\"", name.replace('"', "\"\"")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_has_exactly_one_value() {
+        let members = ["node1", "db-2.example", "first", "4th", "Five"].map(str::to_owned);
+        let any =
+            |count, numbers: &[u8]| SyncRule::any(count, numbers.iter().map(|n| MemberId(*n)).collect());
+        for (rule, value) in [
+            (SyncRule::ALONE, ""),
+            (SyncRule::Blocked, BLOCKED),
+            (any(1, &[0]), "ANY 1 (node1)"),
+            (any(2, &[1, 2, 3, 4]), r#"ANY 2 ("db-2.example", "first", "4th", "Five")"#),
+        ] {
+            assert_eq!(value_of(&rule, &members).as_deref(), Some(value));
+            assert_eq!(rule_of(value, &members), rule);
+        }
+        for value in
+            ["node1", "*", "FIRST 1 (node1)", "ANY 1 (node1, other)", "ANY 0 (node1)", "ANY 1 (node1"]
+        {
+            assert_eq!(rule_of(value, &members), SyncRule::Unmanaged, "{value}");
+        }
+        assert_eq!(value_of(&any(1, &[9]), &members), None);
+    }
+}
