@@ -23,6 +23,8 @@ use std::time::{Duration, Instant};
 
 /// The whole check normally takes a few hundred milliseconds.
 pub const START_CHECK_MAX: Duration = Duration::from_secs(20);
+/// The time for cleaning up after a trial postmaster that did not exit by itself.
+const RELEASE_MAX: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The postmaster logs this once it has accepted all of its configuration and its startup process has found no WAL.
 const REACHED_RECOVERY: &str = "startup process";
@@ -112,6 +114,7 @@ struct Trial<'a> {
 
 impl Drop for Trial<'_> {
     fn drop(&mut self) {
+        self.release_shared_memory();
         // A directory that stays behind is readable only by the owner of the data.
         let _left = fs::remove_dir_all(&self.scratch);
     }
@@ -177,6 +180,21 @@ impl<'a> Trial<'a> {
         };
         let mut warnings = output.stderr.lines().filter_map(|line| Some(line.split_once("WARNING:  ")?.1));
         warnings.find(is_changed).map_or(Ok(()), |warning| Err(Stop::WouldFail(warning.to_owned())))
+    }
+
+    /// A trial postmaster that was killed or crashed leaves its lock file and its shared memory. PostgreSQL removes that memory only
+    /// when it starts in the same directory, which its check mode does without reading any data.
+    fn release_shared_memory(&mut self) {
+        let data = self.scratch.join("data");
+        if !data.join("postmaster.pid").exists() {
+            return;
+        }
+        let is_14 = crate::limited::read_to_string(data.join("PG_VERSION")).is_ok_and(|v| v.trim() == "14");
+        let mode = if is_14 { "--boot -x0" } else { "--check" };
+        let options = format!("{mode} -c config_file=/dev/null -c shared_buffers=1MB -D");
+        self.deadline = Instant::now() + RELEASE_MAX;
+        // If this fails too, a few kilobytes stay allocated until the host reboots.
+        let _left = self.run("postgres", options.split(' ').map(Into::into).chain([data.into()]).collect());
     }
 
     /// The running server holds its port, so the trial takes a free one. A port that was changed in the files is tried itself.

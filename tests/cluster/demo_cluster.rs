@@ -21,6 +21,39 @@ fn processes_in(dir: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
+/// The shared memory of running postmasters.
+struct SharedMemory {
+    /// The ID of each System V segment.
+    segments: Vec<String>,
+    files: Vec<PathBuf>,
+}
+
+impl SharedMemory {
+    /// Finds the shared memory of these members of the cluster in `root`.
+    fn of(root: &Path, members: &[&str]) -> Self {
+        let (mut segments, mut files) = (Vec::new(), Vec::new());
+        for member in members {
+            let lock = std::fs::read_to_string(root.join(member).join("data/postmaster.pid")).unwrap();
+            let lines: Vec<&str> = lock.lines().collect();
+            segments.push(lines[6].split_whitespace().nth(1).unwrap().to_owned());
+            let maps = std::fs::read_to_string(format!("/proc/{}/maps", lines[0])).unwrap();
+            let mapped = maps.split_whitespace().filter(|word| word.starts_with("/dev/shm/PostgreSQL."));
+            files.extend(mapped.map(PathBuf::from));
+        }
+        let found = Self { segments, files };
+        assert!(found.left() >= 2 * members.len(), "each postmaster has a segment and a file");
+        found
+    }
+
+    /// Returns how many of the segments and files still exist.
+    fn left(&self) -> usize {
+        let all = std::fs::read_to_string("/proc/sysvipc/shm").unwrap();
+        let ids = all.lines().filter_map(|line| line.split_whitespace().nth(1));
+        ids.filter(|id| self.segments.iter().any(|own| own == id)).count()
+            + self.files.iter().filter(|file| file.exists()).count()
+    }
+}
+
 fn promote(node: &Node) {
     node.query("SELECT pg_promote(false)").unwrap();
 }
@@ -45,7 +78,11 @@ fn a_cluster_of_three_streams_and_leaves_nothing() {
 
     let root = cluster.sandbox().root().to_path_buf();
     assert!(!processes_in(&root).is_empty());
+    // One postmaster dies long before the end, and the others with the sandbox.
+    let memory = SharedMemory::of(&root, &["node1", "node2", "node3"]);
+    cluster.node("node3").kill_node().unwrap();
     drop(cluster);
+    assert_eq!(memory.left(), 0, "the shared memory is released");
     assert!(processes_in(&root).is_empty(), "every process is gone");
     assert!(!root.exists(), "the directory is gone");
 }
@@ -257,13 +294,15 @@ fn start_victim() -> (Child, PathBuf) {
 #[test]
 fn the_janitor_cleans_up_after_a_killed_process() {
     let (mut child, root) = start_victim();
+    let memory = SharedMemory::of(&root, &["node1"]);
     child.kill().unwrap();
     child.wait().unwrap();
     let deadline = Instant::now() + Duration::from_secs(20);
     while root.exists() || !processes_in(&root).is_empty() {
         assert!(Instant::now() < deadline, "{} is still there", root.display());
-        std::thread::yield_now();
+        std::thread::sleep(Duration::from_millis(20));
     }
+    assert_eq!(memory.left(), 0);
 }
 
 #[test]

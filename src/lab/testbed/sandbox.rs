@@ -1,11 +1,12 @@
 //! A sandbox is a temporary directory, a block of ports, and every process below that directory. When the sandbox is dropped,
-//! or its process ends in any way, the processes are killed and the directory is removed. The sandbox knows nothing about
-//! primaries and standbys.
+//! or its process ends in any way, the processes are killed, and their shared memory and the directory are removed. The
+//! sandbox knows nothing about primaries and standbys.
 
 use super::error::{DemoError, Result};
 use super::locks::PortBlock;
 use super::postgres_bin::PostgresBin;
 use super::processes;
+use super::shared_memory::{RELEASE, release_shared_memory};
 use super::user::RunAs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -17,6 +18,8 @@ use std::sync::{Mutex, PoisonError};
 const ROOT_BYTES_MAX: usize = 60;
 /// How much of a failed program's output an error quotes.
 const OUTPUT_BYTES_MAX: usize = 2_000;
+/// If this file exists in the root, the directory is not removed.
+const KEEP: &str = "keep";
 
 /// The script that cleans up if this process exits without doing so. It reads from a pipe that only this process holds open.
 /// The root is passed in the environment, so that the script's own command line does not name it.
@@ -28,7 +31,6 @@ read -r _ignored
   grep -lsaF "PGFO_DEMO_NODE=$PGFO_SANDBOX/" /proc/[0-9]*/environ
 } 2>/dev/null | cut -d/ -f3 | sort -u | while read -r p; do kill -9 "$p" 2>/dev/null; done
 ip netns list 2>/dev/null | cut -d' ' -f1 | grep "^${PGFO_SANDBOX##*/}-" | while read -r n; do ip netns del "$n"; done
-[ -n "$PGFO_SANDBOX_KEEP" ] || rm -rf "$PGFO_SANDBOX"
 "#;
 
 /// The options for creating a sandbox.
@@ -46,15 +48,14 @@ pub struct SandboxOptions {
 #[derive(Debug)]
 pub struct Sandbox {
     root: PathBuf,
-    keep: bool,
     postgres: PostgresBin,
     user: RunAs,
     ports: Mutex<PortBlock>,
     janitor: Option<Child>,
 }
 
-/// The roots of all sandboxes of this process, and whether each is kept. The signal handler uses this list to clean up.
-static ROOTS: Mutex<Vec<(PathBuf, bool)>> = Mutex::new(Vec::new());
+/// The roots of all sandboxes of this process. The signal handler uses this list to clean up.
+static ROOTS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
 impl Sandbox {
     /// Creates an empty sandbox in the temporary directory.
@@ -77,12 +78,20 @@ impl Sandbox {
             return Err(DemoError::PathTooLong { path: root, bytes, bytes_max: ROOT_BYTES_MAX });
         }
         std::fs::create_dir(&root).map_err(DemoError::io("create", &root))?;
-        roots().push((root.clone(), options.keep));
-        let mut sandbox = Self { root, keep: options.keep, postgres, user, ports, janitor: None };
+        roots().push(root.clone());
+        let mut sandbox = Self { root, postgres, user, ports, janitor: None };
         // From here on a failure drops the sandbox, which removes the directory.
         sandbox.janitor = Some(sandbox.spawn_janitor()?);
         sandbox.own_private(&sandbox.root)?;
+        if options.keep {
+            sandbox.keep()?;
+        }
         Ok(sandbox)
+    }
+
+    /// Keeps the directory when the sandbox ends. The processes are still killed.
+    pub fn keep(&self) -> Result<()> {
+        self.write(&self.root.join(KEEP), "")
     }
 
     pub fn root(&self) -> &Path {
@@ -162,11 +171,9 @@ impl Sandbox {
     fn spawn_janitor(&self) -> Result<Child> {
         let shell = Path::new("/bin/sh");
         let mut command = Command::new(shell);
-        command.args(["-c", JANITOR]).current_dir("/");
+        let script = format!(r#"{JANITOR}{RELEASE}[ -e "$PGFO_SANDBOX/{KEEP}" ] || rm -rf "$PGFO_SANDBOX""#);
+        command.args(["-c", &script]).current_dir("/");
         command.env("PGFO_SANDBOX", &self.root);
-        if self.keep {
-            command.env("PGFO_SANDBOX_KEEP", "1");
-        }
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         processes::spawn_claimed(&mut command).map_err(DemoError::io("run", shell))
     }
@@ -193,31 +200,33 @@ pub(crate) fn tail(text: &str) -> &str {
     }
 }
 
-fn roots() -> std::sync::MutexGuard<'static, Vec<(PathBuf, bool)>> {
+fn roots() -> std::sync::MutexGuard<'static, Vec<PathBuf>> {
     ROOTS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Kills the processes of `root` and removes the directory. Failures are printed, because there is no caller to return them to.
-fn clean_up(root: &Path, keep: bool) {
-    if let Err(error) = processes::kill_below(root) {
+fn clean_up(root: &Path) {
+    if let Err(error) = processes::kill_below(root).and_then(|()| release_shared_memory(root)) {
         anstream::eprintln!("pgfo: {error}");
     }
-    if !keep && let Err(error) = std::fs::remove_dir_all(root) {
+    if !root.join(KEEP).exists()
+        && let Err(error) = std::fs::remove_dir_all(root)
+    {
         anstream::eprintln!("pgfo: could not remove {}: {error}", root.display());
     }
 }
 
 /// Kills and removes every sandbox of this process immediately, before the process exits on a signal.
 pub(crate) fn clean_up_all() {
-    for (root, keep) in roots().drain(..) {
-        clean_up(&root, keep);
+    for root in roots().drain(..) {
+        clean_up(&root);
     }
 }
 
 impl Drop for Sandbox {
     fn drop(&mut self) {
-        roots().retain(|(root, _)| *root != self.root);
-        clean_up(&self.root, self.keep);
+        roots().retain(|root| *root != self.root);
+        clean_up(&self.root);
         if let Some(mut janitor) = self.janitor.take() {
             // The janitor exits when its pipe is closed. `wait` closes the pipe and then waits.
             let _ended = janitor.wait();

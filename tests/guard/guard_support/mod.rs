@@ -8,7 +8,7 @@ use pgfo::events::{Incarnation, Term};
 use pgfo::guard::procs::{self, DataDir, Process};
 use pgfo::guard::protocol::{Notice, ProcessId, Reply, Request, Status};
 use pgfo::guard::{GuardClient, GuardError, GuardEvent, GuardEvents, LOCK_FILE, spawn};
-use pgfo::lab::testbed::PortBlock;
+use pgfo::lab::testbed::{PortBlock, release_shared_memory};
 use pgfo::os::boot_now;
 use pgfo_replay::BootNanos;
 use rustix::process::{Pid, Signal};
@@ -268,6 +268,7 @@ impl Drop for Bed {
             // Ends a server that is left; the bed goes in any case.
             let _ = pgfo::guard::fence::fence_directly(&dir, None);
         }
+        release_shared_memory(self.root.path()).unwrap();
     }
 }
 

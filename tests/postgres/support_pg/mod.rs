@@ -2,7 +2,7 @@
 //! `postgres` when the tests run as root, and gone at the end.
 #![allow(dead_code, unreachable_pub)]
 
-use pgfo::lab::testbed::PortBlock;
+use pgfo::lab::testbed::{PortBlock, release_shared_memory};
 use pgfo::postgres::{ConnInfo, Connector, Environment, Session};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -249,6 +249,7 @@ impl Drop for Cluster {
         if let Some(pid) = pid {
             reap(pid);
         }
+        release_shared_memory(self.dir.path()).unwrap();
     }
 }
 
