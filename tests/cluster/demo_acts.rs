@@ -3,7 +3,7 @@
 
 use crate::support::watch_demo::Watcher;
 
-use pgfo::lab::testbed::acts::{ACTS, DemoOptions, run, run_acts};
+use pgfo::lab::testbed::acts::{ACTS, DemoOptions, run_acts};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -64,8 +64,10 @@ fn every_act_is_played_measured_and_judged() {
     let fake = Fake::new("0");
     let options = DemoOptions { pgfo: Some(fake.dir.join("pgfo")), ..DemoOptions::default() };
     let watcher = Arc::new(Watcher::default());
-    let report = run(&options, Some(watcher.clone())).unwrap();
-    assert_eq!(report.acts.len(), ACTS.len());
+    // These acts have both layouts and both kills. `the_demo_runs_anywhere` plays all acts with the real daemon.
+    let acts = [ACTS[0], ACTS[3]];
+    let report = run_acts(&options, &acts, Some(watcher.clone())).unwrap();
+    assert_eq!(report.acts.len(), acts.len());
     for act in &report.acts {
         assert_eq!(act.faults(), [""; 0], "{act:?}");
         assert_eq!(
@@ -77,7 +79,7 @@ fn every_act_is_played_measured_and_judged() {
     }
     assert!(report.good);
     let reported = watcher.short_acts();
-    assert_eq!(reported.len(), ACTS.len());
+    assert_eq!(reported.len(), acts.len());
     for (reported, act) in reported.iter().zip(&report.acts) {
         let outage = format!("node2 took over in term 2; write outage {} ms\n", act.outage_ms.unwrap());
         // The fake pgfo has no `explain` command.
@@ -92,7 +94,7 @@ fn every_act_is_played_measured_and_judged() {
 
     // The same takeover fails if the event log does not replay.
     std::fs::write(fake.dir.join("replay-exit"), "1").unwrap();
-    let report = run_acts(&options, &ACTS[3..], None).unwrap();
+    let report = run_acts(&options, &ACTS[2..3], None).unwrap();
     assert!(!report.good);
     assert_eq!(report.acts[0].faults().len(), 3);
 }

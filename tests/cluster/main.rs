@@ -13,6 +13,7 @@ mod daemon_killed;
 mod daemon_restart;
 mod demo_acts;
 mod demo_cluster;
+mod durability;
 mod endurance;
 mod explain_causes;
 mod failover;

@@ -73,7 +73,7 @@ fn postgresql_18_is_taken_over() {
     takes_over(18, &[ACTS[0], ACTS[3]]);
 }
 
-/// Runs all four acts outside the source tree.
+/// Runs all acts outside the source tree.
 #[test]
 fn the_demo_runs_anywhere() {
     let away = tempfile::tempdir().unwrap();
@@ -85,4 +85,6 @@ fn the_demo_runs_anywhere() {
     assert!(demo.status.success(), "{reported}{}", String::from_utf8_lossy(&demo.stderr));
     let report: serde_json::Value = serde_json::from_slice(&demo.stdout).unwrap();
     assert!(report["good"] == true && report["acts"].as_array().unwrap().len() == ACTS.len(), "{reported}");
+    let last = &report["acts"][ACTS.len() - 1];
+    assert!(last["fault"] == "isolated" && last["quorum"] == true && last["lost"] == 0, "{last}");
 }

@@ -8,6 +8,7 @@ use super::client_shared::ClientOptions;
 use super::cluster::{Cluster, ReplayOutcome};
 use super::error::{DemoError, Result};
 use super::narrator::Narrator;
+use super::networks::networks_possible;
 use super::node::Node;
 use super::postgres_bin::PostgresBin;
 use super::report::{ActReport, DemoReport, ReplayReport};
@@ -33,6 +34,9 @@ const COMMITS_WITHIN_SECS: u64 = 30;
 /// The timeout for `pgfo explain` on a log of half a minute.
 const EXPLAIN_WITHIN: Duration = Duration::from_secs(30);
 
+/// The settings of an act with quorum commit. The act ends before a rejoin would.
+const QUORUM: &str = "[replication]\nmode = \"quorum\"\n[rejoin]\nmode = \"manual\"";
+
 /// The options of the demo.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct DemoOptions {
@@ -54,11 +58,12 @@ pub struct DemoOptions {
 }
 
 /// The demo's acts, in order.
-pub const ACTS: [Act; 4] = [
+pub const ACTS: [Act; 5] = [
     Act { data: 3, witness: 0, fault: DemoFault::PostmasterKilled },
     Act { data: 3, witness: 0, fault: DemoFault::NodeKilled },
     Act { data: 2, witness: 1, fault: DemoFault::PostmasterKilled },
     Act { data: 2, witness: 1, fault: DemoFault::NodeKilled },
+    Act { data: 2, witness: 1, fault: DemoFault::Isolated },
 ];
 
 /// Runs every act and returns the results. The demo succeeded if [`DemoReport::good`] is set. If there is an audience, it
@@ -129,7 +134,11 @@ impl Stage<'_> {
             report.logs =
                 cluster.nodes().iter().map(|node| (node.name().to_owned(), node.event_log())).collect();
         }
-        let before = cluster.wait_healthy(Deadline::secs(HEALTHY_WITHIN_SECS))?;
+        let deadline = Deadline::secs(HEALTHY_WITHIN_SECS);
+        let before = match act.is_quorum() {
+            true => cluster.wait_quorum(usize::from(act.data) - 1, deadline)?,
+            false => cluster.wait_healthy(deadline)?,
+        };
         let old_name = before.primary.unwrap_or_default();
         let old = cluster.node(&old_name);
         report.failed.clone_from(&old_name);
@@ -140,7 +149,7 @@ impl Stage<'_> {
 
         let client = Client::start(&cluster, ClientOptions::default())?;
         client.wait_acks(UNDISTURBED_COMMITS, Deadline::secs(COMMITS_WITHIN_SECS))?;
-        let done = act.fault.describe(&old_name);
+        let done = act.fault.describe(&cluster, &old_name);
         if let Some(web) = &self.web {
             web.before_fault(&cluster, old, &done)?;
         }
@@ -152,9 +161,9 @@ impl Stage<'_> {
             true => format!("  {DIM}+  0.000 s{DIM:#}  {BAD}{done}{BAD:#}"),
             false => format!("  {BAD}{done}{BAD:#}"),
         });
-        act.fault.inject(old)?;
+        act.fault.inject(&cluster, old)?;
 
-        let taken_over = cluster.wait_primary(Some(&old_name), Deadline::secs(TAKEOVER_WITHIN_SECS));
+        let taken_over = await_takeover(&cluster, act.fault, old);
         let settled = taken_over.and_then(|new| {
             client.wait_acks(UNDISTURBED_COMMITS, Deadline::secs(COMMITS_WITHIN_SECS))?;
             Ok(new)
@@ -192,6 +201,11 @@ impl Stage<'_> {
         };
         let builder =
             Cluster::builder().data(act.data).witness(act.witness).sandbox(sandbox).pgfo(&self.pgfo);
+        let builder = match act.is_quorum() {
+            true if networks_possible() => builder.toml(QUORUM).networks(),
+            true => builder.toml(QUORUM),
+            false => builder,
+        };
         // Only a member with `[http]` asks the standbys which server they stream from.
         if self.web.is_some() { builder.http() } else { builder }.build()
     }
@@ -223,6 +237,18 @@ impl Stage<'_> {
     }
 }
 
+/// Waits until another member has taken over from `old`, and returns it once all running daemons agree.
+fn await_takeover<'a>(cluster: &'a Cluster, fault: DemoFault, old: &Node) -> Result<&'a Node> {
+    let deadline = Deadline::secs(TAKEOVER_WITHIN_SECS);
+    cluster.wait_until("a standby to be promoted", deadline, || {
+        let mut others = cluster.data_nodes().filter(|node| node.name() != old.name());
+        let is_promoted = others.any(|node| matches!(node.is_in_recovery(), Ok(false)));
+        if is_promoted { Ok(()) } else { Err("all standbys are in recovery".to_owned()) }
+    })?;
+    fault.heal(cluster, old)?;
+    cluster.wait_primary(Some(old.name()), deadline)
+}
+
 /// Runs `pgfo explain` on the logs of all members, and returns its report on the takeover.
 fn explain(cluster: &Cluster, new: &Node, report: &ActReport, fault: SystemTime) -> Result<TakeoverPage> {
     let term = report.term.unwrap_or_default().to_string();
@@ -238,5 +264,9 @@ fn describe(act: Act) -> String {
         1 => " and a witness".to_owned(),
         count => format!(" and {count} witnesses"),
     };
-    format!("{} data members{witnesses}", act.data)
+    format!(
+        "{} data members{witnesses}{}",
+        act.data,
+        if act.is_quorum() { ", with quorum commit" } else { "" }
+    )
 }

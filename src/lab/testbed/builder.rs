@@ -48,6 +48,7 @@ pub struct Builder {
     daemon_arguments: Vec<String>,
     own_system_id: bool,
     own_programs: bool,
+    small_wal_segments: bool,
     networks: bool,
     one_port: bool,
     /// The keys of `[http]` besides `listen`, or `None` without an HTTP server.
@@ -101,6 +102,8 @@ setters! {
     daemon_argument(argument: &str) |b| b.daemon_arguments.push(argument.to_owned());
     /// Runs a separate `initdb` for this cluster, so that it has its own system identifier.
     own_system_id() |b| b.own_system_id = true;
+    /// Uses WAL segments of 1 MB instead of 16 MB.
+    small_wal_segments() |b| b.small_wal_segments = true;
     /// Gives every member its own copy of the executable, so that [`Node::install_pgfo`] can replace it.
     own_programs() |b| b.own_programs = true;
     /// Gives every member its own network namespace, so that links can be cut, and enables mutual TLS between the daemons.
@@ -306,6 +309,10 @@ impl Builder {
             Template::make(dir, user)?.copy_to(&postgres.data)?;
         } else {
             Template::shared(dir, user)?.copy_to(&postgres.data)?;
+        }
+        if self.small_wal_segments {
+            sandbox
+                .run(None, "pg_resetwal", |command| _ = command.arg("--wal-segsize=1").arg(&postgres.data))?;
         }
         // This file is identical in every data directory. A rewind or a base backup copies it from another node, and each node
         // still keeps its own port.

@@ -73,6 +73,29 @@ impl Cluster {
         self.others(node).try_for_each(|other| self.restore_link(node, other))
     }
 
+    /// Kills all processes of `node` at once. With network namespaces its links are cut as well, so that it falls silent like a
+    /// host without power. The page cache survives, so writes that were not flushed are not lost.
+    pub fn cut_power(&self, node: &Node) -> Result<()> {
+        node.freeze_node()?;
+        if self.has_networks() {
+            self.isolate(node.name())?;
+        }
+        node.kill_node()
+    }
+
+    /// Undoes [`Self::cut_power`]. It starts only the daemon.
+    pub fn restore_power(&self, node: &Node) -> Result<()> {
+        if self.has_networks() {
+            self.reconnect(node.name())?;
+        }
+        node.start_daemon()
+    }
+
+    /// Returns whether every member has its own network namespace.
+    pub const fn has_networks(&self) -> bool {
+        self.networks.is_some()
+    }
+
     /// Drops this percentage of the packets to every node. 0 ends the packet loss. Requires `nftables`.
     pub fn lose(&self, percent: u8) -> Result<()> {
         self.networks()?.lose(percent)
@@ -146,6 +169,21 @@ impl Cluster {
     /// daemon's status.
     pub fn wait_healthy(&self, deadline: Deadline) -> Result<Status> {
         self.wait_agreed("all daemons to be healthy and agree", deadline, Status::is_restored)
+    }
+
+    /// Like [`Self::wait_healthy`], and waits until `confirming` members are synchronous standbys and the primary reports that each
+    /// commit has a second copy.
+    pub fn wait_quorum(&self, confirming: usize, deadline: Deadline) -> Result<Status> {
+        let sql =
+            format!("SELECT count(*) >= {confirming} FROM pg_stat_replication WHERE sync_state = 'quorum'");
+        self.wait_until(&format!("{confirming} members to confirm commits"), deadline, || {
+            let confirmed = |node: &&Node| node.query_one(&sql).is_ok_and(|enough| enough == "t");
+            let primary = self.data_nodes().find(confirmed).ok_or("too few standbys are synchronous")?;
+            let status = primary.status().map_err(|error| error.to_string())?;
+            let replication = &status.raw["replication"];
+            if replication["copies"].as_u64() >= Some(2) { Ok(()) } else { Err(replication.to_string()) }
+        })?;
+        self.wait_healthy(deadline)
     }
 
     /// Waits until every running daemon reports the same primary, other than `excluding`, and that member's PostgreSQL is not

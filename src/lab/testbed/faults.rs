@@ -35,6 +35,24 @@ impl Node {
         processes::send(self.require_postmaster()?.pid, Signal::CONT)
     }
 
+    /// Sends a signal to the postmaster, and returns whether one was running.
+    pub fn signal_postmaster(&self, signal: Signal) -> Result<bool> {
+        self.postmaster()
+            .map_or(Ok(false), |postmaster| processes::send(postmaster.pid, signal).map(|()| true))
+    }
+
+    /// Sends a signal to the PostgreSQL processes with one of these titles, such as `checkpointer`, and returns whether there
+    /// were any.
+    pub fn signal_titled(&self, titles: &[&str], signal: Signal) -> Result<bool> {
+        let has_title = |process: &Process| {
+            let line = process.arguments.first().and_then(|line| line.strip_prefix("postgres: "));
+            line.is_some_and(|line| titles.iter().any(|title| line.contains(&format!(": {title}"))))
+        };
+        let found: Vec<Process> = processes::below(self.dir()).into_iter().filter(has_title).collect();
+        found.iter().try_for_each(|process| processes::send(process.pid, signal))?;
+        Ok(!found.is_empty())
+    }
+
     /// Stops every process of the node with SIGSTOP: PostgreSQL, daemon, guard and HTTP server.
     pub fn freeze_node(&self) -> Result<()> {
         processes::freeze_below(self.dir())

@@ -36,8 +36,10 @@ impl From<ReplayOutcome> for ReplayReport {
 pub struct ActReport {
     pub data: u8,
     pub witness: u8,
-    /// `postmaster_killed` or `node_killed`.
+    /// `postmaster_killed`, `node_killed` or `isolated`.
     pub fault: &'static str,
+    /// True if the cluster used quorum commit, which must lose nothing.
+    pub quorum: bool,
     /// The primary into which the fault was injected.
     pub failed: String,
     /// The longest time without an acknowledged commit, as the client saw it, in milliseconds.
@@ -66,7 +68,13 @@ pub struct ActReport {
 
 impl ActReport {
     pub(super) fn new(act: Act) -> Self {
-        Self { data: act.data, witness: act.witness, fault: act.fault.name(), ..Self::default() }
+        Self {
+            data: act.data,
+            witness: act.witness,
+            fault: act.fault.name(),
+            quorum: act.is_quorum(),
+            ..Self::default()
+        }
     }
 
     /// Returns the problems of this act, or an empty list if it succeeded.
@@ -84,7 +92,10 @@ impl ActReport {
             format!("{} commits were acknowledged during a split brain", self.split_brain),
         );
         let lost = self.lost.unwrap_or(0);
-        demand(lost <= LOST_MAX, format!("{lost} acknowledged commits were lost"));
+        demand(
+            lost <= if self.quorum { 0 } else { LOST_MAX },
+            format!("{lost} acknowledged commits were lost"),
+        );
         let members = usize::from(self.data) + usize::from(self.witness);
         demand(
             self.replay.len() == members,
@@ -94,6 +105,11 @@ impl ActReport {
             demand(false, format!("the event log of {} is not identical on replay", replay.member));
         }
         faults
+    }
+
+    /// Returns the reason why commits were lost or not.
+    pub(super) const fn replication(&self) -> &'static str {
+        if self.quorum { "the isolated primary's commits had to wait" } else { "replication is asynchronous" }
     }
 
     /// Returns the result of the act as text, followed by an empty line.
@@ -108,7 +124,8 @@ impl ActReport {
             ));
         }
         if let Some(lost) = self.lost {
-            let why = if lost > 0 { " (replication is asynchronous)" } else { "" };
+            let why =
+                if lost > 0 || self.quorum { format!(" ({})", self.replication()) } else { String::new() };
             lines.push(format!("  {} commits acknowledged, {lost} lost{why}", self.acked));
         }
         if verbose {
@@ -175,7 +192,8 @@ mod tests {
     #[test]
     fn an_act_is_good_only_if_all_holds() {
         assert!(DemoReport::new(vec![good_act()]).good);
-        let spoil: [fn(&mut ActReport); 6] = [
+        let spoil: [fn(&mut ActReport); 7] = [
+            |act| (act.quorum, act.lost) = (true, Some(1)),
             |act| act.primaries = 2,
             |act| act.ended = false,
             |act| act.split_brain = 1,

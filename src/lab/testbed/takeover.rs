@@ -29,6 +29,8 @@ pub enum TakeoverFault {
     Postmaster,
     /// SIGKILL to all processes of the node at once: PostgreSQL, daemon and guard.
     Node,
+    /// Like `Node`, and the host no longer responds at all. The cluster must have network namespaces.
+    Host,
     /// Nothing is killed. `pgfo switchover` is sent to a standby's daemon.
     Switchover,
     /// Nothing is killed. A checkpoint is followed by a fast shutdown.
@@ -124,6 +126,7 @@ pub fn measure(
     match fault {
         TakeoverFault::Postmaster => drop(old.signal_postmaster_kill()?),
         TakeoverFault::Node => old.kill_node()?,
+        TakeoverFault::Host => cluster.cut_power(old)?,
         TakeoverFault::Switchover => switch_over(cluster, asked, &["--drain", "0"])?,
         TakeoverFault::Stop => old.query("CHECKPOINT").and_then(|_| old.stop_postmaster())?,
     }

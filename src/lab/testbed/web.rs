@@ -56,10 +56,11 @@ impl Web {
         let (outage, lost) = (report.outage_ms.unwrap_or_default(), report.lost.unwrap_or_default());
         self.caption(format!(
             "{} took over from {}. The client could not write for {outage} ms, and lost {lost} of its {} commits \
-             (replication is asynchronous).",
+             ({}).",
             new.name(),
             report.failed,
-            report.acked
+            report.acked,
+            report.replication()
         ));
         sleep(AFTER_FAILOVER);
         // The daemons are stopped next, which is not part of the act.

@@ -3,10 +3,13 @@
 //! that it measures.
 
 mod checker;
+mod commits;
+mod durability;
 mod endurance;
 mod idle;
 mod log;
 mod machine;
+mod members;
 mod noise;
 mod outage;
 mod phases;
@@ -19,10 +22,12 @@ use crate::cli::pipe;
 use crate::config::read_duration;
 use crate::core::Nanos;
 use crate::exit::Exit;
-use crate::lab::testbed::{Builder, Cluster, Deadline, SandboxOptions, clean_up_on_interrupt, floor};
+use crate::lab::testbed::{
+    Builder, Cluster, Deadline, SandboxOptions, clean_up_on_interrupt, floor, networks_possible,
+};
+use members::{Members, Replication, Timing, read_settings};
 use serde_json::{Value, json};
 use spread::Spread;
-use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -48,8 +53,22 @@ enum What {
     Endurance,
     /// Number of failovers and fences while hosts and disks stall and packets are lost; requires root and nftables.
     Noise,
-    /// All benchmarks except endurance and noise.
+    /// Acknowledged commits that are lost during random faults, two at a time; requires root.
+    Durability,
+    /// Commit latency and throughput in quorum mode, compared with a hand-written ANY 1, and the wait for a lost standby.
+    Commits,
+    /// All benchmarks except endurance, noise, durability and commits.
     All,
+}
+
+impl What {
+    const fn is_takeover(self) -> bool {
+        matches!(self, Self::Outage | Self::Node | Self::Switchover)
+    }
+
+    const fn is_part_of_all(self) -> bool {
+        !matches!(self, Self::Endurance | Self::Noise | Self::Durability | Self::Commits)
+    }
 }
 
 /// Arguments of `pgfo bench`.
@@ -61,7 +80,8 @@ pub struct BenchArgs {
     /// Number of takeovers of each kind. Each takeover uses a new cluster, and the kinds alternate.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
     runs: u32,
-    /// Number of additional clients that write to the primary, each ten times per second.
+    /// Number of additional clients that write to the primary, each ten times per second. In the commits benchmark, the
+    /// number of clients that measure the throughput, 8 by default.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=500))]
     clients: u16,
     /// In the outage benchmark, compares a client that connects in these ways with one that connects directly.
@@ -79,12 +99,25 @@ pub struct BenchArgs {
     /// How long the endurance or noise benchmark runs.
     #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = read_duration)]
     length: Nanos,
-    /// Random seed for the sequence of faults in the endurance benchmark.
+    /// Random seed for the sequence of faults in the endurance or durability benchmark.
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Number of faults in the durability benchmark [default: 100].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    faults: Option<u64>,
+    /// The members in the durability benchmark [default: three].
+    #[arg(long, value_enum)]
+    layout: Option<durability::Layout>,
+    /// The members' replication mode. The default is quorum in the durability benchmark, and asynchronous elsewhere. The outage,
+    /// node and switchover benchmarks compare both modes if both are given.
+    #[arg(long, value_enum, value_name = "MODE", value_delimiter = ',')]
+    replication: Vec<Replication>,
+    /// The members' timing preset. With this option, the outage benchmark also measures a lost host.
+    #[arg(long, value_enum, value_name = "PRESET")]
+    timing: Option<Timing>,
     /// Settings for the members, such as 'heartbeat.interval=500ms lease.duration=4s'. In the noise benchmark, each use of this
     /// option creates one cluster, and all clusters run at the same time.
-    #[arg(long, value_name = "SETTINGS", value_parser = settings)]
+    #[arg(long, value_name = "SETTINGS", value_parser = read_settings)]
     with: Vec<String>,
     /// Prints one JSON object.
     #[arg(long)]
@@ -100,13 +133,58 @@ pub struct BenchArgs {
     postgres_bin: Option<PathBuf>,
 }
 
+impl BenchArgs {
+    /// Returns a message if an option does not apply to the benchmark.
+    fn misplaced_option(&self) -> Option<&'static str> {
+        let what = self.what;
+        let is_fixed = matches!(what, What::Rejoin | What::Log | What::Simulate | What::All);
+        let rules = [
+            (
+                !self.through.is_empty() && what != What::Outage,
+                "--through applies only to `pgfo bench outage`",
+            ),
+            (
+                self.http && ![What::Idle, What::All].contains(&what),
+                "--http applies only to `pgfo bench idle`",
+            ),
+            (
+                (self.faults.is_some() || self.layout.is_some()) && what != What::Durability,
+                "--faults and --layout apply only to `pgfo bench durability`",
+            ),
+            (
+                is_fixed && (self.timing.is_some() || !self.replication.is_empty()),
+                "--replication and --timing do not apply to `pgfo bench rejoin`, `log`, `simulate` or `all`",
+            ),
+            (
+                what == What::Commits && self.replication.contains(&Replication::Asynchronous),
+                "`pgfo bench commits` measures only quorum mode",
+            ),
+            (
+                self.modes().len() > 1 && !(what.is_takeover() && self.through.is_empty()),
+                "only `pgfo bench outage` without --through, `node` and `switchover` compare two replication modes; choose one",
+            ),
+        ];
+        rules.into_iter().find_map(|(is_broken, message)| is_broken.then_some(message))
+    }
+
+    /// Returns the replication modes to measure, asynchronous first. There is at least one.
+    fn modes(&self) -> Vec<Replication> {
+        let default =
+            if self.what == What::Durability { Replication::Quorum } else { Replication::Asynchronous };
+        let mut modes = if self.replication.is_empty() { vec![default] } else { self.replication.clone() };
+        modes.sort_unstable();
+        modes.dedup();
+        modes
+    }
+}
+
 /// The context that every benchmark needs.
 struct Bench {
     pgfo: PathBuf,
     sandbox: SandboxOptions,
-    /// Sections for the members' configuration files. The noise benchmark runs one cluster per entry, and all other benchmarks
-    /// use the first entry.
-    settings: Vec<String>,
+    members: Members,
+    /// The replication mode of a benchmark that measures only one.
+    replication: Replication,
     /// Whether to print progress. Progress goes to standard error, so that standard output contains only the table or the JSON.
     shows_progress: bool,
 }
@@ -132,15 +210,19 @@ impl Bench {
 
     /// Returns a cluster of three members whose daemons agree on the primary, and the name of that primary.
     fn cluster(&self, clients: u16) -> anyhow::Result<(Cluster, String)> {
-        healthy(self.builder(clients))
+        healthy_in(self.builder(clients), self.replication)
     }
 
     /// Returns the builder of a cluster of three members.
     fn builder(&self, clients: u16) -> Builder {
+        self.builder_for(self.replication, clients)
+    }
+
+    fn builder_for(&self, replication: Replication, clients: u16) -> Builder {
         Cluster::builder()
             .data(3)
             .setting(floor::room_for(clients))
-            .toml(&self.settings[0])
+            .toml(&self.members.toml("", replication))
             .pgfo(&self.pgfo)
             .sandbox(self.sandbox.clone())
     }
@@ -153,17 +235,13 @@ fn healthy(builder: Builder) -> anyhow::Result<(Cluster, String)> {
     Ok((cluster, status.primary.unwrap_or_default()))
 }
 
-/// Converts `lease.duration=4s heartbeat.interval=500ms` into sections of a configuration file.
-fn settings(text: &str) -> Result<String, String> {
-    let mut sections: BTreeMap<&str, String> = BTreeMap::new();
-    for setting in text.split_whitespace() {
-        let parts = setting.split_once('=').and_then(|(path, value)| Some((path.split_once('.')?, value)));
-        let ((section, key), value) =
-            parts.ok_or_else(|| format!("{setting:?} is not in the form SECTION.KEY=VALUE"))?;
-        let value = if value.parse::<u32>().is_ok() { value.to_owned() } else { format!("{value:?}") };
-        *sections.entry(section).or_default() += &format!("{key} = {value}\n");
+/// Like [`healthy`]. In quorum mode it also waits until all standbys confirm commits.
+fn healthy_in(builder: Builder, replication: Replication) -> anyhow::Result<(Cluster, String)> {
+    let (cluster, primary) = healthy(builder)?;
+    if replication == Replication::Quorum {
+        cluster.wait_quorum(cluster.data_nodes().count() - 1, Deadline::secs(HEALTHY_WITHIN_SECS))?;
     }
-    Ok(sections.into_iter().map(|(section, keys)| format!("[{section}]\n{keys}")).collect())
+    Ok((cluster, primary))
 }
 
 fn word(reached: bool) -> &'static str {
@@ -176,12 +254,8 @@ fn row(name: &str, s: Spread) -> String {
 
 /// Runs the benchmarks and prints the results.
 pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
-    if !args.through.is_empty() && args.what != What::Outage {
-        anstream::eprintln!("pgfo: --through applies only to `pgfo bench outage`");
-        return Ok(Exit::Usage);
-    }
-    if args.http && ![What::Idle, What::All].contains(&args.what) {
-        anstream::eprintln!("pgfo: --http applies only to `pgfo bench idle`");
+    if let Some(misplaced) = args.misplaced_option() {
+        anstream::eprintln!("pgfo: {misplaced}");
         return Ok(Exit::Usage);
     }
     clean_up_on_interrupt()?;
@@ -194,23 +268,23 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
         Some(pgfo) => pgfo.clone(),
         None => std::env::current_exe()?,
     };
-    let mut settings = args.with.clone();
-    if settings.is_empty() {
-        settings.push(String::new());
-    }
-    let bench = Bench { pgfo, sandbox, settings, shows_progress: !args.json };
-    let wants = |what: What| {
-        args.what == what || args.what == What::All && ![What::Endurance, What::Noise].contains(&what)
-    };
+    let members = Members { with: args.with.first().cloned().unwrap_or_default(), timing: args.timing };
+    let modes = args.modes();
+    let bench = Bench { pgfo, sandbox, members, replication: modes[0], shows_progress: !args.json };
+    let wants = |what: What| args.what == what || args.what == What::All && what.is_part_of_all();
     let machine = machine::Machine::inspect(&bench, args.what != What::Simulate)?;
     let kinds = [
         (What::Outage, outage::POSTMASTER),
         (What::Node, outage::NODE),
         (What::Switchover, outage::SWITCHOVER),
     ];
-    let kinds: Vec<_> = kinds.into_iter().filter(|(what, _)| wants(*what)).map(|(_, kind)| kind).collect();
+    let mut kinds: Vec<_> =
+        kinds.into_iter().filter(|(what, _)| wants(*what)).map(|(_, kind)| kind).collect();
+    if args.what == What::Outage && args.timing.is_some() {
+        kinds.push(if networks_possible() { outage::HOST } else { outage::NODE });
+    }
     let takeovers = (!kinds.is_empty() && args.through.is_empty())
-        .then(|| outage::measure(&bench, args.runs, args.clients, &kinds))
+        .then(|| outage::measure(&bench, args.runs, args.clients, &kinds, &modes))
         .transpose()?;
     let through = (!args.through.is_empty())
         .then(|| through::measure(&bench, args.runs, args.clients, &args.through))
@@ -228,7 +302,16 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
     let endurance = wants(What::Endurance)
         .then(|| endurance::measure(&bench, length, args.seed, args.clients))
         .transpose()?;
-    let noise = wants(What::Noise).then(|| noise::measure(&bench, length)).transpose()?;
+    let noise = wants(What::Noise).then(|| noise::measure(&bench, length, &args.with)).transpose()?;
+    let plan = durability::Plan {
+        layout: args.layout.unwrap_or_default(),
+        replication: bench.replication,
+        faults: args.faults.unwrap_or(100),
+        seed: args.seed,
+    };
+    let durability = wants(What::Durability).then(|| durability::measure(&bench, plan)).transpose()?;
+    let commits =
+        wants(What::Commits).then(|| commits::measure(&bench, args.runs, args.clients)).transpose()?;
     let (machine, described) = machine.describe();
     let parts = [
         ("takeovers", takeovers),
@@ -239,6 +322,8 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
         ("simulator", simulator),
         ("endurance", endurance),
         ("noise", noise),
+        ("durability", durability),
+        ("commits", commits),
     ];
     let reached = parts.iter().all(|(_, part)| part.as_ref().is_none_or(|part| part.reached));
     let mut out = pipe::stdout();

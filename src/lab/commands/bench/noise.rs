@@ -1,6 +1,7 @@
 //! Checks that transient disturbances cause neither a failover nor a fence. Clusters that differ only in their settings run
 //! side by side and get the same disturbance at the same time: stalled hosts, stalled disks or packet loss.
 
+use super::members::Members;
 use super::phases::records;
 use super::{Bench, Measured, idle, word};
 use crate::events::{Decision, Event, GuardReport, MemberId, Observation};
@@ -100,8 +101,13 @@ fn flush(path: &Path) -> std::io::Result<()> {
 }
 
 /// Runs one cluster per entry of the settings for `length`.
-pub(super) fn measure(bench: &Bench, length: Duration) -> anyhow::Result<Measured> {
-    let clusters = bench.settings.iter().map(|toml| {
+pub(super) fn measure(bench: &Bench, length: Duration, with: &[String]) -> anyhow::Result<Measured> {
+    let toml = |with: &String| Members { with: with.clone(), ..bench.members }.toml("", bench.replication);
+    let mut settings: Vec<String> = with.iter().map(toml).collect();
+    if settings.is_empty() {
+        settings.push(toml(&String::new()));
+    }
+    let clusters = settings.iter().map(|toml| {
         // A primary that was replaced comes back, whatever it wrote last.
         let builder = Cluster::builder().data(3).networks().toml("[rejoin]\nmode = \"rewind\"");
         Ok(builder.toml(toml).pgfo(&bench.pgfo).sandbox(bench.sandbox.clone()).build()?)
@@ -122,7 +128,7 @@ pub(super) fn measure(bench: &Bench, length: Duration) -> anyhow::Result<Measure
     let minutes = start.elapsed().as_secs_f64() / 60.0;
     let (mut text, mut rows, mut reached) = (String::new(), Vec::new(), true);
     text += &format!("{disturbances} disturbances in {minutes:.1} min{:>18}{:>10}\n", "failovers", "fences");
-    for (cluster, toml) in clusters.iter().zip(&bench.settings) {
+    for (cluster, toml) in clusters.iter().zip(&settings) {
         let (failovers, fences) = count(cluster, begun)?;
         reached &= failovers + fences == 0;
         let toml = toml.split_whitespace().collect::<Vec<_>>().join(" ");

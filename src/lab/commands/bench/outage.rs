@@ -1,9 +1,10 @@
 //! Measures the write outage after the postmaster is killed, the outage after the whole node is killed, and the floor (a manual
 //! promotion) for comparison. The measurements alternate, and use the same clients and the same kind of cluster.
 
+use super::members::{Replication, Timing, lease_of};
 use super::phases::{Timeline, breakdown};
 use super::spread::Spread;
-use super::{Bench, Measured, row, word};
+use super::{Bench, Measured, healthy_in, row, word};
 use crate::lab::testbed::Deadline;
 use crate::lab::testbed::floor;
 use crate::lab::testbed::takeover::{self, Takeover, TakeoverFault};
@@ -16,42 +17,102 @@ pub(super) struct Kind {
     key: &'static str,
     name: &'static str,
     fault: TakeoverFault,
-    /// The maximum outage in excess of the floor, in milliseconds.
+    /// The maximum outage in excess of the floor, in milliseconds. If the lease must expire first, its duration is added.
     over_max_ms: u64,
 }
 
 /// The target is a delay that a client would not notice.
 pub(super) const POSTMASTER: Kind =
     Kind { key: "postmaster", name: "postmaster killed", fault: TakeoverFault::Postmaster, over_max_ms: 100 };
-/// The target is the default lease duration plus a margin.
+/// The target is the lease duration plus a margin.
 pub(super) const NODE: Kind =
-    Kind { key: "node", name: "node killed", fault: TakeoverFault::Node, over_max_ms: 4_000 + 300 };
+    Kind { key: "node", name: "node killed", fault: TakeoverFault::Node, over_max_ms: 300 };
+/// Like [`NODE`], but the host does not respond at all. This needs network namespaces.
+pub(super) const HOST: Kind =
+    Kind { key: "host", name: "host lost", fault: TakeoverFault::Host, over_max_ms: 300 };
 
 pub(super) const SWITCHOVER: Kind =
     Kind { key: "switchover", name: "switchover", fault: TakeoverFault::Switchover, over_max_ms: 200 };
+
+/// How much longer a takeover may take in quorum mode, in milliseconds. The first commit waits until a standby follows.
+const QUORUM_OVER_MAX_MS: f64 = 150.0;
+/// The maximum outage after the loss of a node or a host with the fast timing preset, in milliseconds.
+const FAST_MAX_MS: f64 = 1_000.0;
+
+/// The takeovers of one kind in one replication mode.
+struct Series {
+    kind: Kind,
+    replication: Replication,
+    lease: Duration,
+    runs: Vec<(Takeover, Timeline)>,
+}
+
+impl Series {
+    /// Returns the key in the JSON output, and the name.
+    fn names(&self) -> (String, String) {
+        let Kind { key, name, .. } = self.kind;
+        match self.replication {
+            Replication::Asynchronous => (key.to_owned(), name.to_owned()),
+            Replication::Quorum => (format!("{key}_quorum"), format!("{name}, quorum")),
+        }
+    }
+
+    fn outage(&self) -> Spread {
+        Spread::of(self.runs.iter().map(|(takeover, _)| takeover.outage))
+    }
+
+    /// Returns the target for the median outage in milliseconds, and what it is derived from.
+    fn target(&self, all: &[Self], floor: Spread, timing: Option<Timing>) -> (f64, String) {
+        let awaits_lease = matches!(self.kind.fault, TakeoverFault::Node | TakeoverFault::Host);
+        if awaits_lease && timing == Some(Timing::Fast) {
+            return (FAST_MAX_MS, format!("{FAST_MAX_MS} ms"));
+        }
+        let mut over = self.kind.over_max_ms as f64 + if awaits_lease { ms(self.lease) } else { 0.0 };
+        if self.replication == Replication::Quorum {
+            let is_twin =
+                |other: &&Self| other.kind.key == self.kind.key && other.replication != self.replication;
+            if let Some(twin) = all.iter().find(is_twin) {
+                return (
+                    twin.outage().median_ms + QUORUM_OVER_MAX_MS,
+                    format!("asynchronous + {QUORUM_OVER_MAX_MS}"),
+                );
+            }
+            over += QUORUM_OVER_MAX_MS;
+        }
+        (floor.median_ms + over, format!("{over:+.0}"))
+    }
+}
 
 /// A manual promotion that takes longer than this ran into PostgreSQL's `wal_retrieve_retry_interval`, which is 5 s by default.
 /// pgfo shortens that interval, so the comparison would flatter pgfo. Such runs do not count toward the floor.
 const STALLED: Duration = Duration::from_secs(1);
 /// A takeover that takes longer than this has failed.
-const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(30);
+const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(60);
 
-/// Measures all kinds of takeover, alternating between them.
-pub(super) fn measure(bench: &Bench, runs: u32, clients: u16, kinds: &[Kind]) -> anyhow::Result<Measured> {
+/// Measures all kinds of takeover in all of `modes`, alternating between them.
+pub(super) fn measure(
+    bench: &Bench,
+    runs: u32,
+    clients: u16,
+    kinds: &[Kind],
+    modes: &[Replication],
+) -> anyhow::Result<Measured> {
     let (mut floors, mut stops) = (Vec::new(), Vec::new());
-    let mut all: Vec<Vec<(Takeover, Timeline)>> = kinds.iter().map(|_| Vec::new()).collect();
+    let series = |kind, replication| Series { kind, replication, lease: Duration::ZERO, runs: Vec::new() };
+    let mut all: Vec<Series> =
+        kinds.iter().flat_map(|kind| modes.iter().map(|mode| series(*kind, *mode))).collect();
     for run in 1..=runs {
         floors.push(floor::measure(TakeoverFault::Postmaster, 3, None, clients, &bench.sandbox)?.outage);
         let mut line = format!("run {run} of {runs}: floor {:.1} ms", ms(floors[floors.len() - 1]));
-        for (kind, runs) in kinds.iter().zip(&mut all) {
-            if kind.fault == TakeoverFault::Switchover {
+        for series in &mut all {
+            if series.kind.fault == TakeoverFault::Switchover && series.replication == modes[0] {
                 let stop = floor::measure(TakeoverFault::Stop, 3, None, clients, &bench.sandbox)?.outage;
                 line += &format!(", manual stop and promotion {:.1} ms", ms(stop));
                 stops.push(stop);
             }
-            let run = one_run(bench, kind.fault, clients)?;
-            line += &format!(", {} {:.1} ms", kind.name, ms(run.0.outage));
-            runs.push(run);
+            let run = one_run(bench, series, clients)?;
+            line += &format!(", {} {:.1} ms", series.names().1, ms(run.0.outage));
+            series.runs.push(run);
         }
         bench.say(&line);
     }
@@ -73,25 +134,29 @@ pub(super) fn measure(bench: &Bench, runs: u32, clients: u16, kinds: &[Kind]) ->
         json["switchover_by_hand"] = json!({ "outage": stop, "stalled": stalled });
     }
     let (mut steps, mut reached) = (String::new(), true);
-    for (kind, runs) in kinds.iter().zip(&all) {
-        let outage = Spread::of(runs.iter().map(|(t, _)| t.outage));
-        let (over, over_max) = (outage.median_ms - floor.median_ms, kind.over_max_ms as f64);
-        let is_reached = floor.median_ms > 0.0 && over <= over_max;
+    for series in &all {
+        let (runs, outage, (key, name)) = (&series.runs, series.outage(), series.names());
+        let (target_ms, target) = series.target(&all, floor, bench.members.timing);
+        let (over, over_max) = (outage.median_ms - floor.median_ms, target_ms - floor.median_ms);
+        let lost: usize = runs.iter().map(|(takeover, _)| takeover.lost).sum();
+        let has_lost = lost > 0 && series.replication == Replication::Quorum;
+        let is_reached = floor.median_ms > 0.0 && over <= over_max && !has_lost;
         reached &= is_reached;
-        text += &row(kind.name, outage);
+        text += &row(&name, outage);
         let times = outage.median_ms / floor.median_ms;
-        text += &format!(
-            "   {times:.2} times the floor, {over:+.1} (at most {over_max:+.0}: {})\n",
-            word(is_reached)
-        );
+        text +=
+            &format!("   {times:.2} times the floor, {over:+.1} (at most {target}: {})\n", word(is_reached));
+        if has_lost {
+            text += &format!("{name}: {lost} acknowledged commits were lost\n");
+        }
         let phases = breakdown(runs.iter().map(|(_, timeline)| timeline));
-        let name = format!("{}: after the kill", kind.name);
+        let name = format!("{name}: after the kill");
         steps += &format!("\n{name:<36}{:>10}{:>10}{:>10}", "min ms", "median", "max");
         steps += &format!("{:>10}{:>6}\n", "step", "runs");
         for p in &phases {
             steps += &format!("{}{:>10.1}{:>6}\n", row(p.label(), p.after_kill), p.step_ms, p.runs);
         }
-        json[kind.key] = json!({
+        json[key] = json!({
             "outage": outage, "over_floor_ms": over, "over_floor_max_ms": over_max, "reached": is_reached,
             "times_floor": times,
             "lost": runs.iter().map(|(t, _)| t.lost).collect::<Value>(),
@@ -112,8 +177,11 @@ fn ms(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e3
 }
 
-fn one_run(bench: &Bench, fault: TakeoverFault, clients: u16) -> anyhow::Result<(Takeover, Timeline)> {
-    let (cluster, primary) = bench.cluster(clients)?;
+fn one_run(bench: &Bench, series: &mut Series, clients: u16) -> anyhow::Result<(Takeover, Timeline)> {
+    let (fault, builder) = (series.kind.fault, bench.builder_for(series.replication, clients));
+    let builder = if fault == TakeoverFault::Host { builder.networks() } else { builder };
+    let (cluster, primary) = healthy_in(builder, series.replication)?;
+    series.lease = lease_of(&cluster)?;
     let old = cluster.node(&primary);
     takeover::prepare(&cluster, old)?;
     let takeover = takeover::measure(&cluster, old, fault, clients, TAKEN_OVER_WITHIN, || Ok(()))?;

@@ -29,6 +29,9 @@ const BACK_COMMITS: usize = 20;
 /// The daemon and the guard of this member are never killed, so that they live long enough to reveal a leak.
 const SPARED: &str = "node3";
 
+/// A former primary is rewound, whatever it wrote last.
+const REJOIN: &str = "rejoin.mode=rewind rejoin.loss_max=1TB rejoin.loss_span_max=1h";
+
 /// One action and its result.
 #[derive(Debug, Serialize)]
 struct Step {
@@ -68,7 +71,7 @@ pub(super) fn measure(bench: &Bench, length: Duration, seed: u64, clients: u16) 
     let mut builder = Cluster::builder()
         .data(3)
         .setting(floor::room_for(clients))
-        .toml("[rejoin]\nmode = \"rewind\"\nloss_max = \"1TB\"\nloss_span_max = \"1h\"\n")
+        .toml(&bench.members.toml(REJOIN, bench.replication))
         .pgfo(&bench.pgfo)
         .sandbox(bench.sandbox.clone());
     let mut acts = &Act::ALL[..];
