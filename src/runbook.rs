@@ -74,6 +74,13 @@ headings! {
     VipFails = "vip-fails", "The virtual address does not work";
     HookFails = "hook-fails", "A hook fails";
     DaemonTrouble = "daemon-trouble", "A component of the daemon fails";
+    CommitsWait = "commits-wait", "Commits wait for a standby";
+    MemberNeeded = "member-needed", "The election waits for a member";
+    CopiesMissing = "copies-missing", "Commits have too few copies";
+    FailoverWouldWait = "failover-would-wait", "A failover would wait for a member";
+    ModeNotInForce = "mode-not-in-force", "The configured replication mode is not in force";
+    SyncSettingFails = "sync-setting-fails", "The synchronous standbys cannot be set";
+    GuaranteeAtRisk = "guarantee-at-risk", "Quorum commit cannot keep its guarantee";
 }
 
 /// Formats a reference: the heading in double quotes, followed by `in /usr/share/doc/pgfo/runbook.md`.

@@ -4,9 +4,11 @@ use crate::config::{Config, Tags};
 use crate::core::instances::{divergence_of, is_primary, seers};
 use crate::core::{BootNanos, MemberView, Nanos};
 use crate::daemon::api::member_state::{Condition, InstanceState, Lag, MemberState};
+use crate::daemon::api::replication::Commits;
 use crate::daemon::details::{Collector, tags};
 use crate::daemon::health::no_quorum::is_apart;
 use crate::daemon::health::rejoin::Rejoins;
+use crate::daemon::health::replication::commits::Confirmations;
 use crate::events::{Answer, ProbeReport, SignOfLife, Verdict};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -54,8 +56,15 @@ impl StateReader {
             server: self.details.own_server(),
             lag: self.lag.1.filter(|_| has_recent_answer(view)),
             sync_role: self.details.sync_role(view, view.me()),
+            commits: commits(view),
         }
     }
+}
+
+fn commits(view: &MemberView) -> Option<Commits> {
+    view.sync_state()?;
+    Confirmations::of(view, view.primary().filter(|primary| is_primary(view, *primary)))
+        .map(|it| it.figures())
 }
 
 fn answer_valid_for(view: &MemberView) -> u64 {
@@ -104,10 +113,12 @@ fn is_replica(view: &MemberView, answer: &Answer) -> bool {
         Some(own) => winners.find(|winner| winner.lineage == own).is_some_and(|winner| winner.primary == me),
         None => winners.any(|winner| winner.primary == me),
     };
+    // Q8: a former primary shows commits that no standby has confirmed, until its data is on the new timeline.
+    let follows = answer.streaming && (view.sync_state().is_none() || view.data.lineage.is_none());
     answer.in_recovery
         && view.system_id().is_none_or(|id| id == answer.system_id)
         && view.primary() != Some(me)
-        && (answer.streaming || !was_primary)
+        && (follows || !was_primary)
         && !view.has_left(me)
         && !view.diverged()
         && divergence_of(view, me).is_none()

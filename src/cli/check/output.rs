@@ -46,6 +46,7 @@ pub(super) fn text(report: &CheckReport, thresholds: Thresholds) -> String {
         "Cluster {}, as {} sees it: {primary}, term {}",
         report.cluster, report.member, report.term
     )];
+    details.extend(report.replication.sentence());
     details.extend(assessment.problems.iter().map(|it| format!("{}: {}", label(it.level), it.fault)));
     let on_time = assessment.planned.iter().filter(|work| !work.overdue);
     details.extend(on_time.map(|work| format!("Planned: {}", work.what)));
@@ -85,12 +86,21 @@ fn plain(text: &str) -> String {
     words.collect::<Vec<_>>().join(" ").replace('|', "/")
 }
 
-/// Returns the values as `label=value[unit];warning;critical;minimum;maximum`. The labels are always the same, because a
-/// round-robin database cannot add one later.
+/// Returns the values as `label=value[unit];warning;critical;minimum;maximum`. The labels depend only on the replication mode,
+/// because a round-robin database cannot add one later.
 fn performance(report: &CheckReport, thresholds: Thresholds) -> String {
     let assessment = &report.assessment;
     let limit = |limit: Option<u64>| limit.map(|bytes| bytes.to_string()).unwrap_or_default();
     let loss = assessment.failover.loss_bytes.map_or_else(|| "U".to_owned(), |loss| format!("{loss}B"));
+    let commits = report.replication;
+    let copies = commits.copies.map_or_else(|| "U".to_owned(), |copies| copies.to_string());
+    let of_quorum = commits.is_quorum().then(|| {
+        format!(
+            " commit_copies={copies};;;0 commits_wait={};;;0;1 waiting_sessions={};;;0",
+            u8::from(commits.commits_wait),
+            commits.waiting_sessions
+        )
+    });
     [
         format!("failover_possible={};;;0;1", u8::from(assessment.failover.possible)),
         format!("failover_loss={loss};{};{};0", limit(thresholds.warning), limit(thresholds.critical)),
@@ -102,4 +112,5 @@ fn performance(report: &CheckReport, thresholds: Thresholds) -> String {
         format!("term={};;;0", report.term),
     ]
     .join(" ")
+        + &of_quorum.unwrap_or_default()
 }

@@ -24,12 +24,12 @@ fn lag(member: &Member) -> String {
     }
 }
 
-const COLUMNS: [Column; 12] = [
+static COLUMNS: [Column; 12] = [
     Column { title: "member", cell: |_, m| m.name.clone(), gives_way: None },
     Column { title: "role", cell: |_, m| m.role.word().to_owned(), gives_way: None },
     Column { title: "state", cell: |_, m| m.state.label().to_owned(), gives_way: None },
     Column { title: "TL", cell: |_, m| or_dash(m.timeline), gives_way: Some(6) },
-    Column { title: "LSN", cell: |_, m| or_dash(position(m)), gives_way: None },
+    Column { title: "LSN", cell: lsn, gives_way: None },
     Column { title: "replay LSN", cell: |_, m| or_dash(m.replay_lsn.as_ref()), gives_way: Some(4) },
     Column { title: "lag", cell: |_, m| lag(m), gives_way: Some(5) },
     Column { title: "prio", cell: |_, m| or_dash(m.priority), gives_way: Some(0) },
@@ -38,6 +38,35 @@ const COLUMNS: [Column; 12] = [
     Column { title: "lease left", cell: |_, m| or_dash(m.lease_left_ms.map(seconds)), gives_way: Some(2) },
     Column { title: "able to", cell: able_to, gives_way: None },
 ];
+
+/// The columns of a cluster with quorum commit. They precede the last column.
+static CONFIRMS: Column = Column { title: "confirms", cell: confirms, gives_way: None };
+static WAL_STORE: Column = Column { title: "WAL store", cell: wal_store, gives_way: Some(4) };
+
+fn columns(report: &StatusReport) -> impl Iterator<Item = &'static Column> {
+    let (replication, (first, last)) = (&report.replication, COLUMNS.split_at(COLUMNS.len() - 1));
+    let confirms = replication.commits.is_quorum().then_some(&CONFIRMS);
+    let wal_store = (!replication.wal_stores.is_empty()).then_some(&WAL_STORE);
+    first.iter().chain(wal_store).chain(confirms).chain(last)
+}
+
+fn confirms(report: &StatusReport, m: &Member) -> String {
+    let replication = &report.replication;
+    match report.primary.as_ref() {
+        Some(primary) if *primary != m.name && replication.confirming.contains(&m.name) => "yes",
+        Some(primary) if *primary != m.name => "no",
+        _ => NONE,
+    }
+    .to_owned()
+}
+
+fn wal_store(report: &StatusReport, m: &Member) -> String {
+    or_dash(report.replication.store_of(&m.name).map(|it| format!("{} to {}", it.begin_lsn, it.end_lsn)))
+}
+
+fn lsn(report: &StatusReport, m: &Member) -> String {
+    or_dash(position(m).or_else(|| report.replication.store_of(&m.name).map(|store| &store.end_lsn)))
+}
 
 const GAP: &str = "  ";
 
@@ -86,6 +115,15 @@ pub(super) fn print(report: &StatusReport, width: usize, out: &mut impl Write) -
     for hint in report.hints.iter().cloned().chain(not_promoted(report)) {
         writeln!(out, "{}", lines("- ", &hint))?;
     }
+    if let Some(sentence) = report.replication.commits.sentence() {
+        let state = report.replication.state.as_ref().map_or_else(String::new, |state| format!("; {state}"));
+        writeln!(out, "{}", lines("", &(sentence + &state)))?;
+    }
+    for store in &report.replication.wal_stores {
+        let (member, size, begin, end) =
+            (&store.member, bytes(store.bytes), &store.begin_lsn, &store.end_lsn);
+        writeln!(out, "{}", lines("", &format!("WAL store of {member}: {size}, from {begin} to {end}")))?;
+    }
     let (voters, quorum, mode, fencing) = (report.voters, report.quorum, &report.mode, &report.fencing);
     let rules = format!("{voters} voters, quorum {quorum}; mode {mode}; fencing: {fencing}");
     writeln!(out, "{}", lines("", &rules))?;
@@ -108,8 +146,7 @@ fn styled(style: Style, start: &str, text: &str, out: &mut impl Write) -> io::Re
 
 /// Returns the table with as many columns as fit. Returns `None` if even the required columns do not fit.
 fn table(report: &StatusReport, width: usize) -> Option<Vec<String>> {
-    let mut columns: Vec<(Option<u8>, Vec<String>)> = COLUMNS
-        .iter()
+    let mut columns: Vec<(Option<u8>, Vec<String>)> = columns(report)
         .map(|column| {
             let cells = report.members.iter().map(|member| (column.cell)(report, member));
             (column.gives_way, std::iter::once(column.title.to_owned()).chain(cells).collect())
@@ -132,7 +169,7 @@ fn table(report: &StatusReport, width: usize) -> Option<Vec<String>> {
 fn list(report: &StatusReport, width: usize, out: &mut impl Write) -> io::Result<()> {
     for member in &report.members {
         writeln!(out, "{BOLD}{}{BOLD:#}", member.name)?;
-        let reported = COLUMNS[1..].iter().map(|column| (column.title, (column.cell)(report, member)));
+        let reported = columns(report).skip(1).map(|column| (column.title, (column.cell)(report, member)));
         let reported: Vec<String> = reported
             .filter(|(_, cell)| cell != NONE)
             .map(|(title, cell)| format!("{title}: {cell}"))
@@ -196,6 +233,7 @@ fn seconds(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::daemon::api::replication::Replication;
     use crate::daemon::api::status::{HealthFault, State};
 
     fn member(name: &str, role: Role, state: State) -> Member {
@@ -252,6 +290,7 @@ mod tests {
             poolers: Vec::new(),
             vip: None,
             lost_commits: Vec::new(),
+            replication: Replication::default(),
         }
     }
 
@@ -296,6 +335,29 @@ mod tests {
         assert!(all.contains("itself"), "a primary has no verdict about itself:\n{all}");
         let narrow = page(&report(members(), Vec::new()), 66);
         assert!(widest(&narrow) <= 66 && !narrow.contains("prio") && narrow.contains("able to"), "{narrow}");
+    }
+
+    #[test]
+    fn quorum_commit_adds_who_confirms_and_what_a_witness_keeps() {
+        let witness =
+            Member { receive_lsn: None, replay_lsn: None, ..member("w", Role::Witness, State::Running) };
+        let standby = member("node2", Role::Standby, State::NotStreaming);
+        let mut seen =
+            report(vec![member("node1", Role::Primary, State::Running), standby, witness], Vec::new());
+        assert!(!page(&seen, 200).contains("confirms"));
+        seen.replication = serde_json::from_value(serde_json::json!({
+            "mode": "quorum", "policy": "available", "standbys": 1, "copies": 2, "confirming": ["w"],
+            "wal_stores": [{"member": "w", "begin_lsn": "0/1000", "end_lsn": "0/2000", "bytes": 4096}],
+        }))
+        .unwrap();
+        assert_eq!(seen.members.iter().map(|m| confirms(&seen, m)).collect::<Vec<_>>(), ["-", "no", "yes"]);
+        let (narrow, wide) = (page(&seen, 80), page(&seen, 200));
+        assert!(widest(&narrow) <= 80 && wide.contains("0/1000 to 0/2000  yes"), "{narrow}{wide}");
+        for words in
+            ["confirms", "quorum commit (available): each commit has 2 copies", "WAL store of w: 4096 B"]
+        {
+            assert!(narrow.contains(words), "{words} is missing:\n{narrow}");
+        }
     }
 
     #[test]

@@ -48,6 +48,8 @@ impl Level {
             | Heading::Unidentified
             | Heading::KeyRefused
             | Heading::Unguarded
+            | Heading::CommitsWait
+            | Heading::MemberNeeded
             | Heading::DiskFull => Self::Critical,
             _ => Self::Warning,
         }
@@ -66,11 +68,13 @@ words! {
         Rejoin = "rejoin",
         Join = "join",
         MembershipChange = "membership-change",
+        /// The synchronous standbys are changing, or one of them was taken out for planned work.
+        SyncChange = "sync-change",
     }
 }
 
 impl WorkKind {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Pause,
         Self::Switchover,
         Self::Restart,
@@ -78,6 +82,7 @@ impl WorkKind {
         Self::Rejoin,
         Self::Join,
         Self::MembershipChange,
+        Self::SyncChange,
     ];
 }
 
@@ -95,11 +100,13 @@ words! {
         /// Every standby that could be elected is further behind than `failover.lag_max`.
         LagMax = "lag-max",
         NoStandby = "no-standby",
+        /// No standby could prove that it has every acknowledged commit.
+        MemberNeeded = "member-needed",
     }
 }
 
 impl BlockerKind {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::OutOfTouch,
         Self::NoPrimary,
         Self::Shadow,
@@ -108,6 +115,7 @@ impl BlockerKind {
         Self::NoQuorum,
         Self::LagMax,
         Self::NoStandby,
+        Self::MemberNeeded,
     ];
 }
 
@@ -134,6 +142,9 @@ pub struct Failover {
     pub successor: Option<String>,
     /// The WAL that only the primary has, according to the last heartbeats. `None` if no standby reports its position.
     pub loss_bytes: Option<u64>,
+    /// Whether quorum commit ensures that the failover keeps every acknowledged commit. `loss_bytes` is 0 then.
+    #[serde(default)]
+    pub lossless: bool,
     /// Why no standby would take over.
     pub blocker: Option<Blocker>,
 }
@@ -166,6 +177,7 @@ impl Failover {
         match (&self.successor, &self.blocker) {
             (Some(successor), _) => {
                 let loss = match self.loss_bytes {
+                    _ if self.lossless => "no acknowledged commit".to_owned(),
                     Some(0) => "no WAL".to_owned(),
                     Some(loss) => format!("{} of WAL", bytes(loss)),
                     None => "an unknown amount of WAL".to_owned(),

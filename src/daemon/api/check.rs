@@ -1,6 +1,7 @@
 //! The answer on the check socket, which every user of the host may read. `pgfo check --json` prints it.
 
 use super::assessment::Assessment;
+use super::replication::Commits;
 use super::status::{State, StatusReport};
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,8 @@ pub struct CheckReport {
     pub members_reachable: usize,
     pub standbys_streaming: usize,
     pub standbys_electable: usize,
+    #[serde(default)]
+    pub replication: Commits,
     #[serde(flatten)]
     pub assessment: Assessment,
 }
@@ -36,6 +39,7 @@ impl CheckReport {
             members_reachable: members().filter(|m| m.state != State::NoHeartbeat).count(),
             standbys_streaming: members().filter(|m| m.state == State::Streaming).count(),
             standbys_electable: members().filter(|m| m.electable == Some(true)).count(),
+            replication: status.replication.commits,
             assessment,
         }
     }

@@ -75,7 +75,6 @@ pub struct FailoverSettings {
     pub heartbeat_interval: Nanos,
     pub heartbeat_timeout: Nanos,
     pub lag_max: Option<u64>,
-    pub is_synchronous: bool,
     pub rewinds: bool,
     pub rebuilds: bool,
 }

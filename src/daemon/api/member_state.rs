@@ -1,6 +1,7 @@
 //! The state of this member for the health checks: what the daemon publishes, and what a subscriber remembers of it.
 
 use super::details::{ServerDetails, SyncRole};
+use super::replication::Commits;
 use crate::config::Tags;
 use crate::core::{BootNanos, Nanos};
 use crate::events::{Answer, SystemId};
@@ -26,6 +27,9 @@ pub struct MemberState {
     pub server: Option<Arc<ServerDetails>>,
     pub lag: Option<Lag>,
     pub sync_role: Option<SyncRole>,
+    /// `None` with asynchronous replication.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commits: Option<Commits>,
 }
 
 /// The local PostgreSQL instance.
@@ -102,6 +106,7 @@ impl KnownMember {
             other_is_primary: self.last.other_is_primary.filter(|_| self.is_valid(self.primary_at, now)),
             lag: self.last.lag.filter(|_| self.is_valid(self.lag_at, now)),
             sync_role: self.last.sync_role.filter(|_| self.is_valid(self.sync_role_at, now)),
+            commits: self.last.commits.filter(|_| self.is_current(now)),
             ..self.last.clone()
         }
     }

@@ -19,6 +19,7 @@ pub mod membership;
 pub mod monitoring;
 pub mod rejoin;
 pub mod reload;
+pub mod replication;
 pub mod requests;
 pub mod restart;
 pub mod routing;

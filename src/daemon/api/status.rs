@@ -1,6 +1,7 @@
 //! The daemon's answer to `pgfo status`. `--json` prints it, and the text output is built from it. Keys and values must keep
 //! their meaning, but new ones may be added.
 
+use super::replication::Replication;
 use crate::events::Verdict;
 use crate::events::rejoin::Step;
 use crate::runbook::Heading;
@@ -152,6 +153,8 @@ pub struct StatusReport {
     /// The losses that the operator has not acknowledged.
     #[serde(default)]
     pub lost_commits: Vec<LossSeen>,
+    #[serde(default)]
+    pub replication: Replication,
 }
 
 /// Commits that one member had, and that the primary lacks.

@@ -8,8 +8,10 @@ use crate::daemon::api::status::{Member, Role, State, StatusReport};
 use crate::daemon::health::exposure::{is_behind_for_long, momentary_loss};
 use crate::daemon::health::local_status::Beside;
 use crate::daemon::health::readiness::{bars_promotion, is_cut_off};
+use crate::daemon::health::replication::election::{is_lossless, would_await};
 use crate::events::{MemberId, Position, Preference, Refusal, Unelectable};
 use crate::runbook::Heading;
+use crate::story::listed;
 
 pub(super) struct Prospects<'a> {
     pub(super) view: &'a MemberView,
@@ -29,10 +31,13 @@ impl Prospects<'_> {
         };
         let successor = self.successor().filter(|_| blocker.is_none());
         let is_known = self.status.primary.is_some() && !self.status.out_of_touch;
+        let lossless = successor.is_some() && is_lossless(self.view);
+        let loss_bytes = if lossless { Some(0) } else { momentary_loss(self.view, self.members()) };
         Failover {
             possible: successor.is_some(),
             successor: successor.map(|member| self.view.settings.name(member).to_owned()),
-            loss_bytes: momentary_loss(self.view, self.members()).filter(|_| is_known),
+            loss_bytes: loss_bytes.filter(|_| is_known),
+            lossless,
             blocker,
         }
     }
@@ -97,7 +102,10 @@ impl Prospects<'_> {
             view.primary() != Some(member) && (ability == Some(Ok(())) || is_awaited)
         };
         if view.is_quorum(survives) {
-            return None;
+            let needed = would_await(view, |_| false)?;
+            let needed: Vec<&str> = needed.iter().map(|member| view.settings.name(*member)).collect();
+            let what = format!("an acknowledged commit may be only on {}", listed(&needed));
+            return blocker(BlockerKind::MemberNeeded, &what);
         }
         let left = view.settings.ids().filter(|m| view.settings.votes(*m) && survives(*m)).count();
         let what = format!(

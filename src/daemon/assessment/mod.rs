@@ -3,6 +3,7 @@
 mod failover;
 pub(crate) mod notices;
 mod planned;
+mod sync_watch;
 
 use crate::core::MemberView;
 use crate::daemon::api::assessment::{
@@ -24,8 +25,9 @@ pub(crate) fn assess(
     notices: &NoticesSeen,
     wall: WallNanos,
 ) -> Assessment {
-    let (overdue, on_time): (Vec<Work>, Vec<Work>) =
+    let (overdue, mut on_time): (Vec<Work>, Vec<Work>) =
         planned::in_progress(view, beside, notices, wall).into_iter().partition(|work| work.is_overdue);
+    on_time.extend(planned::sync_changes(&on_time, view, status, beside));
     let (expected, unexpected): (Vec<HealthFault>, Vec<HealthFault>) =
         status.faults.iter().cloned().partition(|fault| planned::explains(&on_time, fault, view, status));
     // Work whose end was not noticed is not overdue, as long as it has left no fault behind.
@@ -45,6 +47,10 @@ pub(crate) fn assess(
             assessment.problems.push(problem(Level::Warning, WORK_OVERDUE, work.runbook(), what));
         }
     }
+    // An election that would wait always has one of these faults, unless the cluster is paused.
+    let is_wait_unexpected = unexpected
+        .iter()
+        .any(|fault| matches!(fault.heading(), Some(Heading::CopiesMissing | Heading::FailoverWouldWait)));
     assessment.problems.extend(unexpected.into_iter().map(|fault| Problem {
         // A stale view has only this fault, and names no primary.
         level: match fault.heading() {
@@ -58,6 +64,7 @@ pub(crate) fn assess(
     assessment.failover = prospects.now();
     if !assessment.failover.possible
         && let Some(blocker) = prospects.blocker_after(&on_time)
+        && (blocker.kind != BlockerKind::MemberNeeded || is_wait_unexpected)
     {
         // The operator has chosen these modes, so they must not look like an outage.
         let is_chosen = matches!(blocker.kind, BlockerKind::Manual | BlockerKind::Shadow);

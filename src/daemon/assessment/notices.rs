@@ -3,6 +3,7 @@
 //! A member announces its own restarts to the others with a call. A notice ends when the member's heartbeats are normal again. No
 //! decision depends on it, and a notice that is lost only makes a monitor report the work as a fault.
 
+use super::sync_watch::SyncWatch;
 use crate::core::MemberView;
 use crate::daemon::api::assessment::WorkKind;
 use crate::daemon::api::call::Call;
@@ -93,11 +94,14 @@ pub(crate) struct Notices {
     known: Rc<RefCell<Known>>,
     /// The last work that this member has begun.
     own: watch::Sender<Option<WorkKind>>,
+    /// The changes of the synchronous standbys.
+    pub(crate) sync: SyncWatch,
 }
 
 impl Notices {
     /// Processes a record from this member's event log.
     pub(crate) fn see(&self, record: &Record, settings: &Settings) {
+        self.sync.see(record);
         let known = || self.known.borrow_mut();
         match &record.event {
             Event::Observed(Observation::MessageReceived { from, message, .. }) => match message {
@@ -152,6 +156,7 @@ impl Notices {
 
     /// Accepts the announcements of all members, including this one.
     pub(crate) fn serve(&self, calls: &Calls, view: watch::Receiver<MemberView>) {
+        self.sync.serve(calls);
         let known = Rc::clone(&self.known);
         calls.serve(move |from, WorkBegun { kind }| {
             known.borrow_mut().begin(from, kind, limit(kind, &view.borrow().settings));

@@ -5,6 +5,7 @@ use crate::core::{MemberView, Nanos};
 use crate::daemon::api::assessment::WorkKind;
 use crate::daemon::api::status::{HealthFault, StatusReport};
 use crate::daemon::health::local_status::Beside;
+use crate::daemon::health::replication::election::would_await;
 use crate::events::{MemberId, Refusal, Service, SignOfLife};
 use crate::runbook::Heading;
 use crate::story;
@@ -70,6 +71,7 @@ impl Work {
             WorkKind::DaemonRestart | WorkKind::Join => Heading::NoHeartbeat,
             WorkKind::Rejoin => Heading::CannotFollow,
             WorkKind::MembershipChange => Heading::ChangePending,
+            WorkKind::SyncChange => Heading::CopiesMissing,
         }
     }
 }
@@ -85,7 +87,23 @@ pub(super) fn explains(work: &[Work], fault: &HealthFault, view: &MemberView, st
     };
     let is_any = |heading| work.iter().any(|work| work.explains.contains(&heading));
     let member = fault.member.as_deref().and_then(named);
+    let is_away = |member: MemberId| {
+        covers(Some(member), Heading::PostgresDown) || covers(Some(member), Heading::CopiesMissing)
+    };
     match heading {
+        Heading::CopiesMissing | Heading::FailoverWouldWait if covers(None, heading) => true,
+        // The other standbys must provide the remaining copies.
+        Heading::CopiesMissing => {
+            let replication = &status.replication;
+            let is_confirming =
+                |m: MemberId| replication.confirming.iter().any(|it| it == view.settings.name(m));
+            let away = view.settings.ids().filter(|m| is_away(*m) && !is_confirming(*m)).count();
+            view.primary().is_some_and(is_away)
+                || away > 0
+                    && replication.confirming.len() + away >= usize::from(replication.commits.standbys)
+        }
+        Heading::FailoverWouldWait => would_await(view, is_away).is_none(),
+        Heading::MemberNeeded => covers(view.primary(), Heading::NoFailover),
         Heading::OutOfTouch => {
             is_any(Heading::NoHeartbeat)
                 && view.is_quorum(|m| {
@@ -140,6 +158,37 @@ pub(super) fn in_progress(
     work
 }
 
+/// Returns the work that explains faults of quorum commit: the exclusions, and every change that has not taken too long. `known` is
+/// the other work that is on time.
+pub(super) fn sync_changes(
+    known: &[Work],
+    view: &MemberView,
+    status: &StatusReport,
+    beside: &Beside,
+) -> Vec<Work> {
+    const BRIEF: [&[Heading]; 4] = [
+        &[Heading::CommitsWait],
+        &[Heading::CopiesMissing],
+        &[Heading::FailoverWouldWait],
+        &[Heading::ModeNotInForce],
+    ];
+    let is_brief = |kinds: &&[Heading]| {
+        let mut faults = status.faults.iter().filter(|fault| fault.heading() == Some(kinds[0]));
+        !beside.sync.lasting.contains(&kinds[0]) && faults.any(|fault| !explains(known, fault, view, status))
+    };
+    let changing = BRIEF.into_iter().filter(is_brief).map(|kinds| {
+        Work::new(WorkKind::SyncChange, "the synchronous standbys are changing".to_owned(), None, kinds)
+    });
+    let excluded = beside.sync.excluded.iter().map(|member| {
+        let what = format!(
+            "{} does not confirm commits, because work is planned on it",
+            view.settings.name(*member)
+        );
+        Work::new(WorkKind::SyncChange, what, Some(*member), &[Heading::CopiesMissing])
+    });
+    changing.chain(excluded).collect()
+}
+
 fn pause(view: &MemberView, notices: &NoticesSeen, wall: WallNanos) -> Vec<Work> {
     let Some(planned) = &view.pauses.planned_pause else {
         // The other members' last heartbeats still show the pause.
@@ -179,7 +228,7 @@ fn of_notice(notice: &NoticeSeen, view: &MemberView, beside: &Beside, is_paused:
         WorkKind::MembershipChange => {
             ("the member list is changing".to_owned(), DAEMON_STOPPED, notice.is_late)
         }
-        WorkKind::Pause | WorkKind::Rejoin | WorkKind::Join => return Vec::new(),
+        WorkKind::Pause | WorkKind::Rejoin | WorkKind::Join | WorkKind::SyncChange => return Vec::new(),
     };
     let is_starting = notice.kind == WorkKind::DaemonRestart
         && member == view.me()

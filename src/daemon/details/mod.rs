@@ -5,7 +5,7 @@ mod server;
 mod sync_role;
 
 use crate::actors::{postgres_of, sleep_about};
-use crate::config::{Config, Member, NO_LOAD_BALANCE, RejoinMode, ReplicationMode, TagValue, Tags};
+use crate::config::{Config, Member, NO_LOAD_BALANCE, RejoinMode, TagValue, Tags};
 use crate::core::MemberView;
 use crate::daemon::api::call::CallError;
 use crate::daemon::api::details::{
@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use sync_role::{Standby, sync_role};
+use sync_role::{Standby, quorum_role, sync_role};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -214,6 +214,9 @@ impl Collector {
     /// Returns how the primary's commits depend on a member, or `None` if that is not known at the moment.
     pub(crate) fn sync_role(&self, view: &MemberView, member: MemberId) -> Option<SyncRole> {
         postgres_of(view, member)?.in_recovery?;
+        if let Some(role) = quorum_role(view, member) {
+            return Some(role);
+        }
         let Some(primary) = self.upstream(view, member).filter(|it| Some(*it) == view.primary()) else {
             return Some(SyncRole::Async);
         };
@@ -292,7 +295,6 @@ fn settings(config: &Config) -> FailoverSettings {
         heartbeat_interval: config.heartbeat.interval,
         heartbeat_timeout: config.heartbeat.timeout,
         lag_max: config.failover.lag_max.map(|bytes| bytes.0),
-        is_synchronous: config.replication.mode != ReplicationMode::Asynchronous,
         rewinds: config.rejoin.mode != RejoinMode::Manual,
         rebuilds: config.rejoin.mode == RejoinMode::Rebuild,
     }

@@ -1,6 +1,18 @@
 //! Decides whether a standby is synchronous. This is the only place that does, for the health checks, `/cluster` and the metrics.
 
+use crate::core::MemberView;
+use crate::core::instances::postgres_of;
 use crate::daemon::api::details::{SyncRole, WalSender};
+use crate::daemon::health::replication::commits::Confirmations;
+use crate::events::MemberId;
+
+/// Returns the role of a member under quorum commit, or `None` with asynchronous replication. As in Patroni's quorum mode, the
+/// recorded state decides, and no standby is `sync`.
+pub(super) fn quorum_role(view: &MemberView, member: MemberId) -> Option<SyncRole> {
+    let is_named = Confirmations::of(view, view.primary())?.rule.standbys().contains(&member);
+    let streams = postgres_of(view, member).is_some_and(|it| it.streaming);
+    Some(if is_named && streams { SyncRole::Quorum } else { SyncRole::Async })
+}
 
 /// What identifies a standby in the primary's `pg_stat_replication`.
 pub(super) struct Standby<'a> {

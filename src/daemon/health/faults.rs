@@ -8,6 +8,7 @@ use super::local_status::Beside;
 use super::no_quorum::{alone_with_its_verdict, is_apart, last_known, silent_for};
 use super::readiness;
 use super::renumbered::removed_primary;
+use super::replication::faults::{member_needed, with_primary};
 use super::serving::unserved;
 use crate::core::MemberView;
 use crate::core::instances::{Diverged, divergence_of, postgres_of};
@@ -38,6 +39,7 @@ pub(crate) fn faults(
     let may_elect =
         primary.is_none() && !is_apart && view.announced().is_some() && view.pauses.paused.is_none();
     let stuck = may_elect.then(|| failover_obstacle(view, members, beside)).flatten();
+    let needed = may_elect.then(|| member_needed(view, beside.sync.refused.as_deref())).flatten();
     match (view.announced(), primary) {
         // An unidentified primary is not adopted. That fault is already reported above.
         (None, _) if !all_shown => {}
@@ -45,7 +47,7 @@ pub(crate) fn faults(
         (Some(_), None) if is_apart => found.extend(removed_primary(view, &view.settings)),
         (Some(a), None) => {
             let is_down = || {
-                let then = match may_elect && stuck.is_none() {
+                let then = match may_elect && stuck.is_none() && needed.is_none() {
                     true => {
                         "; the other members can elect a new primary automatically: check again in 10 seconds"
                     }
@@ -65,8 +67,13 @@ pub(crate) fn faults(
         found.insert(0, HealthFault::new(Heading::OutOfTouch, last_known(view)));
     }
     found.extend(alone_with_its_verdict(view).map(|why| HealthFault::new(Heading::PrimaryOutOfReach, why)));
+    found.extend(needed);
     found.extend(stuck.map(|why| HealthFault::new(Heading::NoFailover, why)));
     found.extend(unserved(view).map(|why| HealthFault::new(Heading::PrimaryNotServing, why)));
+    let of_sync = primary.filter(|_| !is_apart).map(|it| with_primary(view, it, &beside.sync.excluded));
+    let (waits, of_sync): (Vec<HealthFault>, Vec<HealthFault>) =
+        of_sync.into_iter().flatten().partition(|fault| fault.heading() == Some(Heading::CommitsWait));
+    found.extend(waits);
     found.extend(beside.ahead.iter().map(|(standby, bytes)| ahead::fault(view, *standby, *bytes)));
     found.extend(paused(view, primary).map(|why| HealthFault::new(Heading::Paused, why)));
     let me = view.settings.name(view.me());
@@ -98,6 +105,7 @@ pub(crate) fn faults(
         !view.has_left(*id) && (m.votes || !view.is_awaited(*id) || view.reaches(*id))
     };
     found.extend(view.settings.ids().zip(members).filter(is_expected).flat_map(of_member));
+    found.extend(of_sync);
     found.extend(super::losses::faults(view));
     found.extend(readiness::faults(view));
     found.extend(beside.certificate.clone().map(|why| HealthFault::new(Heading::CertificateExpires, why)));
@@ -185,6 +193,10 @@ fn paused(view: &MemberView, primary: Option<MemberId>) -> Option<String> {
     }
     let lost = match primary {
         Some(_) => "",
+        None if view.binding_sync_state().is_some() => {
+            "; if that is not possible, make sure that no PostgreSQL process remains there, and choose another \
+             primary with `pgfo adopt NAME --paused-primary-is-gone --accept-data-loss`"
+        }
         None => {
             "; if that is not possible, make sure that no PostgreSQL process remains there, and choose another \
              primary with `pgfo adopt NAME --paused-primary-is-gone`"

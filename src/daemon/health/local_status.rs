@@ -1,6 +1,7 @@
 //! Status information that the daemon holds outside the view.
 
 use super::rejoin::RejoinsSeen;
+use super::replication::faults::SyncSeen;
 use crate::actors::PoolersSeen;
 use crate::core::MemberView;
 use crate::daemon::api::comparison::Comparison;
@@ -50,6 +51,8 @@ pub(crate) struct Beside {
     pub(crate) poolers: PoolersSeen,
     /// The last comparison of the members' configurations.
     pub(crate) comparison: Option<Rc<Comparison>>,
+    /// What the view does not show about quorum commit.
+    pub(crate) sync: SyncSeen,
 }
 
 impl Beside {

@@ -2,6 +2,7 @@
 //! shows them all.
 
 use super::components::{COMMAND, GUARD, POOLER};
+use super::replication::faults::{NAME_CHECK, SETTING_CHECK};
 use super::{duplicates, vip};
 use crate::actors::{LOCAL_UNREACHED, POOLER_AHEAD, WRONG_INSTANCE, WRONG_UPSTREAM, misses_postgres_of};
 use crate::core::MemberView;
@@ -71,6 +72,8 @@ fn heading(finding: &ReadinessFinding) -> Heading {
         "other-cluster" | WRONG_INSTANCE => Heading::FailoverWouldFail,
         "login" | "login-elsewhere" | "replication" => Heading::LoginRefused,
         WRONG_UPSTREAM => Heading::NotStreaming,
+        SETTING_CHECK => Heading::SyncSettingFails,
+        NAME_CHECK => Heading::GuaranteeAtRisk,
         "disk-full" => Heading::DiskFull,
         "archive" => Heading::ArchiveFails,
         _ => Heading::FailoverWouldFail,

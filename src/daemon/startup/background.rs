@@ -74,6 +74,9 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     spawn_vital("peer link", logger, listening);
     let announcing = parts.notices.clone().announce_own(parts.calls.clone(), parts.view.clone());
     spawn_vital("announcement of planned work", logger, announcing);
+    let findings = parts.task_findings.clone();
+    let watching = parts.notices.sync.clone().run(parts.calls.clone(), parts.view.clone(), findings);
+    spawn_vital("quorum commit monitor", logger, watching);
     spawn_vital("credentials", logger, Rc::clone(&parts.credentials).run());
     let disk = watch_the_disk(parts.log.clone(), sources.disk, parts.observer(Actor::Daemon), logger.clone());
     spawn_vital("event log disk monitor", logger, disk);

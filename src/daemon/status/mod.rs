@@ -105,6 +105,7 @@ impl Status {
             rejoin,
             rejoins: self.rejoins.seen(now),
             poolers: self.poolers.borrow().clone(),
+            sync: self.notices.sync.seen(),
         }
     }
 

@@ -15,6 +15,7 @@ use crate::daemon::health::local_status::Beside;
 use crate::daemon::health::no_quorum::is_apart;
 use crate::daemon::health::promotable::unpromotable;
 use crate::daemon::health::readiness;
+use crate::daemon::health::replication;
 use crate::daemon::health::sites::{sites, words};
 use crate::daemon::requests::{pause, switchover};
 use crate::events::{Fencing, Heartbeat, MemberId, PostgresState, Verdict};
@@ -25,7 +26,9 @@ use crate::story::refusal;
 pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> StatusReport {
     let (view, primary) = (&snapshot.view, snapshot.primary());
     let members: Vec<Member> = view.settings.ids().map(|m| member(view, m, primary, beside)).collect();
-    let failover_loss = primary.filter(|_| !is_apart(view)).and_then(|_| failover_loss(view, &members));
+    // With quorum commit, the WAL that the standbys lack has no acknowledged commit, or no election takes place.
+    let may_lose = !is_apart(view) && view.binding_sync_state().is_none();
+    let failover_loss = primary.filter(|_| may_lose).and_then(|_| failover_loss(view, &members));
     let mut faults = match snapshot.fault() {
         // In a stale snapshot, the other members only appear to be unreachable. The remedies for that could do harm.
         Some(stale) => vec![stale],
@@ -46,6 +49,10 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
     let (ids, hints) =
         (view.settings.ids(), readiness::hints(view).into_iter().chain(members_hints(view, config)));
     let hints = hints.chain(comparison.into_iter().flat_map(sentences::hints));
+    let is_current = !snapshot.is_stale() && !is_apart(view);
+    let of_sync =
+        is_current.then(|| replication::faults::hints(view, primary, &beside.sync.excluded, &faults));
+    let hints = hints.chain(of_sync.into_iter().flatten());
     let members: Vec<Member> =
         ids.zip(members).filter(|(id, _)| !view.has_left(*id)).map(|(_, member)| member).collect();
     let settling = view.settings.ids().any(|m| beside.is_settling(view, m)).then(|| SETTLING.to_owned());
@@ -84,6 +91,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
         poolers: beside.poolers.iter().map(pooler).collect(),
         vip: config.vip.as_ref().map(|vip| vip.address.ip.to_string()),
         lost_commits: crate::daemon::health::losses::seen(view),
+        replication: replication::commits::report(view, primary, beside.sync.refused.as_deref()),
     }
 }
 

@@ -30,6 +30,45 @@ pub(super) fn write(out: &mut Exposition, status: &StatusReport, assessment: &As
         out.gauges(name, help, WorkKind::ALL.map(|kind| (vec![("kind", kind.word())], u8::from(has(kind)))));
     }
     members(out, status);
+    if status.replication.commits.is_quorum() {
+        quorum_commit(out, status, assessment);
+    }
+}
+
+fn quorum_commit(out: &mut Exposition, status: &StatusReport, assessment: &Assessment) {
+    let (replication, commits) = (&status.replication, status.replication.commits);
+    out.gauge(
+        "pgfo_commit_copies",
+        "The members that have a commit when it is acknowledged.",
+        commits.copies,
+    );
+    let configured =
+        commits.policy.map(|policy| (vec![("policy", policy.word())], commits.copies_configured()));
+    out.gauges("pgfo_commit_copies_configured", "The copies that the policy requires.", configured);
+    out.flag(
+        "pgfo_commits_wait",
+        "Whether too few standbys confirm for a commit to complete.",
+        commits.commits_wait,
+    );
+    out.gauge(
+        "pgfo_commit_waiting_sessions",
+        "The sessions that wait for a confirmation.",
+        Some(commits.waiting_sessions),
+    );
+    out.flag(
+        "pgfo_failover_lossless",
+        "Whether a failover is possible and certain to keep every acknowledged commit.",
+        assessment.failover.lossless,
+    );
+    each_member(out, status, "pgfo_member_confirms", "Whether the member confirms commits.", |member| {
+        Some(replication.confirming.contains(&member.name).into())
+    });
+    each_member(out, status, "pgfo_member_needed", "Whether the election waits for the member.", |member| {
+        Some(replication.needed.contains(&member.name).into())
+    });
+    each_member(out, status, "pgfo_wal_store_bytes", "The WAL that the witness keeps.", |member| {
+        replication.store_of(&member.name).map(|store| store.bytes)
+    });
 }
 
 fn failover(out: &mut Exposition, status: &StatusReport, assessment: &Assessment) {

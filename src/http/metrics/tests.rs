@@ -25,6 +25,10 @@ fn all_series() -> String {
                 {"name": "b", "role": "standby", "state": "streaming", "votes": true, "lag_bytes": 7, "electable": true},
                 {"name": "w", "role": "witness", "state": "not heard", "votes": true},
             ],
+            "replication": {
+                "mode": "quorum", "policy": "strict", "standbys": 1, "copies": 2, "commits_wait": true, "confirming": ["w"],
+                "wal_stores": [{"member": "w", "begin_lsn": "0/1", "end_lsn": "0/9", "bytes": 8}],
+            },
             "lost_commits": [{"member": "b", "term": 2, "fork_lsn": "0/1", "bytes": 9, "transactions": 3, "exact": true, "what": ""}],
         },
         "assessment": {
@@ -60,6 +64,12 @@ fn the_values_follow_the_daemons_answer() {
         "pgfo_member_reachable{member=\"w\"} 0",
         "pgfo_member_ready{member=\"b\"} 0",
         "pgfo_unacknowledged_loss_transactions 3",
+        "pgfo_commit_copies 2",
+        "pgfo_commit_copies_configured{policy=\"strict\"} 2",
+        "pgfo_commits_wait 1",
+        "pgfo_member_confirms{member=\"b\"} 0",
+        "pgfo_member_confirms{member=\"w\"} 1",
+        "pgfo_wal_store_bytes{member=\"w\"} 8",
         "pgfo_last_failover_timestamp_seconds 5",
         "pgfo_failover_phase_seconds_sum{phase=\"vote\"} 0.5",
     ] {

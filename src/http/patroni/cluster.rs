@@ -6,6 +6,7 @@ use super::time;
 use crate::core::Nanos;
 use crate::daemon::api::details::{MemberInfo, SyncRole};
 use crate::daemon::api::monitoring::Monitoring;
+use crate::daemon::api::replication::Policy;
 use crate::daemon::api::status::{Member, Role, State};
 use crate::daemon::api::timelines::TimelineSwitch;
 use crate::events::Lsn;
@@ -33,6 +34,9 @@ pub(super) fn members(monitoring: &Monitoring, is_paused: bool) -> Result<Value,
     let mut body = json!({ "scope": status.cluster, "members": entries.collect::<Vec<_>>() });
     if is_paused || status.paused.is_some() {
         body["pause"] = true.into();
+    }
+    if status.replication.commits.is_quorum() {
+        body["pgfo"] = json!({ "replication": status.replication });
     }
     Ok(body)
 }
@@ -103,13 +107,19 @@ pub(super) fn config(monitoring: &Monitoring) -> Result<Value, String> {
         "loop_wait": seconds(settings.heartbeat_interval),
         "retry_timeout": seconds(settings.heartbeat_timeout),
         "maximum_lag_on_failover": settings.lag_max.unwrap_or(i64::MAX.unsigned_abs()),
-        "synchronous_mode": settings.is_synchronous,
+        "synchronous_mode": false,
         "failsafe_mode": false,
         "postgresql": {
             "use_pg_rewind": settings.rewinds,
             "remove_data_directory_on_rewind_failure": settings.rebuilds,
         },
     });
+    let commits = monitoring.status.replication.commits;
+    if commits.is_quorum() {
+        body["synchronous_mode"] = "quorum".into();
+        body["synchronous_mode_strict"] = (commits.policy == Some(Policy::Strict)).into();
+        body["synchronous_node_count"] = commits.standbys.into();
+    }
     if monitoring.status.pause.is_some() {
         body["pause"] = true.into();
     }

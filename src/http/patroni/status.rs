@@ -55,6 +55,9 @@ pub(super) fn body(member: &Member) -> Value {
     body["dcs_last_seen"] = member.quorum_seen.into();
     body["patroni"] = json!({ "version": version, "scope": member.scope, "name": member.name });
     body["pgfo"] = json!({ "version": env!("CARGO_PKG_VERSION") });
+    if let Some(commits) = member.known.commits {
+        body["pgfo"]["replication"] = json!(commits);
+    }
     body
 }
 

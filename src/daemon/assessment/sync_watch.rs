@@ -1,0 +1,282 @@
+//! Measures how long the faults of quorum commit last, so that an ordinary change of the synchronous standbys alerts no operator. It
+//! also shares what only one member knows: a setting that fails, a duplicate name, and the exclusions for planned work.
+//!
+//! The heartbeats drive the task, so it has no timer, and it never runs in a cluster that has not used quorum commit.
+
+use crate::actors::TaskFindings;
+use crate::core::instances::{is_primary, postgres_of};
+use crate::core::{BootNanos, MemberView, Nanos};
+use crate::daemon::api::call::Call;
+use crate::daemon::calls::Calls;
+use crate::daemon::health::replication::commits::has_wrong_setting;
+use crate::daemon::health::replication::faults::{NAME_CHECK, SETTING_CHECK, SyncSeen, with_primary};
+use crate::events::{
+    Decision, Event, Heartbeat, MemberId, Message, NoElection, Observation, ReadinessFinding, Record,
+    SyncDecision, SyncObservation,
+};
+use crate::runbook::Heading;
+use serde::{Deserialize, Serialize};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+/// With the policy `available`, commits resume within one lease. After a promotion, a standby has at least this long to follow.
+const WAIT_MIN: Nanos = Nanos::from_millis(3_000);
+/// The time that the heartbeats need to report the end of a wait.
+const REPORT_MAX: Nanos = Nanos::from_millis(2_000);
+/// How often the primary repeats its exclusions, and how long the other members rely on them.
+const EXCLUSIONS_REPEATED_AFTER: Duration = Duration::from_secs(2);
+const EXCLUSIONS_VALID_FOR: Duration = Duration::from_secs(5);
+
+/// Tells a member on which standbys work is planned.
+#[derive(Serialize, Deserialize)]
+struct StandbysExcluded {
+    members: Vec<MemberId>,
+}
+
+impl Call for StandbysExcluded {
+    const NAME: &'static str = "standbys-excluded";
+    type Reply = ();
+}
+
+/// A handle to the measurements. It is cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct SyncWatch(Rc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    /// Whether a heartbeat has mentioned quorum commit since this member sent its last one.
+    is_used: Cell<bool>,
+    due: Notify,
+    durations: RefCell<Durations>,
+    /// Why the last change of the local setting failed. The view forgets that with each new attempt.
+    failure: RefCell<Option<String>>,
+    refused: RefCell<Option<Vec<MemberId>>>,
+    excluded: RefCell<Option<(Instant, Vec<MemberId>)>>,
+}
+
+/// How long each kind of fault has been present. Short gaps do not reset that time, so a fault that comes and goes is reported too.
+#[derive(Default)]
+struct Durations {
+    /// Each kind with its total time, and when it was last present.
+    present: Vec<(Heading, u64, BootNanos)>,
+    updated_at: Option<BootNanos>,
+    /// The number of members that could receive WAL at the last update, and when that number last rose.
+    receivers: (usize, Option<BootNanos>),
+    lasting: Vec<Heading>,
+}
+
+impl Durations {
+    fn update(&mut self, found: &[Heading], receivers: usize, now: BootNanos, lease: Nanos) {
+        let wait = lease.max(WAIT_MIN).0 + REPORT_MAX.0;
+        // A standby that has stalled must keep up for another lease before it counts again.
+        let grace = |heading| if heading == Heading::CommitsWait { wait } else { 2 * wait };
+        let before = self.updated_at.replace(now);
+        self.present
+            .retain(|(heading, _, at)| found.contains(heading) || now.nanos_since(*at) < grace(*heading));
+        for heading in found {
+            match self.present.iter_mut().find(|(known, ..)| known == heading) {
+                Some((_, total, at)) => {
+                    *total += before.map_or(0, |before| now.nanos_since(before.max(*at)));
+                    *at = now;
+                }
+                None => self.present.push((*heading, 0, now)),
+            }
+        }
+        let has_risen = before.is_some() && receivers > self.receivers.0;
+        self.receivers = (receivers, if has_risen { Some(now) } else { self.receivers.1 });
+        // Planned work may last long. It ends when the standby streams, which is a moment before the standby counts again.
+        let is_returning = |heading| {
+            matches!(heading, Heading::CopiesMissing | Heading::FailoverWouldWait)
+                && self.receivers.1.is_some_and(|at| now.nanos_since(at) < wait)
+        };
+        let lasting = self.present.iter().filter(|(it, total, _)| *total >= grace(*it) && !is_returning(*it));
+        self.lasting = lasting.map(|(heading, ..)| *heading).collect();
+    }
+}
+
+impl SyncWatch {
+    /// Processes a record from this member's event log.
+    pub(super) fn see(&self, record: &Record) {
+        let shared = &*self.0;
+        let mentions =
+            |it: &Heartbeat| it.extensions.sync.version.number > 0 || it.extensions.sync.policy.is_quorum();
+        match &record.event {
+            Event::Observed(Observation::MessageReceived { message: Message::Heartbeat(it), .. })
+                if mentions(it) =>
+            {
+                shared.is_used.set(true);
+            }
+            Event::Decided(Decision::HeartbeatSent(it)) if shared.is_used.take() || mentions(it) => {
+                shared.due.notify_one();
+            }
+            Event::Observed(Observation::QuorumCommit(SyncObservation::Checked { outcome, .. })) => {
+                match outcome {
+                    Ok(report) if !report.verified => {}
+                    _ => _ = shared.failure.replace(outcome.as_ref().err().cloned()),
+                }
+            }
+            // A candidacy that is abandoned before it has a term only repeats what the heartbeats show.
+            Event::Decided(Decision::ElectionAbandoned {
+                term,
+                why: NoElection::MayLackCommits { needed },
+            }) => {
+                shared.refused.replace(term.map(|_| needed.clone()));
+            }
+            Event::Decided(
+                Decision::PrimaryAnnounced(_)
+                | Decision::AnnouncementAdopted(_)
+                | Decision::QuorumCommit(SyncDecision::Proven(_) | SyncDecision::Adopted(_)),
+            ) => _ = shared.refused.take(),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn seen(&self) -> SyncSeen {
+        let excluded = self.0.excluded.borrow();
+        let excluded = excluded.as_ref().filter(|(at, _)| at.elapsed() < EXCLUSIONS_VALID_FOR);
+        SyncSeen {
+            lasting: self.0.durations.borrow().lasting.clone(),
+            excluded: excluded.map(|(_, members)| members.clone()).unwrap_or_default(),
+            refused: self.0.refused.borrow().clone(),
+        }
+    }
+
+    pub(super) fn serve(&self, calls: &Calls) {
+        let shared = Rc::clone(&self.0);
+        calls.serve(move |_, StandbysExcluded { members }| {
+            shared.excluded.replace(Some((Instant::now(), members)));
+            async { Ok(()) }
+        });
+    }
+
+    /// Evaluates the view after each heartbeat, for as long as the daemon runs.
+    pub(crate) async fn run(self, calls: Calls, view: watch::Receiver<MemberView>, findings: TaskFindings) {
+        loop {
+            self.0.due.notified().await;
+            let view = view.borrow();
+            findings.set(SETTING_CHECK, self.update(&view));
+            self.share_exclusions(&view, &calls);
+        }
+    }
+
+    /// Updates the durations, and returns this member's findings.
+    fn update(&self, view: &MemberView) -> Vec<ReadinessFinding> {
+        let (me, own) = (view.me(), &view.quorum_commit);
+        let primary = view.primary().filter(|primary| is_primary(view, *primary));
+        self.0.refused.borrow_mut().take_if(|_| primary.is_some());
+        let faults = primary.map(|primary| with_primary(view, primary, &[])).unwrap_or_default();
+        let mut found: Vec<Heading> = faults.iter().filter_map(|fault| fault.heading()).collect();
+        found.retain(|heading| *heading != Heading::GuaranteeAtRisk);
+        let is_managed = own.state.is_some() && !view.settings.is_shadow() && !view.is_unidentified();
+        let is_unset = is_managed && has_wrong_setting(view, me, own.applied());
+        let report = own.setting.report.as_ref().filter(|it| !it.in_recovery && view.sync_state().is_some());
+        let duplicates =
+            report.iter().flat_map(|report| &report.senders).filter(|sender| sender.is_ambiguous);
+        found.extend(is_unset.then_some(Heading::SyncSettingFails));
+        found.extend(duplicates.clone().next().map(|_| Heading::GuaranteeAtRisk));
+        let receives = |member: &MemberId| match view.settings.is_witness(*member) {
+            true => view.sync_standing_of(*member).is_some_and(|it| it.obstacle.is_none()),
+            false => postgres_of(view, *member).is_some_and(|it| it.streaming),
+        };
+        let mut durations = self.0.durations.borrow_mut();
+        let receivers = view.settings.ids().filter(receives).count();
+        durations.update(&found, receivers, view.now, view.settings.lease_duration);
+        let mut findings = Vec::new();
+        if is_unset && durations.lasting.contains(&Heading::SyncSettingFails) {
+            findings.push(setting_finding(view, self.0.failure.borrow().as_deref()));
+        }
+        if durations.lasting.contains(&Heading::GuaranteeAtRisk) {
+            findings.extend(duplicates.map(|sender| name_finding(view.settings.name(sender.member))));
+        }
+        findings
+    }
+
+    fn share_exclusions(&self, view: &MemberView, calls: &Calls) {
+        let excluded = view.quorum_commit.standbys.excluded.iter().filter(|(_, until)| view.now < **until);
+        let members: Vec<MemberId> = excluded.map(|(member, _)| *member).collect();
+        let is_shared = |(at, shared): &(Instant, Vec<MemberId>)| {
+            *shared == members && at.elapsed() < EXCLUSIONS_REPEATED_AFTER
+        };
+        let is_primary = view.primary() == Some(view.me());
+        if members.is_empty() || !is_primary || self.0.excluded.borrow().as_ref().is_some_and(is_shared) {
+            return;
+        }
+        for member in view.settings.others().filter(|member| view.reaches(*member)) {
+            let (calls, call) = (calls.clone(), StandbysExcluded { members: members.clone() });
+            actix::spawn(async move {
+                // A member that misses the call reports the missing copy as a fault, which is the safe side.
+                let _missed = calls.ask(member, &call, EXCLUSIONS_REPEATED_AFTER).await;
+            });
+        }
+        self.0.excluded.replace(Some((Instant::now(), members)));
+    }
+}
+
+fn setting_finding(view: &MemberView, failure: Option<&str>) -> ReadinessFinding {
+    let consequence = match view.sync_state() {
+        None => "commits may go on waiting for a standby, now or after a failover to this member",
+        Some(_) if view.is_writable() => "the synchronous standbys cannot be changed",
+        Some(state) if state.policy.strict => "a promotion of this member would not complete",
+        Some(_) => "this member would begin with only one copy of each commit after a failover",
+    };
+    let why = failure.unwrap_or("PostgreSQL was not seen to use the new value");
+    ReadinessFinding {
+        hint: false,
+        check: SETTING_CHECK.to_owned(),
+        what: format!("pgfo cannot set or verify synchronous_standby_names ({why}), so {consequence}"),
+        remedy: "allow ALTER SYSTEM for that setting, remove it from PostgreSQL's command line, and check that the \
+                 checkpointer is running"
+            .to_owned(),
+    }
+}
+
+fn name_finding(name: &str) -> ReadinessFinding {
+    ReadinessFinding {
+        hint: false,
+        check: NAME_CHECK.to_owned(),
+        what: format!(
+            "several WAL receivers use the name {name}, so the confirmations of {name} do not count"
+        ),
+        remedy:
+            "find the other receiver in pg_stat_replication on the primary, and change its application_name"
+                .to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Plays one update per second. Each phase has its length, whether copies are missing, and the number of receivers. Returns the
+    /// seconds in which the fault counts as lasting.
+    fn lasting(phases: &[(usize, bool, usize)]) -> Vec<u64> {
+        let mut durations = Durations::default();
+        let seconds = (0..).zip(phases.iter().flat_map(|it| std::iter::repeat_n(it, it.0)));
+        let lasts = seconds.filter(|(second, (_, is_missing, receivers))| {
+            let found = Vec::from_iter(is_missing.then_some(Heading::CopiesMissing));
+            durations.update(
+                &found,
+                *receivers,
+                BootNanos(second * 1_000_000_000),
+                Nanos::from_millis(3_000),
+            );
+            *is_missing && !durations.lasting.is_empty()
+        });
+        lasts.map(|(second, _)| second).collect()
+    }
+
+    #[test]
+    fn only_a_lasting_or_recurring_fault_counts() {
+        assert_eq!(lasting(&[(3, true, 1), (20, false, 1), (9, true, 1)]), [0_u64; 0]);
+        assert_eq!(lasting(&[(12, true, 0)]), [10, 11]);
+        assert_eq!(lasting(&[(6, true, 1), (2, false, 1), (6, true, 1)]), [12, 13]);
+    }
+
+    #[test]
+    fn a_standby_that_returns_has_time_to_count_again() {
+        assert_eq!(lasting(&[(11, true, 0), (7, true, 1)]), [10, 16, 17]);
+    }
+}
