@@ -103,7 +103,7 @@ impl Clock {
 /// Reports each heartbeat. The timer is re-armed manually, so that a stall is followed by one tick rather than a burst. The
 /// prober probes at the same instants, so an idle member wakes once for both.
 pub async fn beat(
-    interval: watch::Receiver<Nanos>,
+    mut interval: watch::Receiver<Nanos>,
     log: Arc<EventLog<Event>>,
     observer: Observer,
     prober: Addr<HeartbeatProber>,
@@ -112,13 +112,17 @@ pub async fn beat(
     loop {
         // A timer always fires slightly late. Ignoring that keeps the heartbeats from drifting away from the periodic checks.
         let begun = if due.elapsed() < TIMER_SLACK { due } else { Instant::now() };
-        let period = Duration::from_nanos(interval.borrow().0);
+        let period = Duration::from_nanos(interval.borrow_and_update().0);
         note_heartbeat(begun, period);
         // A full mailbox means that the prober is behind. The prober reports that itself (D4).
         let _ = prober.try_send(Beat);
         observer.report(Observation::HeartbeatDue { flushed: log.flushed() }).await;
         due = begun + period;
-        tokio::time::sleep_until(due).await;
+        tokio::select! {
+            () = tokio::time::sleep_until(due) => {}
+            // The other members may already expect the heartbeats at the new interval.
+            Ok(()) = interval.changed() => due = Instant::now(),
+        }
     }
 }
 

@@ -31,13 +31,14 @@ fn identity(hello: &Hello) -> ProcessIdentity {
 
 /// Reports the connections and messages of peers for as long as the link runs. The frames of calls go to `on_call`.
 /// `check_now` is notified when a peer's PostgreSQL has restarted or reloaded, since it may no longer be where it was.
+/// `connected` is notified when a peer has connected.
 pub async fn listen_to_peers(
     mut events: mpsc::Receiver<PeerEvent<Envelope>>,
     observer: Observer,
     logger: Logger,
     names: Vec<String>,
     view: watch::Receiver<MemberView>,
-    check_now: Arc<Notify>,
+    (check_now, connected): (Arc<Notify>, Arc<Notify>),
     on_call: impl Fn(MemberId, CallFrame),
 ) {
     let name = |m: MemberId| names.get(usize::from(m.0)).cloned().unwrap_or_default();
@@ -48,6 +49,7 @@ pub async fn listen_to_peers(
                     .report(Observation::PeerCapabilities { member, capabilities: hello.capabilities() })
                     .await;
                 observer.report(Observation::PeerConnected { member, process: identity(&hello) }).await;
+                connected.notify_one();
             }
             PeerEvent::Disconnected { member, why } => {
                 if let DisconnectReason::Frame(_) = why {

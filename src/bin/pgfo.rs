@@ -62,6 +62,10 @@ enum Command {
     Config(cli::config::ConfigArgs),
     /// Reloads this member's pgfo.toml and certificates, and fails if the daemon refuses them.
     Reload(cli::reload::ReloadArgs),
+    /// Shows the replication mode, or switches the running cluster to quorum commit and back.
+    Replication(cli::overrides::replication::ReplicationArgs),
+    /// Shows the timing preset, or changes it on all members while the cluster runs.
+    Timing(cli::overrides::timing::TimingArgs),
     /// Lists, adds, removes and changes members while the cluster runs.
     Member(cli::member::MemberArgs),
     /// Replaces the role's password, a certificate or the certificate authority while the cluster runs.
@@ -140,6 +144,8 @@ fn main() -> ExitCode {
         Command::Resume(args) => cli::pause::resume(args),
         Command::Config(args) => cli::config::run(args),
         Command::Reload(args) => cli::reload::run(args),
+        Command::Replication(args) => cli::overrides::replication::run(args),
+        Command::Timing(args) => cli::overrides::timing::run(args),
         Command::Member(args) => cli::member::run(args),
         Command::Rotate(args) => cli::rotate::run(args),
         Command::Guard(args) => cli::guard::run(args),

@@ -18,6 +18,8 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "resume",
             "config",
             "reload",
+            "replication",
+            "timing",
             "member",
             "rotate",
             "hook",

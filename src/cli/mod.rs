@@ -29,6 +29,7 @@ pub mod join;
 mod keys;
 pub mod member;
 mod member_trial;
+pub mod overrides;
 pub(crate) mod owner;
 pub mod pause;
 pub mod pipe;

@@ -29,7 +29,9 @@ impl Config {
     /// Adjusts a newly loaded file to the daemon that runs with `running`, so that only real changes remain between the two.
     #[must_use]
     pub fn replacing(self, running: &Self) -> Self {
-        let new = self.keeping_default_lease(running);
+        // An override that is in effect stays so, even if its file was lost.
+        let new =
+            self.with_overrides(self.overrides.merged(running.overrides)).keeping_default_lease(running);
         if running.shadow { new.into_shadow() } else { new }
     }
 }

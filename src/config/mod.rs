@@ -15,6 +15,7 @@ mod hook_command;
 mod hooks;
 mod http;
 mod http_address;
+mod layers;
 mod listed;
 mod membership;
 mod overrides;
@@ -29,6 +30,7 @@ mod tags;
 mod timing;
 mod units;
 mod validate;
+mod validate_replication;
 mod validate_times;
 mod values;
 mod vip;
@@ -52,11 +54,10 @@ pub use pooler::Pooler;
 pub use replication::{Replication, check_synchronous_name};
 pub use schema::{
     Cluster, Config, Election, Escalation, Failover, Fencing, Heartbeat, LOG_AGE_MIN, LOG_SIZE_MIN, Lease,
-    Log, Node, Postgres, Rejoin, Tls,
+    Log, Node, Postgres, Rejoin, Timing, Tls,
 };
 pub use sharing::Sharing;
 pub use tags::{NO_LOAD_BALANCE, NO_SYNC, TAGS_MAX, TagValue, Tags, check_tag, tags_table};
-pub use timing::Timing;
 pub use units::{ByteCount, DURATION_MAX};
 pub use validate_times::LeaseTimes;
 pub use values::is_name;

@@ -66,7 +66,7 @@ fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Con
         membership: Membership::empty(),
         poolers: root.sections("pooler").into_iter().map(pooler::read).collect(),
     };
-    config.file = FileChoices::new(table, config.replication, config.timing.preset);
+    config.file = FileChoices::new(table, config.replication, config.timing.preset, timing::keys());
     config.apply_preset(config.timing.preset);
     config.apply_replication(config.replication);
     let members = root.sections("member").into_iter().map(member).collect();

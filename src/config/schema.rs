@@ -12,10 +12,9 @@ use super::pooler::Pooler;
 use super::replication::Replication;
 use super::sharing::Sharing;
 use super::tags::Tags;
-use super::timing::Timing;
 use super::units::ByteCount;
 use super::vip::Vip;
-use super::words::{FailoverMode, FencingMode, Keep, LogFormat, LogLevel, RejoinMode};
+use super::words::{FailoverMode, FencingMode, Keep, LogFormat, LogLevel, Preset, RejoinMode};
 use crate::core::Nanos;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -173,6 +172,13 @@ pub struct Rejoin {
     /// `loss_span_max`: the maximum time between the first and the last commit that an automatic rejoin discards. Default: 10
     /// s.
     pub loss_span_max: Nanos,
+}
+
+/// `[timing]`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Timing {
+    /// `preset`: the values of the timing keys that the file does not set. Default: `default`.
+    pub preset: Preset,
 }
 
 /// `[heartbeat]`.

@@ -1,7 +1,7 @@
 //! The timing presets: named sets of values for the timing keys. A key that is set in the file takes precedence over the preset.
 
 use super::reader::Section;
-use super::schema::Config;
+use super::schema::{Config, Timing};
 use super::units::duration_text;
 use super::values;
 use super::words::Preset;
@@ -34,13 +34,6 @@ const KEYS: [Key; 15] = [
     ("lease.duration", |c| &mut c.lease.duration, [4_000, 700, 10_000]),
     ("fencing.reserve", |c| &mut c.fencing.reserve, [500, 100, 1_000]),
 ];
-
-/// `[timing]`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Timing {
-    /// `preset`: the values of the timing keys that the file does not set. Default: `default`.
-    pub preset: Preset,
-}
 
 pub(super) fn read(mut section: Section<'_, '_>) -> Timing {
     Timing { preset: section.or("preset", values::word, Preset::Default) }

@@ -33,7 +33,7 @@ pub(super) fn validate(config: &Config, members: &[Member], findings: &mut Findi
         vip::validate(vip, config.fencing.mode, members, findings);
     }
     validate_times::validate(config, findings);
-    super::replication::validate(config, members, findings);
+    super::validate_replication::validate(config, members, findings);
 }
 
 fn daemon_port(config: &Config, members: &[Member]) -> Option<u16> {

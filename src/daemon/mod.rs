@@ -21,6 +21,7 @@ mod logging;
 mod matrix;
 mod member_list;
 mod member_state;
+mod overrides;
 mod poolers;
 mod record_log;
 mod requests;

@@ -4,6 +4,9 @@ use super::error::GuardError;
 use super::frame::{self, LENGTH_BYTES};
 use super::place::SOCKET_FILE;
 use super::protocol::{ClientFrame, GuardFrame, Notice, Reply, Request, RequestNumber};
+use super::reserve::ReserveFrame;
+use crate::core::Nanos;
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -111,11 +114,24 @@ impl GuardClient {
     /// # Errors
     /// After [`GuardError::Unknown`] or [`GuardError::Disconnected`], it is unknown whether the guard accepted the request.
     pub async fn request(&self, request: Request, within: Duration) -> Result<Reply, GuardError> {
+        self.exchange(|number| ClientFrame { number, request: cut(request) }, within).await
+    }
+
+    /// Sets how long before a deadline the guard begins to fence. A guard of an earlier release closes the connection instead.
+    pub async fn set_reserve(&self, reserve: Nanos, within: Duration) -> Result<(), GuardError> {
+        self.exchange(|number| ReserveFrame::new(number, reserve), within).await.map(drop)
+    }
+
+    async fn exchange<T: Serialize>(
+        &self,
+        numbered: impl FnOnce(RequestNumber) -> T,
+        within: Duration,
+    ) -> Result<Reply, GuardError> {
         let (number, reply) = self.register()?;
         // Removes the registration when the caller stops waiting, for whatever reason.
         let _forgotten = Waiting { client: self, number };
         let mut bytes = Vec::new();
-        frame::encode(&ClientFrame { number, request: cut(request) }, &mut bytes)?;
+        frame::encode(&numbered(number), &mut bytes)?;
         let answered = async {
             // If the writer has stopped, the reader drops the reply's sender and records the reason.
             self.frames.send(bytes).await.ok();

@@ -4,6 +4,8 @@
 use super::facts::{Asker, ClientId};
 use super::frame::{self, FRAME_BYTES_MAX, LENGTH_BYTES};
 use super::protocol::{ClientFrame, GuardFrame, Notice, Reply, Request};
+use super::reserve::ReserveFrame;
+use crate::core::Nanos;
 use rustix::event::PollFlags;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
@@ -71,8 +73,9 @@ impl Clients {
         })
     }
 
-    /// Reads the data that has arrived on one connection and returns its requests.
-    pub(super) fn receive(&mut self, index: usize) -> Vec<(Asker, Request)> {
+    /// Reads the data that has arrived on one connection and returns its requests. A request for another reserve is answered
+    /// here, and changes `reserve`.
+    pub(super) fn receive(&mut self, index: usize, reserve: &mut Nanos) -> Vec<(Asker, Request)> {
         let Some(client) = self.all.get_mut(index) else { return Vec::new() };
         let mut requests = Vec::new();
         while requests.len() < REQUESTS_MAX && client.broken.is_none() {
@@ -83,7 +86,17 @@ impl Clients {
                         break;
                     }
                 }
-                Err(e) => client.broken = Some(e.to_string()),
+                Err(e) => {
+                    let other = frame::take::<ReserveFrame>(&mut client.inbox).ok().flatten();
+                    match other.and_then(|it| Some((it.number, it.reserve()?))) {
+                        Some((number, wanted)) => {
+                            *reserve = wanted;
+                            client.send(&GuardFrame::Reply { number, reply: Reply::Ok });
+                        }
+                        None => client.broken = Some(e.to_string()),
+                    }
+                    break;
+                }
             }
         }
         requests

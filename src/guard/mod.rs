@@ -19,6 +19,7 @@ pub mod kept;
 pub mod log;
 pub mod place;
 pub mod procs;
+mod reserve;
 mod run;
 pub mod seal;
 mod serve;

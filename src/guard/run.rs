@@ -12,6 +12,7 @@ use super::kept::Kept;
 use super::log::{self, Log};
 use super::procs::{self, DataDir, Watched};
 use super::protocol::{FenceOutcome, GuardState, Notice, ProcessId, Refusal, Reply};
+use super::reserve::Reserve;
 use super::signals::{self, Signals};
 use super::state::{Held, Machine};
 use crate::core::Nanos;
@@ -62,6 +63,7 @@ pub(super) struct Sources {
 /// The event loop and its state.
 pub(super) struct Loop {
     machine: Machine,
+    reserve: Reserve,
     dir: DataDir,
     disk: Disk,
     clients: Clients,
@@ -113,6 +115,7 @@ impl Loop {
         }
         Ok(Self {
             machine: Machine::new(reserve),
+            reserve: Reserve::new(reserve),
             disk: Disk::start(&dir)?,
             changes: DirWatch::new()?,
             dir,
@@ -196,9 +199,13 @@ impl Loop {
             self.accept();
         }
         for index in ready.clients {
-            for (asker, request) in self.clients.receive(index) {
+            for (asker, request) in self.clients.receive(index, &mut self.reserve.wanted) {
+                self.reserve.see(asker, &request);
                 self.step(Input::Asked(asker, request));
             }
+        }
+        if let Some(reserve) = self.reserve.apply(&mut self.machine, boot_now()) {
+            self.say(Priority::Info, format!("fencing now begins {reserve} before each deadline"));
         }
         if ready.signals {
             self.signalled();

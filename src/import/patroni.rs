@@ -2,6 +2,7 @@
 //! specifies them on the command line.
 
 mod restapi;
+mod synchronous;
 
 use super::draft::{Candidate, Draft, command, log_level, name_of};
 use super::patroni_keys::SUPERUSERS;
@@ -9,7 +10,7 @@ use super::patroni_settings::{SOCKETS, Settings};
 use super::patroni_values::Scalar;
 use super::server::{PASSWORD, Server};
 use super::{Host, Imported, Note, SourceLocation, Unfit};
-use crate::config::{ByteCount, PRIORITY_MAX};
+use crate::config::{ByteCount, NO_LOAD_BALANCE, NO_SYNC, PRIORITY_MAX};
 use crate::postgres::ConnInfo;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -118,8 +119,9 @@ impl Patroni {
         };
         draft.cluster = self.name(&mut draft, "scope")?;
         draft.node = self.name(&mut draft, "name")?;
-        let no_load_balance = self.switch(&mut draft, "tags.noloadbalance") == Some(true);
-        super::patroni_tags::import(&self.settings, no_load_balance, &mut draft);
+        let mut switches = vec![NO_LOAD_BALANCE, NO_SYNC];
+        switches.retain(|tag| self.switch(&mut draft, &format!("tags.{tag}")) == Some(true));
+        super::patroni_tags::import(&self.settings, &switches, &mut draft);
         if let Some(level) = self.settings.text("log.level").and_then(log_level) {
             draft.set("log", "level", level);
         }
@@ -127,7 +129,8 @@ impl Patroni {
         let port = own.port.unwrap_or(PORT);
         self.postgres(&mut draft, &own, host)?;
         self.failover(&mut draft);
-        self.rejoin(&mut draft);
+        let is_quorum = synchronous::import(&self.settings, &mut draft);
+        self.rejoin(&mut draft, is_quorum);
         super::hooks::of_patroni(&mut draft, &self.settings);
         self.restapi(&mut draft, host)?;
         // Ignore this member if it is listed, so that the same command line works on every host.
@@ -352,7 +355,7 @@ impl Patroni {
         }
     }
 
-    fn rejoin(&self, draft: &mut Draft) {
+    fn rejoin(&self, draft: &mut Draft, is_quorum: bool) {
         // In the format of Patroni's first releases, the section `pg_rewind` is the switch.
         let has = |prefix: &str| self.settings.keys(prefix).next().is_some();
         let is_old_switch = has("postgresql.pg_rewind.") && !has("postgresql.authentication.");
@@ -369,6 +372,12 @@ impl Patroni {
             draft.notes.push(self.settings.note(path, what).for_safety());
         } else if rewinds {
             draft.set("rejoin", "mode", "rewind");
+        } else if is_quorum {
+            // Patroni did not rewind, and quorum mode would do so by default.
+            draft.set("rejoin", "mode", "manual");
+            let what = "it is off, so a former primary waits for `pgfo rejoin`, and the cluster lacks that copy meanwhile; set \
+                 `mode = \"rewind\"` in [rejoin] to rejoin it automatically";
+            draft.notes.push(self.settings.note("postgresql.use_pg_rewind", what));
         }
     }
 }

@@ -28,11 +28,10 @@ const OWN: &str = "not needed: it only applies to Patroni's own process";
 const READ_ONLY: &str = "not needed: it protects only the requests that change something, which pgfo refuses; to protect reading \
      too, set `http.username` and `http.password_file`";
 const NEW: &str = "not needed: it only applies when a new cluster is created";
-const TIMES: &str = "not copied: pgfo detects failures differently, and has its own timing settings in [lease], [heartbeat] and [escalation]";
-const SYNCHRONOUS: &str = "no equivalent: pgfo assumes asynchronous replication, so a failover may lose the latest commits; check the value \
-     that Patroni left in `synchronous_standby_names`, because commits wait for the standbys listed there";
-const SYNCHRONOUS_TUNING: &str = "no equivalent: it only tunes Patroni's synchronous mode";
-const STRICT: &str = "no equivalent: once Patroni is gone, only your own `synchronous_standby_names` makes commits wait for a standby";
+const TIMES: &str =
+    "not copied: pgfo detects failures differently, and has its own timing: see `preset` in [timing]";
+const SYNCHRONOUS_TUNING: &str =
+    "not needed: in quorum mode, each commit waits for whichever standbys confirm it first";
 const PAUSE: &str =
     "not copied: pgfo fails over automatically once it runs; to prevent that, run `pgfo pause`";
 const STANDBY_CLUSTER: &str =
@@ -53,8 +52,7 @@ const API: &str = "no equivalent: clients that ask Patroni for the primary can u
      with a [[pooler]] section";
 
 /// The notes that affect safety.
-const SAFETY: [&str; 8] =
-    [SYNCHRONOUS, STRICT, PAUSE, STANDBY_CLUSTER, CALLBACKS, CITUS, NO_STREAM, SETTINGS];
+const SAFETY: [&str; 6] = [PAUSE, STANDBY_CLUSTER, CALLBACKS, CITUS, NO_STREAM, SETTINGS];
 
 /// Marks a setting that is imported, or whose note is written by the code that reads its value.
 const TAKEN: &str = "";
@@ -124,9 +122,9 @@ const KEYS: &[(&str, &str)] = &[
     ),
     ("bootstrap.dcs.maximum_lag_on_failover", TAKEN),
     ("bootstrap.dcs.maximum_lag_on_syncnode", SYNCHRONOUS_TUNING),
-    ("bootstrap.dcs.synchronous_mode", SYNCHRONOUS),
-    ("bootstrap.dcs.synchronous_mode_strict", STRICT),
-    ("bootstrap.dcs.synchronous_node_count", SYNCHRONOUS_TUNING),
+    ("bootstrap.dcs.synchronous_mode", TAKEN),
+    ("bootstrap.dcs.synchronous_mode_strict", TAKEN),
+    ("bootstrap.dcs.synchronous_node_count", TAKEN),
     ("bootstrap.dcs.failsafe_mode", VOTES),
     (
         "bootstrap.dcs.check_timeline",
@@ -180,7 +178,7 @@ const KEYS: &[(&str, &str)] = &[
     ("postgresql.basebackup", REPLICAS),
     ("tags.nofailover", TAKEN),
     ("tags.failover_priority", TAKEN),
-    ("tags.nosync", SYNCHRONOUS_TUNING),
+    ("tags.nosync", TAKEN),
     ("tags.sync_priority", SYNCHRONOUS_TUNING),
     ("tags.nostream", NO_STREAM),
     ("tags.noloadbalance", TAKEN),

@@ -4,12 +4,12 @@ use super::draft::Draft;
 use super::patroni_keys::is_listed;
 use super::patroni_settings::Settings;
 use super::patroni_values::Scalar;
-use crate::config::{NO_LOAD_BALANCE, TAGS_MAX, TagValue, Tags, check_tag, tags_table};
+use crate::config::{TAGS_MAX, TagValue, Tags, check_tag, tags_table};
 
 /// Sets `node.tags`. It must be the first setting of the draft, which writes it into `[node]`.
-pub(super) fn import(settings: &Settings, no_load_balance: bool, draft: &mut Draft) {
-    let mut tags =
-        Tags::from_iter(no_load_balance.then(|| (NO_LOAD_BALANCE.to_owned(), TagValue::Boolean(true))));
+pub(super) fn import(settings: &Settings, switched_on: &[&str], draft: &mut Draft) {
+    let mut tags: Tags =
+        switched_on.iter().map(|name| ((*name).to_owned(), TagValue::Boolean(true))).collect();
     for name in settings.keys("tags.") {
         let path = format!("tags.{name}");
         if is_listed(&path) {

@@ -4,7 +4,7 @@ use super::{JOURNAL, PASSFILE};
 use crate::text::closest;
 
 const DETECTION: &str = "not copied: pgfo checks every second, and fails over immediately when PostgreSQL has exited, or within seconds when \
-     a host is lost; tune this in [heartbeat], [escalation] and [lease]";
+     a host is lost; tune this with `preset` in [timing]";
 const FOLLOWING: &str =
     "not copied: `failover.follow_timeout` (60s) covers all steps of following a new primary";
 const SWITCHOVER: &str = "not copied: see the --timeout option of `pgfo switchover`";

@@ -74,12 +74,14 @@ async fn serve(
     while let Some((vip, settings)) = config.active_vip().cloned().zip(VipSettings::of(&config)) {
         log(Priority::Info, &format!("{} follows the lease of {}", vip.address.ip, config.node.name));
         let (observed, failure) = (watch::Sender::new(monitor::observe().await), watch::Sender::default());
-        let mut holder =
-            Holder::new(&vip, config.lease.duration, role.subscribe(), observed.subscribe(), &failure);
+        // The daemon publishes its role with each heartbeat, and its timing preset may change while this process runs.
+        let role_age_max =
+            config.lease.duration.max(crate::core::Nanos(2 * config.longest_heartbeat_interval().0));
+        let mut holder = Holder::new(&vip, role_age_max, role.subscribe(), observed.subscribe(), &failure);
         let checks = Checks {
             vip: &vip,
             settings: &settings,
-            role_age_max: config.lease.duration,
+            role_age_max,
             role: role.subscribe(),
             observed: observed.subscribe(),
             failure: failure.subscribe(),

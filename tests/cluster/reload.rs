@@ -79,6 +79,76 @@ fn a_reload_is_all_or_nothing() {
     finish(cluster);
 }
 
+/// Commands change the timing and the replication mode under load, without a fence, and reach a member that was down.
+#[test]
+fn commands_change_the_preset_and_the_mode_of_the_running_cluster() {
+    let cluster = healthy(support::cluster_with_daemons().data(2).witness(1));
+    let before = cluster.wait_healthy(within(20)).unwrap();
+    let (primary, standby, witness) =
+        (cluster.node("node1"), cluster.node("node2"), cluster.node("witness1"));
+    let client = support::writing(&cluster);
+    let config = standby.config_file().to_string_lossy().into_owned();
+    let run = |command: &str, exit: i32| {
+        let arguments: Vec<&str> = command.split(' ').chain(["--config", config.as_str()]).collect();
+        let (code, text) = pgfo(standby, &arguments);
+        assert_eq!(code, exit, "pgfo {command}: {text}");
+        text
+    };
+    let json = |command: &str| serde_json::from_str::<Value>(&run(&format!("{command} --json"), 0)).unwrap();
+    let await_lease = |what: &str, is_reached: fn(u64) -> bool| {
+        let reached = || {
+            let left =
+                primary.status().map_err(|e| e.to_string())?.raw["members"][0]["lease_left_ms"].as_u64();
+            left.filter(|left| is_reached(*left)).ok_or_else(|| format!("{left:?} ms are left"))
+        };
+        cluster.wait_until(what, within(20), reached).unwrap();
+    };
+
+    let preview = json("timing fast --dry-run");
+    assert!(preview["changed"] == false && preview["members"][0]["lease_ms"] == 700, "{preview}");
+    assert_eq!(json("timing")["override"]["edition"], 0);
+    run("timing fast", 0);
+    await_lease("the short lease", |left| left <= 700);
+    run("timing tolerant", 0);
+    await_lease("the long lease", |left| left > 4_000);
+
+    // A voter that is down prevents quorum mode. It has lost its overrides, and receives them when it is back.
+    witness.stop_daemon().unwrap();
+    std::fs::remove_file(witness.dir().join("log.overrides.json")).unwrap();
+    assert!(run("replication quorum", 5).contains("witness1"));
+    witness.start_daemon().unwrap();
+    let is_back = || {
+        let (_, text) = pgfo(standby, &["timing", "--json", "--config", &config]);
+        let shown: Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
+        if shown["members"][2]["preset"] == "tolerant" { Ok(()) } else { Err(text) }
+    };
+    cluster.wait_until("the preset on the witness", within(20), is_back).unwrap();
+    cluster.wait_healthy(within(30)).unwrap();
+
+    run("replication quorum --standbys 2", 5);
+    let quorum = json("replication quorum --policy strict");
+    assert!(
+        quorum["in_force"]["confirmations"] == 1 && quorum["in_force"]["confirming"][0] == "node2",
+        "{quorum}"
+    );
+    assert!(primary.query_one("SHOW synchronous_standby_names").unwrap().contains("node2"));
+    assert_eq!(json("replication quorum")["changed"], false);
+
+    // A reload keeps the overrides, and names the key that one of them hides.
+    let original = std::fs::read_to_string(&config).unwrap();
+    std::fs::write(&config, format!("{original}\n[timing]\npreset = \"default\"\n")).unwrap();
+    let reloaded = run("reload", 0);
+    assert!(reloaded.contains("nothing changed") && reloaded.contains("`pgfo timing reset`"), "{reloaded}");
+
+    assert_eq!(json("replication reset")["in_force"]["replication"]["mode"], "asynchronous");
+    assert_eq!(primary.query_one("SHOW synchronous_standby_names").unwrap(), "");
+    assert_eq!(json("timing reset")["members"][0]["lease_ms"], 4_000);
+    let after = cluster.wait_healthy(within(20)).unwrap();
+    assert_eq!((after.primary, after.term), (before.primary, before.term));
+    drop(client);
+    finish(cluster);
+}
+
 /// A renewed certificate is loaded without a restart, and an incomplete renewal changes nothing. The status reports a
 /// certificate that is about to expire.
 #[test]

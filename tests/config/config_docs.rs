@@ -3,7 +3,7 @@
 use super::config_effective::EVERY_KEY;
 use pgfo::config::{
     ATTEMPTS_MAX, Applies, Config, DURATION_MAX, Finding, INCIDENTS_MAX, LOG_SIZE_MIN, MEMBERS_MAX,
-    PRIORITY_MAX, diff,
+    PRIORITY_MAX, Preset, STANDBYS_MAX, diff, read_duration,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -156,6 +156,7 @@ fn words_and_bounds_are_reported() {
         (("log", "incidents_max"), INCIDENTS_MAX.to_string()),
         (("log", "size_max"), LOG_SIZE_MIN.to_string()),
         (("failover", "priority"), PRIORITY_MAX.to_string()),
+        (("replication", "standbys"), STANDBYS_MAX.to_string()),
         (("escalation", "attempts"), ATTEMPTS_MAX.to_string()),
     ] {
         assert!(rows[&key].says.contains(&bound), "{key:?}: {bound}");
@@ -164,4 +165,25 @@ fn words_and_bounds_are_reported() {
     for bound in [format!("at most `\"{hours}h\"`"), format!("at most {MEMBERS_MAX}.")] {
         assert!(DOCS.contains(&bound), "{bound}");
     }
+}
+
+#[test]
+fn the_page_on_timing_lists_every_value_in_which_the_presets_differ() {
+    let (_, table) = include_str!("../../docs/timing.md")
+        .split_once("| key | `fast` | `default` | `tolerant` |\n")
+        .unwrap();
+    let presets = [Preset::Fast, Preset::Default, Preset::Tolerant];
+    let mut documented = BTreeSet::new();
+    for row in table.lines().skip(1).take_while(|line| line.starts_with('|')) {
+        let cells: Vec<&str> =
+            row.trim_matches('|').split('|').map(|cell| cell.trim().trim_matches('`')).collect();
+        let values: Vec<_> = cells[1..].iter().map(|cell| read_duration(cell).ok()).collect();
+        assert_eq!(values, presets.map(|preset| preset.value(cells[0])), "{row}");
+        documented.insert(cells[0].to_owned());
+    }
+    let with = |preset: Preset| parse(&format!("{REQUIRED}timing.preset = '{preset}'")).unwrap();
+    let changes = presets.into_iter().flat_map(|preset| diff(&with(Preset::Default), &with(preset)));
+    let differing: BTreeSet<String> =
+        changes.map(|change| change.key).filter(|key| key != "timing.preset").collect();
+    assert_eq!(documented, differing);
 }

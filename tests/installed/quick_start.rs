@@ -41,9 +41,13 @@ fn set_up(hosts: &Hosts) {
                 Layout::Rpm => blocks[blocks.len() - 1],
             };
             for line in block.lines() {
-                // `pgfo init` asks on a terminal for confirmation, whether to accept configuration changes, and whether to serve HTTP.
+                // `pgfo init` asks on a terminal for confirmation, whether to accept configuration changes, whether to serve HTTP,
+                // and whether to use quorum commit.
                 match line.strip_prefix("pgfo init ") {
-                    Some(_) => hosts.run(host, &format!("yes | script -qec '{line}' /dev/null")),
+                    Some(_) => hosts.run(
+                        host,
+                        &format!("{{ yes | head -n 3; yes n; }} | script -qec '{line}' /dev/null"),
+                    ),
                     None => hosts.run(host, line),
                 };
                 if let Some((_, file)) = line.split_once("> ") {

@@ -1,6 +1,7 @@
 //! `pgfo init`: makes the host of a running PostgreSQL the first member of a new cluster. It lists all changes before it makes
 //! them, and can undo them.
 
+mod choices;
 mod undo;
 
 use super::consent::{self, Consent};
@@ -10,7 +11,7 @@ use super::member::with_port;
 use super::pipe::say;
 use super::report::{Change, Report};
 use super::{cert, load, vip};
-use crate::config::{Http, PeerAddress, VipAddress, copy_members, is_name};
+use crate::config::{Http, Overrides, PeerAddress, VipAddress, copy_members, is_name};
 use crate::daemon::unit::{Units, monitor};
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
@@ -23,6 +24,7 @@ use crate::set_up::network::{self, Reach};
 use crate::set_up::settings::{self, Changes, Server, SetupOptions};
 use crate::set_up::{role, systemd};
 use anyhow::Context as _;
+use choices::Choices;
 use std::io::{self, IsTerminal as _};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -64,6 +66,8 @@ pub struct InitArgs {
     consent: Consent,
     #[command(flatten)]
     http: HttpOption,
+    #[command(flatten)]
+    choices: Choices,
     /// Does not ask for confirmation.
     #[arg(long)]
     yes: bool,
@@ -150,6 +154,7 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
     }
     let accepts = args.consent.accept_changes.or((args.yes || found.has_config).then_some(false));
     let asks_http = !(args.http.is_given() || args.yes || found.has_config);
+    let asks_mode = !(args.choices.replication().is_some() || args.yes || found.has_config);
     let mut http = None;
     if !found.has_config {
         http = args.http.settings(&found.member.name, &found.address, None)?;
@@ -158,6 +163,7 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
             if asks_http { http_option::TO_ASK.to_owned() } else { http_option::planned(http.as_ref()) },
             Vec::new(),
         );
+        args.choices.planned(asks_mode).for_each(|line| plan.add(line, Vec::new()));
     }
     if !plan.confirm(args, report)? {
         return Ok(());
@@ -166,7 +172,11 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
     if asks_http {
         http = http_option::ask(&found.address)?;
     }
-    found.apply(accepts, http.as_ref())?;
+    let replication = match asks_mode {
+        true => choices::ask(&found.member.name)?,
+        false => args.choices.replication().unwrap_or_default(),
+    };
+    found.apply(accepts, http.as_ref(), &args.choices.sections(replication))?;
     let config = load(Path::new(CONFIG))?;
     let me = &found.member.name;
     host::await_report(&config, LEADS_WITHIN, |report| match report.primary.as_ref() == Some(me) {
@@ -240,6 +250,7 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
     let before = host::configured()?;
     args.consent.require_same(before.as_ref())?;
     args.http.require_same(before.as_ref())?;
+    args.choices.check(&name, before.as_ref())?;
     if let Some(before) = &before
         && (before.cluster.name != args.cluster || before.node.name != name)
     {
@@ -443,7 +454,7 @@ impl HostState {
         plan
     }
 
-    fn apply(&self, accept_changes: bool, http: Option<&Http>) -> Result<(), Refusal> {
+    fn apply(&self, accept_changes: bool, http: Option<&Http>, sections: &str) -> Result<(), Refusal> {
         let Self { changes, member, instance, .. } = self;
         self.units.try_drop_in()?;
         files::make_dir(Path::new("/etc/pgfo"), 0o755, Owner::ROOT)?;
@@ -469,6 +480,8 @@ impl HostState {
         if !self.has_config {
             // This is a new cluster, regardless of any cluster that the data belonged to before.
             copy_members(&instance.data_dir, None).context("could not remove a former member list")?;
+            let log = Path::new(files::STATE_DIR).join(&self.cluster);
+            Overrides::default().store(&log).context("could not remove former overrides")?;
             let signed = cert::signed(&member.name, Path::new(AUTHORITY), &[], CERTIFICATE_DAYS)?;
             let ca = crate::limited::read_to_string(Path::new(AUTHORITY).join("ca.crt"))
                 .context("could not read the CA certificate")?;
@@ -487,7 +500,7 @@ impl HostState {
             };
             let text =
                 config_text(&self.cluster, &member.name, Some(&beside), http, std::slice::from_ref(member));
-            files::write(Path::new(CONFIG), &text, 0o644, Owner::ROOT)?;
+            files::write(Path::new(CONFIG), &(text + sections), 0o644, Owner::ROOT)?;
         }
         renew(instance, changes, self.runs)?;
         // This comes after the restart, because `pgfo guard` would make PostgreSQL start read-only while no daemon runs.

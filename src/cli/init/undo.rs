@@ -4,7 +4,7 @@ use super::{InitArgs, Plan};
 use crate::cli::pipe::say;
 use crate::cli::report::Report;
 use crate::cli::{host, member};
-use crate::config::{Config, Postgres, copy_members, keep_members, read_members};
+use crate::config::{Config, Overrides, Postgres, copy_members, keep_members, read_members};
 use crate::daemon::api::check::CHECK_DIRECTORY;
 use crate::daemon::credentials::files::{KEYS, PASSWORD, places};
 use crate::daemon::http_lock::HttpLock;
@@ -90,6 +90,7 @@ pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> 
         std::fs::rename(log, &aside).with_context(|| format!("could not move {}", log.display()))?;
     }
     keep_members(log, None).context("could not remove the member list")?;
+    Overrides::default().store(log).context("could not remove the overrides")?;
     [KEYS, PASSWORD].iter().flat_map(|name| places(log, name)).try_for_each(|path| files::remove(&path))?;
     if let Some(data) = &data_dir {
         files::remove(&data.join(seal::MARK_FILE))?;

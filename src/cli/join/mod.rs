@@ -199,6 +199,8 @@ fn write_config(
     let log = Path::new(STATE_DIR).join(cluster);
     files::make_dir(Path::new(STATE_DIR), 0o700, owner)?;
     files::make_dir(&log, 0o700, owner)?;
+    // The members pass their overrides on. Those of an earlier cluster on this host could have a higher edition.
+    crate::config::Overrides::default().store(&log).context("could not remove former overrides")?;
     if let Some(file) = keep_members(&log, Some(members)).context("could not write the member list")? {
         std::os::unix::fs::chown(file, Some(owner.uid), Some(owner.gid))
             .context("could not change the owner of the members file")?;

@@ -17,6 +17,7 @@ pub mod matrix;
 pub mod member_state;
 pub mod membership;
 pub mod monitoring;
+pub mod overrides;
 pub mod rejoin;
 pub mod reload;
 pub mod replication;

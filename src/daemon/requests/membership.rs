@@ -128,6 +128,10 @@ pub(super) fn change(
     let mut members = in_force(view, config);
     let before = members.iter().position(|m| m.name == wanted.name);
     usable(&wanted, &members).map_err(|(problem, remedy)| ControlError::new("no-member", problem, remedy))?;
+    if before.is_none() && (config.replication.is_quorum() || view.sync_state().is_some()) {
+        crate::config::check_synchronous_name(&wanted.name)
+            .map_err(|fault| ControlError::new("no-member", fault.problem, fault.remedy))?;
+    }
     match before {
         Some(place) => members[place] = wanted.clone(),
         None if wanted.removed => return Err(unknown(&wanted.name, config)),

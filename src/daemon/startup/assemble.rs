@@ -71,7 +71,9 @@ pub(crate) async fn serve(
     actix::spawn(background::release_unused_code(logger.clone()));
 
     let running = Running { parts: &parts, config: &config, keeper: &keeper, text: &text };
-    let ended = running.until_stop_signal(&mut inputs.orders, &mut inputs.reloads, &logger).await?;
+    let ended = running
+        .until_stop_signal(&mut inputs.orders, &mut inputs.reloads, &mut inputs.offers, &logger)
+        .await?;
     stop_keeper(&parts, keeper).await?;
     // Handlers hold the event log, which flushes its last records only when it is dropped.
     parts.calls.close();

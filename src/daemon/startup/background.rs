@@ -12,6 +12,7 @@ use crate::daemon::certificate;
 use crate::daemon::health::components::{OwnParts, check_units};
 use crate::daemon::health::saved_config::SavedConfig;
 use crate::daemon::hooks::HookParts;
+use crate::daemon::overrides;
 use crate::daemon::tasks::archive_gap::ArchiveGapWatch;
 use crate::daemon::tasks::disk::watch_the_disk;
 use crate::daemon::tasks::guard::keep_guard;
@@ -44,7 +45,15 @@ pub(super) async fn watch_postgres(
         let others = watch_others(parts.sequencer.clone(), parts.observer(Actor::Daemon), inputs.taken);
         spawn_vital("shadow observer", logger, others);
     } else {
-        keep_guard(config, &parts.path, operator.clone(), inputs.guard_lost, logger.clone()).await?;
+        keep_guard(
+            config,
+            &parts.path,
+            operator.clone(),
+            inputs.guard_lost,
+            parts.reserve.subscribe(),
+            logger.clone(),
+        )
+        .await?;
     }
     let data_dir = postgres.data_directory.clone();
     let watching = watch_postmaster(data_dir, inputs.unit, seen, inputs.postmaster, logger.clone());
@@ -68,7 +77,7 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
         logger.clone(),
         names,
         parts.view.clone(),
-        parts.check_now.clone(),
+        (parts.check_now.clone(), parts.spread_overrides.clone()),
         on_call,
     );
     spawn_vital("peer link", logger, listening);
@@ -77,6 +86,11 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     let findings = parts.task_findings.clone();
     let watching = parts.notices.sync.clone().run(parts.calls.clone(), parts.view.clone(), findings);
     spawn_vital("quorum commit monitor", logger, watching);
+    if !config.shadow {
+        let (calls, due) = (parts.calls.clone(), parts.spread_overrides.clone());
+        let spreading = overrides::spread(calls, parts.configured.subscribe(), parts.view.clone(), due);
+        spawn_vital("overrides", logger, spreading);
+    }
     spawn_vital("credentials", logger, Rc::clone(&parts.credentials).run());
     let disk = watch_the_disk(parts.log.clone(), sources.disk, parts.observer(Actor::Daemon), logger.clone());
     spawn_vital("event log disk monitor", logger, disk);

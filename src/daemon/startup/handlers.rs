@@ -16,6 +16,13 @@ pub(super) fn register(parts: &Parts) {
     parts.notices.serve(&parts.calls, parts.view.clone());
     crate::daemon::incidents::serve(&parts.calls, parts.log.clone());
     parts.details.serve();
+    crate::daemon::overrides::serve(
+        &parts.calls,
+        parts.configured.subscribe(),
+        parts.view.clone(),
+        parts.guard.clone(),
+        parts.offers.clone(),
+    );
     crate::daemon::timelines::serve(&parts.calls, parts.view.clone(), &parts.configured.borrow());
     crate::daemon::trial::serve(
         &parts.calls,

@@ -7,6 +7,7 @@ mod link;
 mod parts;
 pub mod preflight;
 mod recovery;
+mod retiming;
 mod shutdown;
 mod signals;
 

@@ -20,6 +20,7 @@ use crate::daemon::details::Collector;
 use crate::daemon::health::rejoin::Rejoins;
 use crate::daemon::listen::Listening;
 use crate::daemon::member_state::StateReader;
+use crate::daemon::overrides::Offered;
 use crate::daemon::record_log::new_record_logger;
 use crate::daemon::requests::feed::RequestFeed;
 use crate::daemon::routing::Publisher;
@@ -75,11 +76,15 @@ pub(super) struct Parts {
     /// Starts a round of readiness checks early.
     pub(super) check_now: Arc<Notify>,
     pub(super) reloads: mpsc::Sender<ReloadRequest>,
+    pub(super) offers: mpsc::Sender<Offered>,
+    /// Offers this member's overrides to the other members.
+    pub(super) spread_overrides: Arc<Notify>,
     /// Why the last reload was refused, if it was.
     pub(super) refused_reload: watch::Sender<Option<String>>,
-    /// The current configuration. A reload replaces it and the three settings below.
+    /// The current configuration. A reload replaces it and the settings below.
     pub(super) configured: watch::Sender<Config>,
     pub(super) interval: watch::Sender<Nanos>,
+    pub(super) reserve: watch::Sender<Nanos>,
     pub(super) readiness: watch::Sender<ReadinessConfig>,
     pub(super) driven: watch::Sender<Vec<Pooler>>,
 }
@@ -88,6 +93,7 @@ pub(super) struct Parts {
 pub(super) struct Inputs {
     pub(super) orders: mpsc::Receiver<DaemonOrder>,
     pub(super) reloads: mpsc::Receiver<ReloadRequest>,
+    pub(super) offers: mpsc::Receiver<Offered>,
     pub(super) rejoin_orders: mpsc::Receiver<RejoinRequest>,
     pub(super) rejoin_jobs: mpsc::Receiver<RejoinJob>,
     pub(super) postgres: PostgresInputs,
@@ -134,6 +140,7 @@ impl Parts {
 
         let (orders_in, orders) = mpsc::channel(ORDERS_MAX);
         let (reloads_in, reloads) = mpsc::channel(ORDERS_MAX);
+        let (offers_in, offers) = mpsc::channel(ORDERS_MAX);
         let (rejoin_orders_in, rejoin_orders) = mpsc::channel(ORDERS_MAX);
         let (rejoin_jobs_in, rejoin_jobs) = mpsc::channel(ORDERS_MAX);
         let (lost_guard, guard_lost) = mpsc::channel(1);
@@ -259,13 +266,16 @@ impl Parts {
             check_now: Arc::default(),
             configured,
             reloads: reloads_in,
+            offers: offers_in,
+            spread_overrides: Arc::default(),
+            reserve: watch::Sender::new(config.fencing.reserve),
             refused_reload: watch::Sender::new(None),
             interval: watch::Sender::new(config.heartbeat.interval),
             readiness,
             driven: watch::Sender::new(settings::poolers(config)?),
         };
         let events = EventSources { clock, peers: peer_events, disk: conditions };
-        Ok((parts, Inputs { orders, reloads, rejoin_orders, rejoin_jobs, postgres, events }))
+        Ok((parts, Inputs { orders, reloads, offers, rejoin_orders, rejoin_jobs, postgres, events }))
     }
 
     /// Returns an observer that reports under the name `actor`.

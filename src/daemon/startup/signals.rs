@@ -3,9 +3,10 @@
 
 use super::Ended;
 use super::parts::Parts;
+use super::retiming;
 use super::shutdown::ask_to_end;
 use crate::actors::{DaemonOrder, Reconfigure, Retime, end_at_once};
-use crate::config::{Config, reload_changes};
+use crate::config::{Config, Overrides, reload_changes};
 use crate::control::ControlError;
 use crate::core::MemberView;
 use crate::daemon::api::assessment::WorkKind;
@@ -15,6 +16,7 @@ use crate::daemon::api::reload::{
 use crate::daemon::assessment::notices::{announce, leave_note};
 use crate::daemon::logging::LogFlusher;
 use crate::daemon::member_list::Change;
+use crate::daemon::overrides::Offered;
 use crate::daemon::{certificate, http_files, member_list, settings};
 use crate::events::{Actor, Observation};
 use crate::exit::Exit;
@@ -32,6 +34,9 @@ const SECOND_SIGNAL_WITHIN: Duration = Duration::from_secs(120);
 /// How long the reply to a reload waits for the status to show its result.
 const STATUS_WAIT_MAX: Duration = Duration::from_secs(3);
 
+/// The start of the reason why overrides were stored but not applied.
+const NOT_APPLIED: &str = "the change that a command made for the cluster was not applied";
+
 /// The parts of a running member that signal handling needs.
 pub(super) struct Running<'a> {
     pub(super) parts: &'a Parts,
@@ -47,6 +52,7 @@ impl Running<'_> {
         &self,
         orders: &mut mpsc::Receiver<DaemonOrder>,
         reloads: &mut mpsc::Receiver<ReloadRequest>,
+        offers: &mut mpsc::Receiver<Offered>,
         logger: &Logger,
     ) -> anyhow::Result<Ended> {
         let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
@@ -72,6 +78,11 @@ impl Running<'_> {
                         let records = self.parts.request_feed.records.subscribe();
                         actix::spawn(reply(request, result, self.parts.view.clone(), records));
                     }
+                    continue;
+                }
+                Some((offered, reply)) = offers.recv() => {
+                    // The caller may have stopped waiting.
+                    _ = reply.send(self.adopt_overrides(&mut config, offered, logger).await);
                     continue;
                 }
                 order = orders.recv() => match order {
@@ -104,6 +115,7 @@ impl Running<'_> {
                             Change::OfLinks if Config::load(&self.parts.path).is_ok() => {
                                 info!(logger, "the member list changed: restarting the daemon to connect to the members");
                                 leave_note(&config.node.run_directory, WorkKind::MembershipChange, logger);
+                                retiming::outlast_restart(self.parts, &config).await;
                                 return Ok(Ended::ToRestart);
                             }
                             // A restarted daemon would exit immediately, and PostgreSQL would be fenced when the lease
@@ -183,6 +195,60 @@ impl Running<'_> {
         refused.map_or(Ok(reloaded), Err)
     }
 
+    /// Stores and applies the overrides that are newer than this member's. The configuration file is not read, so an unfinished
+    /// edit neither takes effect nor blocks the change.
+    async fn adopt_overrides(
+        &self,
+        config: &mut Config,
+        offered: Overrides,
+        logger: &Logger,
+    ) -> Result<(), String> {
+        let (merged, directory) = (config.overrides.merged(offered), config.log.directory.clone());
+        let storing = tokio::task::spawn_blocking(move || {
+            // A damaged file is replaced.
+            let stored = Overrides::read(&directory).unwrap_or_default();
+            if stored.merged(merged) == stored { Ok(()) } else { stored.merged(merged).store(&directory) }
+        });
+        let stored = storing.await.map_err(std::io::Error::other).and_then(|stored| stored);
+        let mut result = stored.context("could not store it next to the event log");
+        // The replication mode comes first, so that it does not depend on the guard.
+        for overrides in [Overrides { timing: config.overrides.timing, ..merged }, merged] {
+            if result.is_ok() && overrides != config.overrides {
+                result = self.apply_overrides(config, overrides, logger).await;
+            }
+        }
+        let result = result.map_err(|why| format!("{NOT_APPLIED}: {why:#}"));
+        self.parts.refused_reload.send_if_modified(|refused| {
+            let is_own = refused.as_ref().is_none_or(|why| why.starts_with(NOT_APPLIED));
+            let changes = is_own && refused.as_ref() != result.as_ref().err();
+            if changes {
+                *refused = result.clone().err();
+                refused.iter().for_each(|why| warn!(logger, "{}", why));
+            }
+            changes
+        });
+        result
+    }
+
+    async fn apply_overrides(
+        &self,
+        config: &mut Config,
+        overrides: Overrides,
+        logger: &Logger,
+    ) -> anyhow::Result<()> {
+        let new = config.with_overrides(overrides);
+        let readiness = settings::readiness_config(&new)?;
+        self.apply(config, &new, &reload_changes(config, &new)?, logger).await?;
+        if let Some(fault) = new.preset_conflict().filter(|_| overrides.timing != config.overrides.timing) {
+            warn!(logger, "{}; {}", fault.problem, fault.remedy);
+        }
+        *config = new;
+        self.parts.readiness.send_replace(readiness);
+        self.parts.configured.send_replace(config.clone());
+        self.parts.spread_overrides.notify_one();
+        Ok(())
+    }
+
     /// Reloads the configuration, either completely or not at all, and logs the changes or the reason for the refusal.
     async fn reload(&self, old: &Config, logger: &Logger) -> Result<(Config, Reloaded), String> {
         let refuse = |why: &dyn std::fmt::Display| {
@@ -203,22 +269,35 @@ impl Running<'_> {
             changes: changes.iter().map(ToString::to_string).collect(),
             warnings: warnings.iter().map(ToString::to_string).collect(),
         };
-        if changes.is_empty() {
+        if changes.is_empty() && new.overrides == old.overrides {
             info!(logger, "the configuration was reloaded: nothing changed");
             // The configuration can still differ in the members that count until a membership change is settled.
             return Ok((new, reloaded));
         }
-        let targets = settings::targets(&new).map_err(|why| refuse(&why))?;
-        let operator = settings::operator(&new).map_err(|why| refuse(&why))?;
-        for change in &changes {
-            info!(logger, "configuration changed"; "key" => &change.key, "old" => change.old.as_deref().unwrap_or("-"), "new" => change.new.as_deref().unwrap_or("-"));
-        }
+        self.apply(old, &new, &changes, logger).await.map_err(|why| refuse(&why))?;
         if let Some(warning) = moved_checks_warning(old, &new) {
             warn!(logger, "{}", warning);
             reloaded.warnings.push(warning);
         }
+        Ok((new, reloaded))
+    }
+
+    /// Gives the actors and the roles a configuration whose `changes` need no restart.
+    async fn apply(
+        &self,
+        old: &Config,
+        new: &Config,
+        changes: &[crate::config::Change],
+        logger: &Logger,
+    ) -> anyhow::Result<()> {
+        let targets = settings::targets(new)?;
+        let operator = settings::operator(new)?;
+        retiming::prepare(self.parts, old, new).await?;
+        for change in changes {
+            info!(logger, "configuration changed"; "key" => &change.key, "old" => change.old.as_deref().unwrap_or("-"), "new" => change.new.as_deref().unwrap_or("-"));
+        }
         self.text.set_level(new.log.level);
-        self.keeper.set_limits(settings::limits(&new));
+        self.keeper.set_limits(settings::limits(new));
         self.parts.interval.send_replace(new.heartbeat.interval);
         let retimed = self.parts.prober.send(Retime(targets)).await.is_ok();
         let reconfigured = match (&self.parts.operator, operator) {
@@ -228,13 +307,13 @@ impl Running<'_> {
         if !(retimed && reconfigured) {
             end_at_once(logger, "an actor has stopped", &"it did not accept the new configuration");
         }
-        let settings = Box::new(settings::settings(&new));
-        let configuration_digest = settings::digest(&new);
+        let settings = Box::new(settings::settings(new));
+        let configuration_digest = settings::digest(new);
         self.parts
             .observer(Actor::Daemon)
             .report(Observation::SettingsChanged { settings, configuration_digest })
             .await;
-        Ok((new, reloaded))
+        Ok(())
     }
 }
 

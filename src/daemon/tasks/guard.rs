@@ -1,17 +1,18 @@
 //! Keeps the daemon connected to a guard: connects to it, starts it if necessary, and reconnects (L6). This module does not arm
 //! the guard.
 
-use crate::actors::{GuardReached, PostgresController};
+use crate::actors::{GuardReached, GuardSeen, PostgresController};
 use crate::config::{Config, FencingMode};
+use crate::core::Nanos;
 use crate::guard::protocol::Request;
 use crate::guard::{self, GuardClient, GuardError, GuardEvents};
 use actix::Addr;
 use anyhow::Context as _;
-use slog::{Logger, warn};
+use slog::{Logger, info, warn};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
 /// How long a guard may take to start.
@@ -29,6 +30,9 @@ const ANSWER_MAX: Duration = Duration::from_millis(200);
 /// the unit. Such a unit may not exist.
 const UNIT_MAX: Duration = Duration::from_secs(30);
 
+/// How long a change of the timing waits for the guard.
+const RESERVE_ANSWER_MAX: Duration = Duration::from_secs(2);
+
 /// Connects to the guard and starts it if necessary. Reconnects whenever `lost` signals a lost connection. The run directory
 /// must exist.
 pub(crate) async fn keep_guard(
@@ -36,6 +40,7 @@ pub(crate) async fn keep_guard(
     path: &Path,
     operator: Addr<PostgresController>,
     mut lost: mpsc::Receiver<()>,
+    reserves: watch::Receiver<Nanos>,
     logger: Logger,
 ) -> anyhow::Result<()> {
     let Some(postgres) = config.postgres.clone() else { return Ok(()) };
@@ -60,6 +65,7 @@ pub(crate) async fn keep_guard(
             let managed = std::env::var_os("INVOCATION_ID").is_some();
             let mut finder = Finder { exe, args, run_dir, own: false, managed };
             let (client, events) = finder.first().await.context("could not start the guard")?;
+            finder.align_reserve(reserve, &logger).await;
             operator
                 .send(GuardReached(client, events))
                 .await
@@ -67,6 +73,8 @@ pub(crate) async fn keep_guard(
             actix::spawn(async move {
                 while lost.recv().await.is_some() {
                     let (client, events) = finder.find(&logger).await;
+                    let reserve = *reserves.borrow();
+                    finder.align_reserve(reserve, &logger).await;
                     // The watchdog detects a controller that has stopped.
                     let _ = operator.send(GuardReached(client, events)).await;
                     sleep(RETRY).await;
@@ -75,6 +83,30 @@ pub(crate) async fn keep_guard(
             Ok(())
         }
     }
+}
+
+/// Gives this member's guard, if it has one, the time to reserve for a fence.
+pub(crate) async fn set_reserve(config: &Config, seen: &GuardSeen, reserve: Nanos) -> anyhow::Result<()> {
+    let set = match (config.fencing.mode, seen) {
+        _ if config.postgres.is_none() || config.shadow => Ok(()),
+        (FencingMode::Off, _) => Ok(()),
+        (FencingMode::Daemon, GuardSeen::Connected(client)) => {
+            client.set_reserve(reserve, RESERVE_ANSWER_MAX).await
+        }
+        (FencingMode::Daemon, _) => {
+            anyhow::bail!("the guard inside the daemon is not running: restart the daemon")
+        }
+        (FencingMode::Guard, _) => {
+            send_reserve(&config.node.run_directory, reserve, RESERVE_ANSWER_MAX).await
+        }
+    };
+    set.context("the guard does not accept another fencing.reserve; if it runs an earlier release, run `systemctl reload pgfo-guard`")
+}
+
+/// Uses a connection of its own, because a guard of an earlier release closes it.
+async fn send_reserve(run_dir: &Path, reserve: Nanos, within: Duration) -> Result<(), GuardError> {
+    let (client, _events) = GuardClient::connect(run_dir).await?;
+    client.set_reserve(reserve, within).await
 }
 
 /// Reconnects to a lost guard or starts a new one.
@@ -89,6 +121,13 @@ struct Finder {
 }
 
 impl Finder {
+    /// The guard read the configuration at another time than this daemon, so its reserve may belong to another preset.
+    async fn align_reserve(&self, reserve: Nanos, logger: &Logger) {
+        if let Err(why) = send_reserve(&self.run_dir, reserve, ANSWER_MAX).await {
+            info!(logger, "the guard keeps the fencing.reserve that it started with"; "why" => %why);
+        }
+    }
+
     /// Connects to a running guard, or starts one.
     async fn first(&mut self) -> Result<(GuardClient, GuardEvents), GuardError> {
         match self.reconnect(if self.managed { RESTART_MAX } else { Duration::ZERO }).await {

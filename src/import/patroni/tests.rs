@@ -306,3 +306,18 @@ fn notes_that_affect_safety_come_first() {
     assert!(imported.said("bootstrap.dcs.pause").contains("`pgfo pause`"));
     assert!(imported.said("tags.replicatefrom").contains("`member.upstream`"));
 }
+
+#[test]
+fn the_synchronous_modes_become_quorum_commit() {
+    let imported = |lines: &str| changed(&[("synchronous_mode: false", lines), ("rack: b", "nosync: true")]);
+    for (lines, wanted) in [
+        ("synchronous_mode: true", "quorum (1 standby, available)"),
+        ("synchronous_mode: Quorum\n    synchronous_node_count: 2", "quorum (2 standbys, available)"),
+        ("synchronous_mode: 'on'\n    synchronous_mode_strict: true", "quorum (1 standby, strict)"),
+        ("synchronous_mode: 'false'\n    synchronous_mode_strict: true", "asynchronous"),
+    ] {
+        let (config, _) = Config::parse(Path::new("pgfo.toml"), &imported(lines).config).unwrap();
+        assert_eq!((config.replication.to_string().as_str(), config.is_nosync()), (wanted, true), "{lines}");
+    }
+    assert!(imported("synchronous_mode: always").said("bootstrap.dcs.synchronous_mode").contains("as off"));
+}

@@ -1,0 +1,129 @@
+//! The replication mode and the timing preset of a new cluster.
+
+use crate::config::{
+    Config, ConfigWriter, Preset, Replication, ReplicationMode, ReplicationPolicy, STANDBYS_MAX,
+    check_synchronous_name,
+};
+use crate::exit::Refusal;
+use anyhow::Context as _;
+
+/// The options of `pgfo init` that the members who join later take over.
+#[derive(clap::Args, Debug)]
+pub(super) struct Choices {
+    /// Replication mode. With `quorum`, no failover loses an acknowledged commit. Without this option, the command asks, or with
+    /// --yes assumes `asynchronous`.
+    #[arg(long, value_name = "asynchronous|quorum", conflicts_with = "undo")]
+    replication: Option<ReplicationMode>,
+    /// With --replication quorum: number of standbys that must confirm a commit. The default is 1.
+    #[arg(long, value_name = "N", requires = "replication",
+        value_parser = clap::value_parser!(u8).range(1..=i64::from(STANDBYS_MAX)))]
+    standbys: Option<u8>,
+    /// With --replication quorum: if too few standbys are left, `available` (the default) requires fewer confirmations, and
+    /// `strict` lets commits wait.
+    #[arg(long, value_name = "available|strict", requires = "replication")]
+    policy: Option<ReplicationPolicy>,
+    /// Timing preset: `fast` for bare metal on a LAN, or `tolerant` for noisy clouds and WANs.
+    #[arg(long, value_name = "default|fast|tolerant", conflicts_with = "undo")]
+    timing: Option<Preset>,
+}
+
+impl Choices {
+    /// Returns the replication settings, if the options name a mode.
+    pub(super) fn replication(&self) -> Option<Replication> {
+        let Replication { standbys, policy, .. } = Replication::default();
+        let (standbys, policy) = (self.standbys.unwrap_or(standbys), self.policy.unwrap_or(policy));
+        Some(Replication { mode: self.replication?, standbys, policy })
+    }
+
+    /// Refuses options that cannot work, or that contradict the existing file, which a repeated command does not write again.
+    pub(super) fn check(&self, member: &str, existing: Option<&Config>) -> Result<(), Refusal> {
+        let replication = self.replication();
+        if replication.is_some_and(Replication::is_quorum) {
+            check_name(member)?;
+        } else if self.standbys.is_some() || self.policy.is_some() {
+            return Err("--standbys and --policy apply only to --replication quorum".to_owned().into());
+        }
+        let Some(config) = existing else { return Ok(()) };
+        if replication.is_some_and(|it| it != config.file.replication && it != config.replication) {
+            let now = config.replication;
+            return Err(Refusal::refused(format!(
+                "the cluster is set up as {now}: change that with `pgfo replication`"
+            )));
+        }
+        if self.timing.is_some_and(|it| it != config.file.preset && it != config.timing.preset) {
+            let now = config.timing.preset;
+            return Err(Refusal::refused(format!(
+                "the cluster has the preset \"{now}\": change it with `pgfo timing`"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns the lines of the plan. `asks` says whether the question for the mode is still to come.
+    pub(super) fn planned(&self, asks: bool) -> impl Iterator<Item = String> {
+        let mode = match self.replication().unwrap_or_default() {
+            _ if asks => "Ask whether commits wait for a standby (replication.mode).".to_owned(),
+            it if it.is_quorum() => {
+                format!("Use the replication mode {it}, in which pgfo manages synchronous_standby_names.")
+            }
+            _ => {
+                "Replicate asynchronously; --replication quorum makes commits wait for a standby.".to_owned()
+            }
+        };
+        std::iter::once(mode).chain(self.timing.map(|preset| format!("Use the timing preset \"{preset}\".")))
+    }
+
+    /// Returns the sections for the configuration file. It has none for the defaults.
+    pub(super) fn sections(&self, replication: Replication) -> String {
+        let (mut file, default) = (ConfigWriter::default(), Replication::default());
+        if replication.is_quorum() {
+            file.section("\n[replication]").key("mode", replication.mode.to_string());
+            if replication.standbys != default.standbys {
+                file.key("standbys", i64::from(replication.standbys));
+            }
+            file.key("policy", replication.policy.to_string());
+        }
+        let mut timing = ConfigWriter::default();
+        if let Some(preset) = self.timing.filter(|preset| *preset != Preset::Default) {
+            timing.section("\n[timing]").key("preset", preset.to_string());
+        }
+        file.finish() + &timing.finish()
+    }
+}
+
+fn check_name(member: &str) -> Result<(), Refusal> {
+    check_synchronous_name(member)
+        .map_err(|fault| format!("{}: specify another one with --name", fault.problem).into())
+}
+
+/// Asks on the terminal. No answer means asynchronous replication.
+pub(super) fn ask(member: &str) -> Result<Replication, Refusal> {
+    anstream::eprint!(
+        "With quorum commit, each commit waits for a standby, and no failover loses an acknowledged commit. With\n\
+         asynchronous replication, commits are faster, and a failover may lose the latest ones. Use quorum commit? [y/N] "
+    );
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).context("could not read the answer")?;
+    if !["y", "yes", "quorum"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
+        return Ok(Replication::default());
+    }
+    check_name(member).map(|()| Replication { mode: ReplicationMode::Quorum, ..Replication::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_options_reach_the_file_and_a_repetition_must_agree_with_it() {
+        let (replication, policy) = (Some(ReplicationMode::Quorum), Some(ReplicationPolicy::Strict));
+        let choices = Choices { replication, standbys: Some(2), policy, timing: Some(Preset::Fast) };
+        let wanted = choices.replication().unwrap();
+        let config = Config::example("a:1", "b:1", &choices.sections(wanted));
+        assert_eq!((config.replication, config.timing.preset), (wanted, Preset::Fast));
+        assert!(choices.check("a", Some(&config)).is_ok() && choices.check("walreceiver", None).is_err());
+        let refusal = choices.check("a", Some(&Config::example("a:1", "b:1", ""))).unwrap_err();
+        assert!(refusal.why.contains("`pgfo replication`"), "{}", refusal.why);
+        assert_eq!(Choices { timing: None, ..choices }.sections(Replication::default()), "");
+    }
+}

@@ -1,0 +1,185 @@
+//! Asks all members about their overrides, gives them new ones, and prints the result.
+
+use crate::cli::call::call;
+use crate::cli::pipe;
+use crate::config::{Config, Member, Overrides};
+use crate::daemon::api::call::{Call, CallError};
+use crate::daemon::api::overrides::{InForce, Inspect, Inspected, Offer};
+use crate::exit::{Exit, Refusal};
+use serde_json::{Map, Value, json};
+use std::io::Write as _;
+use std::time::Duration;
+
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
+const OFFER_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// What a command has found and done.
+#[derive(Default)]
+pub(super) struct Outcome {
+    pub(super) changed: bool,
+    pub(super) lines: Vec<String>,
+    pub(super) warnings: Vec<String>,
+    /// The command's own keys in the JSON output.
+    pub(super) more: Map<String, Value>,
+}
+
+impl Outcome {
+    /// Prints the outcome and returns the exit code.
+    pub(super) fn finish(
+        mut self,
+        done: Result<Exit, Refusal>,
+        json: bool,
+        dry_run: bool,
+    ) -> anyhow::Result<Exit> {
+        let mut out = pipe::stdout();
+        if json {
+            let error = done.as_ref().err().map(|refusal| &refusal.why);
+            let common = [
+                ("changed", json!(self.changed)),
+                ("dry_run", json!(dry_run)),
+                ("warnings", json!(self.warnings)),
+                ("error", json!(error)),
+            ];
+            self.more.extend(common.map(|(key, value)| (key.to_owned(), value)));
+            writeln!(out, "{}", Value::Object(self.more))?;
+        } else {
+            self.lines.iter().try_for_each(|line| writeln!(out, "{line}"))?;
+            self.warnings.iter().for_each(|warning| anstream::eprintln!("warning: {warning}"));
+        }
+        Ok(done.unwrap_or_else(|refusal| refusal.report()))
+    }
+}
+
+/// The replies of all members.
+pub(super) struct Replies<'a>(pub(super) Vec<(&'a Member, Result<Inspected, CallError>)>);
+
+/// Calls the members at the same time.
+fn call_all<'a, C: Call<Reply: Send> + Sync>(
+    config: &'a Config,
+    request: &C,
+    within: Duration,
+) -> Result<Vec<(&'a Member, Result<C::Reply, CallError>)>, Refusal> {
+    std::thread::scope(|scope| {
+        let members = config.membership.members().iter().filter(|member| !member.removed);
+        let calls: Vec<_> =
+            members.map(|it| (it, scope.spawn(move || call(config, &it.name, request, within)))).collect();
+        let replies = calls.into_iter().map(|(member, thread)| {
+            Ok((member, thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?))
+        });
+        replies.collect()
+    })
+}
+
+/// Asks one member how it is.
+pub(super) fn inspect_one(config: &Config, member: &str) -> Result<Result<Inspected, CallError>, Refusal> {
+    call(config, member, &Inspect { proposed: None }, INSPECT_TIMEOUT)
+}
+
+impl<'a> Replies<'a> {
+    /// Asks all members how they are, or how they would be with `proposed`.
+    pub(super) fn collect(config: &'a Config, proposed: Option<Overrides>) -> Result<Self, Refusal> {
+        call_all(config, &Inspect { proposed }, INSPECT_TIMEOUT).map(Self)
+    }
+
+    pub(super) fn answered(&self) -> impl Iterator<Item = (&'a Member, &Inspected)> {
+        self.0.iter().filter_map(|(member, reply)| Some((*member, reply.as_ref().ok()?)))
+    }
+
+    /// Returns the newest overrides that any member has.
+    pub(super) fn overrides(&self) -> Overrides {
+        self.answered().fold(Overrides::default(), |newest, (_, it)| newest.merged(it.overrides))
+    }
+
+    pub(super) fn primary(&self) -> Option<(&'a Member, &Inspected, &InForce)> {
+        self.answered().find_map(|(member, it)| Some((member, it, it.in_force.as_ref()?)))
+    }
+
+    /// Refuses unless a majority of the voters has answered. The other members could have a newer override otherwise.
+    pub(super) fn require_majority(&self) -> Result<(), Refusal> {
+        let voters = self.0.iter().filter(|(member, _)| member.votes).count();
+        if self.answered().filter(|(member, _)| member.votes).count() > voters / 2 {
+            return Ok(());
+        }
+        let silent =
+            self.0.iter().filter_map(|(it, reply)| Some(format!("{}: {}", it.name, reply.as_ref().err()?)));
+        let silent = silent.collect::<Vec<_>>().join("; ");
+        Err(Refusal::refused(format!(
+            "nothing was changed, because no majority of the voters answered ({silent})"
+        )))
+    }
+
+    /// Refuses if a member could not apply the proposed overrides.
+    pub(super) fn require_no_obstacle(&self) -> Result<(), Refusal> {
+        let obstacles = self.0.iter().filter_map(|(member, reply)| match reply {
+            Ok(inspected) => Some(format!("\n  {}: {}", member.name, inspected.obstacle.as_ref()?)),
+            Err(CallError::Refused(why)) => Some(format!("\n  {}: {why}", member.name)),
+            Err(_) => None,
+        });
+        match obstacles.collect::<String>() {
+            none if none.is_empty() => Ok(()),
+            list => Err(Refusal::refused(format!("nothing was changed:{list}"))),
+        }
+    }
+
+    /// Adds a table with one row for each member, and the key `members` with `value` for each of them.
+    pub(super) fn list<const N: usize>(
+        &self,
+        outcome: &mut Outcome,
+        header: [&str; N],
+        cells: impl Fn(&Inspected) -> [String; N],
+        value: impl Fn(&Inspected) -> Value,
+    ) {
+        let mut rows = vec![("MEMBER", Ok(header.map(str::to_owned)))];
+        let mut members = Vec::new();
+        for (member, reply) in &self.0 {
+            rows.push((&member.name, reply.as_ref().map(&cells)));
+            let mut entry = reply.as_ref().map_or_else(|why| json!({ "error": why.to_string() }), &value);
+            entry["name"] = member.name.as_str().into();
+            members.push(entry);
+        }
+        let name_width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+        let width = |at: usize| {
+            rows.iter().filter_map(|(_, it)| Some(it.as_ref().ok()?[at].len())).max().unwrap_or(0)
+        };
+        for (name, row) in &rows {
+            let rest = match row {
+                Ok(cells) => {
+                    (0..N).map(|at| format!("{:1$}", cells[at], width(at))).collect::<Vec<_>>().join("  ")
+                }
+                Err(why) => format!("({why})"),
+            };
+            outcome.lines.push(format!("{name:name_width$}  {}", rest.trim_end()));
+        }
+        outcome.more.insert("members".to_owned(), members.into());
+    }
+}
+
+/// Gives all members the overrides, and returns whether each member that is running has applied them.
+pub(super) fn offer(config: &Config, overrides: Overrides, outcome: &mut Outcome) -> Result<bool, Refusal> {
+    let unknown = |why: String| Refusal { exit: Exit::Unknown, why };
+    let replies = call_all(config, &Offer { overrides }, OFFER_TIMEOUT)
+        .map_err(|refusal| unknown(format!("{}; run the command again", refusal.why)))?;
+    let mut is_complete = true;
+    for (member, reply) in &replies {
+        let name = &member.name;
+        outcome.warnings.extend(reply.as_ref().err().map(|why| match why {
+            CallError::Unreachable => {
+                format!("{name} is unreachable, and receives the change when it connects")
+            }
+            CallError::Unsupported => format!("{name} receives the change when it runs this release of pgfo"),
+            CallError::TimedOut | CallError::Refused(_) => {
+                is_complete = false;
+                format!("{name} has not applied the change: {why}")
+            }
+        }));
+    }
+    match replies.iter().any(|(_, reply)| reply.is_ok()) {
+        true => Ok(is_complete),
+        false => Err(unknown("no member has confirmed the change; run the command again".to_owned())),
+    }
+}
+
+/// Returns where a member's value comes from.
+pub(super) fn source(is_overridden: bool, file: impl std::fmt::Display) -> String {
+    if is_overridden { format!("command (file: {file})") } else { "file".to_owned() }
+}

@@ -1,0 +1,285 @@
+//! `pgfo replication`: shows the replication mode, and switches the running cluster to quorum commit and back.
+
+use super::members::{Outcome, Replies, inspect_one, offer, source};
+use crate::cli::difference::printable;
+use crate::cli::{Target, load};
+use crate::config::{
+    Config, Override, Overrides, Replication, ReplicationMode, ReplicationPolicy, STANDBYS_MAX, read_duration,
+};
+use crate::core::Nanos;
+use crate::daemon::api::overrides::{InForce, Inspected};
+use crate::exit::{Exit, Refusal};
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Arguments of `pgfo replication`.
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Exit codes: 0 done; 1 too few standbys confirm, or a member has not applied the mode; 5 refused; 6 the mode is \
+         not in force yet; 7 the daemon is unreachable."
+)]
+pub struct ReplicationArgs {
+    /// Mode for the cluster. Without it, the command shows the current mode.
+    mode: Option<Choice>,
+    /// With quorum: number of standbys that must confirm a commit. The default is the current number, or 1.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(STANDBYS_MAX)))]
+    standbys: Option<u8>,
+    /// With quorum: if too few standbys are left, `available` requires fewer confirmations, and `strict` lets commits wait. The
+    /// default is the current policy, or `available`.
+    #[arg(long, value_name = "available|strict")]
+    policy: Option<ReplicationPolicy>,
+    /// How long to wait until the mode is in force.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = read_duration)]
+    timeout: Nanos,
+    /// Shows what would change without changing anything.
+    #[arg(long, requires = "mode")]
+    dry_run: bool,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+enum Choice {
+    /// Commits wait for standbys, and no failover loses an acknowledged commit.
+    Quorum,
+    /// Commits do not wait, and a failover may lose the latest ones.
+    Asynchronous,
+    /// Returns to the mode in the members' files.
+    Reset,
+}
+
+/// Runs the command.
+pub fn run(args: &ReplicationArgs) -> anyhow::Result<Exit> {
+    anyhow::ensure!(
+        args.mode == Some(Choice::Quorum) || args.standbys.is_none() && args.policy.is_none(),
+        "--standbys and --policy apply only to `pgfo replication quorum`"
+    );
+    let config = load(&args.target.config)?;
+    let mut outcome = Outcome::default();
+    let done = Replies::collect(&config, None).and_then(|before| match args.mode {
+        Some(choice) => change(&config, &before, choice, args, &mut outcome),
+        None => Ok(show(&before, &mut outcome)),
+    });
+    outcome.finish(done, args.json, args.dry_run)
+}
+
+fn change(
+    config: &Config,
+    before: &Replies<'_>,
+    choice: Choice,
+    args: &ReplicationArgs,
+    outcome: &mut Outcome,
+) -> Result<Exit, Refusal> {
+    let Some((primary, on_primary, in_force)) = before.primary() else {
+        return Err(Refusal::refused(
+            "only the primary can put a mode in force, and no primary with this release of pgfo answered: see `pgfo status`",
+        ));
+    };
+    let (old, newest) = (in_force.replication, before.overrides());
+    let current = if old.is_quorum() { old } else { on_primary.replication.file };
+    let value = match choice {
+        Choice::Quorum => Some(Replication {
+            mode: ReplicationMode::Quorum,
+            standbys: args.standbys.unwrap_or(current.standbys),
+            policy: args.policy.unwrap_or(current.policy),
+        }),
+        Choice::Asynchronous => Some(Replication::default()),
+        Choice::Reset => None,
+    };
+    let wanted = value.map_or_else(|| mode_of_files(before), Ok)?;
+    check_members(before, in_force, wanted)?;
+
+    // The event logs remember the edition in force even if every member has lost its override.
+    let is_new = newest.replication.value != value || in_force.edition > newest.replication.edition;
+    let edition = newest.replication.edition.max(in_force.edition).saturating_add(u32::from(is_new));
+    let overrides = Overrides { replication: Override { edition, value }, ..newest };
+    let preview = Replies::collect(config, Some(overrides))?;
+    preview.require_no_obstacle()?;
+    warn(&preview, old, wanted, outcome);
+    outcome.more.insert("wanted".to_owned(), json!(wanted));
+    if args.dry_run {
+        outcome.lines.push(match old == wanted {
+            true => format!("The replication mode would remain {wanted}."),
+            false => format!("The replication mode would change from {old} to {wanted}."),
+        });
+        list(&preview, outcome);
+        return Ok(Exit::Ok);
+    }
+    outcome.changed = is_new;
+    let is_complete = offer(config, overrides, outcome)?;
+    let waited = await_in_force(config, &primary.name, wanted, Duration::from_nanos(args.timeout.0));
+    let shown = show(&Replies::collect(config, None)?, outcome);
+    waited?;
+    // A new policy is often the answer to a missing standby, so that standby does not fail the command.
+    Ok(match (is_complete, old.is_quorum()) {
+        (false, _) => Exit::Degraded,
+        (true, true) => Exit::Ok,
+        (true, false) => shown,
+    })
+}
+
+/// Returns the settings without those that their mode ignores.
+fn normalized(replication: Replication) -> Replication {
+    replication.sync_policy(0).into()
+}
+
+/// Returns the mode on which the files of the data members agree.
+fn mode_of_files(replies: &Replies<'_>) -> Result<Replication, Refusal> {
+    let data = replies.answered().filter(|(member, _)| member.conninfo.is_some());
+    let files: Vec<_> = data.map(|(member, it)| (&member.name, normalized(it.replication.file))).collect();
+    match files.first() {
+        Some((_, first)) if files.iter().all(|(_, file)| file == first) => Ok(*first),
+        _ => {
+            let files: Vec<_> = files.iter().map(|(name, file)| format!("{name}: {file}")).collect();
+            Err(Refusal::refused(format!(
+                "the members' files have different modes ({}): give them the same [replication], and reload them first",
+                files.join("; ")
+            )))
+        }
+    }
+}
+
+/// Checks that the members can provide the wanted mode.
+fn check_members(replies: &Replies<'_>, in_force: &InForce, wanted: Replication) -> Result<(), Refusal> {
+    let old = in_force.replication;
+    if !wanted.is_quorum() {
+        return Ok(());
+    }
+    // A voter that does not know the synchronous state could elect a member that lacks commits.
+    let unfit = replies.0.iter().filter(|(member, _)| member.votes && !old.is_quorum()).filter_map(
+        |(member, reply)| {
+            let why = match reply {
+                Err(why) => why.to_string(),
+                Ok(_) if in_force.unsupported.contains(&member.name) => {
+                    "the primary does not reach it".to_owned()
+                }
+                Ok(_) => return None,
+            };
+            Some(format!("\n  {}: {why}", member.name))
+        },
+    );
+    let unfit: String = unfit.collect();
+    if !unfit.is_empty() {
+        return Err(Refusal::refused(format!(
+            "quorum commit needs every voter to be reachable and to run a release that supports it; start or upgrade these \
+             members, and run the command again:{unfit}"
+        )));
+    }
+    let standbys = replies.0.iter().filter(|(member, reply)| match reply {
+        Ok(it) => it.in_force.is_none() && it.replication.may_confirm,
+        Err(_) => member.votes,
+    });
+    let (possible, is_raised) = (standbys.count(), wanted.standbys > old.standbys);
+    if is_raised && usize::from(wanted.standbys) > possible {
+        return Err(Refusal::refused(format!(
+            "{} standbys cannot confirm a commit, because the cluster has only {possible} with a vote, with data or WAL, and \
+             without the tag nosync: lower --standbys, or add members",
+            wanted.standbys
+        )));
+    }
+    Ok(())
+}
+
+/// Adds what the operator may not expect of this change.
+fn warn(preview: &Replies<'_>, old: Replication, wanted: Replication, outcome: &mut Outcome) {
+    for (member, inspected) in preview.answered() {
+        outcome.warnings.extend(inspected.replication.superseded.as_ref().map(|names| {
+            let (name, names) = (&member.name, printable(names));
+            format!("{name}: pgfo supersedes synchronous_standby_names = '{names}' for as long as quorum mode is on")
+        }));
+    }
+    if old.is_quorum() && !wanted.is_quorum() {
+        outcome.warnings.push("in asynchronous mode, a failover may lose the latest commits".to_owned());
+    }
+}
+
+/// Waits until the primary has put the mode in force, and the standbys that are able to confirm do so.
+fn await_in_force(
+    config: &Config,
+    primary: &str,
+    wanted: Replication,
+    within: Duration,
+) -> Result<(), Refusal> {
+    let (until, mut primary) = (Instant::now() + within, primary.to_owned());
+    let unknown = |why: &str| Refusal {
+        exit: Exit::Unknown,
+        why: format!("the change is stored, but {why}; pgfo keeps trying: see `pgfo status`"),
+    };
+    let lost = |refusal: Refusal| unknown(&format!("its result is unknown ({})", refusal.why));
+    loop {
+        let missing = match inspect_one(config, &primary).map_err(lost)?.ok().and_then(|it| it.in_force) {
+            Some(in_force) if in_force.replication != wanted => "it is not in force yet",
+            Some(in_force) if in_force.is_settled => return Ok(()),
+            Some(_) if wanted.is_quorum() => "the standbys do not confirm commits yet",
+            Some(_) => "PostgreSQL does not use it yet",
+            None => {
+                if let Some((member, ..)) = Replies::collect(config, None).map_err(lost)?.primary() {
+                    primary.clone_from(&member.name);
+                }
+                "no primary answers"
+            }
+        };
+        if Instant::now() >= until {
+            return Err(unknown(missing));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn list(replies: &Replies<'_>, outcome: &mut Outcome) {
+    let cells = |Inspected { replication, overrides, .. }: &Inspected| {
+        [replication.effective.to_string(), source(overrides.replication.value.is_some(), replication.file)]
+    };
+    replies.list(outcome, ["MODE", "SET BY"], cells, |it| json!(it.replication));
+    outcome.more.insert("override".to_owned(), json!(replies.overrides().replication));
+    outcome.more.insert("in_force".to_owned(), json!(replies.primary().map(|(.., in_force)| in_force)));
+}
+
+fn show(replies: &Replies<'_>, outcome: &mut Outcome) -> Exit {
+    let earlier_warnings = outcome.warnings.len();
+    match replies.primary() {
+        None => outcome.warnings.push("no primary answers, so the mode in force is unknown".to_owned()),
+        Some((primary, _, in_force)) => {
+            let mode = in_force.replication;
+            outcome.lines.push(format!("The mode in force on {} is {mode}.", primary.name));
+            if in_force.confirmations > 0 && !in_force.confirming.is_empty() {
+                let (count, names) = (in_force.confirmations, in_force.confirming.join(", "));
+                outcome.lines.push(format!("Each commit waits for {count} of these standbys: {names}."));
+            }
+            let data = replies.answered().filter(|(member, _)| member.conninfo.is_some());
+            for (member, _) in data.filter(|(_, it)| normalized(it.replication.effective) != mode) {
+                outcome
+                    .warnings
+                    .push(format!("{} is configured for another mode than the one in force", member.name));
+            }
+            outcome.warnings.extend(shortfall(in_force));
+        }
+    }
+    list(replies, outcome);
+    if outcome.warnings.len() == earlier_warnings { Exit::Ok } else { Exit::Degraded }
+}
+
+/// Returns how the cluster falls short of its quorum mode.
+fn shortfall(in_force: &InForce) -> Option<String> {
+    let InForce { replication, confirmations, confirming, .. } = in_force;
+    let why = if !replication.is_quorum() {
+        return None;
+    } else if confirming.len() < usize::from(*confirmations) {
+        format!(
+            "commits wait, because only {} of the {confirmations} required standbys confirm",
+            confirming.len()
+        )
+    } else if *confirmations < replication.standbys {
+        format!("commits wait for {confirmations} standbys instead of {}", replication.standbys)
+    } else if in_force.is_paused {
+        "the guarantee of quorum commit is suspended while the cluster is paused".to_owned()
+    } else {
+        return None;
+    };
+    Some(format!("{why}; see `pgfo status`"))
+}

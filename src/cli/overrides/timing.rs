@@ -1,0 +1,154 @@
+//! `pgfo timing`: shows the timing preset of all members, and changes it while the cluster runs.
+
+use super::members::{Outcome, Replies, offer, source};
+use crate::cli::{Target, load};
+use crate::config::{Config, Override, Overrides, Preset};
+use crate::daemon::api::call::CallError;
+use crate::daemon::api::overrides::Inspected;
+use crate::exit::{Exit, Refusal};
+use serde_json::json;
+
+/// Arguments of `pgfo timing`.
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Exit codes: 0 done; 1 the members differ, or one has not applied the preset; 5 refused; 6 outcome unknown; 7 \
+         the daemon is unreachable."
+)]
+pub struct TimingArgs {
+    /// Preset for all members. Without it, the command shows the current timing.
+    preset: Option<Choice>,
+    /// Shows what would change without changing anything.
+    #[arg(long, requires = "preset")]
+    dry_run: bool,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(clap::ValueEnum, Clone, Copy, Debug)]
+enum Choice {
+    /// A lease of 4 s.
+    Default,
+    /// A lease of 700 ms, for bare metal on a LAN.
+    Fast,
+    /// A lease of 10 s, for noisy clouds and WANs.
+    Tolerant,
+    /// Returns to `timing.preset` in the members' files.
+    Reset,
+}
+
+/// Runs the command.
+pub fn run(args: &TimingArgs) -> anyhow::Result<Exit> {
+    let config = load(&args.target.config)?;
+    let mut outcome = Outcome::default();
+    let done = Replies::collect(&config, None).and_then(|before| {
+        let wanted = match args.preset {
+            None => return Ok(show(&before, &mut outcome)),
+            Some(Choice::Default) => Some(Preset::Default),
+            Some(Choice::Fast) => Some(Preset::Fast),
+            Some(Choice::Tolerant) => Some(Preset::Tolerant),
+            Some(Choice::Reset) => None,
+        };
+        change(&config, &before, wanted, args.dry_run, &mut outcome)
+    });
+    outcome.finish(done, args.json, args.dry_run)
+}
+
+fn change(
+    config: &Config,
+    before: &Replies<'_>,
+    value: Option<Preset>,
+    dry_run: bool,
+    outcome: &mut Outcome,
+) -> Result<Exit, Refusal> {
+    // Members with different heartbeat intervals would take each other for unreachable.
+    if let Some((member, _)) = before.0.iter().find(|(_, reply)| matches!(reply, Err(CallError::Unsupported)))
+    {
+        let name = &member.name;
+        return Err(Refusal::refused(format!(
+            "{name} runs a release of pgfo without timing presets: upgrade it first"
+        )));
+    }
+    before.require_majority()?;
+    let newest = before.overrides();
+    let is_new = newest.timing.value != value;
+    let edition = newest.timing.edition.saturating_add(u32::from(is_new));
+    let overrides = Overrides { timing: Override { edition, value }, ..newest };
+    let preview = Replies::collect(config, Some(overrides))?;
+    preview.require_no_obstacle()?;
+    if is_new && !differing(&preview, |it| it.timing.preset).is_empty() {
+        let files = differing(&preview, |it| it.timing.preset);
+        return Err(Refusal::refused(format!(
+            "the members' files have different presets ({files}): give them the same timing.preset, and reload them first"
+        )));
+    }
+    let what =
+        value.map_or_else(|| "the preset of their files".to_owned(), |it| format!("the preset \"{it}\""));
+    if dry_run {
+        outcome.lines.push(format!("The members would use {what}:"));
+        return Ok(show(&preview, outcome));
+    }
+    outcome.changed = is_new;
+    let is_complete = offer(config, overrides, outcome)?;
+    outcome.lines.push(format!("The members {} {what}:", if is_new { "now use" } else { "already use" }));
+    let shown = show(&Replies::collect(config, None)?, outcome);
+    Ok(if is_complete { shown } else { Exit::Degraded })
+}
+
+/// Returns each member with its value if the values differ, and an empty text otherwise.
+fn differing<T: PartialEq + std::fmt::Display>(
+    replies: &Replies<'_>,
+    of: impl Fn(&Inspected) -> T,
+) -> String {
+    let values: Vec<_> = replies.answered().map(|(member, it)| (&member.name, of(it))).collect();
+    let differ = values.windows(2).any(|pair| pair[0].1 != pair[1].1);
+    values
+        .iter()
+        .filter(|_| differ)
+        .map(|(name, value)| format!("{name}: {value}"))
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+fn seconds(millis: u64) -> String {
+    match (millis / 1000, millis % 1000) {
+        (0, _) => format!("{millis} ms"),
+        (whole, rest) if rest < 100 => format!("{whole} s"),
+        (whole, rest) => format!("{whole}.{} s", rest / 100),
+    }
+}
+
+fn show(replies: &Replies<'_>, outcome: &mut Outcome) -> Exit {
+    let cells = |Inspected { timing, overrides, .. }: &Inspected| {
+        [
+            timing.preset.to_string(),
+            seconds(timing.lease_ms),
+            seconds(timing.heartbeat_ms),
+            seconds(timing.tolerated_stall_ms),
+            source(overrides.timing.value == Some(timing.preset), timing.file),
+        ]
+    };
+    let header = ["PRESET", "LEASE", "HEARTBEAT", "TOLERATED STALL", "SET BY"];
+    replies.list(outcome, header, cells, |it| json!(it.timing));
+    outcome.more.insert("override".to_owned(), json!(replies.overrides().timing));
+    for (member, Inspected { timing, .. }) in replies.answered() {
+        let name = &member.name;
+        if let Some(conflict) = &timing.conflict {
+            outcome.warnings.push(format!("{name}: {conflict}"));
+        } else if !timing.hiding_keys.is_empty() {
+            let keys = timing.hiding_keys.join(", ");
+            outcome.warnings.push(format!("{name}: these keys in its file hide the preset: {keys}"));
+        }
+    }
+    let values = |Inspected { timing, .. }: &Inspected| {
+        format!("{} {} {}", timing.preset, timing.lease_ms, timing.heartbeat_ms)
+    };
+    let differs = !differing(replies, values).is_empty();
+    outcome
+        .warnings
+        .extend(differs.then(|| "the members have different timing; see `pgfo config diff`".to_owned()));
+    let has_conflict = replies.answered().any(|(_, it)| it.timing.conflict.is_some());
+    if differs || has_conflict { Exit::Degraded } else { Exit::Ok }
+}

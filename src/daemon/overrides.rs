@@ -1,0 +1,215 @@
+//! Serves the calls of `pgfo replication` and `pgfo timing`, and passes the overrides that they have set to the other members.
+
+use crate::actors::GuardSeen;
+use crate::config::{Config, Overrides, Replication, check_synchronous_name};
+use crate::control::ControlError;
+use crate::core::MemberView;
+use crate::daemon::api::overrides::{InForce, Inspect, Inspected, MemberReplication, MemberTiming, Offer};
+use crate::daemon::calls::Calls;
+use crate::daemon::settings;
+use crate::daemon::tasks::guard::set_reserve;
+use crate::events::{Capability, MemberId, SyncObstacle, SyncRule};
+use anyhow::Context as _;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::time::{Instant, timeout};
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+const OFFER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The first and the longest delay before an offer is repeated to a connected member that has not accepted it.
+const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
+
+/// Overrides for the daemon's main loop, and the channel for the reason if it cannot apply them.
+pub(crate) type Offered = (Overrides, oneshot::Sender<Result<(), String>>);
+
+/// Registers the handlers of [`Inspect`] and [`Offer`].
+pub(crate) fn serve(
+    calls: &Calls,
+    config: watch::Receiver<Config>,
+    view: watch::Receiver<MemberView>,
+    guard: watch::Receiver<GuardSeen>,
+    offers: mpsc::Sender<Offered>,
+) {
+    let is_shadow = config.borrow().shadow;
+    let in_shadow =
+        || ControlError::new("shadow", "a daemon in shadow mode changes nothing", "edit its file");
+    calls.serve(move |_, Inspect { proposed }| {
+        let (config, view, guard) = (config.borrow().clone(), view.borrow().clone(), guard.borrow().clone());
+        async move {
+            match proposed {
+                Some(_) if is_shadow => Err(in_shadow()),
+                Some(proposed) => Ok(preview(&config, &view, &guard, proposed).await),
+                None => Ok(inspect(&config, &view)),
+            }
+        }
+    });
+    calls.serve(move |_, Offer { overrides }| {
+        let offers = offers.clone();
+        async move {
+            if is_shadow {
+                return Err(in_shadow());
+            }
+            let (sender, result) = oneshot::channel();
+            // If the main loop has ended, the sender is dropped with the offer.
+            drop(offers.send((overrides, sender)).await);
+            let result = result.await.unwrap_or_else(|_| Err("its daemon is stopping".to_owned()));
+            result.map_err(|why| {
+                ControlError::new("not-applied", why, "correct that; the members offer the change again")
+            })
+        }
+    });
+}
+
+fn inspect(config: &Config, view: &MemberView) -> Inspected {
+    let has_wal = config.postgres.is_some() || view.settings.keeps_wal();
+    Inspected {
+        overrides: config.overrides,
+        replication: MemberReplication {
+            effective: config.replication,
+            file: config.file.replication,
+            may_confirm: has_wal && config.this_member().votes && !config.is_nosync(),
+            superseded: None,
+        },
+        timing: MemberTiming {
+            preset: config.timing.preset,
+            file: config.file.preset,
+            lease_ms: config.lease.duration.as_millis(),
+            heartbeat_ms: config.heartbeat.interval.as_millis(),
+            tolerated_stall_ms: config.tolerated_stall().as_millis(),
+            hiding_keys: config.keys_hiding_preset(),
+            conflict: config.preset_conflict().map(|fault| format!("{}; {}", fault.problem, fault.remedy)),
+        },
+        in_force: (view.primary() == Some(view.me()) && view.is_writable()).then(|| in_force(view)),
+        obstacle: None,
+    }
+}
+
+/// Describes this member as it would be with the proposed overrides, and checks that it could apply them.
+async fn preview(config: &Config, view: &MemberView, guard: &GuardSeen, proposed: Overrides) -> Inspected {
+    let new = config.with_overrides(config.overrides.merged(proposed));
+    let mut inspected = inspect(&new, view);
+    if new.overrides.timing != config.overrides.timing {
+        inspected.obstacle.clone_from(&inspected.timing.conflict);
+    }
+    if new.fencing.reserve != config.fencing.reserve
+        && let Err(why) = set_reserve(config, guard, config.fencing.reserve).await
+    {
+        inspected.obstacle = Some(format!("{why:#}"));
+    }
+    if new.replication.is_quorum() && view.sync_state().is_none() {
+        let mut members = config.membership.members().iter().filter(|member| !member.removed);
+        if let Some(fault) = members.find_map(|member| check_synchronous_name(&member.name).err()) {
+            inspected.obstacle = Some(format!("{}; {}", fault.problem, fault.remedy));
+        }
+        match own_standby_names(config).await {
+            Ok(names) => inspected.replication.superseded = names,
+            // The setting of a standby that is down has no effect on commits.
+            Err(_) if inspected.in_force.is_none() => {}
+            Err(why) => {
+                inspected.obstacle = Some(format!("could not read synchronous_standby_names: {why:#}"))
+            }
+        }
+    }
+    inspected
+}
+
+/// Returns the local `synchronous_standby_names`, unless it is empty.
+async fn own_standby_names(config: &Config) -> anyhow::Result<Option<String>> {
+    let config = config.clone();
+    // A connector reads the password file and the certificates, and their disk may hang.
+    let connector = tokio::task::spawn_blocking(move || settings::local(&config)).await??;
+    let Some(connector) = connector else { return Ok(None) };
+    let deadline = Instant::now() + QUERY_TIMEOUT;
+    let link = connector.open(Some(QUERY_TIMEOUT), deadline).await?;
+    let rows = link.rows("SHOW synchronous_standby_names", deadline).await?;
+    let names = rows.into_iter().flatten().next().context("the query returned no row")?;
+    Ok(names.filter(|names| !names.trim().is_empty()))
+}
+
+fn in_force(view: &MemberView) -> InForce {
+    let (own, policy) = (&view.quorum_commit, view.quorum_commit.policy());
+    let names = |members: &mut dyn Iterator<Item = MemberId>| -> Vec<String> {
+        members.map(|member| view.settings.name(member).to_owned()).collect()
+    };
+    let voters = || view.settings.others().filter(|member| view.votes(*member));
+    let is_settled = match view.sync_state() {
+        None => own.state.is_none() || own.applied() == Some(&SyncRule::Unmanaged),
+        Some(state) => {
+            let wanted = view.wanted_sync_rule(state);
+            let able = voters().filter(|member| is_able_to_confirm(view, *member)).count();
+            view.sync_state_is_in_force()
+                && own.applied() == Some(&wanted)
+                && (state.rule == wanted || view.is_pausing())
+                && usize::from(wanted.count()) >= able.min(usize::from(policy.standbys))
+        }
+    };
+    let confirming = view.sync_standing().confirming;
+    let named = own.applied().map_or(&[][..], SyncRule::standbys);
+    InForce {
+        replication: Replication::from(policy),
+        edition: policy.edition,
+        confirmations: own.applied().map_or(0, SyncRule::count),
+        confirming: names(&mut confirming.into_iter().filter(|member| named.contains(member))),
+        is_settled,
+        is_paused: view.is_pausing(),
+        unsupported: names(
+            &mut voters().filter(|it| !view.reaches(*it) || view.lacks(*it, Capability::QuorumCommit)),
+        ),
+    }
+}
+
+/// Returns whether a member is expected to become a synchronous standby without the operator's help.
+fn is_able_to_confirm(view: &MemberView, member: MemberId) -> bool {
+    view.heartbeat(member).is_some_and(|heartbeat| {
+        let receives = view.settings.is_witness(member) || heartbeat.postgres.is_some_and(|it| it.streaming);
+        receives && matches!(heartbeat.extensions.sync.obstacle, None | Some(SyncObstacle::MayHaveGoneBack))
+    })
+}
+
+/// Offers this member's overrides to the connected members whenever `due` is notified: after a change, and when a member connects.
+/// A member that was down, lost its files or has just joined receives them that way.
+pub(crate) async fn spread(
+    calls: Calls,
+    config: watch::Receiver<Config>,
+    view: watch::Receiver<MemberView>,
+    due: Arc<Notify>,
+) {
+    due.notified().await;
+    loop {
+        let overrides = config.borrow().overrides;
+        let mut lacking: Vec<MemberId> = Vec::new();
+        if !overrides.is_empty() {
+            lacking.extend(view.borrow().settings.others());
+        }
+        let mut delay = RETRY_DELAYS.0;
+        loop {
+            let offers = lacking.drain(..).map(|member| {
+                let calls = calls.clone();
+                (
+                    member,
+                    actix::spawn(async move { calls.ask(member, &Offer { overrides }, OFFER_TIMEOUT).await }),
+                )
+            });
+            for (member, offer) in offers.collect::<Vec<_>>() {
+                let is_done = matches!(offer.await, Ok(Ok(())));
+                // The connection that caused this round may not be usable in both directions yet.
+                if !is_done && (delay == RETRY_DELAYS.0 || may_accept(&view.borrow(), member)) {
+                    lacking.push(member);
+                }
+            }
+            if lacking.is_empty() {
+                due.notified().await;
+                break;
+            }
+            if timeout(delay, due.notified()).await.is_ok() {
+                break;
+            }
+            delay = (delay * 2).min(RETRY_DELAYS.1);
+        }
+    }
+}
+
+fn may_accept(view: &MemberView, member: MemberId) -> bool {
+    view.reaches(member) && !view.has_left(member) && !view.lacks(member, Capability::QuorumCommit)
+}
