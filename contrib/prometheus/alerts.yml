@@ -42,6 +42,35 @@ groups:
           summary: "The primary of cluster {{ $labels.scope }} lacks commits that clients may have seen succeed."
           runbook_url: "file:///usr/share/doc/pgfo/runbook.md#commits-were-lost"
 
+      # The daemon reports this problem only once the wait has outlasted a lease, so the rule adds no delay.
+      - alert: PgfoCommitsWait
+        expr: max by (scope) (pgfo_problems{kind="commits-wait"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "No commit completes in cluster {{ $labels.scope }}, because too few standbys confirm."
+          runbook_url: "file:///usr/share/doc/pgfo/runbook.md#commits-wait-for-a-standby"
+
+      - alert: PgfoMemberNeeded
+        expr: |
+          max by (scope, member) (pgfo_member_needed) == 1
+          and on (scope) pgfo_problems{kind="member-needed"} > 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The election in cluster {{ $labels.scope }} waits for {{ $labels.member }}, which may have the only copy of a commit."
+          runbook_url: "file:///usr/share/doc/pgfo/runbook.md#the-election-waits-for-a-member"
+
+      - alert: PgfoCopiesMissing
+        expr: max by (scope) (pgfo_problems{kind="copies-missing"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Commits in cluster {{ $labels.scope }} have fewer copies than configured. `pgfo check` names the standby."
+          runbook_url: "file:///usr/share/doc/pgfo/runbook.md#commits-have-too-few-copies"
+
       - alert: PgfoPlannedWorkOverdue
         expr: max by (scope, runbook) (pgfo_problems{kind="planned-work-overdue"}) > 0
         for: 1m
@@ -55,7 +84,7 @@ groups:
       - alert: PgfoFault
         expr: |
           max by (scope, kind, severity, runbook) (
-            pgfo_problems{kind!~"primary-down|nobody-takes-over|failover-impossible|commits-lost|planned-work-overdue"}
+            pgfo_problems{kind!~"primary-down|nobody-takes-over|failover-impossible|commits-lost|commits-wait|member-needed|copies-missing|planned-work-overdue"}
           ) > 0
         for: 1m
         annotations:

@@ -190,3 +190,57 @@ tests:
       - eval_time: 16m
         expr: 'count(ALERTS)'
         exp_samples: [{ labels: '{}', value: 3 }]
+
+  - name: commits wait, go on with one copy, and the election then waits for the lost primary
+    interval: 30s
+    input_series:
+      - series: 'pgfo_problems{scope="main",name="b",kind="commits-wait",severity="critical",runbook="commits-wait-for-a-standby"}'
+        values: 0 1 1 0x20
+      - series: 'pgfo_problems{scope="main",name="b",kind="copies-missing",severity="warning",runbook="commits-have-too-few-copies"}'
+        values: 0 0 0 1x6 0x13
+      - series: 'pgfo_problems{scope="main",name="b",kind="member-needed",severity="critical",runbook="the-election-waits-for-a-member"}'
+        values: 0x9 1x13
+      - series: 'pgfo_member_needed{scope="main",name="b",member="a"}'
+        values: 0x9 1x13
+      - series: 'pgfo_member_needed{scope="main",name="b",member="b"}'
+        values: 0x23
+    alert_rule_test:
+      - eval_time: 30s
+        alertname: PgfoCommitsWait
+        exp_alerts:
+          - exp_labels: { scope: main, severity: critical }
+            exp_annotations:
+              summary: "No commit completes in cluster main, because too few standbys confirm."
+              runbook_url: "file:///usr/share/doc/pgfo/runbook.md#commits-wait-for-a-standby"
+      - eval_time: 4m
+        alertname: PgfoCopiesMissing
+        exp_alerts:
+          - exp_labels: { scope: main, severity: warning }
+            exp_annotations:
+              summary: "Commits in cluster main have fewer copies than configured. `pgfo check` names the standby."
+              runbook_url: "file:///usr/share/doc/pgfo/runbook.md#commits-have-too-few-copies"
+      - eval_time: 8m
+        alertname: PgfoMemberNeeded
+        exp_alerts:
+          - exp_labels: { scope: main, member: a, severity: critical }
+            exp_annotations:
+              summary: "The election in cluster main waits for a, which may have the only copy of a commit."
+              runbook_url: "file:///usr/share/doc/pgfo/runbook.md#the-election-waits-for-a-member"
+    promql_expr_test:
+      - eval_time: 10m
+        expr: 'max_over_time(ALERTS{alertname="PgfoFault"}[10m])'
+        exp_samples: []
+
+  - name: one copy during planned work fires no alert
+    interval: 30s
+    input_series:
+      - series: 'pgfo_commit_copies{scope="main",name="a"}'
+        values: 1x20
+      - series: 'pgfo_faults{scope="main",name="a",kind="copies-missing"}'
+        values: 1x20
+      - series: 'pgfo_problems{scope="main",name="a",kind="copies-missing",severity="warning",runbook="commits-have-too-few-copies"}'
+        values: 0x20
+    promql_expr_test:
+      - eval_time: 10m
+        expr: 'max_over_time(ALERTS[10m])'
+        exp_samples: []

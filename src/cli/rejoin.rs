@@ -144,6 +144,9 @@ fn rejoin_there(args: &RejoinArgs, config: &Config, name: &str) -> Exit {
     let (dry_run, rebuild, timeout_ms) = (args.dry_run, args.rebuild, args.timeout.as_millis());
     let command = Command::Rejoin { name: name.to_owned(), dry_run, rebuild, timeout_ms };
     let (mut printer, mut exit) = (ProgressPrinter::new(args.json, name), None);
+    // If the daemon does not answer, the request below reports that.
+    printer.lossless_forks =
+        status(config).map(|report| report.replication.lossless_forks).unwrap_or_default();
     let ended = submit(config, command, SILENCE_MAX).and_then(|((), submission)| {
         submission.outcome_with(|news: News| {
             if let News::Result(outcome) = &news {
@@ -163,7 +166,9 @@ fn rejoin(
     printer: &mut ProgressPrinter,
     outcome: &mut Outcome,
 ) -> Result<(), Refusal> {
-    let primary = primary(config)?;
+    let report = status(config)?;
+    printer.lossless_forks.clone_from(&report.replication.lossless_forks);
+    let primary = primary_in(report)?;
     outcome.primary = Some(primary.clone());
     let mut job = job(config, postgres, &primary, args.rebuild)?;
     job.allowed.always_rebuild = args.rebuild;
@@ -310,7 +315,11 @@ fn status(config: &Config) -> Result<StatusReport, Refusal> {
 
 /// Asks the daemon for the primary, which must be another member.
 fn primary(config: &Config) -> Result<String, Refusal> {
-    let (me, report) = (&config.node.name, status(config)?);
+    primary_in(status(config)?)
+}
+
+fn primary_in(report: StatusReport) -> Result<String, Refusal> {
+    let me = &report.member;
     if report.mode == "shadow" {
         return refused("the daemon runs in shadow mode, so pgfo does not manage this cluster");
     }

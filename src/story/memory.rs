@@ -3,7 +3,7 @@
 
 use crate::events::{
     CandidacyKind, Decision, Event, MemberId, Message, Observation, ProbeReport, ProcessStart, Record,
-    Settings, Term, Verdict,
+    Settings, SyncDecision, Term, Verdict,
 };
 use std::collections::BTreeMap;
 use std::collections::hash_map::DefaultHasher;
@@ -25,6 +25,8 @@ pub struct StoryMemory {
     settings: Option<Settings>,
     /// A digest of the last line, by event kind and by the member that the line was about.
     last_logged: BTreeMap<(&'static str, MemberId), u64>,
+    /// The last term in which this member proved that it has every acknowledged commit.
+    proven: Option<Term>,
     folded: Folded,
 }
 
@@ -137,6 +139,11 @@ impl StoryMemory {
         self.pre_vote_verdicts.get(&member) == Some(&Verdict::Suspect)
     }
 
+    /// Returns whether this member has proved for this term that it has every acknowledged commit.
+    pub(super) fn has_proven(&self, term: Term) -> bool {
+        self.proven == Some(term)
+    }
+
     /// Returns the most recently recorded settings.
     pub(super) const fn settings(&self) -> Option<&Settings> {
         self.settings.as_ref()
@@ -189,6 +196,9 @@ impl StoryMemory {
             Event::Decided(Decision::VoteRequested(ask)) => {
                 let me = self.settings.as_ref().map(|s| s.me);
                 self.asked = me.map(|me| (me, ask.ask.term, ask.kind));
+            }
+            Event::Decided(Decision::QuorumCommit(SyncDecision::Proven(proof))) => {
+                self.proven = Some(proof.term)
             }
             Event::Decided(Decision::SuspicionRaised { evidence, .. }) => self.evidence = Some(*evidence),
             Event::Decided(Decision::VerdictChanged { evidence, .. }) => {

@@ -3,7 +3,9 @@
 
 use super::clock_segments::ClockWatch;
 use super::clocks::align;
-use super::gathered::{Foretold, Gathered, Glance, HeartbeatSummary, Kept, Met, Paused, ReportedEligibility};
+use super::gathered::{
+    Foretold, Gathered, Glance, HeartbeatSummary, Kept, Met, Paused, ReportedEligibility, SyncFact, SyncNote,
+};
 use crate::analysis::{AuditOptions, Log, Seen, audit_path, key, part, same_past, sets};
 use crate::detection::{Reading, Shown};
 use crate::events::{
@@ -60,6 +62,10 @@ impl Gathering {
                 self.reading = Reading::behind(&view.settings, view.announced());
                 self.memory.resume(&view.settings, self.reading.known());
                 self.found.pauses.push(Paused { seq: Seq(0), planned: view.pauses.planned_pause.clone() });
+                let state = view.quorum_commit.state.clone();
+                self.found
+                    .sync
+                    .extend(state.map(|state| SyncNote { seq: Seq(0), fact: SyncFact::State(state) }));
                 for who in view.settings.ids() {
                     let found = view.readiness_of(who).map(|found| Arc::new(found.clone()));
                     let foretold = |found| Foretold { seq: Seq(0), who, found };
@@ -80,6 +86,7 @@ impl Gathering {
         let shown = self.reading.see(record);
         let (seq, me) = (record.seq, self.reading.settings().map(|s| s.me));
         self.found.counted.extend(me.into_iter().flat_map(|me| super::counted::in_record(record, me)));
+        self.found.sync.extend(me.and_then(|me| super::guarantee::in_record(record, me)));
         match &record.event {
             Event::Observed(Observation::ProbeCompleted { target, report, took, .. }) => {
                 let answer = match report {

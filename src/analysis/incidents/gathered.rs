@@ -8,7 +8,7 @@ use crate::detection::MemberAction;
 use crate::events::loss::Count;
 use crate::events::{
     Ability, Announcement, Event, Lsn, MemberId, Observation, PlannedPause, ProcessIdentity, Readiness,
-    Record, Settings, Term, Unelectable,
+    Record, Settings, SyncProof, SyncState, Term, Unelectable,
 };
 use pgfo_replay::{Seq, WallNanos};
 use std::collections::BTreeMap;
@@ -104,6 +104,22 @@ pub struct Counted {
     pub count: Count,
 }
 
+/// What a record says about quorum commit.
+#[derive(Clone, Debug)]
+pub enum SyncFact {
+    State(Arc<SyncState>),
+    /// This candidate proved that it has every acknowledged commit.
+    Proven(MemberId, Arc<SyncProof>),
+    /// The operator accepted the loss of acknowledged commits in the election of this term.
+    Overridden(Term),
+}
+
+#[derive(Clone, Debug)]
+pub struct SyncNote {
+    pub seq: Seq,
+    pub fact: SyncFact,
+}
+
 /// One log, audited and summarized.
 #[derive(Debug, Default)]
 pub struct Gathered {
@@ -123,6 +139,7 @@ pub struct Gathered {
     pub foretold: Vec<Foretold>,
     pub pauses: Vec<Paused>,
     pub counted: Vec<Counted>,
+    pub sync: Vec<SyncNote>,
     /// The records that ordered a restart of the local PostgreSQL instance.
     pub restarts: Vec<Seq>,
     /// Each member's last report of whether it can vote and be promoted, including this member's.
@@ -153,6 +170,7 @@ impl Part for Gathered {
         self.foretold.retain(|f| f.seq < seq);
         self.pauses.retain(|p| p.seq < seq);
         self.counted.retain(|c| c.seq < seq);
+        self.sync.retain(|note| note.seq < seq);
         self.restarts.retain(|at| *at < seq);
         self.log.end_before(seq);
     }
@@ -167,6 +185,11 @@ impl Gathered {
     /// Returns all files that were audited for this log. A damaged file may have contained more records.
     pub fn files(&self) -> impl Iterator<Item = &Log> {
         std::iter::once(&self.log).chain(&self.within)
+    }
+
+    /// Returns whether quorum commit was on at some time in this log.
+    pub fn has_quorum_commit(&self) -> bool {
+        self.sync.iter().any(|note| matches!(&note.fact, SyncFact::State(state) if state.policy.is_quorum()))
     }
 
     /// Returns what the audit found.

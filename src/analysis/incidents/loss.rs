@@ -188,7 +188,7 @@ fn is_back(logs: &[Gathered], incident: &Incident, end: i64) -> bool {
 }
 
 /// Describes the lost data.
-pub fn loss_words(loss: &Loss, old: &str) -> Vec<String> {
+pub(super) fn loss_words(loss: &Loss, old: &str) -> Vec<String> {
     let mut words = Vec::new();
     let at = loss.forked_at.as_deref().unwrap_or("the fork point");
     if let Some(count) = loss.count {

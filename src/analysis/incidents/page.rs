@@ -6,9 +6,10 @@ use super::cause::{Cause, cause};
 use super::clocks::clock_words;
 use super::counted::of_fenced;
 use super::gathered::{Gathered, Kept};
+use super::guarantee::{Guarantee, guarantee};
 use super::incident::{Incident, Mark, kept, silent_terms};
 use super::late_log::back_too_late;
-use super::loss::{Loss, loss};
+use super::loss::{Loss, loss, loss_words};
 use super::old_primary::became;
 use super::outage::{Outage, outage, outage_words};
 use super::phases::{Phase, phases};
@@ -104,6 +105,9 @@ pub struct Page {
     /// The committed transactions that were lost, once a member has counted them in its WAL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_transactions: Option<u64>,
+    /// Why no acknowledged commit was lost, or why one may have been. Only with quorum commit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quorum_commit: Option<Guarantee>,
     /// The records about standbys that follow the new primary, and about the former primary.
     pub afterwards: Vec<Line>,
     /// The state of the former primary. Only if another member took over.
@@ -129,9 +133,16 @@ impl Page {
         let view = View { logs, incident, settings: &settings };
         let kind = view.kind(write_outage.as_ref());
         let undated: Vec<usize> = incident.undated.iter().map(|m| m.log).collect();
-        let loss = loss(logs, incident, stopped);
+        let mut loss = loss(logs, incident, stopped);
+        let quorum_commit = guarantee(logs, incident, &settings, loss.as_mut());
         let count = loss.as_ref().map_or_else(|| of_fenced(logs, incident), |loss| loss.count);
         let lost = match count {
+            _ if quorum_commit.as_ref().is_some_and(|it| it.lossless) => {
+                "; no acknowledged commit was lost".to_owned()
+            }
+            None if quorum_commit.as_ref().is_some_and(|it| it.overridden) => {
+                "; acknowledged commits may be lost".to_owned()
+            }
             None | Some(Count::Exactly(0)) => String::new(),
             Some(count) => format!("; {} lost", lost_transactions(count)),
         };
@@ -168,12 +179,34 @@ impl Page {
             phases: phases(logs, incident, &settings),
             loss,
             lost_transactions: count.and_then(Count::transactions),
+            quorum_commit,
             write_outage,
             old_primary: became(logs, incident, &settings),
             afterwards: view.lines(|mark, k| view.is_afterwards(mark, k)),
             clocks: clock_words(logs, incident.began, incident.ended, &undated),
             ..Self::blank(logs, &settings, kind, incident.began, number)
         }
+    }
+
+    /// Returns whether quorum commit has kept every acknowledged commit.
+    pub fn is_lossless(&self) -> bool {
+        self.quorum_commit.as_ref().is_some_and(|it| it.lossless)
+    }
+
+    /// Returns why no standby could be elected for a time, if quorum commit was the reason.
+    pub fn wait_words(&self) -> Option<&String> {
+        Some(&self.quorum_commit.as_ref()?.wait.as_ref()?.words)
+    }
+
+    /// Describes the lost data, or why none was lost.
+    pub fn loss_words(&self) -> Vec<String> {
+        let mut words = self.quorum_commit.as_ref().map(|it| it.words.clone()).unwrap_or_default();
+        if let Some((loss, old)) =
+            self.loss.as_ref().zip(self.primary.as_ref()).filter(|_| !self.is_lossless())
+        {
+            words.extend(loss_words(loss, old));
+        }
+        words
     }
 
     /// Creates an empty report.

@@ -1,6 +1,6 @@
 //! The text output of `pgfo explain`: one report for each incident.
 
-use crate::analysis::incidents::{Both, Gathered, Kind, Line, Page, loss_words, no_incident};
+use crate::analysis::incidents::{Both, Gathered, Kind, Line, Page, no_incident};
 use crate::analysis::{Audit, Verdict, missing as missing_senders, span, time};
 use crate::cli::replay::text::{BAD, BOLD, DIM, GOOD, WARNING, missing, printable, verdict};
 use comfy_table::{ContentArrangement, Table, presets};
@@ -72,6 +72,9 @@ pub(super) fn page(page: &Page, more: usize, out: &mut impl Write) -> io::Result
     if let Some(pause) = &page.pause {
         writeln!(out, "Pause: {}", printable(&pause.words))?;
     }
+    if let Some(wait) = page.wait_words() {
+        writeln!(out, "Wait: {}", printable(wait))?;
+    }
     match more {
         0 => {}
         1 => writeln!(out, "{DIM}these logs contain 1 more incident; use --list to see it{DIM:#}")?,
@@ -95,9 +98,7 @@ pub(super) fn page(page: &Page, more: usize, out: &mut impl Write) -> io::Result
     lines("Votes", &page.votes, out)?;
     lines("Takeover", &page.taken_over, out)?;
     phases(page, out)?;
-    if let (Some(loss), Some(primary)) = (&page.loss, &page.primary) {
-        words("Data loss", &loss_words(loss, primary), out)?;
-    }
+    words("Data loss", &page.loss_words(), out)?;
     lines("Afterwards", &page.afterwards, out)?;
     match &page.old_primary {
         None => Ok(()),

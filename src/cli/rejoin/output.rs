@@ -22,12 +22,22 @@ pub(in crate::cli) struct ProgressPrinter {
     /// The loss that was already printed.
     loss: Option<Loss>,
     reporter: Option<Reporter>,
+    /// The timeline forks after which the former primary had acknowledged no commit.
+    pub(super) lossless_forks: Vec<String>,
 }
 
 impl ProgressPrinter {
     /// Creates the printer for the rejoin of `member`.
     pub(in crate::cli) fn new(json: bool, member: &str) -> Self {
-        Self { json, member: member.to_owned(), begun: Instant::now(), bar: None, loss: None, reporter: None }
+        Self {
+            json,
+            member: member.to_owned(),
+            begun: Instant::now(),
+            bar: None,
+            loss: None,
+            reporter: None,
+            lossless_forks: Vec::new(),
+        }
     }
 
     /// Also sends every report to the daemon.
@@ -47,7 +57,7 @@ impl ProgressPrinter {
             _ if self.json => say(&json!(news).to_string()),
             News::Plan(plan) => {
                 self.loss.clone_from(&plan.loss);
-                say(&sentences(&self.member, plan));
+                say(&sentences(&self.member, plan, &self.lossless_forks));
             }
             News::Step(step) => say(&format!("{} …", rejoin_step(*step))),
             News::Progress(progress) => self.draw(progress),
@@ -88,7 +98,7 @@ impl ProgressPrinter {
     fn result(&self, outcome: &Outcome) {
         // Print the loss again if it changed: by now, all table names are resolved.
         if let Some(loss) = outcome.loss.as_ref().filter(|loss| self.loss.as_ref() != Some(loss)) {
-            say(&lost(loss));
+            say(&lost(loss, &self.lossless_forks));
         }
         if let Some(kept) = &outcome.kept {
             say(&format!("the old data was saved in: {kept}"));
@@ -113,13 +123,13 @@ fn length(seconds: u64) -> String {
     humantime::format_duration(std::time::Duration::from_secs(seconds)).to_string()
 }
 
-fn sentences(member: &str, plan: &Plan) -> String {
+fn sentences(member: &str, plan: &Plan, lossless_forks: &[String]) -> String {
     let mut text = rejoin_plan(member, plan);
     if plan.method == Method::Nothing {
         return text;
     }
     if let Some(loss) = &plan.loss {
-        text += &format!("\n{}", lost(loss));
+        text += &format!("\n{}", lost(loss, lossless_forks));
     }
     if plan.copy_bytes > 0 {
         let takes = plan.copy_s.map_or_else(String::new, |s| format!(", in about {}", length(s)));
@@ -128,11 +138,13 @@ fn sentences(member: &str, plan: &Plan) -> String {
     text
 }
 
-fn lost(loss: &Loss) -> String {
+fn lost(loss: &Loss, lossless_forks: &[String]) -> String {
     let Loss { from, to, .. } = loss;
+    let is_unacknowledged = lossless_forks.contains(from);
+    let kind = if is_unacknowledged { "unacknowledged" } else { "committed" };
     let transactions = match loss.transactions {
-        1 => "1 committed transaction".to_owned(),
-        number => format!("{number} committed transactions"),
+        1 => format!("1 {kind} transaction"),
+        number => format!("{number} {kind} transactions"),
     };
     let mut text = format!("missing on the primary: {transactions}, from {from} to {to}");
     match (&loss.first_commit, &loss.last_commit) {
@@ -161,6 +173,9 @@ fn lost(loss: &Loss) -> String {
         text += &format!(
             "\n  and any transactions in the WAL from {missing} on: that file is missing, so they cannot be counted"
         );
+    }
+    if is_unacknowledged && loss.transactions > 0 {
+        text += "\n  no acknowledged commit is lost, unless a client cancelled its wait or lowered synchronous_commit";
     }
     text
 }

@@ -43,6 +43,8 @@ kinds! {
     RejoinFailed = "rejoin-failed",
     Pause = "pause",
     Resume = "resume",
+    /// The members that have the acknowledged commits have changed, or the replication mode has.
+    SyncState = "sync-state",
     /// The connection to another member's daemon was lost.
     Disconnect = "disconnect",
     Reconnect = "reconnect",

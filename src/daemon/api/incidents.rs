@@ -85,6 +85,9 @@ pub struct IncidentSummary {
     pub lost_bytes_max: Option<u64>,
     /// The committed transactions that were lost, once a member has counted them.
     pub lost_transactions: Option<u64>,
+    /// With quorum commit: why no acknowledged commit was lost or why one may have been, and for whom the election waited.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub quorum_commit: Vec<String>,
 }
 
 /// One phase of an incident.
@@ -132,6 +135,10 @@ impl IncidentSummary {
             lost_bytes_min: loss.and_then(|loss| loss.bytes_min),
             lost_bytes_max: loss.and_then(|loss| loss.bytes_max),
             lost_transactions: page.lost_transactions,
+            quorum_commit: {
+                let verdict = page.quorum_commit.as_ref().and_then(|it| it.words.first());
+                verdict.into_iter().chain(page.wait_words()).cloned().collect()
+            },
         }
     }
 

@@ -28,6 +28,8 @@ pub(crate) fn assess(
     let (overdue, mut on_time): (Vec<Work>, Vec<Work>) =
         planned::in_progress(view, beside, notices, wall).into_iter().partition(|work| work.is_overdue);
     on_time.extend(planned::sync_changes(&on_time, view, status, beside));
+    let announced = on_time.len();
+    on_time.extend(planned::missed_probes(view, beside));
     let (expected, unexpected): (Vec<HealthFault>, Vec<HealthFault>) =
         status.faults.iter().cloned().partition(|fault| planned::explains(&on_time, fault, view, status));
     // Work whose end was not noticed is not overdue, as long as it has left no fault behind.
@@ -36,7 +38,7 @@ pub(crate) fn assess(
         work[0].explains.is_empty() || unexpected.iter().any(|it| planned::explains(work, it, view, status))
     };
     let mut assessment = Assessment { expected, ..Assessment::default() };
-    for work in on_time.iter().chain(overdue.iter().filter(has_left_faults)) {
+    for work in on_time[..announced].iter().chain(overdue.iter().filter(has_left_faults)) {
         let shown = PlannedWork { kind: work.kind, what: work.what.clone(), overdue: work.is_overdue };
         if assessment.planned.contains(&shown) {
             continue;

@@ -15,7 +15,7 @@ use crate::events::{
 use serde::{Deserialize, Serialize};
 use slog::{Logger, warn};
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,6 +32,8 @@ const FOLLOW_MAX: Duration = Duration::from_secs(60);
 const TAKES_EFFECT_WITHIN: Duration = Duration::from_secs(5);
 /// A notice outlasts its work by this many heartbeats, because the other members notice the end later.
 const LINGER_INTERVALS: u32 = 2;
+/// A running standby may miss its probes for this many heartbeats before that needs an operator.
+const UNANSWERED_MAX: u32 = 2;
 /// An overdue notice is dropped after this time. Its faults remain.
 const OVERDUE_KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
 /// The timeout for announcing work. It delays a clean shutdown if a member hangs.
@@ -84,6 +86,8 @@ struct Known {
     notices: Vec<Notice>,
     /// The members whose last heartbeat was normal. Work on the whole cluster explains no fault that is older than the work.
     normal: BTreeSet<MemberId>,
+    /// How many heartbeats in a row have reported that a member's PostgreSQL does not answer.
+    unanswered: BTreeMap<MemberId, u32>,
     resumed: Option<Instant>,
     /// The edition of the proposed member list, and when it was first seen.
     proposed: Option<(u32, Instant)>,
@@ -152,6 +156,17 @@ impl Notices {
             has_just_resumed: known.resumed.is_some_and(|at| now - at < linger(settings)),
             proposed_for: known.proposed.map(|(_, at)| now - at),
         }
+    }
+
+    /// Returns the members whose PostgreSQL has missed more than an occasional probe.
+    pub(crate) fn long_silent(&self) -> Vec<MemberId> {
+        let known = self.known.borrow();
+        known
+            .unanswered
+            .iter()
+            .filter(|(_, count)| **count > UNANSWERED_MAX)
+            .map(|(member, _)| *member)
+            .collect()
     }
 
     /// Accepts the announcements of all members, including this one.
@@ -299,6 +314,12 @@ impl Known {
     }
 
     fn hear(&mut self, member: MemberId, heartbeat: &Heartbeat, settings: &Settings, now: Instant) {
+        match heartbeat.postgres.is_some_and(|it| !it.alive) {
+            true => {
+                _ = self.unanswered.entry(member).and_modify(|it| *it = it.saturating_add(1)).or_insert(1)
+            }
+            false => _ = self.unanswered.remove(&member),
+        }
         let is_normal = is_normal(heartbeat);
         _ = if is_normal { self.normal.insert(member) } else { self.normal.remove(&member) };
         for notice in

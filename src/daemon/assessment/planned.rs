@@ -1,6 +1,7 @@
 //! The planned work in progress, the faults that each kind of work explains, and how long it may take.
 
 use super::notices::{NoticeSeen, NoticesSeen};
+use crate::core::instances::postgres_of;
 use crate::core::{MemberView, Nanos};
 use crate::daemon::api::assessment::WorkKind;
 use crate::daemon::api::status::{HealthFault, StatusReport};
@@ -187,6 +188,16 @@ pub(super) fn sync_changes(
         Work::new(WorkKind::SyncChange, what, Some(*member), &[Heading::CopiesMissing])
     });
     changing.chain(excluded).collect()
+}
+
+/// A streaming standby that has just missed a probe is expected back like one that restarts. That is not shown as planned work.
+pub(super) fn missed_probes(view: &MemberView, beside: &Beside) -> impl Iterator<Item = Work> {
+    let has_missed = |member: &MemberId| {
+        postgres_of(view, *member).is_some_and(|it| !it.alive && it.streaming)
+            && !beside.long_silent.contains(member)
+    };
+    let work = |member| Work::new(WorkKind::Restart, String::new(), Some(member), &[Heading::PostgresDown]);
+    view.settings.ids().filter(has_missed).map(work)
 }
 
 fn pause(view: &MemberView, notices: &NoticesSeen, wall: WallNanos) -> Vec<Work> {

@@ -7,11 +7,13 @@ use crate::daemon::api::events::{ClusterEvent, EventKind, RunSeen};
 use crate::events::rejoin::{Method, News, Outcome};
 use crate::events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, GuardReport, Lineage, MemberId, Message,
-    Observation, PauseId, PromotionOutcome, Record, Settings, Switchover, Term, printable,
+    Observation, PauseId, PromotionOutcome, Record, Settings, Switchover, SyncDecision, SyncProof, SyncRule,
+    SyncState, Term, printable,
 };
 use crate::story::{self, StoryMemory};
 use pgfo_replay::WallNanos;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Returns an event with the keys that all events have. `winner` is the newest known primary.
 pub(crate) fn new_event(
@@ -60,6 +62,11 @@ pub(crate) struct Deriver {
     paused: Option<PauseId>,
     resumed: Option<PauseId>,
     rejoin_failure: Option<String>,
+    /// The newest synchronous state, and this member's last proof that it has every acknowledged commit.
+    sync_state: Option<Arc<SyncState>>,
+    proof: Option<Arc<SyncProof>>,
+    /// Whether this member's last heartbeat showed quorum commit. The derivation may begin after the last state was recorded.
+    uses_quorum_commit: bool,
     /// Whether each peer that this process has heard from is connected.
     connected: BTreeMap<MemberId, bool>,
 }
@@ -80,6 +87,9 @@ impl Deriver {
             paused: None,
             resumed: None,
             rejoin_failure: None,
+            sync_state: None,
+            proof: None,
+            uses_quorum_commit: false,
             connected: BTreeMap::new(),
         }
     }
@@ -172,7 +182,15 @@ impl Deriver {
 
     fn decided(&mut self, record: &Record, decision: &Decision) -> Option<ClusterEvent> {
         match decision {
-            Decision::HeartbeatSent(heartbeat) => self.winner = self.winner.or(heartbeat.announced),
+            Decision::HeartbeatSent(heartbeat) => {
+                self.winner = self.winner.or(heartbeat.announced);
+                let sync = &heartbeat.extensions.sync;
+                self.uses_quorum_commit = sync.version.number > 0 && sync.policy.is_quorum();
+            }
+            Decision::QuorumCommit(SyncDecision::Proven(proof)) => self.proof = Some(Arc::clone(proof)),
+            Decision::QuorumCommit(SyncDecision::Proposed { state, .. } | SyncDecision::Adopted(state)) => {
+                return self.sync_changed(record, state);
+            }
             Decision::RenewalRequested(ask) => self.leads = Some(ask.term),
             Decision::PauseConfirmed { pause, .. } | Decision::PauseBegun(pause) => {
                 self.leads = self.leads.or(Some(pause.term));
@@ -265,10 +283,42 @@ impl Deriver {
         let became = format!("{} became the primary in term {}", self.name(winner.primary), winner.term);
         match self.change {
             Some((previous, reason)) if previous != winner.primary => {
-                format!("{became}, replacing {} ({reason})", self.name(previous))
+                format!("{became}, replacing {} ({reason}){}", self.name(previous), self.commits_kept(winner))
             }
             _ => became,
         }
+    }
+
+    /// Returns a clause about the acknowledged commits, if the winner has recorded a synchronous state.
+    fn commits_kept(&self, winner: &Announcement) -> String {
+        let is_own = |state: &&Arc<SyncState>| state.policy.is_quorum() && state.version.term == winner.term;
+        let proof =
+            self.proof.as_ref().filter(|it| (self.settings.me, it.term) == (winner.primary, winner.term));
+        match (self.sync_state.as_ref().filter(is_own), proof) {
+            (_, Some(proof)) => {
+                format!(
+                    "; no acknowledged commit was lost: {}",
+                    story::sync_proof(&self.settings, winner.primary, proof)
+                )
+            }
+            (Some(state), None) if state.lossless_since < winner.term => {
+                "; no acknowledged commit was lost".to_owned()
+            }
+            (Some(_), None) => {
+                "; acknowledged commits may be lost, because the election had no proof".to_owned()
+            }
+            (None, None) => String::new(),
+        }
+    }
+
+    /// The state that a winner records before its promotion gives no event, because the event of the promotion covers it.
+    fn sync_changed(&mut self, record: &Record, state: &Arc<SyncState>) -> Option<ClusterEvent> {
+        let before = self.sync_state.replace(Arc::clone(state));
+        let is_same = before.is_some_and(|it| (it.primary, &it.rule) == (state.primary, &state.rule));
+        (!is_same && state.rule != SyncRule::Blocked).then(|| ClusterEvent {
+            reason: Some(if state.policy.is_quorum() { "quorum" } else { "asynchronous" }.to_owned()),
+            ..self.event(EventKind::SyncState, record, story::sync_state(&self.settings, state))
+        })
     }
 
     fn follows(&mut self, record: &Record, lineage: Lineage) -> Option<ClusterEvent> {
@@ -318,8 +368,10 @@ impl Deriver {
             Some(Method::BaseBackup) => "base-backup",
         };
         let lost = outcome.loss.as_ref().filter(|loss| loss.transactions > 0);
+        // With quorum commit, the event of the election says whether any of them had been acknowledged.
+        let kind = if self.uses_quorum_commit { "discarded" } else { "lost" };
         let lost =
-            lost.map_or_else(String::new, |loss| format!("; lost transactions: {}", loss.transactions));
+            lost.map_or_else(String::new, |loss| format!("; {kind} transactions: {}", loss.transactions));
         let primary = outcome.primary.as_deref().unwrap_or("the primary");
         let message = format!("{} rejoined as a standby of {primary} ({reason}){lost}", self.me());
         Some(ClusterEvent {

@@ -51,6 +51,8 @@ pub(crate) struct Beside {
     pub(crate) poolers: PoolersSeen,
     /// The last comparison of the members' configurations.
     pub(crate) comparison: Option<Rc<Comparison>>,
+    /// The members whose PostgreSQL has not answered its daemon for several heartbeats.
+    pub(crate) long_silent: Vec<MemberId>,
     /// What the view does not show about quorum commit.
     pub(crate) sync: SyncSeen,
 }

@@ -105,6 +105,7 @@ impl Status {
             rejoin,
             rejoins: self.rejoins.seen(now),
             poolers: self.poolers.borrow().clone(),
+            long_silent: self.notices.long_silent(),
             sync: self.notices.sync.seen(),
         }
     }

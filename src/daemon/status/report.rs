@@ -171,7 +171,8 @@ fn state(view: &MemberView, member: MemberId, postgres: Option<&PostgresState>) 
         return State::Unidentified;
     }
     match postgres {
-        Some(p) if !p.alive && p.sealed => State::StoppedSealed,
+        // The last answer is forgotten when the postmaster exits, so an instance that still has one is running.
+        Some(p) if !p.alive && p.sealed && p.in_recovery.is_none() => State::StoppedSealed,
         Some(p) if !p.alive => State::NotAnswering,
         Some(p) => match (p.in_recovery, p.streaming) {
             (Some(true), true) if !readiness::has_wrong_upstream(view, member) => State::Streaming,

@@ -6,7 +6,7 @@ mod grid;
 mod measured;
 mod trials;
 
-use crate::analysis::incidents::gather;
+use crate::analysis::incidents::{Gathered, gather};
 use crate::cli::explain::{lacking, reservations, settings_of, worst_of};
 use crate::cli::pipe;
 use crate::exit::{Exit, Refusal};
@@ -119,6 +119,11 @@ fn plan(args: &SweepArgs, err: &mut impl Write) -> Result<Plan, Refusal> {
         let asked = args.profile.as_deref().map(named).transpose()?;
         let logs = gather(&args.logs)?;
         reservations(&logs, err).map_err(|error| error.to_string())?;
+        if logs.iter().any(Gathered::has_quorum_commit) {
+            let note = "note: these logs show quorum commit, but the table is for asynchronous replication: it leaves out \
+                        the time for which commits wait for a stalled standby";
+            writeln!(err, "{note}").map_err(|error| error.to_string())?;
+        }
         exit = worst_of(&logs);
         base = members(settings_of(&logs)?)?;
         let found = Measured::of(&logs).map_err(|why| Refusal { exit: lacking(&logs), why })?;

@@ -98,6 +98,10 @@ pub(super) fn ask(
         Kind::FailedOver if incident.taken_over_at(logs).is_none() => {
             Err("these logs do not show when another member took over".to_owned())
         }
+        _ if page.quorum_commit.is_some() => {
+            Err("the cluster used quorum commit, and the model is built only for asynchronous replication"
+                .to_owned())
+        }
         _ => Model::of(logs, incident, page.pause.as_ref(), delay),
     };
     let struck = model.as_ref().ok().map(|model| &model.struck);

@@ -4,9 +4,7 @@ mod markup;
 mod timeline;
 
 use super::text::{reservations, since};
-use crate::analysis::incidents::{
-    Gathered, Incident, Kind, Line, Page, Why, both_wrote, loss_words, no_incident,
-};
+use crate::analysis::incidents::{Gathered, Incident, Kind, Line, Page, Why, both_wrote, no_incident};
 use crate::analysis::{Verdict, span};
 use crate::daemon::api::status::bytes;
 use crate::events::loss::Count;
@@ -143,15 +141,14 @@ fn report(logs: &[Gathered], incident: Option<&Incident>, page: &Page, notes: &[
         format!("This report has no event log of {names}. It shows only what the other members observed of {names}.")
     });
     let remarks = page.shadow.iter().chain(page.pause.as_ref().map(|pause| &pause.words));
-    let remarks = remarks.chain(&missing).chain(notes).chain(&page.clocks);
+    let remarks = remarks.chain(page.wait_words()).chain(&missing).chain(notes).chain(&page.clocks);
     let remarks: Markup = remarks.map(|remark| tag("p").with(prose(remark))).collect();
-    let loss = page.loss.as_ref().zip(page.primary.as_ref()).map(|(loss, old)| loss_words(loss, old));
     let afterwards =
         lines(&page.afterwards).and(page.old_primary.as_ref().map(|old| tag("p").with(prose(old))));
     let sections = [
         ("Why no member took over", sentences(&page.why_not)),
         ("Timeline", timeline::timeline(logs, incident, page)),
-        ("Data loss", sentences(&loss.unwrap_or_default())),
+        ("Data loss", sentences(&page.loss_words())),
         ("Problems known before the incident", sentences(&page.known_before)),
         ("Votes", lines(&page.votes)),
         ("Comparison of the members", candidates(page)),
@@ -212,6 +209,7 @@ fn facts(page: &Page) -> Markup {
     let (least, most) = page.loss.as_ref().map_or((None, None), |loss| (loss.bytes_min, loss.bytes_max));
     let is_partial = page.loss.as_ref().is_some_and(|loss| matches!(loss.count, Some(Count::AtLeast(_))));
     let loss = match (page.lost_transactions, least, most) {
+        _ if page.is_lossless() => Some(("None".to_owned(), "the new primary has every acknowledged commit")),
         (Some(count), ..) if is_partial => Some((
             format!("{} or more", grouped(count)),
             "committed transactions; not all of the WAL was read",

@@ -286,8 +286,13 @@ fn legend(page: &Page) -> Markup {
         .as_ref()
         .map(|_| key("key-outage", "write outage").and(key("key-writes", "accepts writes")));
     let is_isolated = page.write_outage.as_ref().is_some_and(|outage| outage.within_reach.is_some());
+    let isolated = if page.is_lossless() {
+        "accepts writes, but acknowledges none that is lost"
+    } else {
+        "accepts writes that are lost"
+    };
     Markup::from(outage)
-        .and(is_isolated.then(|| key("key-writes isolated", "accepts writes that are lost")))
+        .and(is_isolated.then(|| key("key-writes isolated", isolated)))
         .and(key("bad", "failure"))
         .and(key("step", "step"))
         .and(key("good", "recovery"))

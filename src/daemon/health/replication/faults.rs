@@ -257,6 +257,15 @@ pub(crate) fn member_needed(view: &MemberView, refused: Option<&[MemberId]>) -> 
         let why = unusable(view, *member).unwrap_or("its WAL could not be read or fetched");
         format!("the election cannot use the position of {}, because {why}", view.settings.name(*member))
     }));
+    // Q2: the winner of an unfinished promotion has every acknowledged commit, although it cannot run for election.
+    let winner = view.binding_sync_state().filter(|it| it.rule == SyncRule::Blocked).map(|it| it.primary);
+    let is_intact = |member: &MemberId| {
+        view.sync_standing_of(*member).is_some_and(|it| it.obstacle != Some(SyncObstacle::MayHaveGoneBack))
+    };
+    if let Some(name) = winner.filter(is_intact).map(|member| view.settings.name(member)) {
+        parts.push(format!("{name} won the last election and has every commit: start its PostgreSQL, and run `pgfo adopt {name}`"));
+        return Some(HealthFault::new(Heading::MemberNeeded, parts.join("; ")));
+    }
     let placed = standbys(view).filter_map(|member| {
         let postgres = postgres_of(view, member).filter(|it| it.alive && it.in_recovery == Some(true))?;
         Some((postgres.timeline, postgres.received.max(postgres.replayed), member))

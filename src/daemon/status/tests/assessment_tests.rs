@@ -1,5 +1,7 @@
 //! Assesses the view of the primary `n1`, whose standbys `n2` and `n3` stream.
 
+mod quorum_tests;
+
 use super::*;
 use crate::daemon::api::assessment::{BlockerKind, Level, WorkKind};
 use crate::daemon::assessment::notices::{NoticeSeen, NoticesSeen};

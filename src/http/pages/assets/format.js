@@ -36,6 +36,19 @@
  * @property {string[]} hints
  * @property {?{to: ?string, given_up: ?string}} switchover
  * @property {Member[]} members
+ * @property {Replication} [replication] The daemon of an earlier release does not send it.
+ */
+
+/**
+ * @typedef {Object} Replication The state of quorum commit.
+ * @property {string} mode
+ * @property {number} standbys
+ * @property {?number} copies
+ * @property {boolean} commits_wait
+ * @property {number} waiting_sessions
+ * @property {string[]} confirming
+ * @property {string[]} needed
+ * @property {Array<{member: string, bytes: number}>} wal_stores
  */
 
 /**
@@ -45,7 +58,7 @@
 /**
  * @typedef {Object} Assessment The judgement of `pgfo check`.
  * @property {string} level
- * @property {{successor: ?string, loss_bytes: ?number, blocker: ?{kind: string, what: string}}} failover
+ * @property {{successor: ?string, loss_bytes: ?number, lossless: boolean, blocker: ?{kind: string, what: string}}} failover
  * @property {Fault[]} problems
  * @property {Array<{kind: string, what: string, overdue: boolean}>} planned
  * @property {Fault[]} expected

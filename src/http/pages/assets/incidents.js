@@ -25,6 +25,7 @@ import { bytes, counted, duration, known, moment } from './format.js';
  * @property {?number} lost_bytes_min
  * @property {?number} lost_bytes_max
  * @property {?number} lost_transactions
+ * @property {string[]} [quorum_commit]
  */
 
 /**
@@ -76,6 +77,7 @@ function entry(incident) {
     h('dl', {}, figure('Write outage', outage(incident)), figure('Data loss', loss(incident))),
     h('a', { href, 'aria-label': `Report on incident ${number}` }, 'Report'),
     h('p', { class: 'cause' }, prose(cause || incident.headline)),
+    (incident.quorum_commit || []).map((sentence) => h('p', { class: 'cause' }, prose(`Quorum commit: ${sentence}`))),
     phases.length > 0 && h('details', {},
       h('summary', { 'aria-label': `Phases of incident ${number}` }, 'Phases'),
       h('ol', { class: 'phases' }, phases.map((phase) => h('li', {},

@@ -30,6 +30,10 @@ export function verdict({ status, assessment }) {
     const standbys = streaming === 0 ? 'it has no standby' : `${counted(streaming, 'standby')} ${streaming === 1 ? 'is' : 'are'} streaming`;
     return { tone: 'good', title: 'Healthy', detail: `${primary}, and ${standbys}.` };
   }
+  // A standby that has missed one probe is a fault of the status, and no problem yet.
+  if (problems.length === 0 && assessment.level === 'ok') {
+    return { tone: 'hint', title: 'Checking', detail: `${primary}, and a standby has missed a probe.` };
+  }
   const count = Math.max(1, problems.length);
   const isOnlyBlocked = status.health === 'healthy' && problems.some((problem) => problem.kind === 'failover-impossible');
   return {
@@ -87,6 +91,7 @@ const BLOCKERS = new Map([
   ['no-quorum', ['Not possible', 'too few voters would remain']],
   ['lag-max', ['Not possible', 'the standbys lag too far']],
   ['no-standby', ['Not possible', 'no standby can take over']],
+  ['member-needed', ['Not possible', 'a standby may lack commits']],
 ]);
 
 /**
@@ -94,13 +99,31 @@ const BLOCKERS = new Map([
  * @returns {Tree} The tile that says whether the cluster could fail over now, to whom, and with what loss.
  */
 function readiness({ assessment }) {
-  const { successor, loss_bytes: loss, blocker } = assessment.failover;
+  const { successor, loss_bytes: loss, lossless, blocker } = assessment.failover;
   if (!successor) {
     const [value, detail] = BLOCKERS.get(blocker && blocker.kind) || ['Not known', blocker ? blocker.what : ''];
     return fact('Failover', value, detail, { tone: 'warn' });
   }
+  if (lossless) return fact('Failover', 'Possible', `to ${successor}, losing no acknowledged commit`);
   const losing = known(loss) ? `losing ${loss === 0 ? 'no WAL' : bytes(loss)}` : 'with an unknown loss';
   return fact('Failover', 'Possible', `to ${successor}, ${losing}`);
+}
+
+/**
+ * @param {State} state A state with a status.
+ * @returns {Tree} The tile with the copies of a commit, or nothing with asynchronous replication.
+ */
+function commits({ status: { replication, primary } }) {
+  if (!replication || replication.mode !== 'quorum') return null;
+  const { copies, standbys, confirming, needed } = replication;
+  if (needed.length > 0) return fact('Commits', 'Member needed', `some may be only on ${needed.join(', ')}`, { tone: 'bad' });
+  if (replication.commits_wait) {
+    return fact('Commits', 'Waiting', `${counted(replication.waiting_sessions, 'session')}, too few standbys confirm`, { tone: 'bad' });
+  }
+  if (primary === null || !known(copies)) return fact('Commits', 'None', 'no primary acknowledges them', { tone: 'warn' });
+  const value = copies === 1 ? '1 copy' : `${copies} copies`;
+  if (copies <= standbys) return fact('Commits', value, `${standbys + 1} are configured`, { tone: 'warn' });
+  return fact('Commits', value, `confirmed by ${confirming.join(', ')}`);
 }
 
 /**
@@ -116,6 +139,7 @@ export function facts(state) {
       : fact('Primary', status.primary, `elected in term ${status.term}`),
     lease(state),
     readiness(state),
+    commits(state),
     fact('Voters', `${reachable} of ${status.voters}`, `reachable, ${status.quorum} needed`, { tone: reachable < status.voters ? 'warn' : null }));
 }
 

@@ -35,9 +35,13 @@ function lag(member) {
 /**
  * @param {Member} member A member.
  * @param {string} remark What the diagram's lines do not show.
+ * @param {import('./format.js').Replication} [replication] The state of quorum commit.
  * @returns {Tree} Its box.
  */
-function box(member, remark) {
+function box(member, remark, replication) {
+  const store = replication && replication.wal_stores.find((it) => it.member === member.name);
+  const holds = store ? `keeps ${bytes(store.bytes)} of WAL` : 'holds no data';
+  const confirms = replication && replication.confirming.includes(member.name);
   const { tone, words } = condition(member);
   const lsn = member.replay_lsn || member.receive_lsn;
   const position = [known(member.timeline) && `timeline ${member.timeline}`, lsn].filter(Boolean).join(' · ');
@@ -48,7 +52,8 @@ function box(member, remark) {
     position && h('p', { key: 'position', class: 'note' }, position),
     remark && h('p', { key: 'remark', class: 'note' }, remark),
     isBarred && h('p', { key: 'barred', class: 'note' }, `cannot take over: ${member.unelectable_because}`),
-    member.role === 'witness' && h('p', { key: 'witness', class: 'note' }, 'votes, and holds no data'),
+    member.role === 'witness' && h('p', { key: 'witness', class: 'note' }, `votes, and ${holds}`),
+    confirms && h('p', { key: 'confirms', class: 'note' }, 'confirms commits'),
     !member.votes && h('p', { key: 'votes', class: 'note' }, 'has no vote'));
 }
 
@@ -65,7 +70,8 @@ export function topology({ status, upstreams }) {
     const remark = member.name === status.announced && status.primary === null ? 'the last elected primary' : '';
     return h('li', { key: member.name },
       upstream && h('p', { class: 'edge' }, h('span', { class: 'unseen' }, `${member.name} streams from ${upstream.name}, `), lag(member)),
-      h('div', { class: 'branch' }, box(member, remark), below.length > 0 && h('ul', {}, below.map((other) => branch(other, member)))));
+      h('div', { class: 'branch' }, box(member, remark, status.replication),
+        below.length > 0 && h('ul', {}, below.map((other) => branch(other, member)))));
   };
   const names = new Set(status.members.map((member) => member.name));
   const feeds = (member) => Array.from(sources.values()).includes(member.name) && !names.has(sources.get(member.name));
@@ -86,5 +92,5 @@ export function topology({ status, upstreams }) {
       h('figcaption', { id: 'topology-text', class: 'unseen' }, sentences.join(' ')),
       trees.length > 0 && h('ul', { key: 'trees', class: 'trees', 'aria-label': 'Replication' }, trees),
       apart.length > 0 && h('ul', { key: 'apart', class: 'apart', 'aria-label': 'Other members' },
-        apart.map((member) => h('li', { key: member.name }, box(member, source(member)))))));
+        apart.map((member) => h('li', { key: member.name }, box(member, source(member), status.replication))))));
 }
