@@ -151,6 +151,7 @@ ruled! {
     EarlierCommitsNotAwaited, "Q4", "The primary records a stronger state before the standbys have the earlier commits.";
     GoneBackCounts, "Q5", "The position of data that may have gone back proves a candidate complete.";
     PauseKeepsSyncState, "Q6", "A pause begins while the synchronous state still relies on the standbys.";
+    ReopensInPlace, "Q8", "A primary that has crashed accepts connections again without an election.";
 }
 
 /// Whether this build includes the planted bugs.

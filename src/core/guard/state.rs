@@ -67,6 +67,11 @@ pub struct Machine {
 }
 
 impl Machine {
+    /// Changes how long before each deadline the machine fences.
+    pub const fn set_reserve(&mut self, reserve: Nanos) {
+        self.reserve = reserve;
+    }
+
     /// Returns an idle machine that fences `reserve` before each deadline.
     pub const fn new(reserve: Nanos) -> Self {
         Self {

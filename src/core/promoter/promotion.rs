@@ -69,8 +69,13 @@ impl Promoter {
             out.push(decided(Decision::AdoptionRefused { why }));
             return Err(RequestRefusal::Adoption(why));
         }
-        if self.candidate.phase != Phase::Idle || self.view.leadership.tenure.is_some() || self.orders.fencing
-        {
+        // Q3: the attempts to prove this member complete may go on forever, so the operator's override ends them.
+        let is_busy = match self.candidate.phase {
+            Phase::Idle => false,
+            Phase::AwaitingVotes { .. } | Phase::Promoting { .. } => true,
+            _ => !self.candidate.tries.accepts_data_loss,
+        };
+        if is_busy || self.view.leadership.tenure.is_some() || self.orders.fencing {
             return Err(RequestRefusal::Busy);
         }
         // The operator's choice decides when the rules can elect no member, for example because the only member with the

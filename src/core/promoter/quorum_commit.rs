@@ -21,7 +21,10 @@ impl Promoter {
         let is_due = matches!(event, Event::Observed(Observation::HeartbeatDue { .. }));
         let is_relevant = match event {
             Event::Observed(Observation::ProbeCompleted { target, .. }) => *target == view.me(),
-            Event::Observed(Observation::QuorumCommit(SyncObservation::Checked { .. }))
+            // An order that has failed is not repeated at once.
+            Event::Observed(Observation::QuorumCommit(SyncObservation::Checked {
+                outcome: Ok(_), ..
+            }))
             | Event::Decided(
                 Decision::ElectionWon { .. }
                 | Decision::PrimaryAnnounced(_)
@@ -36,7 +39,7 @@ impl Promoter {
         }
         let step = match view.leadership.tenure {
             _ if view.settings.keeps_wal() => self.step_of_wal_store(),
-            _ if !view.settings.has_postgres() || view.answer().is_none() => None,
+            _ if view.answer().is_none() => None,
             Some(term) if term > view.announced_term() => self.step_of_winner(term, is_due),
             Some(term) if term == view.announced_term() => self.step_of_primary(term, is_due),
             Some(_) => None,
@@ -119,7 +122,8 @@ impl Promoter {
 
     fn step_of_primary(&self, term: Term, is_due: bool) -> Option<SyncDecision> {
         let view = &self.view;
-        if !view.is_writable() || self.starting.returns() || view.adoption.changed.is_some() {
+        let is_deposed = view.quorum_commit.version().term > term || !view.settings.has_postgres();
+        if !view.is_writable() || is_deposed || self.starting.returns() || view.adoption.changed.is_some() {
             return None;
         }
         let policy = self.next_policy();
@@ -131,7 +135,7 @@ impl Promoter {
             return Some(self.propose(term, self.first_state(term, policy)));
         };
         if !policy.is_quorum() {
-            return self.step_of_asynchronous(state, is_due);
+            return self.step_of_asynchronous(term, state, is_due);
         }
         let with_rule = |rule: SyncRule| {
             let reached = state.reached.max(rule.count()).min(policy.standbys);
@@ -183,10 +187,11 @@ impl Promoter {
     }
 
     /// The setting is returned to the operator only once no election can rely on an earlier state.
-    fn step_of_asynchronous(&self, state: &Arc<SyncState>, is_due: bool) -> Option<SyncDecision> {
-        let is_recorded =
-            self.view.sync_state_is_in_force() || state.version.term != self.view.announced_term();
-        match is_recorded {
+    fn step_of_asynchronous(&self, term: Term, state: &Arc<SyncState>, is_due: bool) -> Option<SyncDecision> {
+        if state.version.term != term {
+            return Some(self.propose(term, (**state).clone()));
+        }
+        match self.view.sync_state_is_in_force() {
             true => self.change_setting(SyncRule::Unmanaged, is_due),
             false => self.repeat_proposal(state, is_due),
         }
@@ -230,7 +235,8 @@ impl Promoter {
         if view.is_writable() || !self.was_managed() {
             return None;
         }
-        match view.sync_state() {
+        // A removed member gets the operator's setting back, or it would acknowledge nothing after a promotion by hand.
+        match view.sync_state().filter(|_| !view.has_left(view.me())) {
             Some(_) => self.change_setting(SyncRule::Blocked, is_due).or_else(|| self.check_setting(is_due)),
             None => self.change_setting(SyncRule::Unmanaged, is_due),
         }
@@ -239,7 +245,7 @@ impl Promoter {
     /// Q9, E2: the WAL store receives from the newest winner, unless this member has frozen for a later term.
     fn step_of_wal_store(&self) -> Option<SyncDecision> {
         let (view, own) = (&self.view, &self.view.quorum_commit);
-        if view.sync_state().is_none() {
+        if view.sync_state().is_none() || view.has_left(view.me()) {
             let is_used =
                 own.receives_from.is_some() || own.store.as_ref().is_some_and(|store| store.range.is_some());
             return (is_used && self.was_managed()).then_some(SyncDecision::DiscardOrdered);

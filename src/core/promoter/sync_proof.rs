@@ -45,6 +45,7 @@ impl Promoter {
     }
 
     /// Returns whether a member has more WAL that this one can fetch. A WAL store also serves the newest winner's timeline (Q9).
+    /// Each member is tried once, and then the candidate gives up until its next attempt.
     fn can_fetch(
         &self,
         member: MemberId,
@@ -64,6 +65,6 @@ impl Promoter {
                 runs && position.lineage == own.lineage
             }
         };
-        continues && position > own
+        continues && position > own && !view.quorum_commit.evidence.fetched_from.contains(&member)
     }
 }

@@ -17,6 +17,8 @@ pub struct Evidence {
     pub term: Term,
     /// The responses to that candidacy.
     pub reported: Vec<(MemberId, Option<Position>)>,
+    /// The members from which this member has tried to fetch WAL since it last gave up.
+    pub fetched_from: Vec<MemberId>,
     /// The last term in which this member proved that it has every acknowledged commit, and its position then.
     pub proven: Option<(Term, Position)>,
     /// A position that the local data is known to have had on disk.
@@ -74,7 +76,9 @@ impl MemberView {
 
     /// Returns whether this member has every acknowledged commit because it recorded the newest state.
     pub fn has_all_commits_as_primary(&self) -> bool {
-        self.sync_state().is_some_and(|state| state.primary == self.me()) && !self.may_have_gone_back()
+        let known = self.quorum_commit.evidence.high_water.map(|position| position.lsn);
+        let is_intact = !self.may_have_gone_back() && self.answer().and_then(Answer::lsn) >= known;
+        is_intact && self.sync_state().is_some_and(|state| state.primary == self.me())
     }
 
     /// Returns the position that a member reported for this member's candidacy in `term`.
@@ -120,6 +124,14 @@ impl MemberView {
                 (evidence.term, evidence.reported) = (*term, Vec::new())
             }
             Decision::FreezePromised { .. } => evidence.wal_end = None,
+            Decision::CatchUpOrdered { from, .. } if !evidence.fetched_from.contains(from) => {
+                evidence.fetched_from.push(*from);
+            }
+            Decision::ElectionAbandoned { .. }
+            | Decision::ElectionWon { .. }
+            | Decision::AnnouncementAdopted(_) => {
+                evidence.fetched_from.clear();
+            }
             Decision::QuorumCommit(SyncDecision::Proven(proof)) => {
                 evidence.proven = Some((proof.term, proof.own))
             }

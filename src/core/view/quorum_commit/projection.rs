@@ -21,6 +21,7 @@ impl MemberView {
         let evidence = &own.evidence;
         s.put("sync_evidence", (evidence.term, &evidence.reported, evidence.proven, evidence.wal_end));
         s.put("sync_evidence", (evidence.high_water, evidence.gone_back.map(|gone| gone.until)));
+        s.put("sync_evidence", &evidence.fetched_from);
         s.put("sync_store", (&own.store, own.receives_from));
         for heartbeat in self.peers.iter().filter_map(|peer| peer.heartbeat.as_ref()) {
             let sync = &heartbeat.extensions.sync;

@@ -193,7 +193,14 @@ impl MemberView {
         self.heartbeat(member).is_some_and(|heartbeat| {
             let is_standby = heartbeat.postgres.is_some_and(|p| p.alive && p.in_recovery == Some(true));
             self.settings.is_witness(member) || is_standby && divergence_of(self, member).is_none()
-        })
+        }) && !self.declines_sync(member)
+    }
+
+    /// Returns whether a member's last heartbeat showed that it is not configured to confirm commits.
+    fn declines_sync(&self, member: MemberId) -> bool {
+        let last = self.peer(member).and_then(|peer| peer.heartbeat.as_ref());
+        let obstacle = last.and_then(|heartbeat| heartbeat.extensions.sync.obstacle);
+        matches!(obstacle, Some(SyncObstacle::OptedOut | SyncObstacle::FsyncOff | SyncObstacle::Delayed))
     }
 
     /// Q7: returns the number of confirmations that the policy does not allow to go below.
@@ -230,7 +237,11 @@ impl MemberView {
         let mut standbys = self.confirming_standbys(state);
         let count_min = self.sync_count_min(state);
         // A name that is added makes an election need one more position, so the present names are preferred.
-        for spare in [self.named_standbys(state), self.settings.others().collect()] {
+        // A member that declines is the last resort, because commits would otherwise have fewer copies than the policy allows.
+        let (named, all) = (self.named_standbys(state), self.settings.others().collect::<Vec<_>>());
+        let willing =
+            |members: &[MemberId]| members.iter().copied().filter(|m| !self.declines_sync(*m)).collect();
+        for spare in [willing(&named), willing(&all), all] {
             if standbys.len() < usize::from(count_min) {
                 let missing: Vec<MemberId> = spare
                     .into_iter()
