@@ -113,7 +113,7 @@ impl World {
     }
 
     /// Returns the last position that the history of `tip` shares with data that ends at `end` on `branch`.
-    fn fork_between(&self, branch: BranchId, end: Lsn, tip: BranchId) -> Lsn {
+    pub(super) fn fork_between(&self, branch: BranchId, end: Lsn, tip: BranchId) -> Lsn {
         match (self.histories.shared(branch, tip), self.histories.get(branch).parent) {
             (Some(until), _) => until.min(end),
             (None, Some((parent, at))) => self.fork_between(parent, at, tip),

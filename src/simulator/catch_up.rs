@@ -1,8 +1,9 @@
-//! Simulates a standby that streams missing WAL from another standby and is then frozen again (E7). This module makes no
+//! Simulates a standby that streams missing WAL from another standby or a WAL store, and is then frozen again (E7). This module makes no
 //! decisions.
 
 use super::dispatcher::POLL;
 use super::operation_slot::Turn;
+use super::postgres::Process;
 use super::queue::Happening;
 use super::time::SimNanos;
 use super::world::World;
@@ -15,7 +16,9 @@ const CATCH_UP_MAX: Nanos = Nanos::from_millis(10_000);
 impl World {
     pub(super) fn catch_up(&mut self, id: MemberId, term: Term, from: MemberId, until: Lsn) {
         let turn = self.begin_turn(id, None);
-        self.point_at(id, from);
+        if self.node(from).store.is_none() {
+            self.point_at(id, from);
+        }
         let started = self.now();
         self.for_daemon(id, POLL, Happening::CatchUpPoll { turn, term, from, until, started });
     }
@@ -30,8 +33,12 @@ impl World {
         let (term, from, until) = of;
         let late = self.now().since(started) > CATCH_UP_MAX;
         let timeline = |w: &Self, b| w.histories.get(b).timeline;
+        let is_store = self.node(from).store.is_some();
+        if is_store {
+            self.fetch_from_store(id, from);
+        }
         let Some(p) = &self.node(id).postgres else { return };
-        if p.upstream != Some(from) || p.held {
+        if !is_store && (p.upstream != Some(from) || p.held) {
             return;
         }
         let outcome = if p.lsn >= until {
@@ -48,5 +55,19 @@ impl World {
         }
         let observed = Observation::CatchUpCompleted { term, outcome };
         self.observe(id, Actor::PostgresController, observed);
+    }
+
+    /// Q9: a running standby replays the WAL that its daemon fetches from the witness's daemon.
+    fn fetch_from_store(&mut self, id: MemberId, from: MemberId) {
+        let (now, witness) = (self.now(), self.node(from));
+        let answers = witness.daemon.is_some() && now >= witness.daemon_frozen_until();
+        let place = self.fetchable(id, from).filter(|_| answers && self.network.both_ways(id, from));
+        self.at_postgres(id, |p| {
+            let replays =
+                p.process == Process::Up && p.in_recovery && now >= p.frozen.until.max(p.full_until);
+            if let Some((branch, lsn)) = place.filter(|_| replays) {
+                (p.branch, p.lsn, p.torn) = (branch, lsn, 0);
+            }
+        });
     }
 }

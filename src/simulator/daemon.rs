@@ -19,7 +19,8 @@ use super::world::World;
 use crate::core::{BootNanos, CORE_REVISION, Effect, Nanos, Urgency, Watch, effects, is_sweep, urgency};
 use crate::events::{
     Actor, Decision, Event as LogEvent, Fencing, GuardReport, Incarnation, ListedRoster, LogFound, MemberId,
-    Message, Observation, ProbeReport, ProcessIdentity, ProcessStart, Record,
+    Message, Observation, ProbeReport, ProcessIdentity, ProcessStart, Record, SyncDecision, SyncMessage,
+    SyncObservation, SyncOrder,
 };
 use pgfo_replay::{Batch, Seq, WallNanos, step};
 use std::collections::VecDeque;
@@ -47,6 +48,7 @@ fn binds(effect: &Effect) -> bool {
                 | Message::MembersAgreed { .. }
                 | Message::ConfirmedDown { .. }
                 | Message::LeaseReleased { .. }
+                | Message::QuorumCommit(SyncMessage::Proposed { .. } | SyncMessage::Accepted(_))
         ),
         Effect::Freeze { .. }
         | Effect::Promote { .. }
@@ -193,6 +195,12 @@ impl World {
             let is_routine = match o {
                 Observation::ProbeCompleted { report, .. } => matches!(report, ProbeReport::Answered(_)),
                 Observation::GuardReported(report) => matches!(report, GuardReport::Armed { .. }),
+                Observation::QuorumCommit(SyncObservation::Checked { outcome, .. }) => {
+                    outcome.as_ref().is_ok_and(|report| !report.verified)
+                }
+                Observation::QuorumCommit(SyncObservation::WalStoreChanged(store)) => {
+                    store.stopped_for.is_none() && store.failure.is_none()
+                }
                 _ => is_usual(record),
             };
             if self.story.is_some() && !is_routine {
@@ -213,6 +221,7 @@ impl World {
                 | Decision::RenewalRequested(_)
                 | Decision::LeaseGranted { first: false, .. }
                 | Decision::LeaseExtended { .. }
+                | Decision::QuorumCommit(SyncDecision::Ordered(SyncOrder { change: None, .. }))
         ) {
             return;
         }
@@ -370,6 +379,7 @@ impl World {
         node.log.records.truncate(end);
         node.log.flushed = node.log.records.len();
         node.promoting = None;
+        node.store.iter_mut().for_each(super::wal_store::WalStore::end_process);
         if node.settings.fencing == Fencing::Daemon {
             // L10: with this fencing mode, the guard ends together with the daemon.
             node.guard.restart(daemon.run);
@@ -439,6 +449,7 @@ impl World {
             reported_sight: None,
             budgets: Default::default(),
             turns,
+            sync_orders: VecDeque::new(),
         });
         let start = ProcessStart {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -480,6 +491,7 @@ impl World {
             let why = "no space left on device".to_owned();
             self.observe(id, Actor::Daemon, Observation::LogStalled { why });
         }
+        self.tend_wal_store(id);
         let late = self.draws.draw(Domain::Start, &[u64::from(id.0), run]).below(50_000_000);
         self.for_daemon(id, Nanos(late), Happening::Heartbeat);
         for peer in self.scenario.ids().filter(|p| *p != id) {
@@ -565,7 +577,8 @@ impl World {
             Effect::Restart { .. } => self.restart_cleanly(id),
             Effect::Rejoin(request) => self.rejoin(id, request.run),
             Effect::RunRejoinJob(job) => self.run_rejoin_job(id, job),
-            Effect::Synchronize(_) | Effect::WalStore(_) => {}
+            Effect::Synchronize(ref order) => self.synchronize(id, order.clone()),
+            Effect::WalStore(order) => self.order_wal_store(id, order),
             Effect::Repoint { upstream } => self.repoint(id, upstream),
             Effect::AnswerRejoin { run, verdict } => self.obey_verdict(id, run, verdict),
             Effect::SwitchOver { until } => self.switch_over(id, until),

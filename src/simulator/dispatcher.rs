@@ -86,6 +86,9 @@ impl World {
                 self.repoint_poll(id, turn, upstream, started)
             }
             Happening::RejoinPoll { term, run, started } => self.rejoin_poll(id, term, run, started),
+            Happening::SyncPoll { started, session } => self.sync_poll(id, started, session),
+            Happening::StoreTended => self.tend_wal_store(id),
+            Happening::StoreReceives(stream) => self.store_receives(id, stream),
             // A daemon that never saw the postmaster does not report its exit either.
             Happening::PostmasterGone if self.node(id).sight != Sight::Whole => {}
             Happening::PostmasterGone => {
@@ -109,6 +112,7 @@ impl World {
         let due = LogEvent::Observed(Observation::HeartbeatDue { flushed });
         self.observe_event(id, Actor::Clock, due);
         self.flush_for_snapshot(id);
+        self.tend_wal_store(id);
         let node = self.node(id);
         let primary = node.daemon.as_ref().and_then(|d| d.watch.primary());
         let has_postgres = node.postgres.is_some();

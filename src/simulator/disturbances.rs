@@ -111,7 +111,9 @@ impl World {
             }
             Fault::Retime { member, timings } => {
                 self.crash_daemon(member);
-                self.node_mut(member).settings = self.scenario.settings_with(member, &timings);
+                let mut settings = self.scenario.settings_with(member, &timings);
+                settings.extensions.sync_policy = self.node(member).settings.extensions.sync_policy;
+                self.node_mut(member).settings = settings;
                 self.daemon_returns(member, self.now().plus(RESTART));
             }
             Fault::PowerCutLogsLost { .. } => {
@@ -122,7 +124,7 @@ impl World {
                 self.every_log_lost = true;
                 self.fact(Fact::EveryLogLost);
             }
-            _ => {}
+            other => self.begin_sync_fault(until, &other),
         }
     }
 

@@ -1,8 +1,19 @@
 //! The input of the invariants: events in the simulated world, seen from outside the members.
 
 use super::fault::TimedFault;
-use crate::core::Forbidden;
+use super::postgres::BranchId;
+use crate::core::{Forbidden, Nanos};
 use crate::events::{Deadline, Decision, Lsn, MemberId, Message, ProbeReport, Term, Verdict};
+
+/// A commit on a primary, together with all earlier commits of its history.
+#[derive(Clone, Copy, Debug)]
+pub struct Commit {
+    pub member: MemberId,
+    pub branch: BranchId,
+    pub lsn: Lsn,
+    /// Whether the operator had emptied `synchronous_standby_names`.
+    pub by_hand: bool,
+}
 
 /// An event in the simulated world.
 #[derive(Clone, Debug)]
@@ -63,7 +74,7 @@ pub enum Fact {
     /// An automatic rejoin discarded the end of this branch.
     DiscardedAutomatically {
         member: MemberId,
-        branch: super::postgres::BranchId,
+        branch: BranchId,
         bytes: u64,
     },
     /// A durable effect was performed before its record was flushed.
@@ -87,6 +98,20 @@ pub enum Fact {
     SnapshotRestored {
         member: MemberId,
     },
+    /// A primary acknowledged commits. The oldest of them had waited for `waited`.
+    Acknowledged {
+        commit: Commit,
+        confirmations: u8,
+        waited: Nanos,
+    },
+    /// A primary began to accept connections, so clients can read all of its commits.
+    Shown(Commit),
+    /// A standby's data was replaced with a backup. That is noticeable if its log has recorded a later position.
+    BackupRestored {
+        branch: BranchId,
+        lsn: Lsn,
+        is_noticeable: bool,
+    },
     FaultBegan(TimedFault),
     Healed,
     /// All faults ended long enough ago that the cluster must have recovered. This fact is reported every second.
@@ -102,6 +127,7 @@ pub enum Hearing {
     /// A member requested a renewal.
     Renewal,
     Grant,
+    Commit,
     Settled,
     Ended,
     Rest,
@@ -109,7 +135,8 @@ pub enum Hearing {
 
 impl Hearing {
     /// All kinds.
-    pub const ALL: &'static [Self] = &[Self::Renewal, Self::Grant, Self::Settled, Self::Ended, Self::Rest];
+    pub const ALL: &'static [Self] =
+        &[Self::Renewal, Self::Grant, Self::Commit, Self::Settled, Self::Ended, Self::Rest];
 }
 
 impl Fact {
@@ -117,6 +144,7 @@ impl Fact {
         match self {
             Self::Sent { message: Message::RenewalRequested(_), .. } => Hearing::Renewal,
             Self::Sent { message: Message::LeaseGranted(_), .. } => Hearing::Grant,
+            Self::Acknowledged { .. } | Self::Shown(_) => Hearing::Commit,
             Self::Settled => Hearing::Settled,
             Self::Ended => Hearing::Ended,
             _ => Hearing::Rest,

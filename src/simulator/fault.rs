@@ -306,6 +306,22 @@ faults! {
     OthersAreGone { member: MemberId } = OfPostgres FeltByOthers,
     /// The operator runs `pgfo adopt --replace-history` on the member.
     ReplaceHistory { member: MemberId } = OfPostgres FeltByOthers,
+    /// The operator runs `pgfo replication`, which reaches the members whose daemons run. 0 standbys means asynchronous.
+    SetReplication { standbys: u8, strict: bool } = Harmless,
+    /// The operator runs `pgfo adopt --accept-data-loss`.
+    AdoptWithLoss { at: MemberId, member: MemberId } = FeltByOthers,
+    /// The operator takes a member out of the synchronous standbys, as the commands for planned work do.
+    ExcludeFromSync { at: MemberId, member: MemberId, for_ms: u64 } = Harmless,
+    /// The checkpointer is suspended, so a change of `synchronous_standby_names` neither begins nor ends the waiting of commits.
+    StopCheckpointer { member: MemberId, for_ms: u64 } = OfPostgres Harmless,
+    /// The operator empties `synchronous_standby_names` on the primary.
+    EmptySyncSetting = Harmless,
+    /// The operator replaces a standby's data with a backup that ends `bytes` earlier.
+    RestoreBackup { member: MemberId, bytes: u64 } = OfPostgres,
+    /// The daemon of a witness dies, and its WAL store is lost.
+    LoseWalStore { member: MemberId },
+    /// The disk of a witness's WAL store is full.
+    WalStoreFull { member: MemberId, for_ms: u64 } = Harmless,
 }
 
 /// A fault and its start time.

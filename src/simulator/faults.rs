@@ -459,7 +459,7 @@ impl World {
     /// Returns whether another standby would corrupt its data by following `named` (E3). After every log was lost, no member
     /// knows which history a timeline number belongs to. The operator therefore compares the history files of the other members
     /// with those of `named`, and does not name that member if this function returns true.
-    fn would_spoil(&self, named: MemberId) -> bool {
+    pub(super) fn would_spoil(&self, named: MemberId) -> bool {
         let Some(source) = self.node(named).postgres.as_ref().filter(|_| self.every_log_lost) else {
             return false;
         };
@@ -538,6 +538,7 @@ impl World {
             p.orphans_until = SimNanos(0);
             (p.branch, p.lsn) = (branch, lsn);
         }
+        self.copy_setting(id, source);
         self.queue_start(id, self.now().plus(Nanos::from_millis(500)));
         self.daemon_returns(id, self.now().plus(Nanos::from_millis(1_000)));
     }

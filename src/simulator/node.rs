@@ -12,9 +12,11 @@ use super::shared_view::Team;
 use super::subscribers::Subscribers;
 use super::time::{HostClock, SimNanos};
 use super::visibility::Sight;
+use super::wal_store::WalStore;
 use crate::core::{Effect, MemberView, Nanos, RestartBudget, Watch};
 use crate::events::{
-    BootId, Deadline, Incarnation, LogFound, MemberId, MemberList, ProcessIdentity, Record, Settings, Term,
+    BootId, Deadline, Incarnation, LogFound, MemberId, MemberList, ProcessIdentity, Record, Settings,
+    SyncOrder, Term,
 };
 use pgfo_replay::{BootNanos, Seq, WallNanos};
 use std::collections::VecDeque;
@@ -56,6 +58,8 @@ pub struct Daemon {
     pub budgets: [RestartBudget; 4],
     /// The daemon's current operation on its PostgreSQL instance.
     pub turns: Turns,
+    /// The orders for `synchronous_standby_names`. The first one is in progress.
+    pub sync_orders: VecDeque<SyncOrder>,
 }
 
 /// The log of a member, as stored on its disk.
@@ -125,6 +129,8 @@ pub struct Node {
     pub guard: Guard,
     /// The PostgreSQL instance, or `None` for a witness.
     pub postgres: Option<Postgres>,
+    /// The WAL store of a witness that has one.
+    pub store: Option<WalStore>,
     /// How promotions fail, and the end of that fault.
     pub promotion_fault: Option<(PromotionFault, SimNanos)>,
     /// The member cannot query the PostgreSQL instances of other members until this time.

@@ -1,6 +1,7 @@
 //! Simulates a PostgreSQL instance: its data, which is a position in a tree of timeline histories, its processes and its WAL
 //! receiver. This module makes no failover decisions.
 
+use super::commits::Commits;
 use super::fault::Unserving;
 use super::frozen::Frozen;
 use super::queue::Run;
@@ -210,6 +211,7 @@ pub struct Postgres {
     pub of_other_system: bool,
     /// The divergence that an automatic rejoin has submitted to the core (R4).
     pub measured: Option<super::automatic_rejoin::Measured>,
+    pub commits: Commits,
 }
 
 /// The system identifier of every simulated cluster.
@@ -242,6 +244,7 @@ impl Postgres {
     pub fn end(&mut self, next: Run) {
         (self.process, self.run, self.receiver) = (Process::Down, next, None);
         (self.orphans_until, self.frozen) = (SimNanos(0), Frozen::default());
+        self.commits.waiting.clear();
     }
 
     /// Returns whether the instance has any processes.

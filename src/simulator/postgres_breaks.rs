@@ -6,8 +6,8 @@ use super::postgres::Process;
 use super::queue::{Event, Happening, Run};
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::Nanos;
-use crate::events::{MemberId, PromotionOutcome};
+use crate::core::{Nanos, Plant, planted};
+use crate::events::{MemberId, PromotionOutcome, SyncRule};
 
 impl World {
     /// Crashes a backend. The postmaster terminates all other processes, including the WAL receiver, and runs crash recovery.
@@ -26,6 +26,12 @@ impl World {
         else {
             return;
         };
+        // Q8: with quorum commit, a primary has `restart_after_crash = off`.
+        let is_managed = p.commits.setting != SyncRule::Unmanaged || p.commits.is_emptied;
+        if is_managed && !p.in_recovery && !planted(Plant::ReopensInPlace) {
+            let running = p.run;
+            return self.postgres_killed(id, running);
+        }
         let promoting = node.promoting.take();
         p.process = Process::Starting;
         p.run = run;

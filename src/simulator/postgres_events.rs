@@ -207,9 +207,11 @@ impl World {
         let leased = node.guard.armed().is_some_and(|(_, until)| until.0.saturating_sub(reserve) > boot.0);
         let (marked, fencing, powered) = (node.guard.marked, node.guard.fencing, node.powered);
         let daemon = node.view().filter(|_| now >= node.daemon_frozen_until());
+        // Q8: a restart shows the commits that no standby has confirmed.
+        let may_reopen = |view: &MemberView| view.sync_state().is_none() || planted(Plant::ReopensInPlace);
         let allowed = daemon.is_some_and(|view| {
             !marked && view.no_member_knows_a_primary()
-                || leased && view.lease_is_valid() && !view.is_copy()
+                || leased && view.lease_is_valid() && !view.is_copy() && may_reopen(view)
                 || view.pause_allows_start()
         });
         let awaits_peers =
@@ -254,6 +256,7 @@ impl World {
         let Some(p) = self.node_mut(id).postgres.as_mut().filter(|p| p.run == run) else { return };
         p.process = Process::Up;
         p.in_recovery = p.signal;
+        p.commits.waits = p.commits.names_standbys();
         if p.in_recovery {
             self.queue.after(replay, Event::PostgresReplayed(id, run));
             self.queue.after(Nanos(replay.0 + 20_000_000), Event::ReceiverStarts(id, run));
@@ -261,6 +264,7 @@ impl World {
             p.replayed = true;
             self.fact(Fact::WritabilityChanged);
         }
+        self.open_for_commits(id);
     }
 
     pub(super) fn postgres_promoted(&mut self, id: MemberId, run: Run) {
@@ -287,6 +291,7 @@ impl World {
         self.promotions += 1;
         self.fact(Fact::Promoted { member: id, at });
         self.fact(Fact::WritabilityChanged);
+        self.open_for_commits(id);
         self.transcribe_host(id, HostEvent::Promoted);
         self.log_line(|_| format!("m{} PROMOTED to timeline {timeline} at {at}", id.0));
         if let Some((term, daemon, turn)) = promoting {
@@ -309,9 +314,12 @@ impl World {
             && there.runs(now)
             && self.network.both_ways(id, source)
             && there.postgres.as_ref().is_some_and(|s| s.process == Process::Up && now >= s.frozen.until);
-        // A repointed standby may be ahead of its new upstream, which rejects it until it has caught up (M11).
+        // A standby may be ahead of a new (M11) or restored upstream, which rejects it until it has caught up.
         let lags = |s: &&super::postgres::Postgres| {
-            self.scenario.repoints && s.in_recovery && s.branch == p.branch && s.lsn < p.lsn
+            (self.scenario.repoints || self.tracks_commits)
+                && s.in_recovery
+                && s.branch == p.branch
+                && s.lsn < p.lsn
         };
         let Some(s) = there.postgres.as_ref().filter(|s| serves && p.replayed && !lags(s)) else {
             return self.queue.after(RECEIVER_RETRY, Event::ReceiverStarts(id, run));
@@ -331,6 +339,15 @@ impl World {
             self.fact(Fact::Spoilt { member: id, source });
         }
         self.stream(id);
+        self.confirm_flushed(id);
+    }
+
+    /// Reports a standby's flush position to its upstream. Only a primary acknowledges commits because of it.
+    fn confirm_flushed(&mut self, id: MemberId) {
+        let Some(p) = &self.node(id).postgres else { return };
+        if let Some(r) = p.receiver.filter(|r| !r.loops) {
+            self.confirm(id, r.source, r.run, p.lsn);
+        }
     }
 
     pub(super) fn receiver_lost(&mut self, id: MemberId, stream: Run) {
@@ -380,15 +397,25 @@ impl World {
                 r.on_its_way = None;
             }
         }
+        self.confirm_flushed(id);
         self.stream(id);
         self.stream_from(id);
     }
 
-    fn stream_from(&mut self, source: MemberId) {
+    pub(super) fn stream_from(&mut self, source: MemberId) {
         for id in self.scenario.ids() {
             let from = self.node(id).postgres.as_ref().and_then(|p| p.receiver).map(|r| r.source);
             if from == Some(source) {
                 self.stream(id);
+            }
+            if self
+                .node(id)
+                .store
+                .as_ref()
+                .and_then(|store| store.receiver)
+                .is_some_and(|r| r.source == source)
+            {
+                self.stream_to_store(id);
             }
         }
     }
@@ -398,6 +425,7 @@ impl World {
         for id in self.scenario.ids() {
             if self.node(id).writes(now) {
                 self.at_postgres(id, |p| p.lsn = Lsn(p.lsn.0.saturating_add(bytes.min(BULK_BYTES_MAX))));
+                self.commit(id);
                 self.stream_from(id);
             }
         }
@@ -422,6 +450,7 @@ impl World {
             if let Some(p) = self.node_mut(id).postgres.as_mut() {
                 p.lsn = Lsn(p.lsn.0 + bytes);
             }
+            self.commit(id);
             self.stream_from(id);
         }
         self.queue.after(Nanos::from_millis(self.scenario.write_every_ms), Event::Write);

@@ -1,5 +1,6 @@
 //! Defines the events of a simulated cluster, as its single queue stores them. This module performs no events.
 
+use super::commits::Sender;
 use super::operation_slot::Turn;
 use super::slab::Parcel;
 use super::time::SimNanos;
@@ -103,6 +104,15 @@ pub enum Happening {
         run: crate::events::rejoin::RunId,
         started: SimNanos,
     },
+    /// The daemon continues its order for `synchronous_standby_names` (Q4).
+    SyncPoll {
+        started: SimNanos,
+        session: Option<Run>,
+    },
+    /// The WAL store has carried out an order (Q9).
+    StoreTended,
+    /// WAL of this stream arrives at the WAL store.
+    StoreReceives(Run),
     /// The kernel reports the exit of the postmaster.
     PostmasterGone,
     /// The WAL receiver process has exited.
@@ -134,6 +144,7 @@ impl Happening {
             | Self::CatchUpPoll { .. } => 4,
             Self::PostmasterGone => SOURCE_POSTMASTER,
             Self::DaemonStops => 6,
+            Self::SyncPoll { .. } | Self::StoreTended | Self::StoreReceives(_) => 7,
             Self::Observed(actor, _) => 16 + u64::from(actor.number()),
             Self::Delivery { from: peer, .. }
             | Self::Connected { peer, .. }
@@ -174,6 +185,10 @@ pub enum Event {
     FreezeBites(MemberId, Run),
     /// WAL arrives at a standby.
     WalArrives(MemberId, Run),
+    /// A confirmation arrives at a primary.
+    Confirmed(MemberId, Run, Box<Sender>),
+    /// The checkpointer applies `synchronous_standby_names`.
+    CheckpointerReloads(MemberId, Run),
     StartPostgres(MemberId),
     /// The daemon's process is started.
     StartDaemon(MemberId),

@@ -71,6 +71,9 @@ impl World {
             (p.branch, p.lsn, p.torn) = (place.0, place.1, 0);
             (p.upstream, p.held, p.spoilt) = (Some(source), false, false);
         });
+        if !follows {
+            self.copy_setting(id, source);
+        }
         self.node_mut(id).rebuilt_at = Some(until);
         self.queue.at(until, super::queue::Event::StartPostgres(id));
     }

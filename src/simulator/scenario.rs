@@ -1,11 +1,12 @@
 //! Defines scenarios: a cluster, its configuration and its faults, as data. A scenario file is the JSON form of these types.
 
-use super::fault::TimedFault;
+use super::fault::{Fault, TimedFault};
 use super::time::SimNanos;
 use crate::core::{Nanos, Plant};
 use crate::events::loss::Limit;
 use crate::events::{
     Fencing, MemberId, MemberSettings, RejoinSettings, Settings, SettingsExtensions, StandbySettings,
+    SyncPolicy,
 };
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,29 @@ pub struct ScenarioMember {
     /// The member's location. `None` means `default`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub location: Option<String>,
+    /// The size limit of the witness's WAL store, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wal_store_bytes: Option<u64>,
+    /// Whether the member has the tag `nosync`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub nosync: bool,
+}
+
+/// The replication mode with which all members start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Replication {
+    /// `replication.standbys`, or 0 for asynchronous replication.
+    pub standbys: u8,
+    /// Whether `replication.policy` is `strict`.
+    pub strict: bool,
+}
+
+impl Replication {
+    #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde requires a reference")]
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl Default for ScenarioMember {
@@ -40,6 +64,8 @@ impl Default for ScenarioMember {
             lease_ms: None,
             upstream: None,
             location: None,
+            wal_store_bytes: None,
+            nosync: false,
         }
     }
 }
@@ -110,6 +136,8 @@ pub struct Scenario {
     /// The initial primary.
     pub primary: MemberId,
     pub timings: Timings,
+    #[serde(skip_serializing_if = "Replication::is_default")]
+    pub replication: Replication,
     /// `failover.locations`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub locations: Vec<String>,
@@ -176,6 +204,7 @@ impl Default for Scenario {
             members: vec![ScenarioMember::default(); 3],
             primary: MemberId(0),
             timings: Timings::default(),
+            replication: Replication::default(),
             locations: Vec::new(),
             delay_us_max: 1_000,
             postgres_restart_ms: Some(10_000),
@@ -240,9 +269,27 @@ impl Scenario {
             extensions: SettingsExtensions {
                 locations: self.member_locations(),
                 preferred_locations: self.locations.clone(),
+                sync_policy: SyncPolicy {
+                    standbys: self.replication.standbys,
+                    strict: self.replication.strict,
+                    edition: 0,
+                },
+                wal_store: self.wal_store_bytes(me).is_some(),
+                nosync: own.nosync,
                 ..SettingsExtensions::default()
             },
         }
+    }
+
+    /// Returns whether quorum commit is configured at some time.
+    pub fn uses_quorum_commit(&self) -> bool {
+        let switches = |timed: &TimedFault| matches!(timed.fault, Fault::SetReplication { .. });
+        self.replication.standbys > 0 || self.faults.iter().any(switches)
+    }
+
+    /// Returns the size limit of a member's WAL store, if it has one.
+    pub(super) fn wal_store_bytes(&self, member: MemberId) -> Option<u64> {
+        self.members.get(usize::from(member.0)).filter(|m| m.witness)?.wal_store_bytes
     }
 
     /// Returns the settings of automatic rejoins, if the scenario has any.

@@ -5,8 +5,9 @@ use super::dice::{Dice, Stage};
 use super::draw::Domain;
 use super::fault::{CrashPoint, Fault, PromotionFault, TimedFault};
 use super::rare_faults::more_faults;
-use super::scenario::{Scenario, ScenarioMember, Timings};
+use super::scenario::{Replication, Scenario, ScenarioMember, Timings};
 use super::swarm_copies::{clones, restored_snapshots};
+use super::swarm_quorum::with_quorum_commit;
 use super::swarm_rare::{
     cascade, changed_voters, guards_die, has_archive, knows_unit, more_timings, pauses, rejoins,
     serving_faults, stale_standbys, starts_again, strange_standbys, sweeps_at_once, switchovers,
@@ -67,11 +68,12 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
     faults.extend(clones(stage));
     faults.extend(restored_snapshots(stage, &faults));
     faults.sort_by_key(|f| f.at_ms);
-    Scenario {
+    let scenario = Scenario {
         name: format!("seed {seed}"),
         seed,
         primary,
         timings,
+        replication: Replication::default(),
         locations: Vec::new(),
         delay_us_max: s.pick(&[300, 1_000, 1_000, 5_000, 40_000]),
         postgres_restart_ms: Some(s.next().between(300, 20_000)),
@@ -92,7 +94,8 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
         repoints,
         clogged_probes_time_out: true,
         sweeps_at_once: sweeps_at_once(seed),
-    }
+    };
+    with_quorum_commit(scenario, stage)
 }
 
 fn members(s: &mut Dice) -> Vec<ScenarioMember> {

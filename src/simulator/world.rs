@@ -18,6 +18,7 @@ use super::slab::Parcels;
 use super::snapshots::Snapshot;
 use super::time::{HostClock, SimNanos};
 use super::transcript::TranscriptEntry;
+use super::wal_store::WalStore;
 use crate::core::{BootNanos, Effect, Nanos};
 use crate::events::{
     BootId, Deadline, Event as LogEvent, Fencing, Incarnation, LogFound, MemberId, ProbeReport, Record,
@@ -44,6 +45,8 @@ pub struct World {
     pub every_log_lost: bool,
     /// Whether a switchover may fail without an injected fault.
     pub has_mishaps: bool,
+    /// Whether commits are tracked, because the scenario uses quorum commit at some time.
+    pub tracks_commits: bool,
     /// Whether facts are reported. This is false for the repetition of a run that was already checked.
     pub(super) reports_facts: bool,
     /// The facts since the last check of the invariants.
@@ -101,6 +104,7 @@ impl World {
             histories: Histories::default(),
             every_log_lost: false,
             has_mishaps: true,
+            tracks_commits: scenario.uses_quorum_commit(),
             reports_facts: true,
             facts: Vec::new(),
             trace: TraceHash::default(),
@@ -159,6 +163,7 @@ impl World {
             },
             guard: Guard::new(start),
             postgres,
+            store: self.scenario.wal_store_bytes(id).map(WalStore::new),
             promotion_fault: None,
             names_fail_until: SimNanos(0),
             no_descriptors_until: SimNanos(0),
@@ -313,6 +318,8 @@ impl World {
             Event::ReceiverLost(id, run) => self.receiver_lost(id, run),
             Event::FreezeBites(id, run) => self.freeze_bites(id, run),
             Event::WalArrives(id, run) => self.wal_arrives(id, run),
+            Event::Confirmed(id, run, sender) => self.confirmed(id, run, sender),
+            Event::CheckpointerReloads(id, run) => self.checkpointer_reloads(id, run),
             Event::StartPostgres(id) => self.start_postgres(id),
             Event::StartDaemon(id) => self.start_daemon(id),
             Event::BootHost(id) => self.boot_host(id),
@@ -385,6 +392,8 @@ impl World {
             | Event::PostgresHalfPromoted(id, _)
             | Event::ReceiverStarts(id, _)
             | Event::WalArrives(id, _)
+            | Event::Confirmed(id, ..)
+            | Event::CheckpointerReloads(id, _)
             | Event::ReceiverLost(id, _)
             | Event::PostgresReady(id, _)
             | Event::PostgresStopped(id, _)

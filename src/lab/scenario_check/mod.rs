@@ -87,6 +87,10 @@ pub fn check(scenario: &Scenario) -> Result<Vec<ScenarioFinding>, Vec<ScenarioFi
 fn members(s: &Scenario, found: &mut Findings) {
     let data = s.members.iter().filter(|m| !m.witness).count();
     let voters = s.members.iter().filter(|m| m.votes).count();
+    for (i, _) in s.members.iter().enumerate().filter(|(_, m)| !m.witness && m.wal_store_bytes.is_some()) {
+        let remedy = "omit the key, or make the member a witness";
+        found.error(&format!("members[{i}].wal_store_bytes"), "only a witness has a WAL store", remedy);
+    }
     let electable = s.members.iter().filter(|m| !m.witness && m.automatic && m.priority > 0).count();
     if s.members.is_empty() {
         return found.error(

@@ -28,6 +28,7 @@ impl BetterAwaited {
             Fact::FaultBegan(timed) => {
                 if let Fault::Adopt { member, .. }
                 | Fault::AdoptVouched { member, .. }
+                | Fault::AdoptWithLoss { member, .. }
                 | Fault::ReplaceHistory { member } = &timed.fault
                 {
                     self.named.insert(*member);

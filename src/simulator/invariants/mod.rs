@@ -23,14 +23,19 @@ mod l1_promise_kept;
 mod l3_grants;
 mod l5_lineage;
 mod l8_release;
+mod ledger;
 mod m6_members;
 mod m7_restored;
 mod m8_pause_deadline;
 mod m9_removed;
 mod memory;
+mod needed;
 mod o1_survivor;
 mod o2_former_data;
 mod o3_changed_data;
+mod q3_acknowledged;
+mod q7_strict;
+mod q8_read;
 mod r1_rejoin;
 mod r2_one_rejoin;
 mod r4_discard;
@@ -50,6 +55,8 @@ mod v1_one_primary;
 mod v2_agreement;
 mod v3_standbys;
 mod v4_refused;
+mod v5_copies;
+mod v6_resumes;
 
 use super::fact::{Fact, Hearing};
 use super::fault::Fault;
@@ -86,6 +93,7 @@ impl Invariant {
 const REST: &[Hearing] = &[Hearing::Rest];
 const GRANTS: &[Hearing] = &[Hearing::Grant, Hearing::Rest];
 const ALL: &[Hearing] = &[Hearing::Renewal, Hearing::Grant, Hearing::Rest];
+const COMMITS: &[Hearing] = &[Hearing::Commit, Hearing::Settled, Hearing::Rest];
 const SETTLED: &[Hearing] = &[Hearing::Settled];
 const AT_END: &[Hearing] = &[Hearing::Ended];
 
@@ -96,6 +104,7 @@ fn is_named(world: &World) -> bool {
             f,
             Fault::Adopt { .. }
                 | Fault::AdoptVouched { .. }
+                | Fault::AdoptWithLoss { .. }
                 | Fault::SwitchOver { .. }
                 | Fault::OthersAreGone { .. }
                 | Fault::ReplaceHistory { .. }
@@ -144,7 +153,9 @@ pub(super) fn is_live(world: &World) -> bool {
     // The promoter decides whether to run for election, and a promoter that failed on a record knows less than the log.
     let views = || world.nodes.iter().filter_map(|n| Some(n.daemon.as_ref()?.roles.promoter_view()));
     let lineage = views().filter_map(|view| view.announced()).max_by_key(|a| a.term).map(|a| a.lineage);
-    let electable = views().any(|view| view.electable().is_ok() && view.data.lineage >= lineage);
+    let electable = views().any(|view| {
+        view.electable().is_ok() && view.data.lineage >= lineage && needed::can_be_proven(world, view)
+    });
     let someone = electable || !world.writers().is_empty();
     // The first winner registers the logs that count; without that, no member would ever be elected again. The roster is also
     // unknown if every log that contained it is lost.
@@ -190,6 +201,9 @@ pub(super) fn registry() -> Vec<Invariant> {
         e12_started::invariant(),
         e14_stale::invariant(),
         g4_successor::invariant(),
+        q3_acknowledged::invariant(),
+        q7_strict::invariant(),
+        q8_read::invariant(),
         r1_rejoin::invariant(),
         r2_one_rejoin::invariant(),
         r4_discard::invariant(),
@@ -208,6 +222,8 @@ pub(super) fn registry() -> Vec<Invariant> {
         v2_agreement::invariant(),
         v3_standbys::invariant(),
         v4_refused::invariant(),
+        v5_copies::invariant(),
+        v6_resumes::invariant(),
         l13_routing::invariant(),
         s11_audit::invariant(),
     ]

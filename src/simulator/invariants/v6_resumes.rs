@@ -1,0 +1,40 @@
+//! V6: under the available policy, commits resume within the lease when one standby is lost. Only the first fault of a run is
+//! checked, and only until the second one begins.
+
+use super::{Fact, Fault, Hearing, Invariant};
+use crate::core::Quorum;
+
+pub(super) fn invariant() -> Invariant {
+    let (mut faults, mut applies) = (0, false);
+    let says = "under the available policy, commits resume within the lease when one standby is lost";
+    Invariant::new("V6", &[Hearing::Commit, Hearing::Rest], says, move |world, fact| {
+        match fact {
+            Fact::FaultBegan(timed) => {
+                faults += 1;
+                let is_loss = matches!(
+                    timed.fault,
+                    Fault::KillHost { .. }
+                        | Fault::FreezeHost { .. }
+                        | Fault::KillPostgres { .. }
+                        | Fault::StopPostgres { .. }
+                        | Fault::FreezePostgres { .. }
+                        | Fault::LagStandby { .. }
+                        | Fault::WalStoreFull { .. }
+                );
+                let primary = world.node(world.scenario.primary);
+                applies = faults == 1
+                    && is_loss
+                    && timed.fault.member() != Some(primary.id)
+                    && Quorum::of(&primary.settings).voters > 2
+                    && !world.scenario.replication.strict;
+            }
+            Fact::Acknowledged { commit, waited, .. } if applies => {
+                if *waited > world.node(commit.member).settings.lease_duration {
+                    return Err(format!("a commit on m{} waited for {waited}", commit.member.0));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    })
+}

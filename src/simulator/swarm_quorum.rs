@@ -1,0 +1,76 @@
+//! Turns on quorum commit in a third of the seeds, and adds its faults. The draws have their own key, so all other seeds stay as
+//! they are.
+
+use super::dice::{Dice, Stage};
+use super::draw::Domain;
+use super::fault::{Fault, TimedFault};
+use super::scenario::{Replication, Scenario};
+
+/// Lower seeds stay asynchronous, because the documentation uses them as examples.
+const FIRST_SEED: u64 = 100;
+
+pub(super) fn with_quorum_commit(mut scenario: Scenario, stage: &Stage) -> Scenario {
+    let dice = &mut Dice::new(stage.seed ^ 0x0051_C0DE, Domain::Fault);
+    if !dice.one_in(3) || stage.seed < FIRST_SEED {
+        return scenario;
+    }
+    // The smaller limit is reached after a few seconds.
+    let store = dice.pick(&[None, Some(1 << 30), Some(1 << 30), Some(1 << 18)]);
+    for member in scenario.members.iter_mut().filter(|member| member.witness) {
+        member.wal_store_bytes = store;
+    }
+    if dice.one_in(10) {
+        scenario.members[usize::from(dice.pick(&stage.all).0)].nosync = true;
+    }
+    let Replication { standbys, strict } = policy(dice);
+    if dice.one_in(8) {
+        let fault = Fault::SetReplication { standbys, strict };
+        scenario.faults.push(TimedFault { at_ms: stage.at_ms(dice), fault });
+    } else {
+        scenario.replication = Replication { standbys, strict };
+    }
+    for _ in 0..dice.next().below(2 + stage.for_ms / 30_000) {
+        let at_ms = stage.at_ms(dice);
+        let fault = fault(dice, stage);
+        // Each change of the synchronous standbys takes a few heartbeats at most, and the primary may be lost at any step.
+        let changes_ms = at_ms + dice.pick(&[0, fault.length_ms()]);
+        scenario.faults.push(TimedFault { at_ms, fault });
+        if dice.one_in(2) {
+            let at_ms = changes_ms + dice.next().below(3 * scenario.timings.heartbeat_ms);
+            let fault = failure(dice, stage);
+            scenario.faults.extend((at_ms < scenario.heal_at_ms).then_some(TimedFault { at_ms, fault }));
+        }
+    }
+    scenario.faults.sort_by_key(|timed| timed.at_ms);
+    scenario
+}
+
+fn policy(dice: &mut Dice) -> Replication {
+    Replication { standbys: dice.pick(&[1, 1, 2]), strict: dice.one_in(3) }
+}
+
+fn fault(dice: &mut Dice, stage: &Stage) -> Fault {
+    let (at, member, for_ms) = (dice.pick(&stage.all), dice.pick(&stage.data), dice.length_ms());
+    match dice.next().below(11) {
+        0 => Fault::SetReplication { standbys: dice.pick(&[0, 1, 1, 2]), strict: dice.one_in(3) },
+        1 => Fault::AdoptWithLoss { at, member },
+        2 => Fault::ExcludeFromSync { at, member, for_ms },
+        3 => Fault::StopCheckpointer { member, for_ms },
+        4 => Fault::EmptySyncSetting,
+        5 => Fault::RestoreBackup { member, bytes: dice.pick(&[20_000, 500_000, 4_000_000]) },
+        6 if !stage.has_data(at) => Fault::LoseWalStore { member: at },
+        7 if !stage.has_data(at) => Fault::WalStoreFull { member: at, for_ms },
+        8 => Fault::BackendCrashes { member },
+        _ => Fault::LagStandby { member, for_ms },
+    }
+}
+
+fn failure(dice: &mut Dice, stage: &Stage) -> Fault {
+    let (member, for_ms) = (dice.pick(&stage.data), dice.length_ms());
+    let other = stage.all.iter().copied().filter(|other| *other != member).collect();
+    match dice.next().below(4) {
+        0 => Fault::KillPrimary,
+        1 => Fault::Split { one: vec![member], other, for_ms },
+        _ => Fault::KillHost { member, for_ms },
+    }
+}
