@@ -366,6 +366,10 @@ impl World {
         let Some(p) = &self.node(id).postgres else { return };
         let Some(r) = p.receiver.filter(|r| !r.loops && r.on_its_way.is_none()) else { return };
         let Some(s) = &self.node(r.source).postgres else { return };
+        // The source must not deliver commits after its death, because that would hide their loss.
+        if self.tracks_commits && !s.lives() {
+            return;
+        }
         let there = (s.branch, s.lsn);
         if there == (p.branch, p.lsn) || (there.0 == p.branch && there.1 < p.lsn) {
             return;

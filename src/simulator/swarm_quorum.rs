@@ -4,7 +4,7 @@
 use super::dice::{Dice, Stage};
 use super::draw::Domain;
 use super::fault::{Fault, TimedFault};
-use super::scenario::{Replication, Scenario};
+use super::scenario::{Replication, Scenario, Timings};
 
 /// Lower seeds stay asynchronous, because the documentation uses them as examples.
 const FIRST_SEED: u64 = 100;
@@ -21,6 +21,9 @@ pub(super) fn with_quorum_commit(mut scenario: Scenario, stage: &Stage) -> Scena
     }
     if dice.one_in(10) {
         scenario.members[usize::from(dice.pick(&stage.all).0)].nosync = true;
+    }
+    if dice.one_in(20) && scenario.delay_us_max <= 1_000 {
+        scenario.timings = fast(&scenario.timings);
     }
     let Replication { standbys, strict } = policy(dice);
     if dice.one_in(8) {
@@ -43,6 +46,21 @@ pub(super) fn with_quorum_commit(mut scenario: Scenario, stage: &Stage) -> Scena
     }
     scenario.faults.sort_by_key(|timed| timed.at_ms);
     scenario
+}
+
+/// Returns the timings of `timing.preset = "fast"`.
+fn fast(others: &Timings) -> Timings {
+    Timings {
+        heartbeat_ms: 150,
+        probe_ms: 150,
+        escalation_ms: 30,
+        testimony_ms: 50,
+        rank_delay_ms: 100,
+        retry_ms: 100,
+        lease_ms: 700,
+        reserve_ms: 100,
+        ..others.clone()
+    }
 }
 
 fn policy(dice: &mut Dice) -> Replication {

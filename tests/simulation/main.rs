@@ -17,6 +17,7 @@ mod simulate_lines;
 mod simulate_marks;
 mod simulate_pause;
 mod simulate_peers;
+mod simulate_quorum_commit;
 mod simulate_routing;
 mod simulate_scenarios;
 mod simulate_serving;

@@ -440,6 +440,28 @@ fn cases() -> Vec<Case> {
             &["R4"],
             kept("290_an_automatic_rejoin_leaves_a_large_loss_to_the_operator"),
         ),
+        case(
+            Plant::WitnessIgnoresSyncState,
+            0,
+            &["Q3"],
+            kept("350_only_the_witness_knows_that_the_standby_is_stale"),
+        ),
+        case(Plant::PromotesBeforeRecord, 0, &["Q8"], kept("351_unannounced_winner_has_shown_its_commits")),
+        case(Plant::FloorIgnored, 0, &["Q8"], kept("351_unannounced_winner_has_shown_its_commits")),
+        case(Plant::SyncStateAcceptedAfterVote, 0, &["Q3"], kept("352_weaker_state_arrives_after_a_vote")),
+        case(Plant::NewLogLacksSyncState, 0, &["Q2"], kept("353_new_log_on_a_slow_disk")),
+        case(Plant::OnePositionTooFew, 0, &["Q3"], kept("354_primary_and_confirming_standby_lost_together")),
+        case(
+            Plant::UnfrozenPositionProves,
+            12,
+            &["S6", "Q3"],
+            kept("355_standby_confirms_after_its_last_probe"),
+        ),
+        case(Plant::SettingBeforeRecord, 0, &["Q3"], kept("356_isolated_primary_cannot_go_on_alone")),
+        case(Plant::EarlierCommitsNotAwaited, 0, &["Q3"], kept("357_standby_stalls_as_it_returns")),
+        case(Plant::GoneBackCounts, 0, &["Q3"], kept("358_old_backup_on_the_only_standby")),
+        case(Plant::PauseKeepsSyncState, 0, &["Q3"], kept("359_setting_emptied_while_the_daemon_is_stopped")),
+        case(Plant::ReopensInPlace, 0, &["Q8"], kept("360_backend_crashes_while_commits_wait")),
         // That a standby is dead meanwhile is no excuse.
         case(Plant::DeadlineActsEarly, 0, &["H4", "H1"], {
             let stray = (20_000, Fault::StrayDeadlines { member: A, for_ms: 40_000 });

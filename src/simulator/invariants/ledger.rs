@@ -66,8 +66,10 @@ impl Ledger {
                 }
             }
             Fact::WritabilityChanged | Fact::Settled => {
-                let mut writers = world.writers().into_iter().filter(|id| !is_excepted(world, *id));
-                return writers.try_for_each(|id| self.is_complete(world, id));
+                // Without fencing, a replaced primary keeps running beside its successor.
+                let writers = world.writers().into_iter().filter(|id| !is_excepted(world, *id));
+                let newest = writers.max_by_key(|id| world.node(*id).postgres.as_ref().map(|p| p.branch));
+                return newest.map_or(Ok(()), |id| self.is_complete(world, id));
             }
             _ => {}
         }
@@ -117,11 +119,14 @@ impl Ledger {
 
 /// Returns whether any log still contains a synchronous state. Otherwise the cluster counts as a new one.
 fn is_remembered(world: &World) -> bool {
-    let has_state = |record: &Record| {
+    world.tracks_commits && world.nodes.iter().any(|node| has_sync_state(&node.log.records))
+}
+
+pub(super) fn has_sync_state(records: &[Record]) -> bool {
+    records.iter().any(|record| {
         matches!(
             record.event,
             Event::Decided(Decision::QuorumCommit(SyncDecision::Proposed { .. } | SyncDecision::Adopted(_)))
         )
-    };
-    world.tracks_commits && world.nodes.iter().any(|node| node.log.records.iter().any(has_state))
+    })
 }

@@ -33,6 +33,7 @@ mod needed;
 mod o1_survivor;
 mod o2_former_data;
 mod o3_changed_data;
+mod q2_new_log;
 mod q3_acknowledged;
 mod q7_strict;
 mod q8_read;
@@ -201,6 +202,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         e12_started::invariant(),
         e14_stale::invariant(),
         g4_successor::invariant(),
+        q2_new_log::invariant(),
         q3_acknowledged::invariant(),
         q7_strict::invariant(),
         q8_read::invariant(),
