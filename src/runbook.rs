@@ -64,6 +64,7 @@ headings! {
     FailoverWouldFail = "failover-would-fail", "A failover would fail";
     MembersDiffer = "members-differ", "The members are configured differently";
     DiskFull = "disk-full", "A disk is full";
+    WalStoreFails = "wal-store-fails", "The WAL store of a witness does not work";
     ArchiveFails = "archive-fails", "WAL archiving fails";
     CertificateExpires = "certificate-expires", "A certificate expires";
     RotationUnfinished = "rotation-unfinished", "A rotation is unfinished";

@@ -25,6 +25,7 @@ mod switchover;
 mod synchronize;
 pub(super) mod unguarded;
 mod wal_end;
+pub(super) mod wal_fetch;
 
 use super::complaint::Complaint;
 use super::complete_records::WholeRecords;
@@ -84,6 +85,7 @@ pub struct ControllerShared {
     /// Publishes whether a guard is connected.
     pub guard: watch::Sender<GuardSeen>,
     pub poolers: Poolers,
+    pub fetcher: wal_fetch::WalFetcher,
     /// In shadow mode only: whether another member's PostgreSQL accepts writes.
     pub shadow: Option<watch::Receiver<bool>>,
 }
@@ -131,6 +133,7 @@ impl PostgresController {
             notes,
             guard,
             poolers,
+            fetcher,
             shadow,
         } = shared;
         Self::create(move |_| {
@@ -160,6 +163,7 @@ impl PostgresController {
                     observer,
                     peers,
                     poolers,
+                    fetcher,
                     notes,
                     unseen_targets: Rc::new(Complaint::new(logger.clone())),
                     archive_access: Rc::new(Complaint::new(logger.clone())),
@@ -490,6 +494,10 @@ impl Handler<Perform> for PostgresController {
                 self.begin_promoting(term, async move { tools.promote(order).await });
             }
             Effect::Follow { term, primary } => self.begin(async move { tools.follow(term, primary).await }),
+            // Only a witness has no conninfo.
+            Effect::CatchUp { term, from, until } if !tools.config.upstreams.contains_key(&from) => {
+                self.begin(async move { tools.catch_up_from_store(term, from, until).await });
+            }
             Effect::CatchUp { term, from, until } => {
                 self.begin(async move { tools.catch_up(term, from, until).await });
             }
@@ -502,7 +510,6 @@ impl Handler<Perform> for PostgresController {
             Effect::Restart { postmaster_started } => {
                 self.begin(async move { tools.restart(postmaster_started).await });
             }
-            Effect::WalStore(_) => {}
             Effect::SwitchOver { until } => self.begin(async move { tools.switch_over(until).await }),
             Effect::Start { unit } => {
                 let held = self.postmaster.clone();
@@ -517,6 +524,7 @@ impl Handler<Perform> for PostgresController {
             | Effect::Stop
             | Effect::StayRunning
             | Effect::RestartWithNewLog
+            | Effect::WalStore(_)
             | Effect::Rejoin(_)
             | Effect::RunRejoinJob(_)
             | Effect::AnswerRejoin { .. }

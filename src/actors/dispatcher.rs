@@ -4,7 +4,7 @@ use super::controller::{Perform, PostgresController};
 use super::emergency::end_at_once;
 use super::peers::Envelope;
 use super::prober::{HeartbeatProber, Massage, WatchPrimary};
-use crate::core::{Effect, RejoinJob};
+use crate::core::{Effect, RejoinJob, WalStoreOrder};
 use crate::events::{ListedRoster, Message, for_peer, rejoin};
 use crate::peer::{PeerHandle, SendOutcome};
 use actix::Addr;
@@ -37,6 +37,8 @@ pub struct EffectDispatcher {
     pub rejoins: mpsc::Sender<rejoin::RejoinRequest>,
     /// The task that runs the jobs of automatic rejoins.
     pub rejoin_jobs: mpsc::Sender<RejoinJob>,
+    /// The task of a witness's WAL store. Its queue has no limit, because a hung disk must not stop the witness from voting.
+    pub wal_store: mpsc::UnboundedSender<WalStoreOrder>,
     /// The location rank in the last heartbeat that was sent. Earlier releases also expect it in other messages.
     pub location_rank: Arc<AtomicU32>,
     pub logger: Logger,
@@ -76,6 +78,13 @@ impl EffectDispatcher {
                 // This is treated like a lost message: the operator gets no confirmation that the rejoin started.
                 if let Err(why) = self.rejoins.try_send(request) {
                     debug!(self.logger, "a rejoin request was dropped"; "why" => %why);
+                }
+                true
+            }
+            Effect::WalStore(order) => {
+                // The recovered settings may still have a store that this process no longer runs.
+                if self.wal_store.send(order).is_err() {
+                    debug!(self.logger, "an order for the WAL store was dropped, because there is none");
                 }
                 true
             }

@@ -315,5 +315,14 @@ async fn no_room(data_dir: &Path) -> Option<ReadinessFinding> {
 fn needs(view: &MemberView) -> Needs {
     let others = || view.settings.others().filter(|m| !view.settings.is_witness(*m));
     let streams = |m: &MemberId| postgres_of(view, *m).is_some_and(|p| p.streaming);
-    Needs { followers: others().count(), streaming: others().filter(streams).count() }
+    // Q9: a witness with a WAL store needs a WAL sender too.
+    let stores = || {
+        let keeps_wal = |m: &MemberId| view.sync_standing_of(*m).is_some_and(|sync| sync.stored.is_some());
+        view.settings.others().filter(|m| view.settings.is_witness(*m)).filter(keeps_wal)
+    };
+    let confirming = view.sync_standing().confirming;
+    Needs {
+        followers: others().count() + stores().count(),
+        streaming: others().filter(streams).count() + stores().filter(|m| confirming.contains(m)).count(),
+    }
 }

@@ -13,7 +13,7 @@ use crate::exit::{Exit, Refusal};
 use crate::peer::Fingerprint;
 use crate::set_up::access::Access;
 use crate::set_up::files::AUTHORITY;
-use crate::set_up::invitation::Invitation;
+use crate::set_up::invitation::{ADD_WAL_STORE, Invitation};
 use crate::set_up::network::{self, Reach};
 use crate::set_up::{instance, marked, role, settings};
 use anyhow::Context as _;
@@ -40,6 +40,10 @@ pub struct InviteArgs {
     /// Invites a witness, which has no PostgreSQL and only votes.
     #[arg(long)]
     witness: bool,
+    /// Lets the witness keep the WAL that a data member lacks, so that it counts as a copy in quorum mode. Its host then holds
+    /// data.
+    #[arg(long, requires = "witness")]
+    keep_wal: bool,
     /// Port of the new member's PostgreSQL. The default is the port of this member's PostgreSQL. `pgfo join`
     /// corrects it.
     #[arg(long, value_name = "PORT", conflicts_with = "witness")]
@@ -110,6 +114,9 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
             return Err(Refusal::refused(format!("{name} is already a member; {remedy}")));
         }
         anstream::eprintln!("{name} is already a member: nothing to do; {remedy}");
+        if args.keep_wal {
+            anstream::eprintln!("If {name} keeps no WAL yet, {ADD_WAL_STORE}.");
+        }
         if args.dry_run {
             return Ok(None);
         }
@@ -117,7 +124,9 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         let list = written_list(&config, before.edition)?;
         let about =
             format!("{name} has already joined, so this file contains no key and admits no other host.");
-        let used = Invitation { about, ..Invitation::new(&config.cluster.name, name, list, valid_for) };
+        let keep_wal = args.keep_wal;
+        let used =
+            Invitation { about, keep_wal, ..Invitation::new(&config.cluster.name, name, list, valid_for) };
         return Ok(Some(with_configuration(&config, used)?));
     }
     let port = args.postgres_port.or_else(|| own_port(&config)).unwrap_or(5432);
@@ -181,6 +190,7 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         certificate: signed.certificate,
         key: signed.key,
         password,
+        keep_wal: args.keep_wal,
         ..Invitation::new(&config.cluster.name, name, list, valid_for)
     };
     let invitation = with_configuration(&config, invitation)?;

@@ -145,6 +145,7 @@ pub(super) fn entries(config: &Config) -> Vec<Entry> {
     http(config, &mut out);
     sharing(config, &mut out);
     vip(config, &mut out);
+    wal_store(config, &mut out);
     hook_entries(config, &mut out);
     membership(config, &mut out);
     poolers(config, &mut out);
@@ -260,6 +261,14 @@ fn sharing(config: &Config, out: &mut Entries) {
     if !config.sharing.may_differ.is_empty() {
         out.raw("may_differ", &toml::Value::from(config.sharing.may_differ.clone()));
     }
+}
+
+fn wal_store(config: &Config, out: &mut Entries) {
+    let Some(store) = &config.wal_store else { return };
+    out.section("[wal_store]", Applies::NeedsRestart);
+    out.path("directory", &store.directory);
+    out.applies = Applies::Live;
+    out.text("size_max", &store.size_max.to_string());
 }
 
 fn vip(config: &Config, out: &mut Entries) {

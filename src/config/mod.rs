@@ -34,6 +34,7 @@ mod validate_replication;
 mod validate_times;
 mod values;
 mod vip;
+mod wal_store;
 mod words;
 mod writer;
 
@@ -63,6 +64,7 @@ pub use validate_times::LeaseTimes;
 pub use values::is_name;
 pub use values::{ATTEMPTS_MAX, INCIDENTS_MAX, PRIORITY_MAX, STANDBYS_MAX};
 pub use vip::{Vip, VipAddress};
+pub use wal_store::WalStore;
 pub use words::{
     FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, Preset, RejoinMode, ReplicationMode,
     ReplicationPolicy,
@@ -153,6 +155,11 @@ impl Config {
     /// Returns the virtual address that this member holds while it is the primary. A witness ignores `[vip]`.
     pub fn active_vip(&self) -> Option<&Vip> {
         self.vip.as_ref().filter(|_| self.postgres.is_some())
+    }
+
+    /// Returns the WAL store of this member. A data member ignores `[wal_store]`.
+    pub fn active_wal_store(&self) -> Option<&WalStore> {
+        self.wal_store.as_ref().filter(|_| self.postgres.is_none())
     }
 
     /// Returns the digest of the membership, which the handshake compares.

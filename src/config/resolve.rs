@@ -62,6 +62,7 @@ fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Con
         http: http::read(root.section("http")),
         sharing: sharing::read(root.section("config")),
         vip: written(root.section("vip"), vip::read),
+        wal_store: None,
         hooks: hooks::read(root.section("hooks")),
         membership: Membership::empty(),
         poolers: root.sections("pooler").into_iter().map(pooler::read).collect(),
@@ -69,6 +70,7 @@ fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Con
     config.file = FileChoices::new(table, config.replication, config.timing.preset, timing::keys());
     config.apply_preset(config.timing.preset);
     config.apply_replication(config.replication);
+    config.wal_store = super::wal_store::read(root.section("wal_store"), &config.log.directory);
     let members = root.sections("member").into_iter().map(member).collect();
     (config, members)
 }

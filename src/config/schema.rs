@@ -14,6 +14,7 @@ use super::sharing::Sharing;
 use super::tags::Tags;
 use super::units::ByteCount;
 use super::vip::Vip;
+use super::wal_store::WalStore;
 use super::words::{FailoverMode, FencingMode, Keep, LogFormat, LogLevel, Preset, RejoinMode};
 use crate::core::Nanos;
 use std::net::SocketAddr;
@@ -58,6 +59,8 @@ pub struct Config {
     pub poolers: Vec<Pooler>,
     /// `[vip]`: the virtual address of the primary, or `None` if there is none.
     pub vip: Option<Vip>,
+    /// `[wal_store]`: the WAL that this witness keeps, or `None` if it keeps none.
+    pub wal_store: Option<WalStore>,
     /// `[config]`: the intended differences between the members, and the permission for `pgfo config`.
     pub sharing: Sharing,
     /// `[hooks]`: the commands that run after events.

@@ -21,6 +21,7 @@ impl Config {
         self.http = None;
         self.poolers.clear();
         self.vip = None;
+        self.wal_store = None;
         let failover = &mut self.failover;
         (failover.promote_command, failover.follow_command, failover.validation_command) = (None, None, None);
         failover.promote_timeout = OTHERS_TAKE_MAX;

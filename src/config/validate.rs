@@ -32,6 +32,9 @@ pub(super) fn validate(config: &Config, members: &[Member], findings: &mut Findi
     if let Some(vip) = config.active_vip() {
         vip::validate(vip, config.fencing.mode, members, findings);
     }
+    if let Some(store) = &config.wal_store {
+        super::wal_store::validate(store, findings);
+    }
     validate_times::validate(config, findings);
     super::validate_replication::validate(config, members, findings);
 }

@@ -35,6 +35,7 @@ mod tasks;
 mod timelines;
 mod trial;
 pub mod unit;
+mod wal_store;
 
 use crate::config::Config;
 use crate::exit::Exit;

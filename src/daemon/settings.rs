@@ -50,6 +50,7 @@ pub fn settings(config: &Config) -> Settings {
         follow_timeout: config.failover.follow_timeout,
         extensions: SettingsExtensions {
             shadow: config.shadow,
+            wal_store: config.active_wal_store().is_some(),
             locations: config.membership.members().iter().map(|m| m.location.clone()).collect(),
             preferred_locations: config.failover.locations.clone(),
             sync_policy: config.sync_policy(),

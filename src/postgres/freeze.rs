@@ -176,8 +176,8 @@ impl Session {
                 (Some(_), _) => None,
             };
             if let Some(proof) = proof {
-                // E13: a timeline that came from the archive is visible only in `pg_wal`.
-                if !state.restore_command.is_empty() {
+                // E13: a timeline that came from the archive or from a WAL store (Q9) is visible only in `pg_wal`.
+                if !state.restore_command.is_empty() || state.replay > state.receive {
                     let unreadable =
                         |e: io::Error| OperationError::Unknown(format!("could not read pg_wal: {e}"));
                     let (dir, known) = (self.data_dir().to_path_buf(), timeline);

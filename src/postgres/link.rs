@@ -1,6 +1,10 @@
 //! One connection to one PostgreSQL instance, with a deadline on every step. This module must never wait without a deadline,
 //! and must never report more about a failure than it observed.
 
+mod replication;
+
+pub use replication::{ReplicationLink, ServerIdentity, WalBatch};
+
 use super::answer::{ProbeOutcome, SqlState, Step};
 use super::conninfo::{ConnInfo, ConnInfoError, Host, SslMode};
 use super::passwords::Passwords;

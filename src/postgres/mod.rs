@@ -59,6 +59,7 @@ mod transactions;
 mod unlogged;
 mod version;
 mod wal_end;
+mod wal_store;
 
 pub use answer::{
     Answer, PostmasterStart, ProbeOutcome, ReceiverStatus, SqlState, StartupWait, Step, WalReceiver,
@@ -77,7 +78,7 @@ pub use freeze::{FreezeProof, Frozen, NO_SLOT, RETRY_INTERVAL};
 pub use host_specific::{SettingScope, UNSHARED_SETTINGS, is_secret_hba_option, is_secret_setting};
 pub use instance::{Instance, Sender};
 pub use leftovers::{EMPTY_SCANS_MIN, Sweep, confirm_gone, kill_leftovers};
-pub use link::{Connector, Link, LinkError};
+pub use link::{Connector, Link, LinkError, ReplicationLink, ServerIdentity, WalBatch};
 pub use member_slots::{
     ServerSlots, SlotChange, SlotState, primary_slot_name, streamed_up_to, valid_slot_name,
 };
@@ -89,7 +90,8 @@ pub use process::{LiveProcess, Postmaster, PostmasterError, ProcessState, ScanEr
 pub use promotion::{Promoted, Promotion, parse_history};
 pub use readiness::{
     InstanceReadiness, Needs, Quorum, REPLAY_DELAYED, ReadinessChecker, Refused, Stream, Streamed,
-    clients_certificate, fixed_settings, no_room, quorum, refused, servers_certificate, too_low, unarchived,
+    clients_certificate, fixed_settings, no_room, quorum, refused, refused_replication, servers_certificate,
+    too_low, unarchived,
 };
 pub use receivers::BEHIND_BYTES_MAX;
 pub use remains::{Remains, unit_of};
@@ -117,3 +119,4 @@ pub use transactions::OpenTransaction;
 pub use unlogged::{Unlogged, unlogged};
 pub use version::{MAJOR_MIN, program_major};
 pub use wal_end::{end_of_wal, last_whole_record};
+pub use wal_store::{ImportStart, StoreError, TimelineSpan, WalFiles, WalImport, WalLayout};

@@ -31,10 +31,14 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 /// # Errors
 /// Returns an error if a certificate or key file is missing or malformed, or if other users can read a key.
 pub(super) fn client(conninfo: &ConnInfo) -> Result<Option<MakeRustlsConnect>, ConnInfoError> {
-    let mode = conninfo.sslmode();
-    if mode == SslMode::Disable {
+    if conninfo.sslmode() == SslMode::Disable {
         return Ok(None);
     }
+    config(conninfo).map(|config| Some(MakeRustlsConnect::new(config)))
+}
+
+/// Returns the TLS settings for `conninfo`.
+pub(super) fn config(conninfo: &ConnInfo) -> Result<ClientConfig, ConnInfoError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = verifier(conninfo, &provider)?;
     let builder = ClientConfig::builder_with_provider(provider);
@@ -57,7 +61,7 @@ pub(super) fn client(conninfo: &ConnInfo) -> Result<Option<MakeRustlsConnect>, C
             builder.with_client_auth_cert(chain, key).map_err(|e| bad("sslcert", &path, e.to_string()))?
         }
     };
-    Ok(Some(MakeRustlsConnect::new(config)))
+    Ok(config)
 }
 
 fn bad(key: &'static str, path: &Path, what: String) -> ConnInfoError {

@@ -18,6 +18,8 @@ const PARTS: &str = "pgfo_parts";
 const PART_CHARS: usize = 72;
 /// Maximum file size. It is larger than an invitation for 250 members.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+/// How a witness that is already configured gets a WAL store.
+pub const ADD_WAL_STORE: &str = "add the line `[wal_store]` at the end of its /etc/pgfo/pgfo.toml, and run `systemctl restart pgfo` there";
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
@@ -40,6 +42,9 @@ pub struct Invitation {
     /// The `pg_hba.conf` of the inviting host, which is used if the role may not read the primary's. It is empty if that host
     /// has none.
     pub clients: String,
+    /// Whether the new member is a witness with a WAL store.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_wal: bool,
     #[serde(flatten)]
     pub access: Access,
 }
@@ -69,6 +74,7 @@ impl Invitation {
             key: String::new(),
             password: String::new(),
             clients: String::new(),
+            keep_wal: false,
             access: Access::default(),
         }
     }

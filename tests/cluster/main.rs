@@ -60,3 +60,4 @@ mod status_hangs;
 mod support;
 mod switchover;
 mod vip;
+mod wal_store;

@@ -20,6 +20,7 @@ postgres = { conninfo = "host=x", data_directory = "/x", bin_directory = "/x" }
 member = [{ name = "x", address = "x:1", conninfo = "host=x" }]
 pooler = [{ address = "x:1" }]
 vip = { address = "10.9.9.9/8" }
+wal_store = {}
 "#;
 
 /// A row of a table of keys.

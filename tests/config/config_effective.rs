@@ -19,6 +19,7 @@ replication = { mode = "quorum", standbys = 2, policy = "strict" }
 timing = { preset = "tolerant" }
 config = { accept_changes = true, may_differ = ["log_*"] }
 vip = { address = "fd00::100/64", interface = "eth1" }
+wal_store = { directory = "/w", size_max = "2GB" }
 tls = { ca = "/t/ca", certificate = "/t/c", key = "/t/k" }
 http = { listen = "[::]:8008", connect_address = "lb.example:443", certificate = "/h/c", key = "/h/k", username = "u", password_file = "/h/p", token_file = "/h/t" }
 [postgres]

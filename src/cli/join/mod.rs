@@ -26,7 +26,7 @@ use crate::rejoin::{free_bytes, set_aside_unused};
 use crate::set_up::access::Access;
 use crate::set_up::files::{self, CONFIG, Owner, STATE_DIR, USER};
 use crate::set_up::instance;
-use crate::set_up::invitation::Invitation;
+use crate::set_up::invitation::{ADD_WAL_STORE, Invitation};
 use crate::set_up::settings::{self, SetupOptions};
 use crate::set_up::sources::{self, Sources};
 use crate::set_up::{network, no_archive, systemd};
@@ -96,6 +96,12 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
                 format!("this invitation is for {member}, but this host is member {is} of cluster {of}");
             return Err(Refusal::refused(why));
         }
+        if invitation.keep_wal && config.wal_store.is_none() {
+            let why = format!(
+                "the invitation is for a witness that keeps WAL, but {member} is configured without a WAL store"
+            );
+            return Err(Refusal::refused(format!("{why}: {ADD_WAL_STORE}")));
+        }
         if keys::has_used(config, &invitation)
             && member::members(config).is_ok_and(|now| now.find(member).is_some_and(|m| m.member.votes))
         {
@@ -130,6 +136,11 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     };
     if configured.is_none() {
         report.add(format!("Write the configuration, certificate and password of {member} to /etc/pgfo."));
+        if invitation.keep_wal {
+            report.add(format!(
+                "Keep WAL in {STATE_DIR}/{cluster}/wal in quorum mode. This host then holds data."
+            ));
+        }
         if http.is_some() {
             report.add(http_option::planned(http.as_ref()));
         }
@@ -217,7 +228,8 @@ fn write_config(
     let soon =
         members.members.iter().map(|m| ListedMember { votes: m.votes || m.name == *member, ..m.clone() });
     let text = config_text(cluster, member, beside.as_ref(), http, &soon.collect::<Vec<_>>());
-    primary.write_config(&text)
+    let store = "\n# In quorum mode, this witness keeps the WAL that a data member lacks.\n[wal_store]\nsize_max = \"1GB\"\n";
+    primary.write_config(&(text + if invitation.keep_wal { store } else { "" }))
 }
 
 /// Finds the existing or future data directory, checks the primary's configuration, and writes pgfo's own. A dry run
@@ -452,6 +464,10 @@ fn become_member(
     let current = now.members.iter().filter(|m| !m.member.removed);
     if let Some(hint) = network::ports_hint(current.filter_map(|m| m.member.conninfo.as_deref())) {
         say(&format!("note: {hint}"));
+    }
+    if let Some(store) = config.active_wal_store() {
+        let directory = store.directory.display();
+        say(&format!("In quorum mode, {me} keeps WAL in {directory}: see `pgfo replication`."));
     }
     if voters == 2 {
         say(

@@ -27,6 +27,8 @@ const SERVED_MAX: usize = 64;
 /// How long a reply may wait for room in the queue of its connection, and how often it checks for room.
 const REPLY_WAIT_MAX: Duration = Duration::from_secs(30);
 const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The task that empties the queue runs on this thread, so it usually needs only a turn and no time.
+const YIELDS_MAX: u32 = 3;
 
 type Replied = Result<Value, CallError>;
 type Handler = Rc<dyn Fn(MemberId, Value) -> Pin<Box<dyn Future<Output = Replied>>>>;
@@ -156,12 +158,14 @@ impl Calls {
 
     async fn send(&self, to: MemberId, id: u64, is_reply: bool, body: &[u8]) -> Result<(), CallError> {
         for frame in split(id, is_reply, body) {
+            let mut yields = 0..YIELDS_MAX;
             loop {
                 if !self.0.peers.capabilities(to).has(Capability::Calls) {
                     return Err(CallError::Unsupported);
                 }
                 match self.0.peers.send_call(to, &frame) {
                     SendOutcome::Queued => break,
+                    SendOutcome::QueueFull if yields.next().is_some() => tokio::task::yield_now().await,
                     SendOutcome::QueueFull => sleep(QUEUE_POLL_INTERVAL).await,
                     SendOutcome::NotConnected | SendOutcome::NotEncodable | SendOutcome::NoSuchMember => {
                         return Err(CallError::Unreachable);

@@ -75,6 +75,7 @@ fn heading(finding: &ReadinessFinding) -> Heading {
         SETTING_CHECK => Heading::SyncSettingFails,
         NAME_CHECK => Heading::GuaranteeAtRisk,
         "disk-full" => Heading::DiskFull,
+        "wal-store" => Heading::WalStoreFails,
         "archive" => Heading::ArchiveFails,
         _ => Heading::FailoverWouldFail,
     }

@@ -54,6 +54,7 @@ pub(crate) async fn serve(
     make_run_directory(&config.node.run_directory)?;
     background::watch_postgres(&parts, &config, inputs.postgres).await?;
     background::observe(&parts, &config, inputs.events);
+    background::keep_wal(&parts, &config, inputs.wal_store_orders);
     let control_path = config.node.run_directory.join(CONTROL_SOCKET);
     let api = new_api(&parts, &config, listening)?;
     crate::daemon::check_socket::start(&config, api.clone(), &logger).await;

@@ -6,7 +6,7 @@ use crate::actors::{
     spawn_vital, watch_postmaster,
 };
 use crate::config::Config;
-use crate::core::RejoinJob;
+use crate::core::{RejoinJob, WalStoreOrder};
 use crate::daemon::api::handle::Daemon;
 use crate::daemon::certificate;
 use crate::daemon::health::components::{OwnParts, check_units};
@@ -24,8 +24,10 @@ use crate::daemon::tasks::rejoin::Rejoining;
 use crate::daemon::tasks::shadow::{suppose_a_guard, watch_others};
 use crate::daemon::tasks::standby_settings;
 use crate::daemon::tasks::vip;
+use crate::daemon::wal_store::{self, LoginChecks, SharedFiles, StoreParts, StoreTask};
 use crate::events::Actor;
 use crate::events::rejoin::RejoinRequest;
+use crate::postgres::WalFiles;
 use crate::retention::Keeper;
 use slog::{Logger, warn};
 use std::rc::Rc;
@@ -94,6 +96,20 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     spawn_vital("credentials", logger, Rc::clone(&parts.credentials).run());
     let disk = watch_the_disk(parts.log.clone(), sources.disk, parts.observer(Actor::Daemon), logger.clone());
     spawn_vital("event log disk monitor", logger, disk);
+}
+
+/// Runs the WAL store of a witness that has one (Q9).
+pub(super) fn keep_wal(parts: &Parts, config: &Config, orders: mpsc::UnboundedReceiver<WalStoreOrder>) {
+    let Some(store) = config.active_wal_store() else { return };
+    let files = SharedFiles::new(WalFiles::new(&store.directory, &config.log.directory));
+    wal_store::serve(&parts.calls, &files);
+    let (config, view, findings) =
+        (parts.configured.subscribe(), parts.view.clone(), parts.task_findings.clone());
+    let checks = LoginChecks { config: config.clone(), view: view.clone(), findings: findings.clone() };
+    spawn_vital("WAL store login checks", &parts.logger, checks.run());
+    let (observer, logger) = (parts.observer(Actor::PostgresController), parts.logger.clone());
+    let task = StoreTask::new(StoreParts { files, config, view, observer, findings, logger });
+    spawn_vital("WAL store", &parts.logger, task.run(orders));
 }
 
 /// Points the connection poolers at this member while it is the primary.

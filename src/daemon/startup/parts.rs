@@ -9,7 +9,7 @@ use crate::actors::{
     TaskFindings,
 };
 use crate::config::Config;
-use crate::core::{MemberView, Nanos, RejoinJob};
+use crate::core::{MemberView, Nanos, RejoinJob, WalStoreOrder};
 use crate::daemon::api::reload::ReloadRequest;
 use crate::daemon::assessment::notices::Notices;
 use crate::daemon::calls::Calls;
@@ -96,6 +96,7 @@ pub(super) struct Inputs {
     pub(super) offers: mpsc::Receiver<Offered>,
     pub(super) rejoin_orders: mpsc::Receiver<RejoinRequest>,
     pub(super) rejoin_jobs: mpsc::Receiver<RejoinJob>,
+    pub(super) wal_store_orders: mpsc::UnboundedReceiver<WalStoreOrder>,
     pub(super) postgres: PostgresInputs,
     pub(super) events: EventSources,
 }
@@ -138,6 +139,8 @@ impl Parts {
         let (peers, peer_events) =
             PeerLink::start::<Envelope>(link).context("could not listen for the other members")?;
 
+        let calls = Calls::new(config.membership.me(), peers.clone());
+        let (wal_store, wal_store_orders) = mpsc::unbounded_channel();
         let (orders_in, orders) = mpsc::channel(ORDERS_MAX);
         let (reloads_in, reloads) = mpsc::channel(ORDERS_MAX);
         let (offers_in, offers) = mpsc::channel(ORDERS_MAX);
@@ -172,6 +175,7 @@ impl Parts {
                 notes: notes.clone(),
                 guard: guard_in,
                 poolers: poolers.clone(),
+                fetcher: crate::daemon::wal_store::fetcher(&calls),
                 shadow: config.shadow.then_some(taken),
             },
         };
@@ -204,6 +208,7 @@ impl Parts {
                 daemon: orders_in,
                 rejoins: rejoin_orders_in,
                 rejoin_jobs: rejoin_jobs_in,
+                wal_store,
                 location_rank: Arc::default(),
                 logger: logger.clone(),
             }
@@ -214,7 +219,6 @@ impl Parts {
             daemon.report(observation).await;
         }
 
-        let calls = Calls::new(config.membership.me(), peers.clone());
         let configured = watch::Sender::new(config.clone());
         let readiness = watch::Sender::new(settings::readiness_config(config)?);
         let credentials = Credentials::new(CredentialParts {
@@ -275,7 +279,19 @@ impl Parts {
             driven: watch::Sender::new(settings::poolers(config)?),
         };
         let events = EventSources { clock, peers: peer_events, disk: conditions };
-        Ok((parts, Inputs { orders, reloads, offers, rejoin_orders, rejoin_jobs, postgres, events }))
+        Ok((
+            parts,
+            Inputs {
+                orders,
+                reloads,
+                offers,
+                rejoin_orders,
+                rejoin_jobs,
+                wal_store_orders,
+                postgres,
+                events,
+            },
+        ))
     }
 
     /// Returns an observer that reports under the name `actor`.

@@ -53,6 +53,8 @@ pub struct Builder {
     one_port: bool,
     /// The keys of `[http]` besides `listen`, or `None` without an HTTP server.
     http: Option<String>,
+    /// The keys of each witness's `[wal_store]`, or `None` without a WAL store.
+    wal_store: Option<String>,
     slots: Option<u16>,
 }
 
@@ -81,6 +83,8 @@ setters! {
     data(members: u8) |b| b.data = members;
     /// Sets the number of witnesses, named `witness1` and so on.
     witness(members: u8) |b| b.witness = members;
+    /// Gives every witness a WAL store with these keys in its `[wal_store]`. The store is used in quorum mode.
+    wal_store(keys: &str) |b| b.wal_store = Some(keys.to_owned());
     /// Runs this `pgfo` executable as every member's daemon. Without it, only PostgreSQL runs.
     pgfo(program: impl Into<PathBuf>) |b| b.pgfo = Some(program.into());
     /// Sets the sandbox in which the cluster runs, including its user.
@@ -251,6 +255,9 @@ impl Builder {
             let key = file(&format!("{}.key", node.name()));
             let _written =
                 write!(text, "[tls]\nca = {ca:?}\ncertificate = {certificate:?}\nkey = {key:?}\n\n");
+        }
+        if let Some(keys) = self.wal_store.as_ref().filter(|_| node.postgres().is_none()) {
+            let _written = write!(text, "[wal_store]\n{keys}\n\n");
         }
         if let Some(keys) = &self.http {
             let _written = write!(text, "[http]\nlisten = \"{}\"\n{keys}\n", node.http_address());

@@ -42,6 +42,14 @@ pub fn refused(error: &LinkError, conninfo: &ConnInfo) -> Refused {
     }
 }
 
+/// Like [`refused`], for a replication connection.
+pub fn refused_replication(error: &LinkError, conninfo: &ConnInfo) -> Refused {
+    match refused(error, conninfo) {
+        Refused::ForGood { words, .. } => Refused::ForGood { remedy: remedy(&words, conninfo, true), words },
+        other => other,
+    }
+}
+
 /// Returns the remedy for a rejection with the message `words`. `replication` is true for a replication connection.
 pub(super) fn remedy(words: &str, conninfo: &ConnInfo, replication: bool) -> String {
     let role = conninfo.user();

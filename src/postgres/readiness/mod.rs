@@ -16,7 +16,7 @@ mod synchronous;
 
 pub use certificates::{clients_certificate, servers_certificate};
 pub use disk::{fixed_settings, no_room, unarchived};
-pub use login::{Refused, refused};
+pub use login::{Refused, refused, refused_replication};
 pub use replication::REPLAY_DELAYED;
 pub(super) use settings::ALIKE;
 pub use streaming::{Stream, Streamed};
@@ -81,7 +81,7 @@ const TABLE: [&[Check]; 6] = [
 /// What the local PostgreSQL would need if this member became the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
-    /// How many other members run PostgreSQL.
+    /// How many other members run PostgreSQL or keep WAL.
     pub followers: usize,
     /// How many of those members report that they are already streaming.
     pub streaming: usize,

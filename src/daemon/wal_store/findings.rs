@@ -1,0 +1,79 @@
+//! The WAL store's findings for the status, and the check that it can log in to every server that may become the primary.
+
+use crate::actors::{TaskFindings, sleep_about};
+use crate::config::{Config, Member};
+use crate::core::MemberView;
+use crate::daemon::settings::connector;
+use crate::events::ReadinessFinding;
+use crate::postgres::{Refused, refused_replication};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+/// The name of the check under which the store's findings are reported.
+const CHECK: &str = "wal-store";
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval while a login is refused or has not been tried, so that the status shows a change soon.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) fn finding(what: String, remedy: String) -> ReadinessFinding {
+    ReadinessFinding { hint: false, check: CHECK.to_owned(), what, remedy }
+}
+
+/// Tries a replication connection to each data member, so that a refusal is known before a failover depends on it.
+pub(crate) struct LoginChecks {
+    pub(crate) config: watch::Receiver<Config>,
+    pub(crate) view: watch::Receiver<MemberView>,
+    pub(crate) findings: TaskFindings,
+}
+
+impl LoginChecks {
+    pub(crate) async fn run(mut self) {
+        let mut retries = 0;
+        loop {
+            let members = self.config.borrow_and_update().membership.members().to_vec();
+            let (mut found, mut is_known) = (Vec::new(), true);
+            for member in members.iter().filter(|member| !member.removed) {
+                match try_login(member).await {
+                    Ok(()) => {}
+                    Err(Refused::ForGood { words, remedy }) => {
+                        let what = format!("the WAL store could not stream from {}: {words}", member.name);
+                        // The store is not used while replication is asynchronous.
+                        let hint = self.view.borrow().sync_state().is_none();
+                        found.push(ReadinessFinding { hint, ..finding(what, remedy) });
+                    }
+                    Err(Refused::NotReached(_) | Refused::NotReady(_)) => is_known = false,
+                }
+            }
+            retries = if is_known && found.is_empty() { 0 } else { retries + 1 };
+            self.findings.set("WAL store login", found);
+            let wait = async {
+                match retries {
+                    0 => sleep_about(CHECK_INTERVAL).await,
+                    1..=5 => sleep(RECHECK_INTERVAL).await,
+                    _ => sleep(5 * RECHECK_INTERVAL).await,
+                }
+            };
+            tokio::select! {
+                () = wait => {}
+                Ok(()) = self.config.changed() => {}
+            }
+        }
+    }
+}
+
+async fn try_login(member: &Member) -> Result<(), Refused> {
+    let Some(text) = &member.conninfo else { return Ok(()) };
+    let connector = connector(text.expose())
+        .map_err(|why| Refused::ForGood { words: why.to_string(), remedy: why.remedy() })?;
+    // The name differs from the member's, so that this connection never counts as a synchronous standby.
+    match connector.open_replication("pgfo", Instant::now() + LOGIN_TIMEOUT).await {
+        Ok(link) => {
+            link.close().await;
+            Ok(())
+        }
+        // The store's own connection may have taken the last WAL sender, so the store reports a lack of them itself.
+        Err(error) => Err(refused_replication(&error, connector.conninfo())),
+    }
+}

@@ -1,0 +1,524 @@
+//! Performs the orders for the WAL store. WAL is confirmed only after it is flushed, and only within [`StoreTask::receive`], so
+//! dropping that future ends all confirmations (E2).
+
+use super::findings::finding;
+use super::needs::Needs;
+use super::shared::SharedFiles;
+use crate::actors::{Observer, TaskFindings};
+use crate::config::{ByteCount, Config};
+use crate::core::{MemberView, WalStoreOrder};
+use crate::daemon::settings::{connector, length};
+use crate::events::{
+    Announcement, Lineage, Lsn, Observation, Position, ReadinessFinding, SyncObservation, Term, Timeline,
+    WalStoreReport,
+};
+use crate::postgres::{
+    LinkError, ProbeOutcome, Refused, ReplicationLink, StoreError, TimelineSpan, WalFiles, WalLayout,
+    refused_replication,
+};
+use slog::{Logger, info, warn};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// The wait before the first repeated connection attempt. It doubles up to the maximum.
+const RETRY_MIN: Duration = Duration::from_millis(10);
+const RETRY_MAX: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The interval at which progress is recorded and old WAL is removed.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// A store with room for fewer segments would be full whenever a standby is still in the previous segment.
+const SEGMENTS_MIN: u64 = 4;
+
+/// What the store needs from the daemon.
+pub(crate) struct StoreParts {
+    pub(crate) files: SharedFiles,
+    pub(crate) config: watch::Receiver<Config>,
+    pub(crate) view: watch::Receiver<MemberView>,
+    pub(crate) observer: Observer,
+    pub(crate) findings: TaskFindings,
+    pub(crate) logger: Logger,
+}
+
+/// Why the store takes no more WAL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Failure {
+    SizeLimit,
+    Disk(String),
+}
+
+/// Why a connection ended.
+enum Interruption {
+    Link(LinkError),
+    /// The server is not the announced primary, or not yet.
+    OtherServer,
+    /// The server has sent all WAL of an earlier timeline.
+    TimelineEnded,
+    /// The stored WAL cannot be continued, for this reason.
+    Gap(String),
+    Fails(Failure),
+}
+
+impl From<LinkError> for Interruption {
+    fn from(error: LinkError) -> Self {
+        match error.is_missing_file() {
+            true => Self::Gap("the primary no longer has the WAL at which the store ends".to_owned()),
+            false => Self::Link(error),
+        }
+    }
+}
+
+impl From<io::Error> for Interruption {
+    fn from(error: io::Error) -> Self {
+        Self::Fails(Failure::Disk(error.to_string()))
+    }
+}
+
+/// The task that owns the store.
+pub(crate) struct StoreTask {
+    parts: StoreParts,
+    needs: Needs,
+    is_loaded: bool,
+    layout: Option<WalLayout>,
+    range: Option<(Lsn, Position)>,
+    failure: Option<Failure>,
+    /// Why the primary refuses the connection.
+    refusal: Option<ReadinessFinding>,
+    reported: Option<Arc<WalStoreReport>>,
+}
+
+impl StoreTask {
+    pub(crate) fn new(parts: StoreParts) -> Self {
+        let needs = Needs::default();
+        Self {
+            parts,
+            needs,
+            is_loaded: false,
+            layout: None,
+            range: None,
+            failure: None,
+            refusal: None,
+            reported: None,
+        }
+    }
+
+    pub(crate) async fn run(mut self, mut orders: mpsc::UnboundedReceiver<WalStoreOrder>) {
+        self.verify().await;
+        self.report(None).await;
+        let mut next = orders.recv().await;
+        while let Some(order) = next {
+            next = match order {
+                WalStoreOrder::Receive(winner) => tokio::select! {
+                    biased;
+                    order = next_change(&mut orders, winner) => order,
+                    never = self.receive(winner) => match never {},
+                },
+                WalStoreOrder::Stop { term } => {
+                    self.verify().await;
+                    self.report(Some(term)).await;
+                    orders.recv().await
+                }
+                WalStoreOrder::Discard => {
+                    (self.failure, self.refusal) = (None, None);
+                    self.verify().await;
+                    // The files in a directory that could not be loaded may not be the store's.
+                    if self.is_loaded
+                        && let Err(why) = self.change(WalFiles::discard).await
+                    {
+                        self.failure = Some(Failure::Disk(why.to_string()));
+                    }
+                    self.report(None).await;
+                    self.publish_findings(None);
+                    orders.recv().await
+                }
+            };
+        }
+        // The daemon is shutting down.
+        std::future::pending().await
+    }
+
+    /// Runs `work` on the files, and notes what they contain afterwards.
+    async fn change<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&mut WalFiles) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let noted = move |files: &mut WalFiles| Ok((work(files), files.layout().cloned(), files.range()));
+        let (result, layout, range) = self.parts.files.with(noted).await?;
+        (self.layout, self.range) = (layout, range);
+        result
+    }
+
+    /// Loads the store, unless it is loaded and its files are still there. Returns whether it was left as it is.
+    async fn verify(&mut self) -> bool {
+        let is_loaded = self.is_loaded;
+        let load = move |files: &mut WalFiles| match is_loaded && files.is_intact() {
+            true => Ok(None),
+            false => files.load().map(Some),
+        };
+        let loaded = self.change(load).await;
+        self.is_loaded = loaded.is_ok();
+        match loaded {
+            Ok(None) => return true,
+            Ok(Some(damage)) => {
+                let removed = is_loaded.then(|| "some of its files were removed".to_owned());
+                if let Some(why) = damage.or(removed) {
+                    warn!(self.parts.logger, "the WAL store has lost WAL"; "why" => why);
+                }
+            }
+            Err(why) => self.fail(Failure::Disk(why.to_string())),
+        }
+        false
+    }
+
+    fn fail(&mut self, failure: Failure) {
+        if self.failure.replace(failure.clone()).is_none() {
+            warn!(self.parts.logger, "the WAL store no longer counts as a copy"; "why" => self.describe(&failure).0);
+        }
+        self.publish_findings(None);
+    }
+
+    async fn receive(&mut self, winner: Announcement) -> Infallible {
+        // The core must not use a position from before this order.
+        self.report(None).await;
+        let (mut wait, mut begins_at_end, mut gaps) = (RETRY_MIN, false, 0);
+        loop {
+            while self.failure.is_some() {
+                self.try_to_recover(&winner).await;
+            }
+            let before = self.range;
+            let Err(interruption) = self.stream(&winner, begins_at_end).await;
+            if self.range > before {
+                (wait, begins_at_end, gaps) = (RETRY_MIN, false, 0);
+            }
+            match interruption {
+                Interruption::TimelineEnded => continue,
+                Interruption::Fails(failure) => self.fail(failure),
+                Interruption::Gap(why) => {
+                    // The first new beginning is where the standbys are, and the second is where the primary is.
+                    begins_at_end |= self.range.is_none();
+                    if gaps == 0 {
+                        warn!(self.parts.logger, "the WAL store starts over"; "why" => why);
+                    }
+                    gaps += 1;
+                    if let Err(why) = self.change(|files| files.start_over(Lsn(0))).await {
+                        self.fail(Failure::Disk(why.to_string()));
+                    }
+                }
+                Interruption::Link(error) => self.note_refusal(&winner, &error),
+                Interruption::OtherServer => {}
+            }
+            self.report(None).await;
+            self.publish_findings(Some(&winner));
+            sleep(wait).await;
+            wait = (2 * wait).min(RETRY_MAX);
+        }
+    }
+
+    async fn stream(
+        &mut self,
+        winner: &Announcement,
+        begins_at_end: bool,
+    ) -> Result<Infallible, Interruption> {
+        let deadline = Instant::now() + CONNECT_TIMEOUT;
+        let connected = timeout_at(deadline, self.connect(winner, deadline)).await;
+        let (mut link, layout, flushed) = connected.map_err(|_| Interruption::OtherServer)??;
+        let mut at = self.prepare(winner, &layout, flushed, begins_at_end).await?;
+        let started =
+            timeout_at(Instant::now() + CONNECT_TIMEOUT, link.start(layout.timeline_of_segment(at.0), at));
+        started.await.map_err(|_| Interruption::OtherServer)??;
+        link.confirm(at).await?;
+        self.refusal = None;
+        info!(self.parts.logger, "the WAL store receives WAL"; "timeline" => winner.lineage.timeline.0, "from" => %at);
+        let mut begin = self.parts.files.with(|files| Ok(files.bounds().0)).await?;
+        let mut upkeep_at = Instant::now() + self.upkeep_interval();
+        loop {
+            if let Ok(batch) = timeout_at(upkeep_at, link.receive(at)).await {
+                let batch = batch?;
+                let (ends, is_empty) = (Lsn(at.0 + batch.bytes.len() as u64), batch.bytes.is_empty());
+                if ends.bytes_since(begin) > self.size_max() {
+                    begin = self.prune(winner).await?;
+                    if ends.bytes_since(begin) > self.size_max() {
+                        return Err(Interruption::Fails(Failure::SizeLimit));
+                    }
+                }
+                if !is_empty {
+                    self.append(batch.bytes).await?;
+                    at = ends;
+                }
+                if batch.wants_reply || !is_empty {
+                    link.confirm(at).await?;
+                }
+                if batch.ends_timeline {
+                    return Err(Interruption::TimelineEnded);
+                }
+            }
+            if Instant::now() >= upkeep_at {
+                if !self.verify().await {
+                    return Err(Interruption::OtherServer);
+                }
+                begin = self.prune(winner).await?;
+                self.report(None).await;
+                self.publish_findings(Some(winner));
+                upkeep_at = Instant::now() + self.upkeep_interval();
+            }
+        }
+    }
+
+    async fn append(&mut self, bytes: Vec<u8>) -> Result<(), Interruption> {
+        let append = move |files: &mut WalFiles| Ok((files.append(&bytes), files.range()));
+        let (appended, range) = self.parts.files.with(append).await?;
+        self.range = range;
+        appended.map_err(|error| match error {
+            StoreError::Disk(why) => why.into(),
+            StoreError::Invalid(why) => {
+                Interruption::Gap(format!("the primary's WAL does not continue the store: {why}"))
+            }
+        })
+    }
+
+    /// Connects to the winner, and returns the description and the end of its WAL.
+    async fn connect(
+        &self,
+        winner: &Announcement,
+        deadline: Instant,
+    ) -> Result<(ReplicationLink, WalLayout, Lsn), Interruption> {
+        let name = self.parts.config.borrow().node.name.clone();
+        let mut link = self.connector(winner)?.open_replication(&name, deadline).await?;
+        let server = link.identify().await?;
+        let newest = winner.lineage.timeline;
+        if server.in_recovery || (server.system_id, server.timeline) != (winner.system_id, newest) {
+            link.close().await;
+            return Err(Interruption::OtherServer);
+        }
+        let stored = self.layout.as_ref().filter(|layout| layout.system_id == winner.system_id);
+        if let Some(layout) = stored.filter(|layout| layout.newest() == Some(winner.lineage)) {
+            return Ok((link, layout.clone(), server.flushed));
+        }
+        let (segment_bytes, page_bytes) =
+            (link.size("wal_segment_size").await?, link.size("wal_block_size").await?);
+        let history = if newest.0 > 1 { link.history(newest).await? } else { Some(String::new()) };
+        let history = history.ok_or_else(|| {
+            LinkError::unusable(&format!("it has no history file for timeline {}", newest.0))
+        })?;
+        let timelines = TimelineSpan::of_history(winner.lineage, &history, &self.ancestors(winner));
+        // A standby needs the file of every number after its own timeline, also of those that are not ancestors.
+        let first = self
+            .range
+            .map_or(server.flushed, |(begin, _)| begin)
+            .0
+            .min(server.flushed.0.saturating_sub(self.size_max()));
+        let oldest = timelines.iter().rfind(|span| span.begins.0 < first).map_or(1, |span| span.timeline.0);
+        let mut histories = BTreeMap::new();
+        for number in oldest + 1..newest.0 {
+            histories.extend(link.history(Timeline(number)).await?.map(|text| (number, text)));
+        }
+        histories.extend((newest.0 > 1).then_some((newest.0, history)));
+        let layout =
+            WalLayout { system_id: winner.system_id, segment_bytes, page_bytes, timelines, histories };
+        Ok((link, layout, server.flushed))
+    }
+
+    fn connector(&self, winner: &Announcement) -> Result<crate::postgres::Connector, LinkError> {
+        let config = self.parts.config.borrow();
+        let member = config.membership.members().get(usize::from(winner.primary.0));
+        let text = member.and_then(|member| member.conninfo.as_ref());
+        let text = text.ok_or_else(|| LinkError::unusable("it has no conninfo in the configuration"))?;
+        connector(text.expose()).map_err(|why| LinkError::unusable(&why.to_string()))
+    }
+
+    /// Returns the lineages from which the winner's lineage is known to descend.
+    fn ancestors(&self, winner: &Announcement) -> Vec<Lineage> {
+        let (view, mut line, mut ancestors) = (self.parts.view.borrow(), winner.lineage, Vec::new());
+        for earlier in std::iter::once(winner).chain(view.winners.history.iter().rev()) {
+            // A parent that was opened in the winner's own term stands for an unknown parent.
+            let is_parent = |parent: &Lineage| {
+                earlier.lineage == line && Term(0) < parent.opened && parent.opened < line.opened
+            };
+            if let Some(parent) = earlier.fork().map(|(parent, _)| parent).filter(is_parent) {
+                ancestors.push(parent);
+                line = parent;
+            }
+        }
+        ancestors
+    }
+
+    /// Puts the store on the winner's history, and returns the position from which it needs WAL.
+    async fn prepare(
+        &mut self,
+        winner: &Announcement,
+        layout: &WalLayout,
+        flushed: Lsn,
+        begins_at_end: bool,
+    ) -> Result<Lsn, Interruption> {
+        self.needs.update(&self.parts.view.borrow(), winner, layout);
+        let (size_max, last) = (self.size_max(), Lsn(flushed.0.saturating_sub(1)));
+        let fits =
+            |at: &Lsn| !begins_at_end && flushed.0.saturating_sub(layout.segment_start(at.0)) < size_max;
+        let first = self.needs.known(winner).map(|(_, at)| at).filter(fits).fold(last, Lsn::min);
+        let needless = self.needs.all_have().map_or(0, |at| layout.segment_start(at.min(last).0));
+        let (new, lineage, replaces) = (layout.clone(), winner.lineage, winner.replaces_history());
+        let prepare = move |files: &mut WalFiles| {
+            if replaces && files.layout().is_some_and(|old| old.newest() != Some(lineage)) {
+                files.discard()?;
+            }
+            files.follow(new)?;
+            let (begin, end) = files.bounds();
+            // A short gap is filled, so that the store has a position at all times.
+            if begin == end || end.0 + size_max / SEGMENTS_MIN < needless {
+                files.start_over(first)?;
+            }
+            files.resume()
+        };
+        let at = self.change(prepare).await?;
+        if size_max < SEGMENTS_MIN * layout.segment_bytes {
+            return Err(Interruption::Fails(Failure::SizeLimit));
+        }
+        if at > flushed {
+            return Err(Interruption::Gap(format!(
+                "the primary's WAL ends at {flushed}, before the store's at {at}"
+            )));
+        }
+        Ok(at)
+    }
+
+    /// Removes the WAL that every data member has, and returns where the store begins.
+    async fn prune(&mut self, winner: &Announcement) -> io::Result<Lsn> {
+        if let Some(layout) = &self.layout {
+            self.needs.update(&self.parts.view.borrow(), winner, layout);
+        }
+        let needed = self.needs.all_have().unwrap_or_default();
+        self.change(move |files| files.prune(needed).map(|()| files.bounds().0)).await
+    }
+
+    /// Ends the failure if its cause is gone, and otherwise waits before the next attempt.
+    async fn try_to_recover(&mut self, winner: &Announcement) {
+        self.verify().await;
+        let checked = match self.prune(winner).await {
+            Ok(begin) if self.is_loaded => self.change(|files| files.probe()).await.map(|()| begin),
+            other => other,
+        };
+        let (size_max, segment_bytes) =
+            (self.size_max(), self.layout.as_ref().map_or(0, |it| it.segment_bytes));
+        match checked {
+            Err(why) if self.is_loaded => self.fail(Failure::Disk(why.to_string())),
+            Ok(begin) if self.is_loaded => {
+                let needed = self.needs.all_have().unwrap_or(begin).max(begin);
+                let end = self.needs.of(winner.primary).max(self.range.map(|(_, end)| end.lsn));
+                let lacking = end.unwrap_or(needed).bytes_since(needed);
+                // The margin keeps the store from failing again at once.
+                let has_room =
+                    lacking + 2 * segment_bytes <= size_max && size_max >= SEGMENTS_MIN * segment_bytes;
+                if has_room || self.failure != Some(Failure::SizeLimit) {
+                    info!(self.parts.logger, "the WAL store can take WAL again");
+                    self.failure = None;
+                }
+            }
+            _ => {}
+        }
+        self.report(None).await;
+        self.publish_findings(Some(winner));
+        if self.failure.is_some() {
+            sleep(UPKEEP_INTERVAL).await;
+        }
+    }
+
+    fn size_max(&self) -> u64 {
+        self.parts.config.borrow().wal_store.as_ref().map_or(0, |store| store.size_max.0)
+    }
+
+    /// Q5: a store that may have lost WAL counts again only after it has reported progress.
+    fn upkeep_interval(&self) -> Duration {
+        let view = self.parts.view.borrow();
+        let heartbeat = length(view.settings.heartbeat_interval);
+        if view.may_have_gone_back() { heartbeat } else { heartbeat.max(UPKEEP_INTERVAL) }
+    }
+
+    /// Reports the state of the store if it has changed. A stop is always reported.
+    async fn report(&mut self, stopped_for: Option<Term>) {
+        let failure = self.failure.as_ref().map(|failure| self.describe(failure).0);
+        let report = Arc::new(WalStoreReport { range: self.range, stopped_for, failure });
+        if stopped_for.is_some() || self.reported.as_ref() != Some(&report) {
+            self.reported = None;
+            let changed = SyncObservation::WalStoreChanged(Arc::clone(&report));
+            self.parts.observer.report(Observation::QuorumCommit(changed)).await;
+            self.reported = Some(report);
+        }
+    }
+
+    /// Returns the cause of a failure and its remedy.
+    fn describe(&self, failure: &Failure) -> (String, String) {
+        let config = self.parts.config.borrow();
+        let directory = config.wal_store.as_ref().map(|store| store.directory.display().to_string());
+        let (directory, limit) = (directory.unwrap_or_default(), ByteCount(self.size_max()));
+        let least = ByteCount(SEGMENTS_MIN * self.layout.as_ref().map_or(0, |layout| layout.segment_bytes));
+        match failure {
+            Failure::SizeLimit if limit.0 < least.0 => (
+                format!("wal_store.size_max ({limit}) is less than {SEGMENTS_MIN} WAL segments"),
+                format!("raise wal_store.size_max to at least {least}, and run `pgfo reload`"),
+            ),
+            Failure::SizeLimit => (
+                format!("the WAL that a data member lacks has reached wal_store.size_max ({limit})"),
+                "bring that member back, or raise wal_store.size_max and run `pgfo reload`".to_owned(),
+            ),
+            Failure::Disk(why) => (
+                format!("could not use {directory}: {why}"),
+                "free disk space, or correct wal_store.directory or its permissions; the store resumes by itself".to_owned(),
+            ),
+        }
+    }
+
+    fn note_refusal(&mut self, winner: &Announcement, error: &LinkError) {
+        let refused = self.connector(winner).map(|it| refused_replication(error, it.conninfo()));
+        let remedy = match refused {
+            Ok(Refused::ForGood { remedy, .. }) => remedy,
+            Ok(_) if error.outcome == ProbeOutcome::TooManyClients => {
+                "raise max_wal_senders on all data members, and run `pgfo restart`".to_owned()
+            }
+            Ok(_) => return self.refusal = None,
+            Err(_) => "correct the member's conninfo".to_owned(),
+        };
+        let name = self.parts.view.borrow().settings.name(winner.primary).to_owned();
+        let what = format!("the WAL store could not stream from {name}: {}", error.detail);
+        if self.refusal.is_none() {
+            warn!(self.parts.logger, "{}", what);
+        }
+        self.refusal = Some(finding(what, remedy));
+    }
+
+    fn publish_findings(&self, winner: Option<&Announcement>) {
+        let mut found: Vec<_> = self.refusal.iter().cloned().collect();
+        found.extend(self.failure.as_ref().map(|failure| {
+            let (why, remedy) = self.describe(failure);
+            finding(format!("the WAL store does not count as a copy: {why}"), remedy)
+        }));
+        if let Some((winner, (begin, _))) = winner.zip(self.range) {
+            let view = self.parts.view.borrow();
+            found.extend(self.needs.known(winner).filter(|(_, at)| *at < begin).map(|(member, at)| {
+                let name = view.settings.name(member);
+                let what = format!(
+                    "{name} is too far behind to catch up from the WAL store: its WAL ends at {at}, and the store begins at {begin}"
+                );
+                finding(what, format!("let {name} catch up from the primary, or run `pgfo rejoin {name}`"))
+            }));
+        }
+        self.parts.findings.set("WAL store", found);
+    }
+}
+
+/// Returns the next order that changes anything. A winner that is elected again continues on the same connection.
+async fn next_change(
+    orders: &mut mpsc::UnboundedReceiver<WalStoreOrder>,
+    winner: Announcement,
+) -> Option<WalStoreOrder> {
+    loop {
+        match orders.recv().await? {
+            WalStoreOrder::Receive(next)
+                if (next.primary, next.lineage) == (winner.primary, winner.lineage) => {}
+            order => return Some(order),
+        }
+    }
+}

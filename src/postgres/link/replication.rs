@@ -1,0 +1,442 @@
+//! A physical replication connection. tokio-postgres cannot open one, so this module exchanges the messages itself, and takes TLS
+//! and authentication from the same libraries. It must never confirm a position that its caller did not pass to it.
+
+use super::{Connector, LinkError, WireSslMode, resolve};
+use crate::events::{Lsn, SystemId, Timeline};
+use crate::postgres::answer::{ProbeOutcome, SqlState, Step};
+use crate::postgres::conninfo::Host;
+use postgres_protocol::authentication::md5_hash;
+use postgres_protocol::authentication::sasl::{
+    ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256,
+};
+use rustls::pki_types::ServerName;
+use sha2::{Digest as _, Sha256, Sha384, Sha512};
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::UnixStream;
+use tokio::time::{Instant, timeout_at};
+use tokio_rustls::TlsConnector;
+
+const PROTOCOL_VERSION: u32 = 3 << 16;
+const TLS_REQUEST: u32 = 80_877_103;
+/// A WAL sender sends at most 128 kB at once. Only a timeline history file can be longer.
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+const READ_BYTES: usize = 128 << 10;
+/// The most WAL that is collected for one flush.
+const BATCH_BYTES: usize = 1 << 20;
+/// The start of PostgreSQL's epoch, in microseconds since 1970.
+const EPOCH_MICROS: i64 = 946_684_800_000_000;
+
+trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Duplex for S {}
+
+/// An open replication connection. Dropping it closes it. Its methods have no deadlines, except for opening it.
+pub struct ReplicationLink {
+    stream: Box<dyn Duplex>,
+    input: Vec<u8>,
+    /// The number of bytes in `input` that were consumed.
+    consumed: usize,
+    is_standby: bool,
+}
+
+/// The response to `IDENTIFY_SYSTEM`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ServerIdentity {
+    pub system_id: SystemId,
+    pub timeline: Timeline,
+    pub flushed: Lsn,
+    pub in_recovery: bool,
+}
+
+/// The messages that arrived together.
+#[derive(Debug, Default)]
+pub struct WalBatch {
+    pub bytes: Vec<u8>,
+    pub wants_reply: bool,
+    /// Whether the server has sent all WAL of the requested timeline.
+    pub ends_timeline: bool,
+}
+
+impl Connector {
+    /// Opens a replication connection under `name` to the first host that accepts it.
+    pub async fn open_replication(
+        &self,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<ReplicationLink, LinkError> {
+        let mut last = LinkError::new(ProbeOutcome::Unreachable, "no address");
+        for host in self.conninfo.hosts() {
+            for &mode in self.modes(host) {
+                let opened = timeout_at(deadline, self.replicate_from(host, mode, name, deadline)).await;
+                let error = match opened.map_err(|_| LinkError::timed_out(Step::Connect))? {
+                    Ok(link) => return Ok(link),
+                    Err(error) => error,
+                };
+                let goes_on = error.wants_other_tls;
+                last.follow(error);
+                if !goes_on {
+                    break;
+                }
+            }
+        }
+        Err(last)
+    }
+
+    async fn replicate_from(
+        &self,
+        host: &Host,
+        mode: WireSslMode,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<ReplicationLink, LinkError> {
+        let (stream, binding) = self.secure(self.dial(host, deadline).await?, host, mode).await?;
+        let mut link = ReplicationLink { stream, input: Vec::new(), consumed: 0, is_standby: true };
+        let (info, mut startup) = (&self.conninfo, PROTOCOL_VERSION.to_be_bytes().to_vec());
+        for word in ["user", info.user(), "replication", "true", "application_name", name, ""] {
+            startup.extend(terminated(word));
+        }
+        link.send(None, &startup).await?;
+        // libpq looks for the database `replication` in the password file.
+        let password = info.in_database("replication").password_for(host).ok().flatten();
+        let password = password.or_else(|| self.passwords.for_host(info, host));
+        let binding_mode = info.get("channel_binding");
+        let binding = binding.filter(|_| binding_mode != Some("disable"));
+        link.log_in(info.user(), password.as_deref(), binding, binding_mode == Some("require")).await?;
+        link.results().await?;
+        Ok(link)
+    }
+
+    async fn dial(&self, host: &Host, deadline: Instant) -> Result<Box<dyn Duplex>, LinkError> {
+        if host.is_socket() {
+            let stream = UnixStream::connect(format!("{}/.s.PGSQL.{}", host.name, host.port)).await;
+            return Ok(Box::new(stream.map_err(|e| LinkError::io(&e))?));
+        }
+        let mut last = LinkError::new(ProbeOutcome::Unreachable, "the host name has no address");
+        for address in resolve(host, deadline).await? {
+            match crate::tcp::connect(address).await.and_then(|s| self.tune(&s).map(|()| s)) {
+                Ok(stream) => return Ok(Box::new(stream)),
+                Err(error) => last.follow(LinkError::io(&error)),
+            }
+        }
+        Err(last)
+    }
+
+    /// Negotiates TLS, and returns the stream and the hash of the server's certificate.
+    async fn secure(
+        &self,
+        mut stream: Box<dyn Duplex>,
+        host: &Host,
+        mode: WireSslMode,
+    ) -> Result<(Box<dyn Duplex>, Option<Vec<u8>>), LinkError> {
+        if mode == WireSslMode::Disable {
+            return Ok((stream, None));
+        }
+        let failed = |why: String| LinkError {
+            wants_other_tls: true,
+            ..LinkError::new(ProbeOutcome::TlsFailed, format!("the TLS handshake failed: {why}"))
+        };
+        stream.write_all(&framed(None, &TLS_REQUEST.to_be_bytes())).await.map_err(|e| LinkError::io(&e))?;
+        match stream.read_u8().await.map_err(|e| LinkError::io(&e))? {
+            b'S' => {}
+            b'N' if mode == WireSslMode::Prefer => return Ok((stream, None)),
+            _ => return Err(failed("the server does not support TLS".to_owned())),
+        }
+        let config = crate::postgres::tls::config(&self.conninfo).map_err(|why| failed(why.to_string()))?;
+        let name = ServerName::try_from(host.name.clone()).map_err(|why| failed(why.to_string()))?;
+        let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
+        let stream = stream.map_err(|why| failed(why.to_string()))?;
+        let binding = stream.get_ref().1.peer_certificates().and_then(|chain| end_point(chain.first()?));
+        Ok((Box::new(stream), binding))
+    }
+}
+
+impl ReplicationLink {
+    async fn log_in(
+        &mut self,
+        user: &str,
+        password: Option<&str>,
+        binding: Option<Vec<u8>>,
+        must_bind: bool,
+    ) -> Result<(), LinkError> {
+        let refuse = |why: &str| LinkError::new(ProbeOutcome::AuthenticationFailed, why);
+        let password = || password.ok_or_else(|| refuse("password missing"));
+        let (method, data) = self.authentication_request().await?;
+        let offers = |name: &str| method == 10 && data.split(|b| *b == 0).any(|it| it == name.as_bytes());
+        if must_bind && !(binding.is_some() && offers(SCRAM_SHA_256_PLUS)) {
+            return Err(refuse(
+                "channel_binding=require is set, but the server does not use channel binding",
+            ));
+        }
+        match method {
+            0 => return Ok(()),
+            3 => self.send(Some(b'p'), &terminated(password()?)).await?,
+            5 => {
+                let salt = number(&data, 0)?;
+                let hash = md5_hash(user.as_bytes(), password()?.as_bytes(), salt);
+                self.send(Some(b'p'), &terminated(&hash)).await?;
+            }
+            10 => {
+                let (mechanism, binding) = match binding {
+                    Some(hash) if offers(SCRAM_SHA_256_PLUS) => {
+                        (SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(hash))
+                    }
+                    Some(_) => (SCRAM_SHA_256, ChannelBinding::unrequested()),
+                    None => (SCRAM_SHA_256, ChannelBinding::unsupported()),
+                };
+                let mut scram = ScramSha256::new(password()?.as_bytes(), binding);
+                let first = [terminated(mechanism), length_of(scram.message(), 0), scram.message().to_vec()];
+                self.send(Some(b'p'), &first.concat()).await?;
+                let (_, challenge) = self.authentication_request().await?;
+                scram.update(&challenge).map_err(|why| refuse(&why.to_string()))?;
+                self.send(Some(b'p'), scram.message()).await?;
+                let (_, proof) = self.authentication_request().await?;
+                scram.finish(&proof).map_err(|why| refuse(&why.to_string()))?;
+            }
+            _ => {
+                return Err(refuse(
+                    "the server requires an authentication method that pgfo does not support",
+                ));
+            }
+        }
+        match self.authentication_request().await? {
+            (0, _) => Ok(()),
+            _ => Err(unexpected()),
+        }
+    }
+
+    async fn authentication_request(&mut self) -> Result<(u32, Vec<u8>), LinkError> {
+        loop {
+            match self.message().await? {
+                (b'R', body) => return Ok((u32::from_be_bytes(number(&body, 0)?), body[4..].to_vec())),
+                (b'E', body) => return Err(server_error(&body)),
+                (b'N', _) => {}
+                _ => return Err(unexpected()),
+            }
+        }
+    }
+
+    pub async fn identify(&mut self) -> Result<ServerIdentity, LinkError> {
+        let row = self.row("IDENTIFY_SYSTEM").await?;
+        let [system_id, timeline, flushed, ..] = row.as_slice() else { return Err(unexpected()) };
+        Ok(ServerIdentity {
+            system_id: SystemId(system_id.parse().map_err(|_| unexpected())?),
+            timeline: Timeline(timeline.parse().map_err(|_| unexpected())?),
+            flushed: flushed.parse().map_err(|_| unexpected())?,
+            in_recovery: self.is_standby,
+        })
+    }
+
+    /// Returns the value of a setting that is a size, in bytes.
+    pub async fn size(&mut self, setting: &str) -> Result<u64, LinkError> {
+        let shown = self.row(&format!("SHOW {setting}")).await?.pop().unwrap_or_default();
+        let digits = shown.trim_end_matches(char::is_alphabetic);
+        let shift = match &shown[digits.len()..] {
+            "kB" => 10,
+            "MB" => 20,
+            "GB" => 30,
+            _ => 0,
+        };
+        let bytes = digits.parse::<u64>().ok().map(|count| count << shift);
+        bytes
+            .filter(|bytes| (1 << 10..=1 << 30).contains(bytes) && bytes.is_power_of_two())
+            .ok_or_else(unexpected)
+    }
+
+    /// Returns the contents of a timeline's history file, or `None` if the server does not have it.
+    pub async fn history(&mut self, timeline: Timeline) -> Result<Option<String>, LinkError> {
+        match self.row(&format!("TIMELINE_HISTORY {}", timeline.0)).await {
+            Err(error) if error.is_missing_file() => Ok(None),
+            other => other.map(|mut row| row.pop()),
+        }
+    }
+
+    /// Asks for the WAL of `timeline` from this position on.
+    pub async fn start(&mut self, timeline: Timeline, from: Lsn) -> Result<(), LinkError> {
+        let command = format!("START_REPLICATION PHYSICAL {from} TIMELINE {}", timeline.0);
+        self.send(Some(b'Q'), &terminated(&command)).await?;
+        loop {
+            match self.message().await? {
+                (b'W', _) => return Ok(()),
+                (b'E', body) => return Err(server_error(&body)),
+                (b'N' | b'S', _) => {}
+                _ => return Err(unexpected()),
+            }
+        }
+    }
+
+    /// Waits for a message, and returns it with all others that have arrived. The WAL must begin at `from`. Cancelling the wait
+    /// loses nothing.
+    pub async fn receive(&mut self, from: Lsn) -> Result<WalBatch, LinkError> {
+        while self.length_of_next()?.is_none() {
+            self.fill().await?;
+        }
+        while self.input.len() - self.consumed < BATCH_BYTES {
+            let mut filling = pin!(self.fill());
+            // A closed connection is reported by the next call, after the WAL before it was stored.
+            if !matches!(poll_fn(|cx| Poll::Ready(filling.as_mut().poll(cx))).await, Poll::Ready(Ok(()))) {
+                break;
+            }
+        }
+        let mut batch = WalBatch::default();
+        while let Some(length) = self.length_of_next()? {
+            let (tag, body) = (self.input[self.consumed], &self.input[self.consumed + 5..][..length]);
+            match (tag, body.first()) {
+                (b'd', Some(b'w')) => {
+                    if u64::from_be_bytes(number(body, 1)?) != from.0 + batch.bytes.len() as u64 {
+                        return Err(unexpected());
+                    }
+                    batch.bytes.extend_from_slice(body.get(25..).ok_or_else(unexpected)?);
+                }
+                (b'd', Some(b'k')) => batch.wants_reply |= body.get(17) == Some(&1),
+                (b'c', _) => batch.ends_timeline = true,
+                (b'N' | b'S', _) => {}
+                _ if !batch.bytes.is_empty() => break,
+                (b'E', _) => return Err(server_error(body)),
+                (b'C', _) => return Err(LinkError::new(ProbeOutcome::ShuttingDown, "the WAL sender exited")),
+                _ => return Err(unexpected()),
+            }
+            self.consumed += 5 + length;
+        }
+        Ok(batch)
+    }
+
+    /// Confirms that the WAL before this position is flushed. It is also reported as applied, because commits with
+    /// `synchronous_commit = remote_apply` would otherwise wait forever while the WAL store is the only synchronous standby.
+    pub async fn confirm(&mut self, flushed: Lsn) -> Result<(), LinkError> {
+        let (lsn, now) = (flushed.0.to_be_bytes(), crate::os::wall_now().0 / 1_000 - EPOCH_MICROS);
+        self.send(Some(b'd'), &[&b"r"[..], &lsn, &lsn, &lsn, &now.to_be_bytes(), &[0]].concat()).await
+    }
+
+    /// Ends the session, so that the server does not log a lost connection.
+    pub async fn close(mut self) {
+        // The connection is closed in any case.
+        let _sent = self.send(Some(b'X'), &[]).await;
+    }
+
+    async fn row(&mut self, command: &str) -> Result<Vec<String>, LinkError> {
+        self.send(Some(b'Q'), &terminated(command)).await?;
+        self.results().await
+    }
+
+    /// Reads until the server is ready for a command, and returns the last row.
+    async fn results(&mut self) -> Result<Vec<String>, LinkError> {
+        let mut result = Ok(Vec::new());
+        loop {
+            match self.message().await {
+                Ok((b'D', body)) => result = cells(&body),
+                Ok((b'E', body)) => result = Err(server_error(&body)),
+                Ok((b'S', body)) if body.starts_with(b"in_hot_standby\0") => {
+                    self.is_standby = !body.ends_with(b"off\0");
+                }
+                Ok((b'Z', _)) => return result,
+                Ok(_) => {}
+                Err(lost) => return Err(result.err().unwrap_or(lost)),
+            }
+        }
+    }
+
+    async fn send(&mut self, tag: Option<u8>, body: &[u8]) -> Result<(), LinkError> {
+        self.stream.write_all(&framed(tag, body)).await.map_err(|e| LinkError::io(&e))?;
+        self.stream.flush().await.map_err(|e| LinkError::io(&e))
+    }
+
+    async fn message(&mut self) -> Result<(u8, Vec<u8>), LinkError> {
+        loop {
+            if let Some(length) = self.length_of_next()? {
+                let message = (self.input[self.consumed], self.input[self.consumed + 5..][..length].to_vec());
+                self.consumed += 5 + length;
+                return Ok(message);
+            }
+            self.fill().await?;
+        }
+    }
+
+    /// Returns the length of the next message's body, if all of it has arrived.
+    fn length_of_next(&self) -> Result<Option<usize>, LinkError> {
+        let unread = &self.input[self.consumed..];
+        if unread.len() < 5 {
+            return Ok(None);
+        }
+        let length = (u32::from_be_bytes(number(unread, 1)?) as usize).checked_sub(4);
+        let length = length.filter(|length| *length <= MESSAGE_BYTES_MAX).ok_or_else(unexpected)?;
+        Ok((unread.len() >= 5 + length).then_some(length))
+    }
+
+    async fn fill(&mut self) -> Result<(), LinkError> {
+        self.input.drain(..std::mem::take(&mut self.consumed));
+        self.input.reserve(READ_BYTES);
+        match self.stream.read_buf(&mut self.input).await {
+            Ok(0) => Err(LinkError::io(&io::ErrorKind::UnexpectedEof.into())),
+            Ok(_) => Ok(()),
+            Err(error) => Err(LinkError::io(&error)),
+        }
+    }
+}
+
+impl LinkError {
+    /// Returns the error for a server that cannot be streamed from until the operator changes something.
+    pub fn unusable(why: &str) -> Self {
+        Self::new(ProbeOutcome::OtherServerError(SqlState(*b"08P01")), why)
+    }
+
+    /// Returns whether the server lacks a file, such as a WAL segment that it has removed.
+    pub fn is_missing_file(&self) -> bool {
+        self.sqlstate() == Some(SqlState(*b"58P01"))
+    }
+}
+
+/// Returns the hash of a certificate that SCRAM binds to (`tls-server-end-point` in RFC 5929).
+fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    // The identifiers are those of RSA and of ECDSA with each hash function. SHA-256 replaces SHA-1.
+    match parsed.signature_algorithm.algorithm.to_id_string().strip_prefix("1.2.840.")? {
+        "113549.1.1.5" | "113549.1.1.11" | "10045.4.3.2" => Some(Sha256::digest(certificate).to_vec()),
+        "113549.1.1.12" | "10045.4.3.3" => Some(Sha384::digest(certificate).to_vec()),
+        "113549.1.1.13" | "10045.4.3.4" => Some(Sha512::digest(certificate).to_vec()),
+        _ => None,
+    }
+}
+
+fn unexpected() -> LinkError {
+    LinkError::unusable("the server sent an unexpected message on the replication connection")
+}
+
+fn server_error(body: &[u8]) -> LinkError {
+    let field = |kind: u8| {
+        let text = body.split(|b| *b == 0).find_map(|field| field.strip_prefix(&[kind]));
+        String::from_utf8_lossy(text.unwrap_or_default()).into_owned()
+    };
+    LinkError::of_server(&field(b'C'), &field(b'M'))
+}
+
+fn cells(row: &[u8]) -> Result<Vec<String>, LinkError> {
+    let (mut cells, mut at) = (Vec::new(), 2);
+    while at < row.len() {
+        // NULL has a negative length.
+        let length = usize::try_from(i32::from_be_bytes(number(row, at)?)).unwrap_or(0);
+        let bytes = row.get(at + 4..at + 4 + length).ok_or_else(unexpected)?;
+        cells.push(String::from_utf8_lossy(bytes).into_owned());
+        at += 4 + length;
+    }
+    Ok(cells)
+}
+
+fn number<const N: usize>(bytes: &[u8], at: usize) -> Result<[u8; N], LinkError> {
+    bytes.get(at..).and_then(<[u8]>::first_chunk).copied().ok_or_else(unexpected)
+}
+
+fn terminated(text: &str) -> Vec<u8> {
+    [text.as_bytes(), &[0]].concat()
+}
+
+fn length_of(bytes: &[u8], extra: usize) -> Vec<u8> {
+    u32::try_from(bytes.len() + extra).unwrap_or(u32::MAX).to_be_bytes().to_vec()
+}
+
+fn framed(tag: Option<u8>, body: &[u8]) -> Vec<u8> {
+    [tag.as_slice(), &length_of(body, 4), body].concat()
+}

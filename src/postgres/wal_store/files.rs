@@ -1,0 +1,291 @@
+//! The files of a WAL store: one gapless line of WAL in segment files, and its description. All methods block. The reported end
+//! must never lie after a record that is incomplete, damaged or not flushed.
+
+use super::layout::WalLayout;
+use super::records::{InvalidWal, RecordScanner};
+use crate::events::{Lsn, Position};
+use crate::os::{if_there, write_whole};
+use crate::postgres::timelines::{is_segment_name, segment_start};
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+const LAYOUT_NAME: &str = "store.json";
+const PROBE_NAME: &str = "probe";
+/// A file grows by this many zeros at a time, so that most flushes do not have to change its metadata.
+const GROWTH_BYTES: u64 = 256 << 10;
+/// The space that stays free on a file system that also has the event log, without which the witness could not vote.
+const RESERVE_BYTES: u64 = 64 << 20;
+
+/// Why the store did not take WAL.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    #[error(transparent)]
+    Disk(#[from] io::Error),
+    #[error(transparent)]
+    Invalid(#[from] InvalidWal),
+}
+
+/// A WAL store.
+#[derive(Debug)]
+pub struct WalFiles {
+    dir: PathBuf,
+    log_dir: PathBuf,
+    layout: Option<WalLayout>,
+    /// The path and the length of each file, by the position at which its segment starts.
+    segments: BTreeMap<u64, (PathBuf, u64)>,
+    /// The start of the first segment.
+    begin: u64,
+    /// The end of the last complete record that is flushed, or `begin`.
+    end: u64,
+    /// Has seen all flushed WAL. `None` while the files may contain something else after `end`.
+    scanner: Option<RecordScanner>,
+    current: Option<(u64, File)>,
+}
+
+impl WalFiles {
+    /// Returns the store in `dir`, which is empty until it is loaded.
+    pub fn new(dir: &Path, log_dir: &Path) -> Self {
+        let (dir, log_dir) = (dir.to_path_buf(), log_dir.to_path_buf());
+        let segments = BTreeMap::new();
+        Self { dir, log_dir, layout: None, segments, begin: 0, end: 0, scanner: None, current: None }
+    }
+
+    /// Verifies all stored WAL, and returns a description of any damage. The store ends before the first invalid record.
+    pub fn load(&mut self) -> io::Result<Option<String>> {
+        *self = Self::new(&self.dir, &self.log_dir);
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        if self.dir.join("archive_status").exists() || self.dir.join("PG_VERSION").exists() {
+            return Err(io::Error::other("the directory belongs to a PostgreSQL instance"));
+        }
+        let text = if_there(crate::limited::read(self.dir.join(LAYOUT_NAME)))?;
+        let names = self.segment_files()?;
+        let Some(text) = text else {
+            let foreign =
+                format!("the directory has WAL segments but no {LAYOUT_NAME}, so they may not be pgfo's");
+            return if names.is_empty() { Ok(None) } else { Err(io::Error::other(foreign)) };
+        };
+        let Some(layout) = serde_json::from_slice(&text).ok().filter(WalLayout::is_valid) else {
+            return Ok(Some(format!("{LAYOUT_NAME} is damaged, so the stored WAL cannot be used")));
+        };
+        for name in names {
+            let path = self.dir.join(&name);
+            let length = fs::metadata(&path)?.len();
+            self.segments.extend(segment_start(&name, layout.segment_bytes).map(|at| (at.0, (path, length))));
+        }
+        let begin = self.segments.keys().next().copied().unwrap_or(0);
+        let mut scanner = RecordScanner::new(layout.segment_bytes, layout.page_bytes, begin, true);
+        while self.segments.contains_key(&layout.segment_start(scanner.at())) {
+            if scanner.feed(&self.read_file(&layout, scanner.at(), GROWTH_BYTES)?).is_err() {
+                break;
+            }
+        }
+        // The previous process may have exited between a write and its flush.
+        for (path, _) in self.segments.values() {
+            File::open(path)?.sync_data()?;
+        }
+        self.sync_directory()?;
+        // One flush may have been under way in several segments.
+        let is_damaged = self.segments.range(scanner.at() + layout.segment_bytes..).next().is_some();
+        (self.begin, self.end, self.layout) = (begin, scanner.end(), Some(layout));
+        Ok(is_damaged.then(|| format!("the stored WAL is damaged after {}", Lsn(self.end))))
+    }
+
+    /// Returns whether all files still exist, and none has become shorter.
+    pub fn is_intact(&self) -> bool {
+        let is_there =
+            |(path, length): &(PathBuf, u64)| fs::metadata(path).is_ok_and(|it| it.len() >= *length);
+        self.segments.values().all(is_there) && (self.layout.is_none() || self.dir.join(LAYOUT_NAME).exists())
+    }
+
+    pub const fn layout(&self) -> Option<&WalLayout> {
+        self.layout.as_ref()
+    }
+
+    /// Returns the first position and the end of the last complete record, unless the store is empty.
+    pub fn range(&self) -> Option<(Lsn, Position)> {
+        let end = self.layout.as_ref()?.position(Lsn(self.end))?;
+        (end.lsn.0 > self.begin).then_some((Lsn(self.begin), end))
+    }
+
+    /// Returns the start of the first segment and the end of the last complete record, on whichever timeline it is.
+    pub const fn bounds(&self) -> (Lsn, Lsn) {
+        (Lsn(self.begin), Lsn(self.end))
+    }
+
+    /// Switches to another timeline history, and drops the WAL that is not part of it.
+    pub fn follow(&mut self, mut layout: WalLayout) -> io::Result<()> {
+        let shared = self.layout.as_ref().map_or(0, |older| layout.continue_from(older));
+        if self.layout.as_ref() == Some(&layout) {
+            return Ok(());
+        }
+        // The WAL goes first, so that a crash leaves none under the wrong history.
+        if shared <= self.begin {
+            self.start_over(Lsn(0))?;
+        } else if shared < self.scanner.as_ref().map_or(u64::MAX, RecordScanner::at) {
+            (self.end, self.scanner) = (self.end.min(shared), None);
+            self.resume()?;
+        }
+        write_whole(&self.dir.join(LAYOUT_NAME), &serde_json::to_vec(&layout)?, 0o600)?;
+        for (start, (path, _)) in &mut self.segments {
+            let named = self.dir.join(layout.segment_name(*start));
+            if named != *path {
+                fs::rename(&*path, &named)?;
+                *path = named;
+            }
+        }
+        self.layout = Some(layout);
+        Ok(())
+    }
+
+    /// Removes all WAL. The store continues with the segment that contains `at`.
+    pub fn start_over(&mut self, at: Lsn) -> io::Result<()> {
+        let begin = self.layout.as_ref().map_or(0, |layout| layout.segment_start(at.0));
+        (self.begin, self.end, self.scanner, self.current) = (begin, begin, None, None);
+        self.segments.clear();
+        for name in self.segment_files()? {
+            if_there(fs::remove_file(self.dir.join(name)))?;
+        }
+        self.sync_directory()
+    }
+
+    /// Removes all WAL and its description.
+    pub fn discard(&mut self) -> io::Result<()> {
+        self.layout = None;
+        self.start_over(Lsn(0))?;
+        if_there(fs::remove_file(self.dir.join(LAYOUT_NAME))).map(drop)
+    }
+
+    /// Drops everything after the last complete record, and returns the position at which the next WAL must begin.
+    pub fn resume(&mut self) -> io::Result<Lsn> {
+        let layout = self.layout.as_ref().ok_or_else(no_layout)?;
+        if self.scanner.as_ref().is_none_or(|scanner| scanner.at() != self.end) {
+            (self.scanner, self.current) = (None, None);
+            while let Some(last) = self.segments.last_entry().filter(|last| *last.key() >= self.end) {
+                if_there(fs::remove_file(&last.get().0))?;
+                last.remove();
+                self.sync_directory()?;
+            }
+            if let Some((path, length)) = self.segments.get_mut(&layout.segment_start(self.end)) {
+                *length = self.end % layout.segment_bytes;
+                let file = OpenOptions::new().write(true).open(path)?;
+                file.set_len(*length).and_then(|()| file.sync_data())?;
+            }
+            let is_empty = self.end == self.begin;
+            self.scanner =
+                Some(RecordScanner::new(layout.segment_bytes, layout.page_bytes, self.end, is_empty));
+        }
+        Ok(Lsn(self.end))
+    }
+
+    /// Stores and flushes the next WAL. After an error, the store must be resumed.
+    pub fn append(&mut self, mut bytes: &[u8]) -> Result<(), StoreError> {
+        let (Some(mut scanner), Some(layout)) = (self.scanner.take(), &self.layout) else {
+            return Err(no_layout().into());
+        };
+        let (segment_bytes, mut at) = (layout.segment_bytes, scanner.at());
+        scanner.feed(bytes)?;
+        while !bytes.is_empty() {
+            let offset = at % segment_bytes;
+            let (part, rest) = bytes.split_at(bytes.len().min((segment_bytes - offset) as usize));
+            let (start, needed) = (at - offset, offset + part.len() as u64);
+            let file = match self.current.take() {
+                Some((current, file)) if current == start => file,
+                _ => self.open_segment(start)?,
+            };
+            file.write_all_at(part, offset)?;
+            if let Some((_, length)) = self.segments.get_mut(&start).filter(|(_, length)| *length < needed) {
+                let grown = needed.next_multiple_of(GROWTH_BYTES).min(segment_bytes);
+                file.write_all_at(&vec![0; (grown - needed) as usize], needed)?;
+                *length = grown;
+            }
+            file.sync_data()?;
+            (self.current, at, bytes) = (Some((start, file)), start + needed, rest);
+        }
+        (self.end, self.scanner) = (scanner.end(), Some(scanner));
+        Ok(())
+    }
+
+    /// Removes the segments before the one that contains `needed`. The segment with the last record always stays.
+    pub fn prune(&mut self, needed: Lsn) -> io::Result<()> {
+        let Some(layout) = &self.layout else { return Ok(()) };
+        let keep = layout.segment_start(needed.0.min(self.end.saturating_sub(1)));
+        while let Some(first) = self.segments.first_entry().filter(|first| *first.key() < keep) {
+            if_there(fs::remove_file(&first.get().0))?;
+            self.begin = first.key() + layout.segment_bytes;
+            first.remove();
+            // A power cut must not bring back a segment without its successor, because the store would end there.
+            self.sync_directory()?;
+        }
+        Ok(())
+    }
+
+    /// Returns at most `bytes_max` bytes of one segment's complete records.
+    pub fn read(&self, from: Lsn, bytes_max: u64) -> io::Result<Vec<u8>> {
+        let layout = self.layout.as_ref().ok_or_else(no_layout)?;
+        if !(self.begin..self.end).contains(&from.0) {
+            return Err(io::Error::other(format!("it has no WAL at {from}")));
+        }
+        self.read_file(layout, from.0, bytes_max.min(self.end - from.0))
+    }
+
+    /// Checks that the disk can take more WAL.
+    pub fn probe(&self) -> io::Result<()> {
+        self.require_space(2)?;
+        let path = self.dir.join(PROBE_NAME);
+        write_whole(&path, b"pgfo", 0o600).and_then(|()| fs::remove_file(path))
+    }
+
+    fn require_space(&self, segments: u64) -> io::Result<()> {
+        let shares_disk = fs::metadata(&self.dir)?.dev() == fs::metadata(&self.log_dir)?.dev();
+        let needed = segments * self.layout.as_ref().map_or(0, |layout| layout.segment_bytes)
+            + if shares_disk { RESERVE_BYTES } else { 0 };
+        let stats = rustix::fs::statvfs(&self.dir)?;
+        let free = stats.f_bavail.saturating_mul(stats.f_frsize);
+        if free < needed {
+            let why =
+                format!("the disk is full ({} MB are free, {} MB are needed)", free >> 20, needed >> 20);
+            return Err(io::Error::new(ErrorKind::StorageFull, why));
+        }
+        Ok(())
+    }
+
+    fn open_segment(&mut self, start: u64) -> io::Result<File> {
+        if let Some((path, _)) = self.segments.get(&start) {
+            return OpenOptions::new().write(true).open(path);
+        }
+        self.require_space(1)?;
+        let path = self.dir.join(self.layout.as_ref().ok_or_else(no_layout)?.segment_name(start));
+        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
+        self.segments.insert(start, (path, 0));
+        self.sync_directory().map(|()| file)
+    }
+
+    /// Reads from one segment. The part after the end of its file consists of zeros.
+    fn read_file(&self, layout: &WalLayout, from: u64, bytes_max: u64) -> io::Result<Vec<u8>> {
+        let offset = from % layout.segment_bytes;
+        let (path, length) = self.segments.get(&(from - offset)).ok_or(ErrorKind::NotFound)?;
+        let mut bytes = vec![0; bytes_max.min(layout.segment_bytes - offset) as usize];
+        let stored = bytes.len().min(length.saturating_sub(offset) as usize);
+        File::open(path)?.read_exact_at(&mut bytes[..stored], offset)?;
+        Ok(bytes)
+    }
+
+    fn segment_files(&self) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in fs::read_dir(&self.dir)? {
+            names.extend(entry?.file_name().into_string().ok().filter(|name| is_segment_name(name)));
+        }
+        Ok(names)
+    }
+
+    fn sync_directory(&self) -> io::Result<()> {
+        File::open(&self.dir)?.sync_all()
+    }
+}
+
+fn no_layout() -> io::Error {
+    io::Error::other("the store is not ready to take WAL")
+}

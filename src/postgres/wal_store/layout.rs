@@ -1,0 +1,112 @@
+//! The description of the stored WAL: its server, its sizes and its timeline history. It is the stored format of `store.json`,
+//! and a candidate receives it before it fetches WAL.
+
+use crate::events::{Lineage, Lsn, Position, SystemId, Term, Timeline};
+use crate::postgres::promotion::parse_history;
+use crate::postgres::timelines::segment_name;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The description of one line of WAL.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WalLayout {
+    pub system_id: SystemId,
+    pub segment_bytes: u64,
+    pub page_bytes: u64,
+    /// The newest timeline and its ancestors, the oldest first. There is at least one.
+    pub timelines: Vec<TimelineSpan>,
+    /// The contents of the timeline history files that a standby may need, by timeline.
+    pub histories: BTreeMap<u32, String>,
+}
+
+/// One timeline of a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimelineSpan {
+    pub timeline: Timeline,
+    pub begins: Lsn,
+    /// The term whose promotion created the timeline, if it is known.
+    pub opened: Option<Term>,
+}
+
+impl TimelineSpan {
+    /// Returns `newest` and the ancestors that its history file lists. `known` has the lineages of some of them.
+    pub fn of_history(newest: Lineage, history: &str, known: &[Lineage]) -> Vec<Self> {
+        let (mut spans, mut begins) = (Vec::new(), Lsn(0));
+        for (timeline, ends) in parse_history(history) {
+            let opened = known.iter().find(|lineage| lineage.timeline == timeline).map(|it| it.opened);
+            spans.push(Self { timeline, begins, opened });
+            begins = ends;
+        }
+        spans.push(Self { timeline: newest.timeline, begins, opened: Some(newest.opened) });
+        spans
+    }
+
+    fn lineage(&self) -> Option<Lineage> {
+        Some(Lineage { opened: self.opened?, timeline: self.timeline })
+    }
+}
+
+impl WalLayout {
+    pub fn is_valid(&self) -> bool {
+        let sizes_fit = 1 << 10 <= self.page_bytes
+            && self.page_bytes <= self.segment_bytes
+            && self.segment_bytes <= 1 << 30;
+        sizes_fit
+            && self.segment_bytes.is_power_of_two()
+            && self.page_bytes.is_power_of_two()
+            && !self.timelines.is_empty()
+    }
+
+    pub fn newest(&self) -> Option<Lineage> {
+        self.timelines.last()?.lineage()
+    }
+
+    pub const fn segment_start(&self, at: u64) -> u64 {
+        at - at % self.segment_bytes
+    }
+
+    /// Returns the timeline whose file has the whole segment. A timeline's first segment repeats the WAL before the fork.
+    pub fn timeline_of_segment(&self, at: u64) -> Timeline {
+        let ends = self.segment_start(at) + self.segment_bytes;
+        self.timelines.iter().rfind(|span| span.begins.0 < ends).map_or(Timeline(1), |span| span.timeline)
+    }
+
+    pub fn segment_name(&self, at: u64) -> String {
+        segment_name(self.timeline_of_segment(at), Lsn(at), self.segment_bytes)
+    }
+
+    /// Returns where an ancestor of the newest timeline ends.
+    pub fn end_of(&self, timeline: Timeline) -> Option<Lsn> {
+        self.timelines.windows(2).find(|pair| pair[0].timeline == timeline).map(|pair| pair[1].begins)
+    }
+
+    /// Returns the position of WAL that ends at `end`. WAL of a timeline whose term is unknown does not count (E3).
+    pub(super) fn position(&self, mut end: Lsn) -> Option<Position> {
+        for span in self.timelines.iter().rev() {
+            match span.lineage().filter(|_| span.begins < end) {
+                Some(lineage) => return Some(Position { lineage, lsn: end }),
+                None => end = end.min(span.begins),
+            }
+        }
+        None
+    }
+
+    /// Returns the position up to which the two histories have the same WAL, and takes over the terms that only `older` knows.
+    pub(super) fn continue_from(&mut self, older: &Self) -> u64 {
+        let sizes = |it: &Self| (it.system_id, it.segment_bytes, it.page_bytes);
+        if sizes(self) != sizes(older) {
+            return 0;
+        }
+        let mut shared = 0;
+        for (new, old) in self.timelines.iter_mut().zip(&older.timelines) {
+            let conflicts = new.opened.zip(old.opened).is_some_and(|(new, old)| new != old);
+            if conflicts || (new.timeline, new.begins) != (old.timeline, old.begins) {
+                break;
+            }
+            new.opened = new.opened.or(old.opened);
+            shared += 1;
+        }
+        let forks = [self.timelines.get(shared), older.timelines.get(shared)];
+        forks.into_iter().flatten().map(|span| span.begins.0).min().unwrap_or(u64::MAX)
+    }
+}

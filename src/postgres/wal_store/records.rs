@@ -1,0 +1,175 @@
+//! Follows a stream of WAL, verifies the checksum of each record, and knows where the last complete record ends. The layout is
+//! that of `access/xlog_internal.h` and `access/xlogrecord.h`.
+
+use crate::events::Lsn;
+
+const CONTINUES: u8 = 0x01;
+const OVERWRITES: u8 = 0x08;
+const SHORT_HEADER_BYTES: u64 = 24;
+const LONG_HEADER_BYTES: u64 = 40;
+const RECORD_HEADER_BYTES: u64 = 24;
+/// `XLogRecordMaxSize`.
+const RECORD_BYTES_MAX: u64 = 1_020 << 20;
+/// `xl_info` of `XLOG_SWITCH`, after which the rest of the segment is empty.
+const SWITCH: u8 = 0x40;
+
+/// The stream contains something other than the next WAL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the WAL after {0} is invalid")]
+pub struct InvalidWal(pub Lsn);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct RecordScanner {
+    segment_bytes: u64,
+    page_bytes: u64,
+    /// The position of the next byte.
+    at: u64,
+    /// The end of the last complete record. The bytes between `at` and this position are padding.
+    end: u64,
+    /// Whether the first page may continue a record whose beginning is not part of the stream.
+    may_continue: bool,
+    page_header: Vec<u8>,
+    record: Option<Record>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Record {
+    header: [u8; RECORD_HEADER_BYTES as usize],
+    seen: u64,
+    total: u64,
+    /// `None` if the record began before the stream.
+    checksum: Option<u32>,
+}
+
+impl RecordScanner {
+    /// Begins at the end of a record or, with `may_continue`, at the start of any segment.
+    pub(super) fn new(segment_bytes: u64, page_bytes: u64, at: u64, may_continue: bool) -> Self {
+        Self { segment_bytes, page_bytes, at, end: at, may_continue, ..Self::default() }
+    }
+
+    pub(super) const fn at(&self) -> u64 {
+        self.at
+    }
+
+    pub(super) const fn end(&self) -> u64 {
+        self.end
+    }
+
+    /// Takes the next bytes. After an error, only [`Self::end`] has a meaning.
+    pub(super) fn feed(&mut self, mut bytes: &[u8]) -> Result<(), InvalidWal> {
+        while !bytes.is_empty() {
+            let in_page = self.at % self.page_bytes;
+            let is_first_page = self.at % self.segment_bytes < self.page_bytes;
+            let header_bytes = if is_first_page { LONG_HEADER_BYTES } else { SHORT_HEADER_BYTES };
+            let mut take = |wanted: u64| {
+                let (part, rest) =
+                    bytes.split_at(bytes.len().min(usize::try_from(wanted).unwrap_or(usize::MAX)));
+                bytes = rest;
+                (part, part.len() as u64)
+            };
+            let is_valid = if self.at < self.end {
+                self.at += take(self.end - self.at).1;
+                true
+            } else if in_page < header_bytes {
+                let (part, length) = take(header_bytes - in_page);
+                self.page_header.extend_from_slice(part);
+                self.at += length;
+                in_page + length < header_bytes || self.enter_page(self.at - header_bytes)
+            } else {
+                let record = self.record.get_or_insert(Record { checksum: Some(!0), ..Record::default() });
+                let (part, length) = take(record.wants().min(self.page_bytes - in_page));
+                self.at += length;
+                record.add(part) && self.finish_record()
+            };
+            if !is_valid {
+                return Err(InvalidWal(Lsn(self.end)));
+            }
+        }
+        Ok(())
+    }
+
+    fn enter_page(&mut self, start: u64) -> bool {
+        let header = std::mem::take(&mut self.page_header);
+        let (flags, left) = (header[2], number(&header[16..20]));
+        let may_continue = std::mem::take(&mut self.may_continue);
+        number(&header[8..16]) == start
+            && match (&self.record, flags & CONTINUES != 0) {
+                (None, false) => true,
+                (Some(record), true) => left == record.total - record.seen,
+                // The primary crashed in the middle of a record, and continued on this page.
+                (Some(_), false) => self.record.take().is_some() && flags & OVERWRITES != 0,
+                (None, true) => {
+                    let seen = RECORD_HEADER_BYTES;
+                    self.record = Some(Record { seen, total: seen + left, ..Record::default() });
+                    may_continue && left > 0
+                }
+            }
+    }
+
+    /// Returns false if the current record is complete and has the wrong checksum.
+    fn finish_record(&mut self) -> bool {
+        let Some(Record { header, checksum, .. }) = self.record.take_if(|record| record.wants() == 0) else {
+            return true;
+        };
+        if checksum.is_some_and(|sum| u64::from(!crc32c(sum, &header[..20])) != number(&header[20..])) {
+            return false;
+        }
+        let switches = header[16] & 0xF0 == SWITCH && header[17] == 0;
+        self.end = self.at.next_multiple_of(if switches { self.segment_bytes } else { 8 });
+        true
+    }
+}
+
+impl Record {
+    /// Returns the number of bytes up to the end of the header or, after that, of the record.
+    const fn wants(&self) -> u64 {
+        (if self.seen < RECORD_HEADER_BYTES { RECORD_HEADER_BYTES } else { self.total }) - self.seen
+    }
+
+    /// Returns false if the record has an impossible length.
+    fn add(&mut self, part: &[u8]) -> bool {
+        let seen = self.seen;
+        self.seen += part.len() as u64;
+        if seen >= RECORD_HEADER_BYTES {
+            self.checksum = self.checksum.map(|sum| crc32c(sum, part));
+            return true;
+        }
+        self.header[seen as usize..][..part.len()].copy_from_slice(part);
+        self.total = number(&self.header[..4]);
+        self.seen < 4 || (RECORD_HEADER_BYTES..=RECORD_BYTES_MAX).contains(&self.total)
+    }
+}
+
+fn number(little_endian: &[u8]) -> u64 {
+    little_endian.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
+}
+
+/// The tables for computing CRC-32C eight bytes at a time.
+static TABLES: [[u32; 256]; 8] = {
+    let (mut tables, mut index) = ([[0; 256]; 8], 0);
+    while index < 8 * 256 {
+        let (mut sum, mut shifts) = ((index % 256) as u32, 8 * (index / 256 + 1));
+        while shifts > 0 {
+            (sum, shifts) = (sum >> 1 ^ if sum & 1 == 1 { 0x82F6_3B78 } else { 0 }, shifts - 1);
+        }
+        tables[index / 256][index % 256] = sum;
+        index += 1;
+    }
+    tables
+};
+
+pub(super) fn crc32c(mut sum: u32, mut bytes: &[u8]) -> u32 {
+    while let [a, b, c, d, e, f, g, h, rest @ ..] = bytes {
+        let low = sum.to_le_bytes();
+        sum = TABLES[7][(low[0] ^ *a) as usize]
+            ^ TABLES[6][(low[1] ^ *b) as usize]
+            ^ TABLES[5][(low[2] ^ *c) as usize]
+            ^ TABLES[4][(low[3] ^ *d) as usize]
+            ^ TABLES[3][*e as usize]
+            ^ TABLES[2][*f as usize]
+            ^ TABLES[1][*g as usize]
+            ^ TABLES[0][*h as usize];
+        bytes = rest;
+    }
+    bytes.iter().fold(sum, |sum, byte| sum >> 8 ^ TABLES[0][usize::from(sum.to_le_bytes()[0] ^ byte)])
+}

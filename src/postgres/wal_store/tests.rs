@@ -1,0 +1,200 @@
+//! Tests of the store's files with generated WAL.
+
+use super::records::crc32c;
+use super::{ImportStart, StoreError, TimelineSpan, WalFiles, WalImport, WalLayout};
+use crate::events::{Lineage, Lsn, Position, SystemId, Term, Timeline};
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+const SEGMENT: u64 = 1 << 16;
+const PAGE: u64 = 1 << 13;
+
+/// WAL as a primary writes it, from the start of segment 1 on.
+#[derive(Clone, Default)]
+struct Wal(Vec<u8>);
+
+impl Wal {
+    fn end(&self) -> u64 {
+        SEGMENT + self.0.len() as u64
+    }
+
+    fn between(&self, from: u64, to: u64) -> &[u8] {
+        &self.0[(from - SEGMENT) as usize..(to - SEGMENT) as usize]
+    }
+
+    fn page_header(&mut self, flags: u8, left: usize) {
+        let mut header = vec![0; if self.end().is_multiple_of(SEGMENT) { 40 } else { 24 }];
+        header[2] = flags;
+        header[8..16].copy_from_slice(&self.end().to_le_bytes());
+        header[16..20].copy_from_slice(&(left as u32).to_le_bytes());
+        self.0.extend(header);
+    }
+
+    /// Appends a record, and returns its end.
+    fn record(&mut self, total: usize, info: u8) -> u64 {
+        let mut record = vec![0xEE; total];
+        record[..4].copy_from_slice(&(total as u32).to_le_bytes());
+        record[16..18].copy_from_slice(&[info, 0]);
+        let sum = !crc32c(crc32c(!0, &record[24..]), &record[..20]);
+        record[20..24].copy_from_slice(&sum.to_le_bytes());
+        for (index, byte) in record.into_iter().enumerate() {
+            if self.end().is_multiple_of(PAGE) {
+                self.page_header(u8::from(index > 0), total - index);
+            }
+            self.0.push(byte);
+        }
+        let alignment = if info == 0x40 { SEGMENT as usize } else { 8 };
+        self.0.resize(self.0.len().next_multiple_of(alignment), 0);
+        self.end()
+    }
+}
+
+fn lineage(number: u32) -> Lineage {
+    Lineage { opened: Term(number.into()), timeline: Timeline(number) }
+}
+
+/// Returns the layout of the timeline that follows these forks. `known` has the ancestors whose terms are known.
+fn layout(forks: &[u64], known: &[Lineage]) -> WalLayout {
+    let lines = forks.iter().zip(1..).map(|(at, number)| format!("{number}\t{}\treason\n", Lsn(*at)));
+    let (history, newest) = (lines.collect::<String>(), forks.len() as u32 + 1);
+    let timelines = TimelineSpan::of_history(lineage(newest), &history, known);
+    let histories = (newest > 1).then_some((newest, history)).into_iter().collect::<BTreeMap<_, _>>();
+    WalLayout { system_id: SystemId(7), segment_bytes: SEGMENT, page_bytes: PAGE, timelines, histories }
+}
+
+fn loaded(dir: &Path) -> (WalFiles, Option<String>) {
+    let mut files = WalFiles::new(dir, "/proc".as_ref());
+    let damage = files.load().unwrap();
+    (files, damage)
+}
+
+fn started(dir: &Path) -> WalFiles {
+    let mut files = loaded(dir).0;
+    files.follow(layout(&[], &[])).unwrap();
+    files.start_over(Lsn(SEGMENT + 5)).unwrap();
+    assert_eq!(files.resume().unwrap(), Lsn(SEGMENT));
+    files
+}
+
+fn end(files: &WalFiles) -> Option<u64> {
+    files.range().map(|(_, end)| end.lsn.0)
+}
+
+#[test]
+fn the_checksum_is_crc32c() {
+    assert_eq!(!crc32c(!0, b"123456789"), 0xE306_9283);
+}
+
+#[test]
+fn the_store_ends_at_its_last_complete_record_also_after_a_crash() {
+    let (dir, mut wal) = (tempfile::tempdir().unwrap(), Wal::default());
+    let mut files = started(dir.path());
+    let mut before = None;
+    for (total, info) in [(100, 0), (8_040, 0), (24, 0), (150_001, 0), (24, 0x40), (30, 0)] {
+        let (from, to) = (wal.end(), wal.record(total, info));
+        files.append(wal.between(from, from + 13)).unwrap();
+        assert_eq!(end(&files), before);
+        files = loaded(dir.path()).0;
+        assert_eq!(end(&files), before);
+        assert_eq!(files.resume().unwrap(), Lsn(from));
+        wal.between(from, to).chunks(4_099).for_each(|part| files.append(part).unwrap());
+        before = Some(to);
+        assert_eq!((end(&files), end(&loaded(dir.path()).0)), (before, before));
+    }
+
+    // A primary that crashed within a record continues on the next page.
+    let from = wal.end();
+    wal.record(20_000, 0);
+    wal.0.truncate((from.next_multiple_of(PAGE) - SEGMENT) as usize);
+    wal.page_header(0x08, 0);
+    let last = wal.record(40, 0);
+    files.append(wal.between(from, last)).unwrap();
+    assert_eq!(end(&files), Some(last));
+    assert!(matches!(files.append(&[0xFF; 32]), Err(StoreError::Invalid(_))));
+
+    // The second segment begins within a record.
+    files.prune(Lsn(2 * SEGMENT + 1)).unwrap();
+    assert_eq!(
+        loaded(dir.path()).0.range().map(|(begin, end)| (begin.0, end.lsn.0)),
+        Some((2 * SEGMENT, last))
+    );
+    files.prune(Lsn(u64::MAX)).unwrap();
+    assert_eq!(files.bounds(), (Lsn(4 * SEGMENT), Lsn(last)));
+    assert!(files.read(Lsn(SEGMENT), 8).is_err());
+}
+
+#[test]
+fn a_damaged_store_reports_what_it_has() {
+    let (dir, mut wal) = (tempfile::tempdir().unwrap(), Wal::default());
+    let mut files = started(dir.path());
+    let ends = [100, 100, 200_000].map(|total| wal.record(total, 0));
+    files.append(&wal.0).unwrap();
+    let path = |segment: u64| dir.path().join(layout(&[], &[]).segment_name(segment * SEGMENT));
+    fs::remove_file(path(2)).unwrap();
+    assert!(!files.is_intact());
+    assert_eq!(end(&loaded(dir.path()).0), Some(ends[1]));
+    fs::File::options()
+        .write(true)
+        .open(path(1))
+        .unwrap()
+        .write_all_at(&[0], ends[0] - SEGMENT + 50)
+        .unwrap();
+    let (files, damage) = loaded(dir.path());
+    assert_eq!((end(&files), damage.is_some()), (Some(ends[0]), true));
+    fs::write(dir.path().join("store.json"), "{").unwrap();
+    assert_eq!(end(&loaded(dir.path()).0), None);
+    fs::remove_file(dir.path().join("store.json")).unwrap();
+    let refusal = WalFiles::new(dir.path(), dir.path()).load().unwrap_err();
+    assert!(refusal.to_string().contains("may not be pgfo's"), "{refusal}");
+}
+
+#[test]
+fn a_new_timeline_replaces_the_wal_after_its_fork_in_the_store_and_reaches_a_standby() {
+    let (dir, mut old) = (tempfile::tempdir().unwrap(), Wal::default());
+    let mut files = started(dir.path());
+    let [replayed, fork] = [100, 70_000].map(|total| old.record(total, 0));
+    let mut new = old.clone();
+    old.record(90_000, 0);
+    files.append(&old.0).unwrap();
+    files.follow(layout(&[fork], &[])).unwrap();
+    let position = |files: &WalFiles| files.range().unwrap().1;
+    assert_eq!(position(&loaded(dir.path()).0), Position { lineage: lineage(1), lsn: Lsn(fork) });
+    assert_eq!(files.resume().unwrap(), Lsn(fork));
+    let last = new.record(500, 0);
+    files.append(new.between(fork, last)).unwrap();
+    assert_eq!(position(&loaded(dir.path()).0), Position { lineage: lineage(2), lsn: Lsn(last) });
+
+    let data = tempfile::tempdir().unwrap();
+    let wal_dir = data.path().join("pg_wal");
+    fs::create_dir_all(wal_dir.join("archive_status")).unwrap();
+    fs::write(wal_dir.join("000000010000000000000001"), old.between(SEGMENT, replayed)).unwrap();
+    let start =
+        ImportStart { replayed: Lsn(replayed), received: None, timeline: Timeline(1), archives: false };
+    let mut import = WalImport::new(data.path(), files.layout().unwrap().clone(), start, Lsn(last));
+    let mut at = import.first_needed();
+    while at.0 < last {
+        assert!(at.0 > fork || !wal_dir.join("00000002.history").exists());
+        let bytes = files.read(at, 1_000).unwrap();
+        import.write(at, &bytes).unwrap();
+        at.0 += bytes.len() as u64;
+    }
+    let read = |name: &str| fs::read(wal_dir.join(name)).unwrap();
+    let imported = [read("000000010000000000000001"), read("000000020000000000000002")].concat();
+    assert!(imported.len() as u64 == 2 * SEGMENT && imported.starts_with(&new.0));
+    assert!(read("00000002.history").starts_with(b"1\t"));
+    assert!(read("archive_status/000000010000000000000001.done").is_empty());
+
+    // Another promotion to the same number shares only the first timeline.
+    let other = Lineage { opened: Term(9), timeline: Timeline(2) };
+    files.follow(layout(&[fork, last], &[other])).unwrap();
+    assert_eq!(position(&files), Position { lineage: lineage(1), lsn: Lsn(fork) });
+}
+
+#[test]
+fn the_description_of_release_0_3_is_read() {
+    let text = r#"{"system_id":7,"segment_bytes":65536,"page_bytes":8192,"timelines":[{"timeline":1,"begins":0,"opened":null},
+        {"timeline":2,"begins":70000,"opened":2}],"histories":{"2":"1\t0/11170\treason\n"}}"#;
+    assert_eq!(serde_json::from_str::<WalLayout>(text).unwrap(), layout(&[70_000], &[]));
+}

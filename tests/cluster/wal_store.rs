@@ -1,0 +1,123 @@
+//! Two databases and a witness that keeps WAL lose no commit when the standby fails first and the primary later (Q9).
+
+use crate::support;
+
+use pgfo::lab::testbed::{Auth, Cluster, Node, StopMode};
+use std::os::unix::fs::MetadataExt as _;
+use support::{await_primary_above, await_said, finish, pgfo, within, writing};
+
+const SYNCHRONOUS: &str = "SELECT string_agg(application_name, ' ' ORDER BY application_name) \
+    FROM pg_stat_replication WHERE sync_state = 'quorum'";
+
+/// Waits until exactly these members confirm the primary's commits, and the setting names no other.
+fn await_synchronous(cluster: &Cluster, primary: &Node, names: &str) {
+    let seen = || {
+        let setting = primary.query_one("SHOW synchronous_standby_names").map_err(|e| e.to_string())?;
+        let found = primary.query_one(SYNCHRONOUS).map_err(|e| e.to_string())?;
+        let named = setting.matches("node").count() + setting.matches("witness").count();
+        if found == names && named == names.split_whitespace().count() {
+            Ok(())
+        } else {
+            Err(format!("{setting}: {found}"))
+        }
+    };
+    cluster.wait_until(&format!("the synchronous standbys to be {names:?}"), within(15), seen).unwrap();
+}
+
+fn await_status(cluster: &Cluster, node: &Node, words: &str, is_there: bool) {
+    let seen = || match node.status().map_err(|e| e.to_string())?.raw.to_string() {
+        status if status.contains(words) == is_there => Ok(()),
+        status => Err(status),
+    };
+    cluster.wait_until(&format!("{words:?} in the status to be {is_there}"), within(15), seen).unwrap();
+}
+
+fn segments(witness: &Node) -> usize {
+    let entries = std::fs::read_dir(witness.event_log().join("wal")).unwrap();
+    entries.filter(|entry| entry.as_ref().unwrap().file_name().len() == 24).count()
+}
+
+/// Commits a row at the start of a new segment.
+fn fill_segment(primary: &Node) {
+    primary.query("SELECT pg_switch_wal()").unwrap();
+    primary.query("INSERT INTO marks DEFAULT VALUES").unwrap();
+}
+
+/// Makes a server offer TLS, so that the next connection uses it, and SCRAM with channel binding.
+fn enable_tls(node: &Node) {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let data = node.data_directory().unwrap();
+    let owner = std::fs::metadata(data).unwrap();
+    for (name, text) in [("server.crt", made.cert.pem()), ("server.key", made.signing_key.serialize_pem())] {
+        let owner = Some((owner.uid(), owner.gid()));
+        pgfo::os::write_whole_for(owner, &data.join(name), text.as_bytes(), 0o600).unwrap();
+    }
+    node.query("ALTER SYSTEM SET ssl = on").unwrap();
+    node.query("SELECT pg_reload_conf()").unwrap();
+}
+
+#[test]
+fn the_witness_keeps_the_commits_that_the_standby_missed() {
+    let builder =
+        support::quick_cluster().data(2).witness(1).auth(Auth::Scram).wal_store("size_max = \"80MB\"");
+    let cluster =
+        builder.toml("[replication]\nmode = \"quorum\"\n[rejoin]\nmode = \"rewind\"").build().unwrap();
+    let (first, second, witness) = (cluster.node("node1"), cluster.node("node2"), cluster.node("witness1"));
+    await_synchronous(&cluster, first, "node2 witness1");
+    first.query("CREATE TABLE marks ()").unwrap();
+    let client = writing(&cluster);
+
+    // The standby fails. The witness confirms the commits, also after its own crash and on the primary's next timeline.
+    second.kill_node().unwrap();
+    await_synchronous(&cluster, first, "witness1");
+    enable_tls(first);
+    fill_segment(first);
+    witness.kill_daemon().unwrap();
+    let mark = witness.log_mark();
+    witness.start_daemon().unwrap();
+    await_said(&cluster, witness, mark, "the WAL store receives WAL");
+    await_synchronous(&cluster, first, "witness1");
+    assert_eq!(
+        first.query_one("SELECT ssl FROM pg_stat_ssl JOIN pg_stat_replication USING (pid)").unwrap(),
+        "t"
+    );
+    let term = first.status().unwrap().term.0;
+    first.kill_postmaster().unwrap();
+    let term = await_primary_above(&cluster, term, false, within(20)).term.0;
+    await_synchronous(&cluster, first, "witness1");
+    fill_segment(first);
+    client.wait_acks(200, within(20)).unwrap();
+
+    // The primary fails. The standby returns, and fetches two timelines from the witness.
+    first.kill_node().unwrap();
+    second.start_postgres().unwrap();
+    second.start_daemon().unwrap();
+    let status = await_primary_above(&cluster, term, false, within(20));
+    assert_eq!(status.primary.as_deref(), Some("node2"));
+    client.wait_acks(50, within(20)).unwrap();
+    assert_eq!(client.lost(second).unwrap(), []);
+    assert_eq!(second.query_one("SELECT count(*) FROM marks").unwrap(), "2");
+    await_synchronous(&cluster, second, "witness1");
+    assert!(client.stop().acked() > 300);
+
+    // At its limit, the store stops counting as a copy.
+    let full = "has reached wal_store.size_max";
+    (0..3).for_each(|_| fill_segment(second));
+    await_status(&cluster, second, full, true);
+    await_synchronous(&cluster, second, "");
+    assert!(segments(witness) <= 5);
+
+    // It recovers when the former primary has caught up, and keeps only the current segment.
+    first.start_daemon().unwrap();
+    if !first.is_postgres_running() {
+        assert_eq!(pgfo(first, &["rejoin"]).0, 0);
+    }
+    await_synchronous(&cluster, second, "node1 witness1");
+    await_status(&cluster, second, full, false);
+    let pruned = || if segments(witness) == 1 { Ok(()) } else { Err(segments(witness).to_string()) };
+    cluster.wait_until("the store to remove its old segments", within(5), pruned).unwrap();
+
+    // A clean shutdown does not wait for the store.
+    second.stop_postgres(StopMode::Fast).unwrap();
+    finish(&cluster);
+}
