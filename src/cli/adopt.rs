@@ -45,6 +45,10 @@ pub struct AdoptArgs {
     /// must then rejoin. Run the command on the named member.
     #[arg(long)]
     pub replace_history: bool,
+    /// In quorum mode, promotes the member even if it may lack acknowledged commits. Without this option, the command refuses
+    /// such a member. The option has no effect in asynchronous mode.
+    #[arg(long)]
+    pub accept_data_loss: bool,
     /// Does not ask for confirmation.
     #[arg(long)]
     pub yes: bool,
@@ -66,7 +70,14 @@ impl AdoptArgs {
     fn adoption(&self, dry_run: bool) -> Adoption {
         let (name, confirmed) = (self.name.clone(), self.paused_primary_is_gone);
         let (others_gone, replace_history) = (self.others_are_gone, self.replace_history);
-        Adoption { name, confirmed, others_gone, replace_history, dry_run }
+        Adoption {
+            name,
+            confirmed,
+            others_gone,
+            replace_history,
+            accepts_data_loss: self.accept_data_loss,
+            dry_run,
+        }
     }
 
     fn deadline(&self) -> Instant {

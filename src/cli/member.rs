@@ -1,5 +1,6 @@
 //! `pgfo member`: lists the members and changes them while the cluster runs.
 
+use super::exclusion::{Absence, Exclusion};
 use super::member_trial::Trial;
 use super::request::submit;
 use super::{ask, host, keys, load, pipe};
@@ -111,6 +112,7 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
     let tried = |wanted: ListedMember, allow_unreachable| {
         Trial { config, members: &members, wanted: &wanted, allow_unreachable }.run().map(|()| wanted)
     };
+    let mut new_key = None;
     let wanted = match &args.command {
         MemberCommand::List => return Ok(members),
         MemberCommand::Withdraw => return withdraw(config, members, Duration::from_nanos(args.timeout.0)),
@@ -121,23 +123,33 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
         }
         MemberCommand::Set { name, changes, allow_unreachable } => {
             let mut wanted = known(name, &members)?.member.clone();
-            let mut key = None;
             for change in changes {
                 match change.split_once('=') {
-                    Some((setting, value)) if setting.trim() == "key" => key = Some(value.trim().parse()?),
+                    Some((setting, value)) if setting.trim() == "key" => {
+                        new_key = Some(value.trim().parse()?)
+                    }
                     _ => set(&mut wanted, change)?,
                 }
             }
             let wanted = tried(wanted, *allow_unreachable)?;
-            if let Some(key) = key {
+            if let Some(key) = new_key {
                 keys::require_dispensable(&members, name, key)?;
-                keys::set(config, name, key)?;
             }
             wanted
         }
     };
     let timeout = Duration::from_nanos(args.timeout.0);
+    let name = wanted.name.clone();
+    let exclusion = ends_confirming(&wanted, &members)
+        .then(|| Exclusion::begin(config, &name, Absence::Permanent))
+        .transpose()?;
+    if let Some(key) = new_key {
+        keys::set(config, &name, key)?;
+    }
     let now = change(config, &members, wanted, timeout)?;
+    if let Some(exclusion) = exclusion.inspect(Exclusion::warn) {
+        exclusion.end_when_noticed();
+    }
     await_votes(config, timeout);
     // The outcome of a change has no keys, and may predate the reconnections. The daemon may still be restarting.
     let with_keys = self::members(config).unwrap_or(members);
@@ -151,6 +163,16 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
         None => listed,
     };
     Ok(Members { members: now.members.into_iter().map(with_key).collect(), ..now })
+}
+
+/// Q1: returns whether a change keeps a member from confirming commits. Only a voter that streams from the primary does that.
+fn ends_confirming(wanted: &ListedMember, members: &Members) -> bool {
+    members.find(&wanted.name).is_some_and(|Listed { member: before, .. }| {
+        let cascades = wanted.upstream.is_some()
+            && wanted.upstream != before.upstream
+            && wanted.upstream != members.primary;
+        before.votes && (!wanted.votes || cascades)
+    })
 }
 
 /// Queries the configured daemon for the member list.

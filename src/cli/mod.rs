@@ -11,6 +11,7 @@ mod consent;
 pub mod daemon;
 mod difference;
 pub mod events;
+mod exclusion;
 pub mod explain;
 pub mod first_process;
 pub mod generate;

@@ -95,10 +95,11 @@ pub fn pause(args: &PauseArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
     let command =
         Command::Pause { lasts_ms: args.lasts.as_millis(), by: operator(), reason: args.reason.clone() };
-    let submission = match submit::<PauseReceipt>(&config, command, Duration::from_nanos(args.timeout.0)) {
-        Ok((_, submission)) => submission,
-        Err(refusal) => return Ok(refusal.report()),
-    };
+    let (receipt, submission) =
+        match submit::<PauseReceipt>(&config, command, Duration::from_nanos(args.timeout.0)) {
+            Ok(submitted) => submitted,
+            Err(refusal) => return Ok(refusal.report()),
+        };
     let seen: PauseSeen = match submission.outcome() {
         Ok(seen) => seen,
         Err(Refusal { exit: Exit::Refused, why }) => {
@@ -106,6 +107,9 @@ pub fn pause(args: &PauseArgs) -> anyhow::Result<Exit> {
         }
         Err(unknown) => return Ok(unknown.report()),
     };
+    if let Some(warning) = &receipt.warning {
+        anstream::eprintln!("warning: {warning}");
+    }
     if args.json {
         writeln!(pipe::stdout(), "{}", json!({ "pause": seen }))?;
     } else {

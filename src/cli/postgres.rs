@@ -1,6 +1,7 @@
 //! `pgfo postgres start|stop|reload`: operates this member's PostgreSQL with the configured commands. A start first runs the
 //! check of `pgfo guard` (L9), for hosts where no service manager does.
 
+use super::exclusion::{self, Absence, Exclusion};
 use super::{Target, guard, load, pipe};
 use crate::config::Postgres;
 use crate::daemon::local_postgres::control;
@@ -51,6 +52,16 @@ pub fn run(args: &PostgresArgs) -> anyhow::Result<Exit> {
         guard::decide(&config, args.dry_run)?;
     }
     if args.dry_run {
+        let impact = (args.what == What::Stop)
+            .then(|| exclusion::check(&config, &config.node.name, Absence::Temporary));
+        match impact.transpose() {
+            Ok(impact) => {
+                if let Some(warning) = impact.and_then(|impact| impact.warning) {
+                    anstream::eprintln!("warning: {warning}");
+                }
+            }
+            Err(refusal) => return Ok(refusal.report()),
+        }
         let data = postgres.data_directory.display();
         let action = match args.what {
             What::Start => "start",
@@ -60,6 +71,12 @@ pub fn run(args: &PostgresArgs) -> anyhow::Result<Exit> {
         writeln!(pipe::stdout(), "pgfo would {action} the PostgreSQL instance in {data}")?;
         return Ok(Exit::Ok);
     }
+    let exclusion =
+        (args.what == What::Stop).then(|| Exclusion::begin(&config, &config.node.name, Absence::Temporary));
+    let exclusion = match exclusion.transpose() {
+        Ok(exclusion) => exclusion.inspect(Exclusion::warn),
+        Err(refusal) => return Ok(refusal.report()),
+    };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let report = runtime.block_on(async {
         match args.what {
@@ -68,6 +85,9 @@ pub fn run(args: &PostgresArgs) -> anyhow::Result<Exit> {
             What::Reload => control.reload(Instant::now() + STOP_MAX).await,
         }
     })?;
+    if let Some(exclusion) = exclusion {
+        exclusion.end_when_noticed();
+    }
     let done = print_result(&report);
     if args.what == What::Start && postgres.start_command.is_none() && matches!(done, Ok(Exit::Ok)) {
         hint_at_unit(&runtime, postgres);

@@ -6,6 +6,7 @@ pub(super) mod output;
 mod reporter;
 mod turn;
 
+use super::exclusion::{self, Absence, Exclusion};
 use super::request::submit;
 use super::standby_configuration::restore_if_emptied;
 use super::{Target, connect, load, owner};
@@ -173,7 +174,13 @@ fn rejoin(
     let mut job = job(config, postgres, &primary, args.rebuild)?;
     job.allowed.always_rebuild = args.rebuild;
     if args.dry_run {
-        return print_dry_run(&job, printer, outcome);
+        print_dry_run(&job, printer, outcome)?;
+        if outcome.method != Some(Method::Nothing)
+            && let Some(warning) = exclusion::check(config, &job.member, Absence::Temporary)?.warning
+        {
+            printer.report(&News::Note(warning));
+        }
+        return Ok(());
     }
     job.daemon = Some(control_socket(config));
     if args.in_turn || args.implicit {
@@ -205,6 +212,7 @@ fn rejoin(
         ));
     }
     require_unused_data_dir(&job)?;
+    let exclusion = exclude(config, &job, printer)?;
     let held = rejoin::hold_wal(&job);
     if let Err(why) = &held {
         // The primary may retain enough WAL anyway.
@@ -219,6 +227,9 @@ fn rejoin(
         now => refused(format!("{now} has taken over from {primary} in the meantime: run the command again")),
     };
     stop_standby(printer)?;
+    if let Some(exclusion) = exclusion {
+        exclusion.end_when_noticed();
+    }
     if plan.is_some() {
         restore_if_emptied(config, postgres, &job, &mut |note| printer.report(&News::Note(note)));
     }
@@ -257,6 +268,22 @@ fn rejoin(
             ),
         }),
     }
+}
+
+/// Q7: takes a standby that confirms commits out of the synchronous standbys. Any other member is repaired without that wait.
+fn exclude<'a>(
+    config: &'a Config,
+    job: &Job,
+    printer: &mut ProgressPrinter,
+) -> Result<Option<Exclusion<'a>>, Refusal> {
+    if !runs(job)? || !exclusion::check(config, &config.node.name, Absence::Temporary)?.confirms {
+        return Ok(None);
+    }
+    let exclusion = Exclusion::begin(config, &config.node.name, Absence::Temporary)?;
+    if let Some(warning) = &exclusion.impact.warning {
+        printer.report(&News::Note(warning.clone()));
+    }
+    Ok(Some(exclusion))
 }
 
 /// Prints what a rejoin would do.

@@ -27,11 +27,19 @@ pub enum Command {
     ChangeMember { member: Box<ListedMember>, edition: u32 },
     /// Withdraws the pending membership change (M9).
     WithdrawChange,
+    /// Keeps commits from waiting for a member, before planned work on it (Q7). With `permanent`, the member will not confirm
+    /// commits afterwards either. With `dry_run`, only returns the impact.
+    ExcludeFromSync { name: String, permanent: bool, dry_run: bool },
+    /// Lets a member's exclusion end after this time.
+    ExtendExclusion { name: String, lasts_ms: u64 },
+    /// Awaits that a member is a synchronous standby.
+    AwaitConfirming { name: String },
 }
 
 /// The options of `pgfo adopt`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[allow(clippy::struct_excessive_bools, reason = "each field is an option of the command")]
 pub struct Adoption {
     pub name: String,
     /// The operator confirms that no process of the paused primary remains (M3).
@@ -39,6 +47,9 @@ pub struct Adoption {
     pub confirmed: bool,
     pub others_gone: bool,
     pub replace_history: bool,
+    /// The operator accepts the loss of acknowledged commits (Q3). An earlier release rejects this key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_data_loss: bool,
     pub dry_run: bool,
 }
 

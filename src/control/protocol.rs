@@ -125,6 +125,7 @@ impl Request {
                 confirmed,
                 others_gone: false,
                 replace_history: false,
+                accepts_data_loss: false,
                 dry_run: false,
             }),
             Self::Adoption(asked) => Command::Adopt(asked),

@@ -5,6 +5,7 @@ mod order;
 mod plan;
 mod progress;
 
+use super::exclusion::{Absence, Exclusion, await_confirming};
 use super::pause::{PauseArgs, ResumeArgs, pause, resume};
 use super::request::submit;
 use super::switchover::{self, SwitchoverArgs};
@@ -99,12 +100,38 @@ fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
     }
     if let (Some(_), Some(name)) = (&plan.primary_first, &plan.primary) {
         restart_primary(args, config, name, false)?;
-        return after_primary(args, config, name, plan.standbys.iter().collect());
+        plan.synchronous.iter().try_for_each(|standby| confirming(args, config, standby))?;
+        return after_primary(args, config, name, &plan);
     }
     for name in &plan.standbys {
-        in_place(args, config, name)?;
+        restart_standby(args, config, name, &plan)?;
     }
-    plan.primary.as_ref().map_or(Ok(()), |name| restart_primary(args, config, name, plan.switches_over))
+    let Some(name) = &plan.primary else { return Ok(()) };
+    restart_primary(args, config, name, plan.switches_over)?;
+    match plan.switches_over && !plan.synchronous.is_empty() {
+        true => confirming(args, config, name),
+        false => Ok(()),
+    }
+}
+
+/// Q7: commits do not wait for the standby during its restart, and it confirms them again before the next member is restarted.
+fn restart_standby(args: &RestartArgs, config: &Config, name: &str, plan: &Plan) -> Result<(), End> {
+    let what = format!("the primary to stop waiting for {name}");
+    let exclusion = reporting(config, name, &what, || Exclusion::begin(config, name, Absence::Temporary))
+        .map_err(refused)?;
+    if exclusion.impact.warning.as_ref().is_some_and(|warning| !plan.warnings.contains(warning)) {
+        exclusion.warn();
+    }
+    let confirmed = exclusion.impact.confirms;
+    in_place(args, config, name)?;
+    drop(exclusion);
+    if confirmed { confirming(args, config, name) } else { Ok(()) }
+}
+
+/// Waits until a member is a synchronous standby.
+fn confirming(args: &RestartArgs, config: &Config, name: &str) -> Result<(), End> {
+    let waiting = || await_confirming(config, name, Duration::from_nanos(args.timeout.0));
+    reporting(config, name, &format!("{name} to confirm commits again"), waiting).map_err(refused)
 }
 
 fn refused(refusal: Refusal) -> End {
@@ -136,12 +163,8 @@ fn describe(args: &RestartArgs, config: &Config, plan: &Plan) -> Result<(), End>
 }
 
 /// Restarts each standby as soon as it has replayed the primary's restart, so that a delayed standby holds up no other.
-fn after_primary(
-    args: &RestartArgs,
-    config: &Config,
-    primary: &str,
-    mut standbys: Vec<&String>,
-) -> Result<(), End> {
+fn after_primary(args: &RestartArgs, config: &Config, primary: &str, plan: &Plan) -> Result<(), End> {
+    let mut standbys: Vec<&String> = plan.standbys.iter().collect();
     let restarted_at = plan::limits(config, primary).map_err(refused)?.map_err(|why| {
         let why = format!("the standbys were not restarted: {why}; run this command again");
         refused(Refusal { exit: Exit::Unknown, why })
@@ -169,11 +192,13 @@ fn after_primary(
         };
         let name = standbys.remove(at);
         let checked = if args.no_check { Ok(()) } else { plan::check_start(config, name, false) };
-        checked.map_err(refused).and_then(|()| in_place(args, config, name)).inspect_err(|_| {
-            anstream::eprintln!(
-                "pgfo: {primary} has its new limits; run `pgfo restart NAME` for each of {names}"
-            );
-        })?;
+        checked.map_err(refused).and_then(|()| restart_standby(args, config, name, plan)).inspect_err(
+            |_| {
+                anstream::eprintln!(
+                    "pgfo: {primary} has its new limits; run `pgfo restart NAME` for each of {names}"
+                );
+            },
+        )?;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ use super::order::{self, Known};
 use super::progress::reporting;
 use crate::cli::ask;
 use crate::cli::call::call;
+use crate::cli::exclusion::{self, Absence};
 use crate::cli::request::submit;
 use crate::config::Config;
 use crate::control::{ClientError, Command, Request};
@@ -27,11 +28,13 @@ pub(super) struct Plan {
     /// Why the primary is restarted before the standbys, if it is.
     pub(super) primary_first: Option<String>,
     pub(super) switches_over: bool,
+    /// The standbys to restart that confirm commits.
+    pub(super) synchronous: Vec<String>,
     pub(super) warnings: Vec<String>,
 }
 
 impl Plan {
-    /// Returns the plan for the member `named`, or for all members. Without `checks`, nothing is refused.
+    /// Returns the plan for the member `named`, or for all members. Without `checks`, only the strict policy refuses a restart.
     pub(super) fn new(
         config: &Config,
         status: &StatusReport,
@@ -46,6 +49,11 @@ impl Plan {
             primary: status.primary.iter().find(is_meant).cloned(),
             ..Self::default()
         };
+        for name in &plan.standbys {
+            let impact = exclusion::check(config, name, Absence::Temporary)?;
+            plan.synchronous.extend(impact.confirms.then(|| name.clone()));
+            plan.warnings.extend(impact.warning);
+        }
         let mut known = BTreeMap::new();
         for name in with_data()
             .filter(|name| plan.primary.is_some() || is_meant(name) || status.primary.as_ref() == Some(name))

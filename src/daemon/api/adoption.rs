@@ -1,5 +1,6 @@
 //! The response to `pgfo adopt`.
 
+use super::call::Call;
 use serde::{Deserialize, Serialize};
 
 /// The consequences of an adoption, as the daemon reports them beforehand.
@@ -17,6 +18,9 @@ pub struct Plan {
     pub removed: Vec<String>,
     /// The members that must rejoin.
     pub outdated: Vec<String>,
+    /// Whether the adoption overrides quorum commit, and may therefore lose acknowledged commits.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_lose_commits: bool,
     /// The consequences, as text for the operator.
     pub warnings: Vec<String>,
 }
@@ -34,6 +38,15 @@ pub struct Answer {
     pub term: Option<u64>,
     /// `None` while the member's position is unknown, and for a forced adoption that is already in progress.
     pub plan: Option<Plan>,
+}
+
+/// Asks a member whether an election can prove that it has every acknowledged commit (Q3). A refusal gives the reason against.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CheckLossless {}
+
+impl Call for CheckLossless {
+    const NAME: &'static str = "check-lossless";
+    type Reply = ();
 }
 
 /// The codes of the refusals that clear without intervention.

@@ -9,6 +9,7 @@ pub mod comparison;
 pub mod credentials;
 pub mod details;
 pub mod events;
+pub mod exclusion;
 pub(super) mod handle;
 pub mod hooks;
 pub mod http_endpoint;

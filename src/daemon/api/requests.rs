@@ -3,6 +3,7 @@
 //! The enums with one variant per command are serialized without a tag. A client knows its command, and reads the variant's type.
 
 use super::adoption::{self, Plan};
+use super::exclusion::Impact;
 use super::membership::Members;
 use super::restart::Run;
 use super::status::{LossSeen, PauseSeen};
@@ -41,6 +42,7 @@ pub enum Receipt {
     Losses(Vec<LossSeen>),
     MemberChange { edition: u32 },
     Withdrawal(WithdrawalReceipt),
+    Exclusion(Impact),
     Empty,
 }
 
@@ -49,6 +51,9 @@ pub struct PauseReceipt {
     pub primary: String,
     /// The `id` of the pause that is being replaced, if any.
     pub last: Option<i64>,
+    /// What the pause means for quorum commit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! The daemon's side of `pgfo adopt`: checks whether the request can be accepted now, and otherwise returns a remedy. It
 //! decides no election.
 
+use super::adoption_loss;
 use super::goal::{self, Goal, Prepared};
 use crate::actors::postgres_of;
 use crate::config::{Config, members_file};
@@ -8,6 +9,7 @@ use crate::control::{Adoption, ControlError};
 use crate::core::MemberView;
 use crate::daemon::api::adoption::{Answer, Plan};
 use crate::daemon::api::requests::{Primary, Receipt};
+use crate::daemon::calls::Calls;
 use crate::daemon::certificate::Peers;
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::health::other_data::{has_other_data, other_data_refusal};
@@ -17,11 +19,12 @@ use crate::runbook::Heading;
 use crate::story::grouped;
 
 /// Prepares the request that the named member runs for election in the next term.
-pub(super) fn adopt(
+pub(super) async fn adopt(
     asked: &Adoption,
     view: &MemberView,
     config: &Config,
     peers: &Peers,
+    calls: &Calls,
 ) -> Result<Prepared, ControlError> {
     let (name, confirmed) = (asked.name.as_str(), asked.confirmed);
     let Some(member) = config.membership.id_of(name) else { return Err(unknown(name, config)) };
@@ -80,13 +83,26 @@ pub(super) fn adopt(
             format!("run `pgfo status` on {name} for the cause and the remedy"),
         ));
     }
-    let request = if confirmed {
+    let is_quorum_mode = view.sync_state().is_some();
+    let overrides = is_quorum_mode && asked.accepts_data_loss;
+    if is_quorum_mode && !overrides {
+        adoption_loss::require_lossless(member, calls).await?;
+    }
+    let request = if overrides {
+        OperatorRequest::AdoptWithLoss { member, confirmed }
+    } else if confirmed {
         OperatorRequest::AdoptConfirmed { member }
     } else {
         OperatorRequest::Adopt { member }
     };
     let (missing_bytes, warning) = missing_wal(view, member).unzip();
-    let plan = Plan { missing_bytes, warnings: warning.into_iter().collect(), ..Plan::default() };
+    // Q3: a proven election fetches the missing WAL, unless that WAL has no acknowledged commit.
+    let warning = warning.filter(|_| overrides || view.binding_sync_state().is_none());
+    let loss = adoption_loss::override_warning(view, member).filter(|_| overrides);
+    let waits = adoption_loss::strict_warning(view, adoption_loss::followers(view, member));
+    let may_lose_commits = loss.is_some();
+    let warnings = [loss, warning, waits].into_iter().flatten().collect();
+    let plan = Plan { missing_bytes, may_lose_commits, warnings, ..Plan::default() };
     // If the member's position is not known yet, a repetition of the request reports the plan.
     let known = postgres_of(view, member).is_some_and(|p| p.in_recovery.is_some());
     Ok(under_way(asked, known.then_some(plan), vec![request]))

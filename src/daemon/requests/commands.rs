@@ -2,7 +2,9 @@
 
 use super::goal::{Delivery, Goal, Prepared, Step};
 use super::switchover::SwitchoverRequest;
-use super::{acknowledge, adoption, forced_adoption, membership, pause, rejoin, restart, switchover};
+use super::{
+    acknowledge, adoption, exclusion, forced_adoption, membership, pause, rejoin, restart, switchover,
+};
 use crate::actors::{GetView, Sequencer};
 use crate::config::Config;
 use crate::control::{Command, ControlError};
@@ -75,13 +77,20 @@ impl Commands {
             }
             Command::AwaitRestart { name, started } => restart::await_restart(&name, started, config),
             Command::Adopt(asked) if asked.is_forced() => forced_adoption::force(&asked, view, config).await,
-            Command::Adopt(asked) => adoption::adopt(&asked, view, config, &self.peers),
+            Command::Adopt(asked) => adoption::adopt(&asked, view, config, &self.peers, &self.calls).await,
             Command::Rejoin { name, dry_run, rebuild, timeout_ms } => {
                 rejoin::rejoin(&name, dry_run, rebuild, Nanos::from_millis(timeout_ms), view, config)
             }
             Command::AcknowledgeLosses { dry_run } => Ok(acknowledge::acknowledge(dry_run, view)),
             Command::ChangeMember { member, edition } => membership::change(*member, edition, view, config),
             Command::WithdrawChange => membership::withdraw(view, config),
+            Command::ExcludeFromSync { name, permanent, dry_run } => {
+                exclusion::exclude(&name, permanent, dry_run, view, config)
+            }
+            Command::ExtendExclusion { name, lasts_ms } => {
+                exclusion::extend(&name, Nanos(lasts_ms.saturating_mul(1_000_000)), config)
+            }
+            Command::AwaitConfirming { name } => exclusion::await_confirming(&name, config),
         }
     }
 
@@ -119,6 +128,10 @@ impl Commands {
             }
             Goal::Rejoin { name, .. } => rejoin::step(name, known.report),
             Goal::Acknowledgement => acknowledge::step(known.delivery),
+            Goal::Exclusion { member, accepted_at } => {
+                exclusion::exclusion_step(*member, accepted_at, known.delivery, view)
+            }
+            Goal::Confirming(member) => exclusion::confirming_step(*member, view, config),
         }
     }
 }
@@ -127,9 +140,10 @@ impl Commands {
 fn is_for_removed(command: &Command, me: &str) -> bool {
     match command {
         Command::Adopt(asked) => asked.name == me,
-        Command::Restart { name, .. } | Command::AwaitRestart { name, .. } | Command::Rejoin { name, .. } => {
-            name == me
-        }
+        Command::Restart { name, .. }
+        | Command::AwaitRestart { name, .. }
+        | Command::Rejoin { name, .. }
+        | Command::ExcludeFromSync { name, .. } => name == me,
         Command::AcknowledgeLosses { .. } => true,
         _ => false,
     }
@@ -142,6 +156,7 @@ pub(super) const fn repeat_interval(command: &Command) -> Option<Duration> {
         Command::Adopt(_) | Command::ChangeMember { .. } | Command::WithdrawChange => {
             Some(Duration::from_secs(1))
         }
+        Command::ExcludeFromSync { .. } => Some(Duration::from_secs(3)),
         // A request that arrives takes effect sooner than this.
         Command::Restart { .. } => Some(Duration::from_secs(10)),
         Command::Switchover { .. }
@@ -149,6 +164,8 @@ pub(super) const fn repeat_interval(command: &Command) -> Option<Duration> {
         | Command::Resume { .. }
         | Command::AwaitRestart { .. }
         | Command::Rejoin { .. }
+        | Command::ExtendExclusion { .. }
+        | Command::AwaitConfirming { .. }
         | Command::AcknowledgeLosses { .. } => None,
     }
 }

@@ -153,7 +153,12 @@ impl Follower {
             return None;
         };
         let text = request_refusal(&view.settings, by, &why);
-        let is_lasting = matches!(why, RequestRefusal::NoPostgres | RequestRefusal::InvalidMembers);
+        let is_lasting = matches!(
+            why,
+            RequestRefusal::NoPostgres
+                | RequestRefusal::InvalidMembers
+                | RequestRefusal::NeededForCommits { .. }
+        );
         if repeat_interval(&self.request.command).is_none() || is_lasting && !self.is_repeated {
             return Some(Outcome::Refused(text));
         }

@@ -2,6 +2,7 @@
 //! which decides (O1, O2). This module also builds the faults and refusals that point the operator to these commands (O3).
 
 use super::adoption::{already_primary, missing_wal, under_way};
+use super::adoption_loss;
 use super::goal::Prepared;
 use super::membership::in_force;
 use crate::config::Config;
@@ -87,7 +88,11 @@ pub(super) async fn force(
         return Err(ControlError::new("older-release", why, "upgrade pgfo there first"));
     }
     let own = query_members(view, config).await?;
-    let plan = plan(view, removes, &own);
+    let risk = adoption_loss::risk_of_forced(view, removes);
+    if let Some(risk) = risk.as_ref().filter(|_| !asked.accepts_data_loss) {
+        return Err(adoption_loss::forced_refusal(view, risk));
+    }
+    let plan = plan(view, removes, &own, risk.as_deref());
     let mut requests = vec![match removes {
         true => OperatorRequest::OthersAreGone {
             list: Arc::new(view.list_request(in_force(view, config), config.membership_digest())),
@@ -124,13 +129,14 @@ async fn query_members(view: &MemberView, config: &Config) -> Result<BeforeAdopt
     own.ok_or_else(|| refusal(view, NoAdoption::PostgresNotReady))
 }
 
-fn plan(view: &MemberView, removes: bool, own: &BeforeAdoption) -> Plan {
+fn plan(view: &MemberView, removes: bool, own: &BeforeAdoption, risk: Option<&str>) -> Plan {
     let me = view.settings.name(view.me());
     let others = || view.settings.others().filter(|m| !view.has_left(*m));
     let name = |m| view.settings.name(m).to_owned();
     let answer = view.answer();
     let missing = missing_wal(view, view.me());
     let mut warnings: Vec<String> = missing.iter().map(|(_, text)| text.clone()).collect();
+    warnings.extend(risk.map(|risk| format!("Acknowledged commits may be lost, because {risk}.")));
     let last_commit = own.last_commit.clone().filter(|_| own.in_recovery);
     if let Some(at) = &last_commit {
         warnings.push(format!("The last transaction that {me} replayed was committed at {at}."));
@@ -156,7 +162,12 @@ fn plan(view: &MemberView, removes: bool, own: &BeforeAdoption) -> Plan {
             listed(&outdated)
         ));
     }
-    if !own.synchronous_standby_names.is_empty() {
+    if adoption_loss::is_quorum_mode(view) {
+        let waits = adoption_loss::strict_warning(view, 0).filter(|_| !removes);
+        warnings.push(
+            waits.unwrap_or_else(|| "Commits will have only one copy until a standby follows.".to_owned()),
+        );
+    } else if !own.synchronous_standby_names.is_empty() {
         warnings.push(format!(
             "Commits will wait for a standby, because synchronous_standby_names is '{}'. To commit without one, run \
              ALTER SYSTEM SET synchronous_standby_names = '' and reload PostgreSQL.",
@@ -170,6 +181,7 @@ fn plan(view: &MemberView, removes: bool, own: &BeforeAdoption) -> Plan {
         missing_bytes: missing.map(|(bytes, _)| bytes),
         removed,
         outdated,
+        may_lose_commits: risk.is_some(),
         warnings,
     }
 }

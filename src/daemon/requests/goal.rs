@@ -1,7 +1,7 @@
 //! The state that a command is to reach. Each command's module prepares a goal, and compares it with the view.
 
 use crate::control::Adoption;
-use crate::core::MemberView;
+use crate::core::{BootNanos, MemberView};
 use crate::daemon::api::requests::{Done, Outcome, Primary, Receipt};
 use crate::daemon::health::instances::is_primary;
 use crate::events::rejoin::RunId;
@@ -63,7 +63,15 @@ pub(super) enum Goal {
         name: String,
         run: RunId,
     },
+    /// The target has accepted the request.
     Acknowledgement,
+    Exclusion {
+        member: MemberId,
+        /// When this process learned that the primary had accepted the request.
+        #[serde(skip)]
+        accepted_at: Option<BootNanos>,
+    },
+    Confirming(MemberId),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -2,8 +2,10 @@
 
 mod acknowledge;
 mod adoption;
+pub(super) mod adoption_loss;
 pub(super) mod answers;
 pub(super) mod commands;
+mod exclusion;
 mod export;
 pub(super) mod feed;
 mod follower;

@@ -43,7 +43,14 @@ pub(super) fn pause(request: PauseRequest, view: &MemberView) -> Result<Prepared
         let why = format!("a switchover from {name} to {} is in progress", view.settings.name(to));
         return refused("switchover", why, "try again after the switchover");
     }
-    let receipt = Receipt::Pause(PauseReceipt { primary: name.to_owned(), last });
+    let warning = view.sync_state().map(|_| {
+        format!(
+            "during the pause, only {name} is known to have every acknowledged commit: if it is lost, a standby takes over \
+             only with `pgfo adopt NAME --accept-data-loss`. Keep its daemon running, or commits hang when the last \
+             synchronous standby fails"
+        )
+    });
+    let receipt = Receipt::Pause(PauseReceipt { primary: name.to_owned(), last, warning });
     Ok(Prepared::new(
         receipt,
         OperatorRequest::Pause(Arc::new(request)),

@@ -1,7 +1,9 @@
 //! The daemon's side of `pgfo switchover`: checks whether a switchover is possible now, and recognizes its end. It decides
 //! nothing.
 
+use super::exclusion::Standbys;
 use super::goal::{self, Delivery, Goal, Prepared, Step};
+use super::switchover_checks;
 use super::switchover_facts::Facts;
 use crate::actors::{LOWER_SETTING, POOLER_AHEAD};
 use crate::config::Config;
@@ -29,6 +31,8 @@ use tokio::time::Instant;
 /// A standby that streams again is reported within two heartbeats: one triggers the probe, and the next carries the result.
 const HEARD_HEARTBEATS: u64 = 3;
 const HEARTBEAT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The longest wait for a daemon that has just started. The client waits about twice as long for the checks.
+const SILENCE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// How long `pgfo status` reports a refused switchover.
 const REPORTED_FOR: Nanos = Nanos::from_millis(60_000);
@@ -53,7 +57,14 @@ pub(super) async fn switch_over(
     };
     let until = Instant::now() + Duration::from_nanos(HEARD_HEARTBEATS * config.heartbeat.interval.0);
     let mut view = known().await?;
-    while view.successor_for(named).is_err_and(may_pass) && Instant::now() < until {
+    // L4: a daemon that has just started can take part in an election after one lease.
+    let able_by =
+        (until + Duration::from_nanos(view.settings.lease_duration.0)).min(Instant::now() + SILENCE_WAIT_MAX);
+    let waits = |view: &MemberView| match view.successor_for(named) {
+        Ok(_) => switchover_checks::has_silent_voter(view) && Instant::now() < able_by,
+        Err(why) => may_pass(why) && Instant::now() < until,
+    };
+    while waits(&view) {
         tokio::time::sleep(HEARTBEAT_POLL_INTERVAL).await;
         view = known().await?;
     }
@@ -172,6 +183,8 @@ impl Checker<'_> {
             true => Check::forbids("successor", format!("{name} does not stream from the primary")),
             false => Check::fine("successor", format!("{name} is streaming and can be promoted")),
         }];
+        checks.extend(switchover_checks::election(view, to));
+        checks.extend(switchover_checks::commits(view, *primary, to));
         add_readiness_findings(view, *primary, to, &mut checks);
         checks.extend(sentences::checks(comparison, view.settings.name(*primary), name));
         checks.extend(facts.checks(view, to, *drain));
@@ -180,7 +193,7 @@ impl Checker<'_> {
     }
 }
 
-/// A switchover is done when a later term has a primary, which may be another member than `to`.
+/// A switchover is done when a later term has a primary that acknowledges commits. It may be another member than `to`.
 pub(super) fn step(
     term: Term,
     to: MemberId,
@@ -198,6 +211,14 @@ pub(super) fn step(
         return Step::refused(why);
     }
     match goal::primary(view).filter(|primary| primary.term > term.0) {
+        Some(primary)
+            if view.sync_state().is_some() && !Standbys::of(view).is_some_and(|it| it.acknowledges()) =>
+        {
+            Step::Waiting(format!(
+                "{} is the primary, but its commits wait for a standby; see `pgfo status`",
+                primary.primary
+            ))
+        }
         Some(primary) => Step::done(Done::Primary(primary)),
         None => Step::Waiting(format!(
             "{} is not the primary yet, but may still be promoted; see `pgfo status`",

@@ -1,10 +1,13 @@
-//! The checks that `pgfo switchover` prints. This module evaluates the answers of the members' PostgreSQL instances, and runs
-//! no queries itself.
+//! The checks that `pgfo switchover` prints. This module evaluates the heartbeats and the answers of the members' PostgreSQL
+//! instances, and runs no queries itself.
 
-use crate::core::Nanos;
+use super::exclusion::Standbys;
+use crate::core::{MemberView, Nanos};
+use crate::daemon::api::exclusion::STRICT_REMEDY;
 use crate::daemon::api::switchover::Check;
+use crate::events::{Ability, MemberId, NoSwitchover, Refusal, SyncObstacle};
 use crate::postgres::{BEHIND_BYTES_MAX, Primary, Prospects, REPLAY_QUICK, ReplayProgress, Unlogged};
-use crate::story::grouped;
+use crate::story::{grouped, no_switchover, refusal};
 use std::time::Duration;
 
 /// The longest acceptable time to replay the backlog. A promotion first replays the remaining WAL, and writes wait meanwhile.
@@ -243,6 +246,77 @@ impl Seen<'_> {
         }
         Check::fine("settings", format!("no standby-critical setting is lower than on {to}"))
     }
+}
+
+fn ability(view: &MemberView, member: MemberId) -> Option<Ability> {
+    if member == view.me() {
+        Some(view.ability())
+    } else {
+        view.heartbeat(member).map(|heartbeat| heartbeat.able)
+    }
+}
+
+/// L4: returns whether a voter's daemon has just started. That member can neither vote nor report its position yet.
+pub(super) fn has_silent_voter(view: &MemberView) -> bool {
+    view.settings
+        .ids()
+        .any(|member| matches!(ability(view, member), Some(Err(Refusal::SilentAfterRestart { .. }))))
+}
+
+/// Returns why the election after the primary's shutdown would fail, or would have another winner than `to`.
+pub(super) fn election(view: &MemberView, to: MemberId) -> Option<Check> {
+    // A voter that cannot vote cannot freeze either, not even for itself. A member without a vote can.
+    if let Some(Err(why)) = ability(view, to).filter(|ability| *ability != Err(Refusal::NoVoter)) {
+        let (name, why) = (view.settings.name(to), refusal(&view.settings, to, &why));
+        return Some(Check::forbids("election", format!("{name} cannot run for election now: {why}")));
+    }
+    let is_able = |member: MemberId| ability(view, member) == Some(Ok(()));
+    if view.is_quorum(is_able) {
+        return None;
+    }
+    let able = view.settings.ids().filter(|member| is_able(*member)).count();
+    let why = NoSwitchover::TooFewCanVote {
+        able: u8::try_from(able).unwrap_or(u8::MAX),
+        needed: view.quorum().needed_u8(),
+    };
+    Some(Check::forbids("election", no_switchover(&view.settings, &why)))
+}
+
+/// Q7: says how many copies commits have until the former primary is back. The successor need not be a synchronous standby,
+/// because it is elected only once it has all WAL of the primary.
+pub(super) fn commits(view: &MemberView, primary: MemberId, to: MemberId) -> Option<Check> {
+    let standbys = Standbys::of(view)?;
+    let (old, name) = (view.settings.name(primary), view.settings.name(to));
+    let (remaining, wanted) = (standbys.remaining_without(to), usize::from(standbys.policy.standbys));
+    let obstacle = view.sync_standing_of(primary).and_then(|standing| standing.obstacle);
+    let never_confirms =
+        !view.votes(primary) || matches!(obstacle, Some(SyncObstacle::OptedOut | SyncObstacle::FsyncOff));
+    if never_confirms && remaining < standbys.required {
+        let why =
+            format!("replication.policy is strict, and {old} cannot confirm commits in place of {name}");
+        return Some(Check::forbids("commits", format!("{why}: {STRICT_REMEDY}")));
+    }
+    let until = match never_confirms {
+        true => "until another standby confirms them".to_owned(),
+        false => format!("until {old} is back as a standby"),
+    };
+    let text = if remaining < standbys.required {
+        format!("commits will wait {until}, because replication.policy is strict")
+    } else if remaining == 0 {
+        format!("commits will have only one copy, on {name}, {until}")
+    } else if remaining < wanted {
+        format!("commits will have {} copies instead of {} {until}", remaining + 1, wanted + 1)
+    } else if standbys.confirms(to) {
+        return Some(Check::fine(
+            "commits",
+            format!("{name} is a synchronous standby, and enough others remain"),
+        ));
+    } else {
+        let text =
+            format!("{name} is not a synchronous standby, but receives every commit before its promotion");
+        return Some(Check::fine("commits", text));
+    };
+    Some(Check::note("commits", text))
 }
 
 #[cfg(test)]

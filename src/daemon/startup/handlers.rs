@@ -31,6 +31,11 @@ pub(super) fn register(parts: &Parts) {
         parts.peers.clone(),
     );
     crate::daemon::requests::switchover_facts::serve(&parts.calls, parts.configured.subscribe());
+    crate::daemon::requests::adoption_loss::serve(
+        &parts.calls,
+        parts.view.clone(),
+        parts.request_feed.clone(),
+    );
     crate::daemon::poolers::serve(&parts.calls, parts.driven.subscribe(), parts.poolers.clone());
     let config = parts.configured.subscribe();
     parts.calls.serve(move |_, QueryLimits { member }| query_limits(member, config.borrow().clone()));

@@ -2,6 +2,7 @@
 //! decides nothing and never waits long.
 
 use crate::actors::{GetView, Observe, Sequencer};
+use crate::core::MemberView;
 use crate::events::{Actor, Observation, OperatorRequest};
 use crate::postgres::{Postmaster, PostmasterError};
 use actix::Addr;
@@ -21,6 +22,16 @@ pub(crate) async fn ask_to_end(sequencer: Addr<Sequencer>, data_dir: Option<Path
     let stopped = |dir: PathBuf| matches!(Postmaster::open(&dir), Err(PostmasterError::NotRunning { .. }));
     if data_dir.is_some_and(stopped) {
         await_release(&sequencer, &logger).await;
+    }
+    let leads_quorum = |view: MemberView| {
+        view.sync_state().is_some() && view.leadership.tenure.is_some() && view.is_writable()
+    };
+    if sequencer.send(GetView).await.is_ok_and(leads_quorum) {
+        warn!(
+            logger,
+            "while this daemon is stopped, commits hang if the last synchronous standby fails, and only this member is known \
+             to have every acknowledged commit"
+        );
     }
     let observation = Observation::OperatorRequested(OperatorRequest::Stop);
     // The watchdog handles a sequencer that has stopped.
