@@ -39,6 +39,7 @@ mod pause;
 mod pgbouncer;
 mod planned_work;
 mod postgres_versions;
+mod quorum_commands;
 mod readiness;
 mod receiver_end;
 mod rejoin;
