@@ -83,7 +83,8 @@ fn a_checkpoint_and_the_rest_are_the_whole_of_a_recorded_log() {
 
 #[test]
 fn a_checkpoint_and_the_rest_are_the_whole_of_a_simulated_log() {
-    for seed in 0..12 {
+    let quorum = (0..).filter(|seed| swarm(*seed).uses_quorum_commit());
+    for seed in (0..10).chain(quorum.take(3)) {
         let (_, world) = run_with_story(&swarm(seed));
         for node in &world.nodes {
             let records = &node.log.records;

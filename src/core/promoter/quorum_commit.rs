@@ -215,7 +215,7 @@ impl Promoter {
             own.edition > in_force.edition || own.edition == in_force.edition && members.clone().all(agrees);
         // A voter of an earlier release would vote without regard to the state.
         let supports = |m| !view.votes(m) || view.reaches(m) && !view.lacks(m, Capability::QuorumCommit);
-        let is_supported = in_force.is_quorum() || !own.is_quorum() || members.all(supports);
+        let is_supported = in_force.is_quorum() || members.all(supports);
         if is_chosen && is_supported { own } else { in_force }
     }
 

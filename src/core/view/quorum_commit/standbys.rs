@@ -106,7 +106,7 @@ impl MemberView {
 
     /// M11: a standby leaves the synchronous standbys before it moves to its upstream, and only once that upstream can replace it.
     fn prefers_cascade(&self) -> bool {
-        let other = |upstream: &MemberId| *upstream != self.me() && Some(*upstream) != self.primary();
+        let other = |upstream: &MemberId| Some(*upstream) != self.primary();
         self.quorum_commit.standbys.own_upstream.filter(other).is_some_and(|upstream| {
             let standby = self.heartbeat(upstream).filter(|h| h.postgres.is_some_and(|p| p.streaming));
             let never_confirms = |obstacle: Option<SyncObstacle>| {
@@ -157,14 +157,17 @@ impl MemberView {
         }
     }
 
+    /// Returns what a member reported last, however long ago. A member without a synchronous state reports no obstacle.
+    fn last_sync_standing(&self, member: MemberId) -> Option<&SyncStanding> {
+        let heartbeat = self.peer(member)?.heartbeat.as_ref()?;
+        Some(&heartbeat.extensions.sync).filter(|sync| sync.version.number > 0)
+    }
+
     /// Q1: returns whether a member is of a kind that may confirm commits. Only a voter's position is sure to reach a candidate.
+    /// A witness counts until it reports that it keeps no WAL, so that its silence never lowers the count of a strict policy.
     fn may_be_synchronous(&self, member: MemberId) -> bool {
-        let last = self.peer(member).and_then(|peer| peer.heartbeat.as_ref()).map(|h| &h.extensions.sync);
-        let keeps_wal = last.map_or_else(
-            || self.is_synchronous(member),
-            |sync| sync.version.number > 0 && sync.obstacle != Some(SyncObstacle::KeepsNoWal),
-        );
-        self.settings.votes(member) && (!self.settings.is_witness(member) || keeps_wal)
+        let obstacle = self.last_sync_standing(member).and_then(|sync| sync.obstacle);
+        self.settings.votes(member) && obstacle != Some(SyncObstacle::KeepsNoWal)
     }
 
     /// Returns whether commits should wait for this member. `is_named` says whether they do so now.
@@ -196,11 +199,12 @@ impl MemberView {
         }) && !self.declines_sync(member)
     }
 
-    /// Returns whether a member's last heartbeat showed that it is not configured to confirm commits.
+    /// Returns whether a member is not configured to confirm commits, or is a witness that is not known to keep WAL.
     fn declines_sync(&self, member: MemberId) -> bool {
-        let last = self.peer(member).and_then(|peer| peer.heartbeat.as_ref());
-        let obstacle = last.and_then(|heartbeat| heartbeat.extensions.sync.obstacle);
-        matches!(obstacle, Some(SyncObstacle::OptedOut | SyncObstacle::FsyncOff | SyncObstacle::Delayed))
+        let Some(sync) = self.last_sync_standing(member) else {
+            return self.settings.is_witness(member) && !self.is_synchronous(member);
+        };
+        matches!(sync.obstacle, Some(SyncObstacle::OptedOut | SyncObstacle::FsyncOff | SyncObstacle::Delayed))
     }
 
     /// Q7: returns the number of confirmations that the policy does not allow to go below.
