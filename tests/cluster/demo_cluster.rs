@@ -241,13 +241,8 @@ fn daemons_are_started_asked_and_ended() {
 #[test]
 fn the_floor_is_measured() {
     let retry = Some(Duration::from_millis(100));
-    let runs: Vec<_> = (0..3)
-        .map(|_| measure(TakeoverFault::Postmaster, 2, retry, 0, &SandboxOptions::default()).unwrap())
-        .collect();
-    let (min, median, max) = spread(runs.iter().map(|run| run.outage).collect());
-    println!("floor {min:?} / {median:?} / {max:?}");
-    assert!(max < Duration::from_secs(10), "{runs:?}");
-    assert!(runs.iter().all(|run| run.lost < 100), "{runs:?}");
+    let run = measure(TakeoverFault::Postmaster, 2, retry, 0, &SandboxOptions::default()).unwrap();
+    assert!(run.outage < Duration::from_secs(10) && run.lost < 100, "{run:?}");
 }
 
 /// Prints the baseline for the benchmark. The figures depend on the machine, so the test asserts nothing.

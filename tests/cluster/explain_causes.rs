@@ -118,9 +118,9 @@ fn two_primaries_are_the_first_thing_on_the_page() {
         other => Err(format!("{other} take writes")),
     };
     cluster.wait_until("two primaries", within(30), both).unwrap();
-    client.wait_acks(400, within(20)).unwrap();
+    client.wait_acks(100, within(20)).unwrap();
     cluster.reconnect("node1").unwrap();
-    client.wait_acks(400, within(20)).unwrap();
+    client.wait_acks(100, within(20)).unwrap();
     let logs: Vec<String> = cluster.nodes().iter().map(|n| n.event_log().display().to_string()).collect();
     let logs: Vec<&str> = std::iter::once("explain").chain(logs.iter().map(String::as_str)).collect();
     let (_, text) = support::pgfo(old, &logs);

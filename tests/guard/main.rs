@@ -3,3 +3,5 @@
 mod guard_hostile;
 mod guard_process;
 mod guard_support;
+#[path = "../shared/once.rs"]
+mod once;

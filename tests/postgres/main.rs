@@ -1,5 +1,7 @@
 //! What pgfo does with one real PostgreSQL.
 
+#[path = "../shared/once.rs"]
+mod once;
 mod postgres_archive;
 mod postgres_control;
 mod postgres_import;

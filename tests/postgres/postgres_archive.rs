@@ -75,7 +75,7 @@ async fn no_winner_takes_the_number_of_a_dead_one_and_no_member_replays_its_wal(
     let end = std::time::Instant::now() + std::time::Duration::from_secs(30);
     while !(archived() && archive.path().join("00000002.history").exists()) {
         assert!(std::time::Instant::now() < end, "never archived\n{}", first.log());
-        std::thread::yield_now();
+        std::thread::sleep(std::time::Duration::from_millis(10));
     }
     kill(&first);
 

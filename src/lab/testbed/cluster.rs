@@ -181,7 +181,8 @@ impl Cluster {
             let primary = self.data_nodes().find(confirmed).ok_or("too few standbys are synchronous")?;
             let status = primary.status().map_err(|error| error.to_string())?;
             let replication = &status.raw["replication"];
-            if replication["copies"].as_u64() >= Some(2) { Ok(()) } else { Err(replication.to_string()) }
+            let is_settled = replication["settled"] == true && replication["copies"].as_u64() >= Some(2);
+            if is_settled { Ok(()) } else { Err(replication.to_string()) }
         })?;
         self.wait_healthy(deadline)
     }

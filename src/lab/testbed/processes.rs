@@ -3,7 +3,7 @@
 
 use super::error::{DemoError, Result};
 use super::wait::{Deadline, poll};
-use rustix::process::{Pid, WaitOptions};
+use rustix::process::{Pid, WaitId, WaitIdOptions, WaitOptions};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -199,6 +199,11 @@ pub(crate) fn adopt_orphans() -> Result<()> {
 }
 
 fn reap_orphans() {
+    // This only looks, and costs much less than the search below.
+    let look = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    if !matches!(rustix::process::waitid(WaitId::All, look), Ok(Some(_))) {
+        return;
+    }
     let own = rustix::process::getpid().as_raw_nonzero().get();
     let own_group = rustix::process::getpgrp().as_raw_nonzero().get();
     let tasks = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();

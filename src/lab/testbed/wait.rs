@@ -3,8 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-/// The poll interval. It is short compared with any awaited event, and long compared with the cost of one poll.
+/// The shortest poll interval. It is short compared with any awaited event.
 const POLL: Duration = Duration::from_millis(15);
+/// The longest poll interval, for checks that start processes.
+const POLL_MAX: Duration = Duration::from_millis(300);
 
 /// How long to wait.
 #[derive(Clone, Copy, Debug)]
@@ -36,11 +38,15 @@ impl Deadline {
 }
 
 /// Calls `check` at least once, and repeats until it succeeds or the deadline has passed. The error is the last state that was
-/// seen.
+/// seen. An expensive check is repeated less often as the wait goes on, so that it leaves the processor to the cluster.
 pub(crate) fn poll<T>(deadline: Deadline, mut check: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+    let begun = Instant::now();
     loop {
+        let checked = Instant::now();
         match check() {
-            Err(_) if !deadline.has_passed() => std::thread::sleep(POLL),
+            Err(_) if !deadline.has_passed() => {
+                std::thread::sleep((checked.elapsed() * 4).min(begun.elapsed() / 4).clamp(POLL, POLL_MAX));
+            }
             seen => return seen,
         }
     }

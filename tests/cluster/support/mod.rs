@@ -84,7 +84,10 @@ pub(crate) fn healthy(builder: Builder) -> Cluster {
 
 /// Starts a client that writes to `cluster`, and waits until it does.
 pub(crate) fn writing(cluster: &Cluster) -> Client {
-    let client = Client::start(cluster, ClientOptions::default()).unwrap();
+    // The default load would take a fifth of a processor.
+    let (interval, probe_interval) = (Duration::from_millis(20), Duration::from_millis(40));
+    let options = ClientOptions { interval, probe_interval, ..ClientOptions::default() };
+    let client = Client::start(cluster, options).unwrap();
     client.wait_acks(50, within(20)).unwrap();
     client
 }

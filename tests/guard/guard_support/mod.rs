@@ -52,7 +52,9 @@ impl Bed {
     pub fn with_postgres() -> Self {
         let bed = Self::without_postgres();
         bed.give(&bed.data_dir());
-        done(bed.server_command("initdb").args(["-A", "trust", "-N", "-D"]).arg(bed.data_dir()));
+        crate::once::data_directory("guard-tests", &bed.data_dir(), |data| {
+            done(bed.server_command("initdb").args(["-A", "trust", "-N", "-D"]).arg(data));
+        });
         let conf = format!(
             "port={}\nlisten_addresses='127.0.0.1'\nunix_socket_directories=''\nshared_buffers='16MB'\n",
             bed.port
@@ -98,13 +100,14 @@ impl Bed {
             for (name, _) in std::env::vars().filter(|(name, _)| own(name)) {
                 cargo.env_remove(name);
             }
-            done(
-                cargo
-                    .args(["build", "--quiet", "--workspace", "--example", "guard_serve"])
-                    .args(["--features", &features.join(","), "--profile", profile, "--target-dir"])
-                    .arg(target.parent().unwrap())
-                    .current_dir(env!("CARGO_MANIFEST_DIR")),
-            );
+            cargo
+                .args(["build", "--quiet", "--workspace", "--example", "guard_serve"])
+                .args(["--features", &features.join(","), "--profile", profile, "--target-dir"])
+                .arg(target.parent().unwrap())
+                .current_dir(env!("CARGO_MANIFEST_DIR"));
+            if crate::once::made_once("guard-example", |_| done(&mut cargo)).is_none() {
+                done(&mut cargo);
+            }
             target.join("examples/guard_serve")
         };
         EXE.get_or_init(build).clone()
@@ -176,7 +179,7 @@ impl Bed {
         let until = now().plus_nanos(20_000_000_000);
         while !self.processes().is_empty() || Path::new(&format!("/proc/{postmaster}")).exists() {
             assert!(now() < until, "processes stay");
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(5));
         }
     }
 
@@ -204,7 +207,7 @@ impl Bed {
         let until = now().plus_nanos(20_000_000_000);
         while self.find_guard().is_some() {
             assert!(now() < until, "the guard stays");
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(5));
         }
     }
 

@@ -66,18 +66,20 @@ impl Cluster {
     /// A primary, started.
     pub fn primary() -> Self {
         let this = Self::empty();
-        run(&[
-            &bin("initdb"),
-            "-D",
-            this.data_str(),
-            "-A",
-            "trust",
-            "-U",
-            "postgres",
-            "--no-sync",
-            "-E",
-            "UTF8",
-        ]);
+        crate::once::data_directory("postgres-tests", &this.data(), |data| {
+            run(&[
+                &bin("initdb"),
+                "-D",
+                data.to_str().unwrap(),
+                "-A",
+                "trust",
+                "-U",
+                "postgres",
+                "--no-sync",
+                "-E",
+                "UTF8",
+            ]);
+        });
         this.configure("wal_level = replica\nmax_wal_senders = 8\nhot_standby = on\nautovacuum = off\n");
         this.start();
         this
@@ -227,7 +229,7 @@ impl Cluster {
         let end = std::time::Instant::now() + Duration::from_secs(120);
         while String::from_utf8_lossy(&self.try_sql(sql).stdout).trim().is_empty() {
             assert!(std::time::Instant::now() < end, "never true: {sql}\n{}", self.log());
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(50));
         }
     }
 
@@ -258,6 +260,6 @@ pub fn reap(pid: i32) {
     let pid = rustix::process::Pid::from_raw(pid).unwrap();
     // Not our child while its parent lives: then that one waits for it.
     while let Ok(None) = rustix::process::waitpid(Some(pid), rustix::process::WaitOptions::NOHANG) {
-        std::thread::yield_now();
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
