@@ -105,7 +105,7 @@ fn build(bench: &Bench, plan: Plan, confirming: Option<usize>) -> anyhow::Result
     let builder = match plan.layout {
         Layout::Three => Cluster::builder().data(3),
         Layout::Witness => Cluster::builder().data(2).witness(1),
-        Layout::WalWitness => Cluster::builder().data(2).witness(1).node_toml("witness1", "[wal_store]"),
+        Layout::WalWitness => Cluster::builder().data(2).witness(1).wal_store(""),
     };
     // Every failover leaves a WAL segment on each member, and every rewind copies them all.
     let builder = builder.small_wal_segments().setting("wal_keep_size = 32MB").networks();
