@@ -73,7 +73,7 @@ pub use profile::{Passing, Profile, Struck};
 pub use run::{Broken, Outcome, Runner, run, run_narrated, run_with_story};
 pub use scenario::{Replication, Scenario, ScenarioMember, Timings};
 pub use shrink::shrink_while;
-pub use swarm::{swarm, swarm_lasting};
+pub use swarm::{swarm, swarm_asynchronous, swarm_lasting};
 pub use time::SimNanos;
 pub use transcript::{HostEvent, TranscriptEntry, TranscriptEvent};
 pub use world::World;

@@ -27,15 +27,20 @@ const CRASH_LOOP: u64 = 33;
 const AFTER_MS: u64 = 180_000;
 
 pub fn swarm(seed: u64) -> Scenario {
-    swarm_of(seed, None)
+    with_quorum_commit(swarm_of(seed, None))
+}
+
+/// Like [`swarm`], but never with quorum commit.
+pub fn swarm_asynchronous(seed: u64) -> Scenario {
+    swarm_of(seed, None).0
 }
 
 /// Like [`swarm`], but the scenario ends at `end_ms`. The faults continue for as long as that allows.
 pub fn swarm_lasting(seed: u64, end_ms: u64) -> Scenario {
-    swarm_of(seed, Some(end_ms))
+    with_quorum_commit(swarm_of(seed, Some(end_ms)))
 }
 
-fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
+fn swarm_of(seed: u64, end_ms: Option<u64>) -> (Scenario, Stage) {
     let s = &mut Dice::new(seed, Domain::Swarm);
     let mut members = members(s);
     let all: Vec<MemberId> = (0..u8::MAX).zip(&members).map(|(i, _)| MemberId(i)).collect();
@@ -49,7 +54,8 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
     let heal_at_ms = quiet_ms + for_ms;
     let voters = members.iter().filter(|m| m.votes).count();
     let electable = members.iter().filter(|m| !m.witness && m.automatic && m.priority > 0).count();
-    let stage = &Stage { seed, all, data, quiet_ms, for_ms };
+    let drawn = Stage { seed, all, data, quiet_ms, for_ms };
+    let stage = &drawn;
     let mut faults = faults(s, stage);
     let mut timings = timings(s);
     more_timings(seed, &mut timings);
@@ -95,7 +101,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> Scenario {
         clogged_probes_time_out: true,
         sweeps_at_once: sweeps_at_once(seed),
     };
-    with_quorum_commit(scenario, stage)
+    (scenario, drawn)
 }
 
 fn members(s: &mut Dice) -> Vec<ScenarioMember> {

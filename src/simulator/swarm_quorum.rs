@@ -9,7 +9,8 @@ use super::scenario::{Replication, Scenario, Timings};
 /// Lower seeds stay asynchronous, because the documentation uses them as examples.
 const FIRST_SEED: u64 = 100;
 
-pub(super) fn with_quorum_commit(mut scenario: Scenario, stage: &Stage) -> Scenario {
+pub(super) fn with_quorum_commit((mut scenario, stage): (Scenario, Stage)) -> Scenario {
+    let stage = &stage;
     let dice = &mut Dice::new(stage.seed ^ 0x0051_C0DE, Domain::Fault);
     if !dice.one_in(3) || stage.seed < FIRST_SEED {
         return scenario;

@@ -3,12 +3,12 @@
 
 use crate::simulate_support;
 
-use pgfo::simulator::{Fault, Mark, Marks, Scenario, Timings, run, swarm};
+use pgfo::simulator::{Fault, Mark, Marks, Scenario, Timings, run, swarm, swarm_asynchronous};
 use simulate_support::*;
 use std::process::{Command, Output};
 
 /// Seeds of the swarm that reach every mark that the swarm reaches, most of them twice. Where a change moves one, the table of
-/// `pgfo simulate --seeds 0..10000` tells the first seed of each mark.
+/// `pgfo simulate --seeds 0..10000` tells the first seed of each mark. These seeds run without quorum commit.
 const SEEDS: &[u64] = &[
     5, 8, 30, 32, 33, 44, 56, 71, 84, 90, 121, 123, 124, 174, 178, 202, 243, 274, 401, 434, 469, 582, 585,
     713, 987, 1013, 1408, 2003, 2552, 3495, 4077, 4722, 6499, 7310,
@@ -59,7 +59,9 @@ fn pinned_runs_reach_every_mark() {
         let halves = SEEDS.chunks(SEEDS.len().div_ceil(2));
         let threads: Vec<_> = halves
             .map(|seeds| {
-                scope.spawn(|| seeds.iter().map(|seed| run(&swarm(*seed)).marks).collect::<Vec<_>>())
+                scope.spawn(|| {
+                    seeds.iter().map(|seed| run(&swarm_asynchronous(*seed)).marks).collect::<Vec<_>>()
+                })
             })
             .collect();
         for thread in threads {

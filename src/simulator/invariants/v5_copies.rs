@@ -21,6 +21,10 @@ pub(super) fn invariant() -> Invariant {
         }
         let node = world.node(writer);
         let Some((view, p)) = node.view().zip(node.postgres.as_ref()) else { return Ok(()) };
+        // Once every log is lost, an asynchronous cluster takes a setting that pgfo left behind for the operator's.
+        if view.quorum_commit.state.is_none() && p.commits.setting != SyncRule::Unmanaged {
+            return Ok(());
+        }
         let (own, policy) = (node.settings.extensions.sync_policy, view.quorum_commit.policy());
         if own.edition > policy.edition && own.is_quorum()
             || world.nodes.iter().all(|n| n.settings.extensions.sync_policy == own)
