@@ -60,13 +60,14 @@ coverage: ## Lists the lines of the core that no simulation reaches. This takes 
 	@CARGO="$(CARGO)" scripts/coverage
 
 # To test another sample: make mutants SEED=2 COUNT=500
+# To test a sample of some files: make mutants ONLY=quorum_commit,sync_proof COUNT=200
 # To test one line: make mutants ONLY=voter/grants.rs:45
 SEED ?= 1
-COUNT ?= 200
+COUNT ?=
 ONLY ?=
 
-mutants: ## Reports which of 200 one-line changes to the core no test detects. This takes an hour, and resumes after an interruption.
-	$(CARGO) run --locked -p pgfo-mutants --example mutants -- --seed $(SEED) --count $(COUNT) $(if $(ONLY),--only '$(ONLY)')
+mutants: ## Reports which of 200 one-line changes to the core no test detects. It resumes after an interruption.
+	$(CARGO) run --locked -p pgfo-mutants --example mutants -- --seed $(SEED) $(if $(COUNT),--count $(COUNT)) $(if $(ONLY),--only '$(ONLY)')
 
 # Afterwards, record the members' decisions with: UPDATE_GOLDEN=1 cargo test -p pgfo-simulator --test roles core_disturbed
 disturbances: ## Selects the simulated members that the tests disturb, so that they cover the most conditions in the core.

@@ -1,4 +1,4 @@
-//! Writes and compiles a package that contains the core with all mutants, the simulator and the tests. Mutants that do not compile are
+//! Writes and compiles a package that contains the core with the selected mutants, and its checks. Mutants that do not compile are
 //! omitted.
 
 use crate::hash::hash;
@@ -8,10 +8,29 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The golden courses of the simulations.
-const COURSES: &str = "tests/golden/courses";
-/// The golden decisions of the simulations.
-const DECISIONS: &str = "tests/golden/decisions";
+/// The directories of the core.
+const CORE: [&str; 2] = ["src/core", "src/events"];
+/// The directories that simulations need in addition.
+const SIMULATOR: [&str; 5] =
+    ["src/story", "src/simulator", "tests/scenarios", "tests/golden/courses", "tests/golden/decisions"];
+
+/// The checks that a package contains.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// Only the core's tests. They take milliseconds, so the package is not optimized.
+    Core,
+    /// The simulator and its tests too. The package is optimized.
+    Simulator,
+}
+
+impl Scope {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Core => "core",
+            Self::Simulator => "simulator",
+        }
+    }
+}
 
 /// Returns whether a file implements rules, and is therefore mutated.
 fn keeps_rules(file: &str) -> bool {
@@ -19,7 +38,8 @@ fn keeps_rules(file: &str) -> bool {
     let core =
         file.starts_with("src/core/") && !reported.iter().any(|name| file.ends_with(&format!("/{name}")));
     let apart = file.starts_with("src/core/guard/") || file == "src/core/admission.rs";
-    core && !apart || file == "src/core/promoter/mod.rs" || file == "src/core/guard/state.rs"
+    let others = ["src/core/promoter/mod.rs", "src/core/guard/state.rs", "src/events/quorum_commit.rs"];
+    core && !apart || others.contains(&file)
 }
 
 /// A compiled package.
@@ -28,7 +48,7 @@ pub(crate) struct Package {
     pub(crate) program: PathBuf,
     /// The package's directory.
     pub(crate) at: PathBuf,
-    /// The possible mutants. A mutant's number is its index plus one.
+    /// The mutants in the package. A mutant's number is its index plus one.
     pub(crate) places: Vec<MutationSite>,
     /// Identifies the version of the sources.
     pub(crate) version: String,
@@ -76,21 +96,39 @@ serde_json = "1"
 thiserror = "2"
 [profile.dev]
 debug = false
-opt-level = OPT
-incremental = false
+PROFILE
 [profile.dev.package."*"]
 opt-level = 1
 debug = false
 "#;
 
-/// Writes the package below Cargo's target directory, and compiles it.
-pub(crate) fn build(root: &Path, target: &Path, opt_level: &str) -> anyhow::Result<Package> {
-    let at = &target.join("mutants").join(format!("opt-level-{opt_level}"));
-    let kept = at.join("left_out");
+/// Returns all possible mutants, including those that do not compile.
+pub(crate) fn sites(root: &Path) -> anyhow::Result<Vec<MutationSite>> {
+    let (mut list, mut places) = (Vec::new(), Vec::new());
+    for dir in CORE {
+        files(root, dir, &mut list)?;
+    }
+    for file in list.iter().filter(|file| keeps_rules(file)) {
+        instrument(file, &std::fs::read_to_string(root.join(file))?, &mut places, &|_| true)?;
+    }
+    Ok(places)
+}
+
+/// Writes the package below Cargo's target directory, and compiles it with the first `count` of the mutants in `ranked` that compile.
+pub(crate) fn build(
+    root: &Path,
+    target: &Path,
+    scope: Scope,
+    ranked: &[String],
+    count: usize,
+) -> anyhow::Result<Package> {
+    let at = &target.join("mutants").join(scope.name());
+    let kept = target.join("mutants/left_out");
     let mut left_out: Vec<String> =
         std::fs::read_to_string(&kept).unwrap_or_default().lines().map(str::to_owned).collect();
     loop {
-        let (places, version) = source(root, at, opt_level, &left_out)?;
+        let selected = ranked.iter().filter(|key| !left_out.contains(key)).take(count).collect();
+        let (places, version) = source(root, at, scope, &selected)?;
         match compile(at, target)? {
             Ok(program) => return Ok(Package { program, at: at.to_owned(), places, version }),
             Err((numbers, text)) => {
@@ -108,23 +146,13 @@ pub(crate) fn build(root: &Path, target: &Path, opt_level: &str) -> anyhow::Resu
     }
 }
 
-fn source(
-    root: &Path,
-    at: &Path,
-    opt_level: &str,
-    left_out: &[String],
-) -> anyhow::Result<(Vec<MutationSite>, String)> {
-    let mut list = vec!["src/planted.rs".to_owned()];
-    for dir in ["src/core", "src/events", "src/story", "src/simulator", "tests/scenarios", COURSES, DECISIONS]
-    {
-        files(root, dir, &mut list)?;
-    }
-    let mut places = Vec::new();
+/// Returns the test modules of a package, each with its path below `tests`, and appends their files to `list`.
+fn test_modules(root: &Path, scope: Scope, list: &mut Vec<String>) -> anyhow::Result<Vec<(String, String)>> {
+    let groups = [("roles", "member_support"), ("simulation", "simulate_support")];
     let mut tests = Vec::new();
-    let mut top = Vec::new();
-    for (group, support) in [("roles", "member_support"), ("simulation", "simulate_support")] {
-        files(root, &format!("tests/{group}/{support}"), &mut list)?;
-        tests.push((support.to_owned(), format!("{group}/{support}/mod.rs")));
+    for (group, support) in &groups[..if scope == Scope::Core { 1 } else { 2 }] {
+        files(root, &format!("tests/{group}/{support}"), list)?;
+        tests.push(((*support).to_owned(), format!("{group}/{support}/mod.rs")));
         for entry in std::fs::read_dir(root.join("tests").join(group))? {
             let name = entry?.file_name().to_string_lossy().into_owned();
             if let Some(module) = name.strip_suffix(".rs")
@@ -133,22 +161,38 @@ fn source(
                 let path = format!("{group}/{name}");
                 let text = std::fs::read_to_string(root.join("tests").join(&path))?;
                 // Tests that start the pgfo executable do not test the mutated core.
-                if !text.contains("CARGO_BIN_EXE") && module != "simulate_courses" {
-                    tests.push((module.to_owned(), path.clone()));
-                    top.push(format!("tests/{path}"));
+                let tests_copy = !text.contains("CARGO_BIN_EXE") && module != "simulate_courses";
+                if tests_copy && (scope == Scope::Simulator || !text.contains("pgfo_simulator")) {
+                    list.push(format!("tests/{path}"));
+                    tests.push((module.to_owned(), path));
                 }
             }
         }
     }
     tests.sort();
-    list.extend(top);
+    Ok(tests)
+}
+
+fn source(
+    root: &Path,
+    at: &Path,
+    scope: Scope,
+    selected: &BTreeSet<&String>,
+) -> anyhow::Result<(Vec<MutationSite>, String)> {
+    let mut list = vec!["src/planted.rs".to_owned()];
+    for dir in CORE.iter().chain(SIMULATOR.iter().filter(|_| scope == Scope::Simulator)) {
+        files(root, dir, &mut list)?;
+    }
+    let tests = test_modules(root, scope, &mut list)?;
     list.sort();
+    let mut places = Vec::new();
     let mut version = hash(include_bytes!("../inside/mutation.rs"));
     for file in list {
         let bytes = std::fs::read(root.join(&file))?;
         version = version.rotate_left(5) ^ hash(file.as_bytes()) ^ hash(&bytes);
         if keeps_rules(&file) {
-            let text = instrument(&file, &String::from_utf8(bytes)?, &mut places, left_out)?;
+            let is_selected = |place: &MutationSite| selected.contains(&place.key());
+            let text = instrument(&file, &String::from_utf8(bytes)?, &mut places, &is_selected)?;
             version = version.rotate_left(5) ^ hash(text.as_bytes());
             write(&at.join(&file), text.as_bytes())?;
         } else if file.starts_with("tests/roles/") {
@@ -161,18 +205,24 @@ fn source(
     let mut lib = String::from(
         "#![allow(warnings, clippy::all)]\nextern crate alloc;\nextern crate self as pgfo;\n\
          extern crate self as pgfo_core;\nextern crate self as pgfo_simulator;\nmod prelude {}\n\
-         pub mod core;\npub mod events;\npub mod planted;\npub mod simulator;\npub mod story;\n\
-         pub mod mutation;\n#[cfg(test)] mod plays;\n",
+         pub mod core;\npub mod events;\npub mod planted;\npub mod mutation;\n",
     );
+    if scope == Scope::Simulator {
+        lib += "pub mod simulator;\npub mod story;\n#[cfg(test)] mod plays;\n";
+        write(&at.join("src/plays.rs"), include_bytes!("../inside/plays.rs"))?;
+    }
     for (module, path) in &tests {
         lib += &format!("#[cfg(test)] #[path = \"../tests/{path}\"] mod {module};\n");
     }
     write(&at.join("src/lib.rs"), lib.as_bytes())?;
     write(&at.join("src/count"), (places.len() + 1).to_string().as_bytes())?;
     write(&at.join("src/mutation.rs"), include_bytes!("../inside/mutation.rs"))?;
-    write(&at.join("src/plays.rs"), include_bytes!("../inside/plays.rs"))?;
     let replay = root.join("replay").display().to_string();
-    write(&at.join("Cargo.toml"), MANIFEST.replace("REPLAY", &replay).replace("OPT", opt_level).as_bytes())?;
+    let profile = if scope == Scope::Core { "opt-level = 0" } else { "opt-level = 1\nincremental = false" };
+    write(
+        &at.join("Cargo.toml"),
+        MANIFEST.replace("REPLAY", &replay).replace("PROFILE", profile).as_bytes(),
+    )?;
     if !at.join("Cargo.lock").exists() {
         std::fs::copy(root.join("Cargo.lock"), at.join("Cargo.lock"))?;
     }

@@ -1,7 +1,7 @@
 //! Finds the mutation sites in a source file, and rewrites the file so that each mutant can be activated at run time. Line numbers are
 //! preserved.
 //!
-//! All mutants are compiled into one copy of the core. A run without a mutant records, for each test and seed, which mutants would
+//! All selected mutants are compiled into one copy of the core. A run without a mutant records, for each test and seed, which mutants would
 //! change a value, and a mutant is tested only there. *Never reached* therefore means that no run executed the line, and *never made a
 //! difference* means that the mutated line always gave the same value.
 //!
@@ -38,6 +38,11 @@ impl MutationSite {
     pub(crate) fn key(&self) -> String {
         let nth = if self.nth == 0 { String::new() } else { format!(" #{}", self.nth + 1) };
         format!("{} | {} | {} -> {}{nth}", self.file, self.function, self.original, self.change)
+    }
+
+    /// Returns whether the file, the line, the ID or the key contains this text.
+    pub(crate) fn matches(&self, text: &str) -> bool {
+        format!("{}:{} {} {}", self.file, self.line, self.id(), self.key()).contains(text)
     }
 
     /// Returns a short hash of the key.
@@ -77,15 +82,16 @@ struct Finder<'a> {
     edits: Vec<Edit>,
     places: &'a mut Vec<MutationSite>,
     equal: HashMap<String, usize>,
-    left_out: &'a [String],
+    is_selected: &'a dyn Fn(&MutationSite) -> bool,
 }
 
-/// Finds the mutation sites of a file, and returns its rewritten text. A mutant's number follows from its site's index.
+/// Appends the selected mutation sites of a file to `places`, and returns the rewritten text. A mutant's number follows from its
+/// site's index.
 pub(crate) fn instrument(
     file: &str,
     text: &str,
     places: &mut Vec<MutationSite>,
-    left_out: &[String],
+    is_selected: &dyn Fn(&MutationSite) -> bool,
 ) -> anyhow::Result<String> {
     let tree = syn::parse_file(text).with_context(|| format!("could not parse {file}"))?;
     let (functions, constants) = (Vec::new(), HashMap::new());
@@ -97,7 +103,7 @@ pub(crate) fn instrument(
         edits: Vec::new(),
         places,
         equal: HashMap::new(),
-        left_out,
+        is_selected,
     };
     finder.visit_file(&tree);
     Ok(finder.written())
@@ -197,7 +203,7 @@ impl Finder<'_> {
         let nth = self.equal.entry(place.key()).or_default();
         place.nth = *nth;
         *nth += 1;
-        if self.left_out.contains(&place.key()) {
+        if !(self.is_selected)(&place) {
             return None;
         }
         self.places.push(place);

@@ -13,7 +13,7 @@ fn program() -> std::path::PathBuf {
 fn judged(changes: &[&str]) -> Output {
     let only = changes.iter().flat_map(|change| ["--only", change]);
     let mut command = Command::new(program());
-    command.args(["--core", "--opt-level", "0"]).args(only).output().unwrap()
+    command.arg("--core").args(only).output().unwrap()
 }
 
 #[test]
@@ -26,15 +26,17 @@ fn a_handful_of_changes_is_noticed_and_what_is_not_is_reported() {
         "Machine::postmaster_ended | self.postmaster == Some(postmaster) -> false",
         "kth_largest | below_k < above + equal -> true",
     ];
-    let made = judged(&noticed);
+    // A member that lost its log would never vote again. The stored scenarios detect that, but the core's tests do not.
+    let unnoticed = "MemberView::adopt_roster | self.membership.forgetful = false -> left out";
+    let made = judged(&[&noticed[..], &[unnoticed]].concat());
     let text = String::from_utf8_lossy(&made.stdout);
     let reported = String::from_utf8_lossy(&made.stderr);
-    assert!(made.status.success(), "{text}\n{reported}");
-    assert!(text.starts_with("6 drawn: 6 caught (6 by the core's tests)"), "{text}");
+    assert_eq!(made.status.code(), Some(1), "{text}\n{reported}");
+    assert!(text.starts_with("src/core/view/folding.rs:"), "{text}\n{reported}");
+    assert!(text.ends_with("7 drawn: 6 caught (6 by the core's tests), 0 harmless, 1 survived\n"), "{text}");
 
-    // A member that lost its log would never vote again. The stored scenarios detect that, but the core's tests do not.
-    let made = judged(&["MemberView::adopt_roster | self.membership.forgetful = false -> left out"]);
-    let text = String::from_utf8_lossy(&made.stdout);
-    assert_eq!(made.status.code(), Some(1), "{text}");
-    assert!(text.contains("src/core/view/folding.rs:") && text.contains("1 survived"), "{text}");
+    // A text that selects nothing is a mistake, and must not look like a success.
+    let made = judged(&["no such function"]);
+    assert!(!made.status.success());
+    assert!(String::from_utf8_lossy(&made.stderr).contains("no mutant matches `no such function`"));
 }

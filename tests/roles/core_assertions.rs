@@ -3,7 +3,6 @@
 use member_support::{A, B, C, announcement, ask, lineage, roster};
 use pgfo_core::core::{BootNanos, Lease, MemberView, Vote, assert_allowed};
 use pgfo_core::events::{CandidacyKind, Decision, Fencing, ListedRoster, MemberId, PauseId, Term, Verdict};
-use pgfo_simulator::simulator::{Scenario, ScenarioMember};
 use std::sync::Arc;
 
 use crate::member_support;
@@ -35,7 +34,7 @@ fn won_until(voters: &[pgfo_core::events::MemberId], until: u64) -> Decision {
 
 #[test]
 fn a_vote_is_cast_once_a_term_and_never_in_an_older_one() {
-    let mut view = MemberView::new(Scenario::default().settings(C));
+    let mut view = MemberView::new(member_support::settings(C));
     assert_eq!(broken_by(&view, &vote(A, 3)), None);
     view.voting.voted = Some(Vote { candidate: A, ask: ask(A, 3, 1, 1) });
     assert_eq!(broken_by(&view, &vote(A, 3)), None, "the same vote, repeated");
@@ -49,7 +48,7 @@ fn a_vote_is_cast_once_a_term_and_never_in_an_older_one() {
 
 #[test]
 fn an_election_needs_a_quorum_of_different_voters_and_no_pause() {
-    let mut view = MemberView::new(Scenario::default().settings(B));
+    let mut view = MemberView::new(member_support::settings(B));
     assert_eq!(broken_by(&view, &won(&[B])), Some("S7"));
     assert_eq!(broken_by(&view, &won(&[B, B])), Some("S7"));
     assert_eq!(broken_by(&view, &won(&[B, C])), None);
@@ -59,9 +58,9 @@ fn an_election_needs_a_quorum_of_different_voters_and_no_pause() {
 
 #[test]
 fn who_has_no_vote_is_not_counted_among_the_voters() {
-    let mut scenario = Scenario::default();
-    scenario.members.push(ScenarioMember { votes: false, ..ScenarioMember::default() });
-    let view = MemberView::new(scenario.settings(B));
+    let mut settings = member_support::settings_among(4, B);
+    settings.members[3].votes = false;
+    let view = MemberView::new(settings);
     assert_eq!(broken_by(&view, &won(&[B, MemberId(3)])), Some("S7"));
     assert_eq!(broken_by(&view, &won(&[B, C])), None);
 }
@@ -69,7 +68,7 @@ fn who_has_no_vote_is_not_counted_among_the_voters() {
 /// M6: those who voted before could else elect another.
 #[test]
 fn while_voters_change_an_election_needs_a_majority_of_both_lists() {
-    let mut view = MemberView::new(Scenario::default().settings(B));
+    let mut view = MemberView::new(member_support::settings(B));
     let mut list = view.list_request(Vec::new(), [0; 32]);
     list.voters_before = vec![A, B];
     view.membership.listed = Some(Arc::new(ListedRoster { roster: roster(2), list }));
@@ -79,7 +78,7 @@ fn while_voters_change_an_election_needs_a_majority_of_both_lists() {
 
 #[test]
 fn what_is_won_or_released_is_a_lease() {
-    let mut view = MemberView::new(Scenario::default().settings(B));
+    let mut view = MemberView::new(member_support::settings(B));
     view.now = BootNanos(10);
     assert_eq!(broken_by(&view, &won_until(&[B, C], 10)), Some("E8"));
     assert_eq!(broken_by(&view, &won_until(&[B, C], 11)), None);
@@ -93,7 +92,7 @@ fn what_is_won_or_released_is_a_lease() {
 
 #[test]
 fn a_member_that_won_knows_of_a_primary_before_it_is_announced() {
-    let mut view = MemberView::new(Scenario::default().settings(B));
+    let mut view = MemberView::new(member_support::settings(B));
     assert!(view.knows_no_primary());
     view.leadership.tenure = Some(Term(1));
     assert!(!view.knows_no_primary(), "PostgreSQL must not start unsealed meanwhile (L9)");
@@ -101,7 +100,7 @@ fn a_member_that_won_knows_of_a_primary_before_it_is_announced() {
 
 #[test]
 fn a_promotion_needs_its_lease_and_an_announcement_its_term() {
-    let mut view = MemberView::new(Scenario::default().settings(B));
+    let mut view = MemberView::new(member_support::settings(B));
     let promoted = Decision::PromotionOrderedOf { term: Term(3), postmaster_started: 1 };
     assert_eq!(broken_by(&view, &promoted), Some("E11"));
     view.now = BootNanos(10);

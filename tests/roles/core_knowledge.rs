@@ -15,7 +15,6 @@ use pgfo_core::events::{
     PlannedPause, PostgresIdentity, Readiness, Record, Refusal, Service, Term, Unelectable,
 };
 use pgfo_replay::{BootNanos, Seq, WallNanos};
-use pgfo_simulator::simulator::Scenario;
 use std::sync::Arc;
 
 // ---- before there is a primary (E10, S8) ----------------------------------------------------
@@ -298,6 +297,6 @@ fn a_restart_is_asked_for_beside_the_postgresql_that_is_meant() {
     let said = b.see(operator(OperatorRequest::Restart { member: C, postmaster_started: 5 }));
     let request = member_support::forwarded(&said).unwrap().clone();
     let mut out = Vec::new();
-    effects(&decided(1, said[0].clone()), &Scenario::default().settings(B), 1, &mut out);
+    effects(&decided(1, said[0].clone()), &member_support::settings(B), 1, &mut out);
     assert_eq!(out, [Effect::Send { to: MemberId(2), message: Message::Request(request.into()) }]);
 }

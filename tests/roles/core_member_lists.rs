@@ -10,7 +10,6 @@ use pgfo_core::events::{
     Roster,
 };
 use pgfo_replay::{BootNanos, Seq, WallNanos};
-use pgfo_simulator::simulator::Scenario;
 use std::sync::Arc;
 
 /// `B`, a standby of `A`.
@@ -190,7 +189,7 @@ fn a_member_that_missed_a_list_is_notified_of_it() {
         event,
     };
     let mut out = Vec::new();
-    effects(&record(Event::Decided(reported)), &Scenario::default().settings(B), 1, &mut out);
+    effects(&record(Event::Decided(reported)), &member_support::settings(B), 1, &mut out);
     let listed = b.view.membership.listed.clone().expect("it has a list");
     assert_eq!(out, [Effect::Send { to: C, message: Message::MembersCommitted(listed) }]);
 }

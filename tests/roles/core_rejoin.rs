@@ -7,7 +7,6 @@ use member_support::{A, B, C, Member, leads};
 use pgfo_core::core::{Effect, Nanos, Urgency, effects, urgency};
 use pgfo_core::events::rejoin::{News, RejoinReport, RejoinRequest, RunId, Step};
 use pgfo_core::events::{Decision, Event, MemberId, Message, Observation, OperatorRequest, Term};
-use pgfo_simulator::simulator::Scenario;
 use std::sync::Arc;
 
 fn rejoin_request(term: u64) -> RejoinRequest {
@@ -22,7 +21,7 @@ fn standby() -> Member {
 
 fn done_by(me: MemberId, decision: &Decision) -> Vec<Effect> {
     let mut out = Vec::new();
-    effects(&decided(1, decision.clone()), &Scenario::default().settings(me), 1, &mut out);
+    effects(&decided(1, decision.clone()), &member_support::settings(me), 1, &mut out);
     out
 }
 

@@ -8,7 +8,6 @@ use pgfo_core::events::{
     Capabilities, Decision, MemberId, Message, NoSwitchover, Observation, OperatorRequest, PauseId,
     RequestAnswer, RequestEnvelope, RequestId, RequestRefusal, Term, for_peer,
 };
-use pgfo_simulator::simulator::Scenario;
 use std::sync::Arc;
 
 const ID: RequestId = RequestId(42);
@@ -58,7 +57,7 @@ fn a_forwarded_request_is_performed_and_answered_under_its_id() {
     let answer = Decision::RequestAnswered { id: ID, origin: B, answer: Ok(()) };
     assert!(said.contains(&answer), "{said:?}");
     let mut out = Vec::new();
-    effects(&decided(1, answer), &Scenario::default().settings(A), 1, &mut out);
+    effects(&decided(1, answer), &crate::member_support::settings(A), 1, &mut out);
     assert_eq!(out, [Effect::Send { to: B, message: Message::RequestAnswered { id: ID, answer: Ok(()) } }]);
 }
 

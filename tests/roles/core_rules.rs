@@ -278,9 +278,7 @@ fn what_an_earlier_process_saw_frozen_is_observed_again() {
 fn who_joined_while_this_member_was_down_is_heard() {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let mut four = pgfo_simulator::simulator::Scenario::default();
-    four.members.push(four.members[0].clone());
-    b.settings = four.settings(B);
+    b.settings = member_support::settings_among(4, B);
     b.start(LogFound::Intact);
     b.hear_heartbeat(MemberId(3), Some(announcement(1, A, lineage(1, 1))), 1);
     assert!(b.view.heartbeat(MemberId(3)).is_some());

@@ -15,7 +15,6 @@ use pgfo_core::events::{
     Verdict, VoteAsk,
 };
 use pgfo_replay::{Seq, WallNanos};
-use pgfo_simulator::simulator::Scenario;
 use std::sync::Arc;
 
 use crate::member_support;
@@ -27,7 +26,7 @@ pub(crate) fn decided(seq: u64, decision: Decision) -> Record {
 
 /// What `B` knows after these decisions, which its log may hold in any order.
 pub(crate) fn folded(decisions: impl IntoIterator<Item = Decision>) -> MemberView {
-    let mut view = MemberView::new(Scenario::default().settings(B));
+    let mut view = MemberView::new(member_support::settings(B));
     for (seq, decision) in (1..).zip(decisions) {
         view.evolve(&decided(seq, decision));
     }
@@ -306,7 +305,7 @@ fn how_an_earlier_promotion_ended_says_nothing_of_the_one_under_way() {
 fn a_promotion_is_of_the_postmaster_that_was_named() {
     let promoted = |decision| {
         let mut out = Vec::new();
-        effects(&decided(1, decision), &Scenario::default().settings(B), 1, &mut out);
+        effects(&decided(1, decision), &member_support::settings(B), 1, &mut out);
         out
     };
     let term = Term(3);

@@ -1,6 +1,10 @@
 //! One member, stepped record by record: what the tests of its rules share. Its peers are written by hand.
 #![allow(dead_code, unreachable_pub)]
 
+mod settings;
+
+pub use settings::{settings, settings_among};
+
 use pgfo_core::core::{BootNanos, CORE_REVISION, MemberView, Nanos, Role, roles};
 use pgfo_core::events::{
     Actor, Announcement, Answer, BootId, CandidacyKind, Deadline, Decision, Event, FenceOutcome, FlushedMark,
@@ -9,7 +13,6 @@ use pgfo_core::events::{
     ProcessStart, Refusal, Roster, Settings, SystemId, Term, Timeline, Unelectable, Verdict, VoteAsk,
 };
 use pgfo_replay::{Batch, Ensemble, Seq, WallNanos};
-use pgfo_simulator::simulator::Scenario;
 use std::sync::Arc;
 
 pub const A: MemberId = MemberId(0);
@@ -82,20 +85,20 @@ pub struct Member {
 impl Member {
     /// Of three; `C` is a witness if asked for.
     pub fn new(me: MemberId, witness: bool) -> Self {
-        let mut scenario = Scenario::default();
-        scenario.members[2].witness = witness;
-        Self::within(me, &scenario)
+        let mut settings = settings(me);
+        if witness {
+            (settings.members[2].name, settings.members[2].witness) = ("witness3".to_owned(), true);
+        }
+        Self::with(settings)
     }
 
     /// Of four.
     pub fn of_four(me: MemberId) -> Self {
-        let mut scenario = Scenario::default();
-        scenario.members.push(scenario.members[1].clone());
-        Self::within(me, &scenario)
+        Self::with(settings_among(4, me))
     }
 
-    fn within(me: MemberId, scenario: &Scenario) -> Self {
-        let settings = scenario.settings(me);
+    pub fn with(settings: Settings) -> Self {
+        let me = settings.me;
         let now = BootNanos(1_000 * SECOND);
         let mut member = Self {
             me,
