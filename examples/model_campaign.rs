@@ -5,8 +5,9 @@
 #[path = "../tests/simulation/model_support/mod.rs"]
 mod model_support;
 
+use model_support::quorum::{degraded, essentials, stored, three, without_renewals};
 use model_support::{Reach, cut_off, explore, gone, killed, leases, log_lost, voters};
-use pgfo::simulator::model::{Bounds, ClusterModel, INVARIANTS};
+use pgfo::simulator::model::{Action, Bounds, ClusterModel, INVARIANTS};
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
@@ -53,6 +54,78 @@ fn models() -> Vec<Bounds> {
     ]
 }
 
+/// Selects the actions that may happen.
+type Restriction = fn(&Action) -> bool;
+
+/// Returns the models of quorum commit.
+fn quorum_models() -> Vec<(Bounds, Restriction)> {
+    let strict = pgfo::events::SyncPolicy { strict: true, ..degraded().policy };
+    let killed = Bounds {
+        host_losses: 0,
+        deaths: 1,
+        starts: 1,
+        candidates: 0b011,
+        terms: 3,
+        exclusions: 1,
+        ..degraded()
+    };
+    vec![
+        (Bounds { name: "quorum commit: a crash of any daemon", crashes: 1, ..degraded() }, without_renewals),
+        (
+            Bounds {
+                name: "quorum commit: strict, failing changes",
+                policy: strict,
+                sync_faults: 2,
+                gossip: true,
+                ..degraded()
+            },
+            without_renewals,
+        ),
+        (Bounds { name: "quorum commit: a killed primary starts again", ..killed }, essentials),
+        (
+            Bounds {
+                name: "quorum commit: a standby stalls",
+                exclusions: 0,
+                ticks: 1,
+                beats: 2,
+                ..degraded()
+            },
+            without_renewals,
+        ),
+        (
+            Bounds {
+                name: "quorum commit: a WAL store, and a crash of any daemon",
+                crashes: 1,
+                exclusions: 1,
+                ..stored()
+            },
+            essentials,
+        ),
+        (
+            Bounds {
+                name: "quorum commit: two candidates, a failing promotion",
+                candidates: 0b110,
+                terms: 3,
+                promotion_faults: 1,
+                ..three()
+            },
+            essentials,
+        ),
+        (
+            Bounds {
+                name: "quorum commit: five members lose two primaries",
+                witnesses: 2,
+                host_losses: 2,
+                exclusions: 0,
+                candidates: 0b110,
+                terms: 3,
+                ..three()
+            },
+            essentials,
+        ),
+    ]
+}
+
 /// Returns the peak memory usage of this process in MiB, as Linux reports it.
 fn memory_mib() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
@@ -79,9 +152,12 @@ fn main() -> ExitCode {
     }
     let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let (mut distinct, mut broken, mut missed) = (0, false, false);
-    for bounds in models().into_iter().filter(|b| b.name.contains(&wanted)) {
+    let unrestricted = models().into_iter().map(|bounds| (bounds, (|_| true) as Restriction));
+    for (bounds, may) in
+        quorum_models().into_iter().chain(unrestricted).filter(|(b, _)| b.name.contains(&wanted))
+    {
         println!("{bounds:?}");
-        let reach = Reach { threads, ..Reach::all(max) };
+        let reach = Reach { threads, may, ..Reach::all(max) };
         let found = explore(ClusterModel::new(bounds), &["a standby was promoted"], reach);
         found.print();
         println!("  peak memory usage {} MiB", memory_mib().unwrap_or_default());

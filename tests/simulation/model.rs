@@ -3,6 +3,7 @@
 
 use crate::model_support;
 
+use model_support::quorum::{degraded, essentials, stored, three, unconfirmed, without_renewals};
 use model_support::{
     Exploration, Reach, catching_up, explore, failover, gone, killed, leases, log_lost, pause,
     paused_at_the_witness, rejoin, rejoined_at_the_witness, switchover, voters,
@@ -96,6 +97,48 @@ fn a_rejoin_leaves_one_primary_whenever_its_source_dies() {
     check(rejoin(), Reach { may: rejoined_at_the_witness, ..Reach::all(GENERATED_MAX) }, 70_000, marks);
 }
 
+/// Explores a model of quorum commit completely, apart from the actions that `may` excludes.
+fn check_quorum(
+    bounds: Bounds,
+    may: fn(&Action) -> bool,
+    distinct_min: usize,
+    marks: &'static [&'static str],
+) {
+    check(bounds, Reach { may, ..Reach::all(GENERATED_MAX) }, distinct_min, marks);
+}
+
+/// Q2, Q4.
+#[test]
+fn no_commit_is_lost_at_any_step_of_a_change_of_the_synchronous_standbys() {
+    let marks = &[
+        "a primary went on alone",
+        "a standby became synchronous again",
+        "a new primary acknowledged a commit",
+    ];
+    check_quorum(degraded(), without_renewals, 15_000, marks);
+    check_quorum(Bounds { sync_faults: 1, ..degraded() }, essentials, 9_000, marks);
+}
+
+/// Q3.
+#[test]
+fn no_commit_is_lost_whichever_standby_has_confirmed_it() {
+    check_quorum(three(), without_renewals, 9_000, &["a new primary acknowledged a commit"]);
+}
+
+/// Q9.
+#[test]
+fn no_commit_is_lost_that_only_a_witness_has_confirmed() {
+    let marks = &["a candidate fetched WAL from a witness", "a new primary acknowledged a commit"];
+    check_quorum(stored(), without_renewals, 5_000, marks);
+}
+
+/// Q2, Q8.
+#[test]
+fn no_commit_disappears_that_a_failed_promotion_has_shown() {
+    let marks = &["a commit was read that was never acknowledged", "the outcome of a promotion was unknown"];
+    check_quorum(unconfirmed(), without_renewals, 15_000, marks);
+}
+
 /// Actions of each sequence that is explored.
 const KILLED_DEPTH: usize = 7;
 const LOG_LOST_DEPTH: usize = 8;
@@ -152,7 +195,7 @@ fn merged_again(bounds: Bounds, left_out: Option<&'static str>, states: usize) -
 }
 
 /// The models in which states are compared, small ones of each kind.
-fn compared() -> [Bounds; 7] {
+fn compared() -> [Bounds; 9] {
     [
         failover(),
         Bounds { mortal: 0b1000, ticks: 1, leaps: true, ..gone() },
@@ -161,6 +204,8 @@ fn compared() -> [Bounds; 7] {
         Bounds { promotion_faults: 1, crashes: 0, candidates: 0b0010, beating: 0b0010, ..killed() },
         switchover(),
         pause(),
+        degraded(),
+        stored(),
     ]
 }
 
@@ -249,6 +294,11 @@ mod planted {
     #[test]
     fn a_rejoin_of_who_leads_is_caught() {
         caught(&["R1"]);
+    }
+
+    #[test]
+    fn bugs_of_quorum_commit_are_caught() {
+        caught(&["Q3", "Q8"]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The actions that are possible in a state.
 
 use super::bounds::{Bounds, MOMENT};
+use super::commits::SyncMishap;
 use super::state::{Envelope, Host, State, Task};
 use super::steps::ClusterModel;
 use crate::events::{Deadline, MemberId, Term};
@@ -73,6 +74,15 @@ pub enum Action {
         at: MemberId,
         member: MemberId,
     },
+    /// A daemon changes `synchronous_standby_names` as it has ordered.
+    Synchronizes(MemberId, Option<SyncMishap>),
+    /// The operator begins or ends the exclusion of a member from the synchronous standbys.
+    Excludes {
+        at: MemberId,
+        member: MemberId,
+    },
+    /// The host of a primary or a winner is lost for good.
+    LosesHost(MemberId),
     TimePasses,
 }
 
@@ -85,10 +95,11 @@ impl ClusterModel {
         let b = &self.bounds;
         let spent = &s.spent;
         out.extend(s.network.iter().cloned().map(Action::Arrives));
-        for id in b.there() {
+        for id in self.there(s) {
             let host = &s.hosts[usize::from(id.0)];
             self.of_daemon(s, id, host, out);
             self.of_postgres(s, id, host, out);
+            self.of_quorum_commit(s, id, host, out);
             if Bounds::within(b.mortal, id) {
                 if spent.crashes < b.crashes {
                     for host_too in [false, true].into_iter().filter(|h| b.hosts || !h) {
@@ -129,7 +140,7 @@ impl ClusterModel {
         if may && (!b.prompt || self.beat_matters(id, host)) {
             out.push(Action::Beats(id));
         }
-        for from in b.there().filter(|f| *f != id) {
+        for from in self.there(s).filter(|f| *f != id) {
             if b.gossip || !view.heard_from(from) {
                 out.push(Action::Hears(id, from));
             }
@@ -173,6 +184,31 @@ impl ClusterModel {
             Bounds::within(self.bounds.candidates, id) && idle && view.primary_status.verdict.is_down();
         let unflushed = self.bounds.ticks > 0 && view.unflushed() != (false, false, false);
         view.leadership.tenure.is_some() || may_run || unflushed
+    }
+
+    fn of_quorum_commit(&self, s: &State, id: MemberId, host: &Host, out: &mut Vec<Action>) {
+        let (b, view) = (&self.bounds, host.mind.view());
+        let Some(own) = &host.replication else { return };
+        if own.changes_next() == Some(true) {
+            out.push(Action::Synchronizes(id, None));
+            if s.spent.sync_faults < b.sync_faults {
+                out.extend(
+                    [SyncMishap::DoneButUnknown, SyncMishap::ShownOnly]
+                        .map(|m| Action::Synchronizes(id, Some(m))),
+                );
+            }
+        }
+        if own.store.is_some() {
+            out.push(Action::Streams(id));
+        }
+        let Some(term) = view.leadership.tenure else { return };
+        if term == view.announced_term() && s.spent.exclusions < b.exclusions {
+            let standbys = b.ids().filter(|m| *m != id && (m.0 < b.data || b.wal_store));
+            out.extend(standbys.map(|member| Action::Excludes { at: id, member }));
+        }
+        if s.spent.lost_hosts.count_ones() < u32::from(b.host_losses) {
+            out.push(Action::LosesHost(id));
+        }
     }
 
     fn of_postgres(&self, s: &State, id: MemberId, host: &Host, out: &mut Vec<Action>) {

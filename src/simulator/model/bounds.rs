@@ -12,7 +12,7 @@
 //!   clock may have its own rate.
 
 use crate::core::Nanos;
-use crate::events::{Fencing, MemberId, MemberSettings, Settings};
+use crate::events::{Fencing, MemberId, MemberSettings, Settings, SettingsExtensions, SyncPolicy};
 
 /// The initial state of a model. No unexpected fault has happened before this state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -108,6 +108,17 @@ pub struct Bounds {
     pub pauses: u8,
     /// How often the operator requests the rejoin of a member (R1).
     pub rejoins: u8,
+    /// The policy of quorum commit. It is in force when the exploration begins. Only models with quorum commit track commits.
+    pub policy: SyncPolicy,
+    /// Whether the witnesses have a WAL store (Q9).
+    pub wal_store: bool,
+    /// How often the operator begins or ends the exclusion of a standby (Q7). The primary treats an excluded standby like a failed
+    /// one, so this lets a standby fail at any moment without a step of the clock.
+    pub exclusions: u8,
+    /// The number of changes of `synchronous_standby_names` that fail.
+    pub sync_faults: u8,
+    /// How often the host of a primary or a winner is lost for good. Its promises then expire, and all members lose contact with it.
+    pub host_losses: u8,
 }
 
 impl Default for Bounds {
@@ -151,6 +162,11 @@ impl Default for Bounds {
             switchovers: 0,
             pauses: 0,
             rejoins: 0,
+            policy: SyncPolicy::default(),
+            wal_store: false,
+            exclusions: 0,
+            sync_faults: 0,
+            host_losses: 0,
         }
     }
 }
@@ -176,10 +192,9 @@ impl Bounds {
         self.rates.get(usize::from(member.0)).copied().unwrap_or(100)
     }
 
-    /// Returns every member whose host is not gone.
-    pub(super) fn there(&self) -> impl Iterator<Item = MemberId> + use<> {
-        let gone = self.gone;
-        self.ids().filter(move |m| !Self::within(gone, *m))
+    /// Returns whether a member is a witness with a WAL store.
+    pub(super) const fn keeps_wal(&self, member: MemberId) -> bool {
+        self.wal_store && member.0 >= self.data
     }
 
     /// Returns whether a member is in the bit mask `bits`.
@@ -221,7 +236,11 @@ impl Bounds {
             fencing: Fencing::Guard,
             promote_timeout: instant,
             follow_timeout: none,
-            extensions: Default::default(),
+            extensions: SettingsExtensions {
+                sync_policy: self.policy,
+                wal_store: self.keeps_wal(me),
+                ..SettingsExtensions::default()
+            },
         }
     }
 }

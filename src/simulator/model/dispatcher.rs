@@ -1,6 +1,7 @@
 //! Models the tasks that the I/O actors of a daemon perform, and the outcomes that they report.
 
 use super::actions::Mishap;
+use super::commits::Commit;
 use super::state::{Postgres, State, Task};
 use super::steps::ClusterModel;
 use crate::core::Nanos;
@@ -36,7 +37,9 @@ impl ClusterModel {
                 };
                 self.observe(s, id, &Observation::FenceCompleted(outcome));
             }
+            Task::Freeze(term) if host.store().is_some() => self.stop_store(s, id, term),
             Task::Freeze(term) => {
+                let has_quorum_commit = host.replication.is_some();
                 let Some(p) = &mut host.postgres else { return };
                 let outcome = if !p.up {
                     FreezeOutcome::NothingRuns
@@ -44,10 +47,18 @@ impl ClusterModel {
                     p.receiver = None;
                     let answer = p.answer(&s.lines);
                     let (lsn, system_id) = (answer.lsn(), answer.system_id);
-                    FreezeOutcome::Frozen { lsn, settled: true, system_id }
+                    // WAL from a WAL store may have led to a later timeline (Q9).
+                    match answer.timeline.filter(|_| has_quorum_commit) {
+                        Some(timeline) => FreezeOutcome::FrozenOn { lsn, settled: true, system_id, timeline },
+                        None => FreezeOutcome::Frozen { lsn, settled: true, system_id },
+                    }
                 } else {
                     FreezeOutcome::NotObserved { why: "the instance is not a standby".to_owned() }
                 };
+                if has_quorum_commit && !p.up {
+                    let end = Some(Lsn(p.lsn));
+                    self.observe(s, id, &Observation::WalEndRead { end });
+                }
                 self.observe(s, id, &Observation::FreezeCompleted { term, outcome });
             }
             Task::Drain => self.observe(s, id, &Observation::SwitchoverPrepared),
@@ -81,6 +92,7 @@ impl ClusterModel {
             p.in_recovery = false;
             p.sealed = false;
             p.receiver = None;
+            p.opened_at = if host.replication.is_some() { p.lsn } else { 0 };
         }
         let line = s.lines.get(p.line);
         let outcome = match mishap {
@@ -102,7 +114,8 @@ impl ClusterModel {
             let failure = SwitchoverFailure::GoesOn { why: "PostgreSQL is no longer a primary".to_owned() };
             return self.observe(s, id, &Observation::SwitchoverFailed(failure));
         }
-        self.bounds.there().for_each(|standby| self.stream(s, standby));
+        self.there(s).for_each(|standby| self.stream(s, standby));
+        s.judge_commits();
         Self::go_down(s, id, true);
     }
 
@@ -156,24 +169,25 @@ impl ClusterModel {
     fn catch_up(&self, s: &mut State, id: MemberId, term: Term, from: MemberId) {
         let source = s.hosts[usize::from(from.0)].postgres;
         let Some(p) = s.hosts[usize::from(id.0)].postgres else { return };
-        let outcome = match source.filter(|q| q.up && q.line == p.line && p.up) {
-            Some(q) => {
-                let timeline = s.lines.get(q.line).timeline;
-                FollowOutcome::Streaming { timeline, lsn: Some(Lsn(q.lsn)) }
+        let streamed =
+            source.filter(|q| q.up && q.line == p.line).map(|q| Commit { line: q.line, lsn: q.lsn });
+        // Q9: a WAL store also serves the later timelines that continue the standby's WAL.
+        let stored = s.hosts[usize::from(from.0)].store().and_then(|store| store.end).map(|(end, _)| end);
+        let stored = stored.filter(|end| s.lines.shared(p.line, end.line) >= Some(Lsn(p.lsn)));
+        let outcome = match streamed.or(stored).filter(|_| p.up) {
+            Some(end) => {
+                s.hosts[usize::from(id.0)].postgres =
+                    Some(Postgres { line: end.line, lsn: p.lsn.max(end.lsn), ..p });
+                FollowOutcome::Streaming { timeline: s.lines.get(end.line).timeline, lsn: Some(Lsn(end.lsn)) }
             }
             None => FollowOutcome::Failed { why: "the source has another history".to_owned() },
         };
-        if let (FollowOutcome::Streaming { lsn: Some(lsn), .. }, Some(p)) =
-            (&outcome, &mut s.hosts[usize::from(id.0)].postgres)
-        {
-            p.lsn = p.lsn.max(lsn.0);
-        }
         self.observe(s, id, &Observation::CatchUpCompleted { term, outcome });
     }
 
     pub(super) fn stream(&self, s: &mut State, id: MemberId) {
         let at = usize::from(id.0);
-        let Some(p) = s.hosts[at].postgres else { return };
+        let Some(p) = s.hosts[at].postgres else { return self.fill_store(s, id) };
         let source = p.receiver.and_then(|r| s.hosts[usize::from(r.0)].postgres);
         let sent = |q: &Postgres| q.up || self.bounds.late_wal;
         if let Some(q) = source.filter(|q| sent(q) && q.line == p.line && q.lsn > p.lsn && p.up)

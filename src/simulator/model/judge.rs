@@ -5,11 +5,11 @@ use super::mind::Mind;
 use super::state::{Cast, Host, State, Task};
 use super::steps::ClusterModel;
 use crate::core::{Effect, Quorum};
-use crate::events::{CandidacyKind, Decision, MemberId, Message, Term};
+use crate::events::{CandidacyKind, Decision, MemberId, Message, SyncRule, Term};
 use std::sync::atomic::Ordering;
 
 /// The name and the statement of each invariant.
-pub const INVARIANTS: [(&str, &str); 16] = [
+pub const INVARIANTS: [(&str, &str); 18] = [
     ("S1", "at most one member wins the election of a term"),
     ("S2", "two PostgreSQL instances never accept writes at the same time (no split brain)"),
     ("S3", "the terms in which a member votes never decrease, even across crashes"),
@@ -38,11 +38,13 @@ pub const INVARIANTS: [(&str, &str); 16] = [
     ("E11", "a promotion is ordered only under grants that the same process requested"),
     ("R1", "no rejoin is ordered on a member that accepts writes under a lease"),
     ("H1", "no member gives up a valid lease"),
+    ("Q3", "with quorum commit, no acknowledged commit is lost"),
+    ("Q8", "with quorum commit, no commit that was read on a writable primary disappears"),
 ];
 
 /// Returns the named invariants as a bit mask over their indexes. An empty list selects all invariants.
-pub(super) fn judged(names: &[&str]) -> u16 {
-    let bit = |(at, i): (usize, &(&str, &str))| u16::from(names.is_empty() || names.contains(&i.0)) << at;
+pub(super) fn judged(names: &[&str]) -> u32 {
+    let bit = |(at, i): (usize, &(&str, &str))| u32::from(names.is_empty() || names.contains(&i.0)) << at;
     INVARIANTS.iter().enumerate().map(bit).sum()
 }
 
@@ -313,7 +315,7 @@ type Mark = (&'static str, fn(&State) -> bool);
 
 impl Marks {
     /// All marks.
-    pub const ALL: [Mark; 15] = [
+    pub const ALL: [Mark; 20] = [
         ("a standby was elected", |s| s.ghosts.winners.len() > 1),
         ("two elections were won", |s| s.ghosts.winners.len() > 2),
         ("a standby was promoted", |s| s.hosts[1..].iter().any(|h| h.postgres.is_some_and(|p| p.writes()))),
@@ -359,6 +361,25 @@ impl Marks {
         ("the former primary was promoted after its rewind", |s| {
             let left_own = |line| s.lines.get(line).parent.is_some_and(|(from, _)| from.0 > 0);
             s.hosts[0].postgres.is_some_and(|p| p.writes() && left_own(p.line))
+        }),
+        ("a new primary acknowledged a commit", |s| {
+            s.ghosts.clients.acknowledged.is_some_and(|c| c.line.0 > 0)
+        }),
+        ("a commit was read that was never acknowledged", |s| {
+            s.ghosts.clients.read != s.ghosts.clients.acknowledged
+        }),
+        ("a primary went on alone", |s| {
+            s.hosts.iter().any(|h| h.mind.view().quorum_commit.applied() == Some(&SyncRule::ALONE))
+        }),
+        ("a standby became synchronous again", |s| {
+            let rule = s.hosts[0].mind.view().sync_state().map(|state| state.rule.count());
+            s.ghosts.clients.acknowledged.is_some_and(|c| c.lsn > 10)
+                && s.spent.exclusions > 1
+                && rule > Some(0)
+        }),
+        ("a candidate fetched WAL from a witness", |s| {
+            let from_store = |task: &Task| matches!(task, Task::CatchUp(_, from) if s.hosts[usize::from(from.0)].store().is_some());
+            s.hosts.iter().any(|h| h.tasks.iter().any(from_store))
         }),
     ];
 

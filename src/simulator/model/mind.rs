@@ -50,6 +50,12 @@ impl Mind {
         // The lease duration is the only setting that can change.
         (me, nonce, roles.view().settings.lease_duration).hash(&mut hasher);
         (&roles.escalation_tracker, &roles.voter, &roles.promoter, &roles.witness).hash(&mut hasher);
+        // The view's own hash omits most of a heartbeat, but quorum commit reads it.
+        if roles.view().sync_state().is_some() {
+            for heartbeat in roles.view().peers.iter().filter_map(|peer| peer.heartbeat.as_ref()) {
+                (&heartbeat.extensions.sync, heartbeat.postgres, heartbeat.electable).hash(&mut hasher);
+            }
+        }
         let mut deadlines = Vec::new();
         roles.deadlines_into(&mut deadlines);
         deadlines.sort_unstable();

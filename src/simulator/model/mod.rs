@@ -8,6 +8,7 @@
 
 mod actions;
 mod bounds;
+mod commits;
 mod dispatcher;
 mod judge;
 mod mind;
@@ -20,6 +21,7 @@ mod steps;
 
 pub use actions::{Action, Mishap};
 pub use bounds::{Bounds, Start};
+pub use commits::SyncMishap;
 pub use judge::{INVARIANTS, LOST, Marks, PASSING, REFUSED, RESTARTED, UNREGISTERED};
 pub use state::{Envelope, Ghosts, Host, State};
 pub use steps::ClusterModel;

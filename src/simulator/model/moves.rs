@@ -3,7 +3,7 @@
 use super::actions::Action;
 use super::bounds::FRESH;
 use super::judge::{LOST, RESTARTED};
-use super::state::{State, Task};
+use super::state::{Postgres, State, Task};
 use super::steps::ClusterModel;
 use crate::core::{CORE_REVISION, Effect, Nanos, Plant, planted};
 use crate::events::rejoin::{RejoinRequest, RunId};
@@ -11,6 +11,7 @@ use crate::events::{
     BootId, GuardReport, Incarnation, LogFound, MemberId, Message, Observation, OperatorRequest,
     PauseRequest, ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, ProcessStart, Term,
 };
+use crate::simulator::guard::Guard;
 use crate::simulator::membership::voters_request;
 use pgfo_replay::Seq;
 use std::sync::Arc;
@@ -53,14 +54,14 @@ impl ClusterModel {
                 }
             }
             Action::IsAnswered(id) => {
-                for by in self.bounds.there().filter(|b| b != id) {
+                for by in self.there(s).filter(|b| b != id) {
                     self.answer(s, *id, by);
                 }
             }
             Action::LosesSight(id) => self.lose_sight(s, *id),
             Action::AllLoseSight => {
                 s.spent.outages += 1;
-                for id in self.bounds.there().filter(|id| super::Bounds::within(self.bounds.blind, *id)) {
+                for id in self.there(s).filter(|id| super::Bounds::within(self.bounds.blind, *id)) {
                     self.lose_sight(s, id);
                 }
             }
@@ -149,7 +150,49 @@ impl ClusterModel {
                 let asked = OperatorRequest::Rejoin { member: *member, request };
                 self.observe(s, *at, &Observation::OperatorRequested(asked));
             }
+            Action::Synchronizes(id, mishap) => self.synchronize(s, *id, *mishap),
+            Action::Excludes { at, member } => {
+                s.spent.exclusions += 1;
+                let excluded = &s.hosts[usize::from(at.0)].mind.view().quorum_commit.standbys.excluded;
+                let ends = excluded.get(member).is_some_and(|until| *until > self.boot(s, *at));
+                let asked = OperatorRequest::ExcludeFromSync {
+                    member: *member,
+                    lasts: if ends { Nanos(0) } else { FRESH },
+                };
+                self.observe(s, *at, &Observation::OperatorRequested(asked));
+            }
+            Action::LosesHost(id) => self.lose_host(s, *id),
             Action::TimePasses => self.pass_time(s),
+        }
+    }
+
+    /// Nothing of a lost host matters any more, except for the messages that it has sent.
+    fn lose_host(&self, s: &mut State, id: MemberId) {
+        s.touched = true;
+        s.spent.lost_hosts |= 1 << id.0;
+        let host = &mut s.hosts[usize::from(id.0)];
+        let stopped = |p| Postgres { up: false, receiver: None, opened_at: 0, ..p };
+        (host.mind, host.durable, host.guard) = (self.blank(id), None, Guard::new(0));
+        (host.postgres, host.replication, host.beats) = (host.postgres.map(stopped), None, (0, 0));
+        host.tasks.clear();
+        s.network.retain(|e| e.to != id);
+        let ticks = s.spent.ticks;
+        self.let_promises_expire(s);
+        s.spent.ticks = ticks;
+        for other in self.there(s) {
+            self.observe(s, other, &Observation::PeerDisconnected { member: id, refused: false });
+            self.lose_sight(s, other);
+        }
+    }
+
+    /// Advances the clock until no member has a valid promise.
+    pub(super) fn let_promises_expire(&self, s: &mut State) {
+        let is_bound = |s: &State, id: MemberId| {
+            let promise = s.hosts[usize::from(id.0)].mind.view().voting.promise;
+            promise.is_some_and(|p| p.until > self.boot(s, id))
+        };
+        while self.bounds.ids().any(|id| is_bound(s, id)) {
+            self.pass_time(s);
         }
     }
 
@@ -224,7 +267,8 @@ impl ClusterModel {
             .tenure
             .zip(view.leadership.lease)
             .is_some_and(|(t, lease)| lease.term == t && boot < lease.until);
-        let may = is_valid && host.guard.armed().is_some()
+        // Q8: with quorum commit, a valid lease does not suffice.
+        let may = is_valid && host.guard.armed().is_some() && view.sync_state().is_none()
             || view.pause_protects() && view.leadership.tenure.is_some();
         let Some(p) = &mut host.postgres else { return };
         p.up = true;
@@ -232,6 +276,10 @@ impl ClusterModel {
         p.sealed |= !(p.in_recovery || may || planted(Plant::StartsUnsealed));
         p.in_recovery |= p.sealed;
         let sealed = p.sealed;
+        if let Some(own) = host.replication.as_mut().map(Arc::make_mut) {
+            own.reload();
+            p.opened_at = if p.in_recovery { 0 } else { p.lsn };
+        }
         host.tasks.remove(&Task::ReportGone);
         self.observe(s, id, &Observation::PostmasterSeen { pid: 1, sealed });
         self.check_own_postgres(s, id);
@@ -270,6 +318,9 @@ impl ClusterModel {
         host.runs += 1;
         // A rejoin runs in a separate process.
         host.tasks.retain(|task| matches!(task, Task::PutBack(_)) && !host_too);
+        if let Some(own) = host.replication_mut() {
+            own.restart();
+        }
         host.asking = None;
         host.beats = (0, 0);
         host.granted = (Term(0), 0);
@@ -295,9 +346,10 @@ impl ClusterModel {
                 self.observe(s, id, &Observation::PostmasterGone { sealed: p.sealed });
             }
         }
+        self.report_store(s, id);
         // After a log was lost, the heartbeats are received later, as separate actions.
         if self.bounds.prompt && s.hosts[usize::from(id.0)].runs > 1 {
-            for from in self.bounds.there().filter(|f| *f != id) {
+            for from in self.there(s).filter(|f| *f != id) {
                 self.act(s, &Action::Hears(id, from));
             }
         }

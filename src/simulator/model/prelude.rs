@@ -5,11 +5,13 @@ use super::super::guard::Guard;
 use super::super::postgres::BranchId;
 use super::actions::Action;
 use super::bounds::Start;
+use super::commits::Replication;
 use super::state::{Host, Network, Postgres, Spent, State, Task};
 use super::steps::ClusterModel;
 use crate::events::{MemberId, Observation, Term};
 use pgfo_replay::Seq;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// This limit is more rounds than an adoption takes.
 const ROUNDS_MAX: usize = 20;
@@ -30,13 +32,7 @@ pub(super) fn begin(model: &ClusterModel) -> State {
             deliver(model, &mut s);
         }
         Start::CutOff => {
-            let is_candidate = |s: &State, id: MemberId| {
-                let promise = s.hosts[usize::from(id.0)].mind.view().voting.promise;
-                promise.is_some_and(|p| p.until > model.boot(s, id))
-            };
-            while model.bounds().ids().any(|id| is_candidate(&s, id)) {
-                model.pass_time(&mut s);
-            }
+            model.let_promises_expire(&mut s);
             for id in model.bounds().ids().filter(|id| *id != primary) {
                 model.act(&mut s, &Action::LosesSight(id));
             }
@@ -65,9 +61,11 @@ fn deliver(model: &ClusterModel, s: &mut State) {
 /// Returns the state just after the adoption.
 fn adopted(model: &ClusterModel) -> State {
     let bounds = model.bounds();
+    let has_quorum_commit = bounds.policy.is_quorum();
     let hosts = bounds.ids().map(|id| {
         let data = id.0 < bounds.data;
-        let behind = bounds.behind.get(usize::from(id.0)).copied().unwrap_or(0);
+        let behind =
+            bounds.behind.get(usize::from(id.0)).copied().filter(|_| !has_quorum_commit).unwrap_or(0);
         let first = id == MemberId(0);
         Host {
             mind: model.blank(id),
@@ -81,7 +79,9 @@ fn adopted(model: &ClusterModel) -> State {
                 lsn: 10 - behind,
                 receiver: (!first).then_some(MemberId(0)),
                 started: 1,
+                opened_at: 0,
             }),
+            replication: has_quorum_commit.then(|| Arc::new(Replication::new(bounds.keeps_wal(id)))),
             tasks: BTreeSet::new(),
             asking: None,
             beats: (0, 0),
@@ -98,6 +98,11 @@ fn adopted(model: &ClusterModel) -> State {
     }
     for _ in 0..ROUNDS_MAX {
         round(model, &mut s);
+    }
+    if has_quorum_commit {
+        let count = s.hosts[0].mind.view().sync_state().map(|state| state.rule.count());
+        assert_eq!(count, Some(bounds.policy.standbys), "the policy of quorum commit is in force");
+        model.fall_behind(&mut s);
     }
     // The remaining messages carry no new information, and all records are on disk.
     s.network = Network::default();
@@ -145,6 +150,10 @@ fn round(model: &ClusterModel, s: &mut State) {
         let tasks: Vec<_> = s.hosts[usize::from(id.0)].tasks.iter().copied().collect();
         for task in tasks {
             model.work(s, id, task);
+        }
+        model.fill_store(s, id);
+        while s.hosts[usize::from(id.0)].replication.as_ref().is_some_and(|own| !own.orders.is_empty()) {
+            model.synchronize(s, id, None);
         }
     }
 }

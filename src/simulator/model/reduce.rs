@@ -8,6 +8,7 @@
 //! - **Votes after the win, and expired grants,** do not extend the current lease.
 //! - **Messages that the receiver refuses permanently or already knows** stay without effect, because votes, freezes, releases
 //!   and history only grow, even across a crash. This does not apply while the log may still be lost.
+//! - **Messages about an older synchronous state** stay without effect, because a member flushes each state that it adopts.
 //! - **A known release** is dropped once its sender can no longer run for election. Before that, it may meet a promise for a
 //!   later term.
 //! - **Reports of frozen positions that change no candidate's decision** only end the candidate's wait, as its deadline may.
@@ -25,7 +26,9 @@ use super::mind::Mind;
 use super::state::{Cast, Envelope, State, Task};
 use super::steps::ClusterModel;
 use crate::core::Effect;
-use crate::events::{Deadline, Decision, LeaseAsk, MemberId, Message, Observation, Refusal, Term};
+use crate::events::{
+    Deadline, Decision, LeaseAsk, MemberId, Message, Observation, Refusal, SyncMessage, Term,
+};
 use pgfo_replay::Seq;
 
 /// This limit is more local steps than one action can cause.
@@ -90,7 +93,7 @@ impl ClusterModel {
     pub(super) fn settle(&self, s: &mut State) {
         for _ in 0..LOCAL_MAX {
             let mut any = false;
-            for id in self.bounds.there() {
+            for id in self.there(s) {
                 any |= self.settle_one(s, id);
             }
             if !any {
@@ -104,13 +107,18 @@ impl ClusterModel {
         if host.asking.is_some() && !host.mind.promoter().is_asking() {
             host.asking = None;
         }
+        // A check changes nothing in PostgreSQL, and its heartbeat may become due at any moment.
+        if host.replication.as_ref().is_some_and(|own| own.changes_next() == Some(false)) {
+            self.synchronize(s, id, None);
+            return true;
+        }
         if self.bounds.prompt {
             if let Some(task) = host.tasks.iter().copied().find(|t| matches!(t, Task::Freeze(_))) {
                 self.work(s, id, task);
                 return true;
             }
             if host.asking.is_some() {
-                for by in self.bounds.there().filter(|b| *b != id) {
+                for by in self.there(s).filter(|b| *b != id) {
                     self.answer(s, id, by);
                 }
                 let host = &mut s.hosts[usize::from(id.0)];
@@ -226,6 +234,17 @@ impl ClusterModel {
             Message::LeaseReleased { term, .. } => !for_good(&|m| {
                 m.view().voting.released >= *term && !promised(m, e.from, *term) && self.runs_no_more(m)
             } && self.runs_no_more(&s.hosts[usize::from(e.from.0)].mind)),
+            Message::QuorumCommit(message) => {
+                let known = |m: &Mind| m.view().quorum_commit.version();
+                match message {
+                    SyncMessage::Proposed { state, .. } => !for_good(&|m| known(m) > state.version),
+                    SyncMessage::Accepted(version) => !for_good(&|m| known(m) > *version),
+                    SyncMessage::Shared(state) => !for_good(&|m| known(m) >= state.version),
+                    SyncMessage::PositionReported { term, nonce: n, .. } => {
+                        *n == nonce && mind.promoter().freezing_for() == Some(*term)
+                    }
+                }
+            }
             _ => true,
         }
     }

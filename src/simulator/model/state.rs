@@ -5,9 +5,10 @@
 use super::super::guard::Guard;
 use super::super::postgres::{BranchId, Histories};
 use super::bounds::{BOOT_ORIGIN, MOMENT};
+use super::commits::{Clients, Replication};
 use super::mind::Mind;
 use crate::core::{BootNanos, request};
-use crate::events::{Answer, LeaseAsk, Lsn, MemberId, Message, Term};
+use crate::events::{Answer, LeaseAsk, Lsn, MemberId, Message, SyncMessage, Term};
 use pgfo_replay::simulation::StateHash;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -37,7 +38,8 @@ impl Envelope {
             | Message::VoteGranted(a) => ask(a).hash(h),
             Message::LeaseRefused(a, why) | Message::VoteRefused(a, why) => (ask(a), why).hash(h),
             Message::VoteRequested(v) => {
-                (ask(&v.ask), v.kind, v.position, v.system_id, &v.roster, v.accepts_loss).hash(h);
+                (ask(&v.ask), v.kind, v.position, v.system_id, &v.roster, v.accepts_loss, &v.extensions)
+                    .hash(h);
             }
             Message::LeaseReleased { term, .. } => term.hash(h),
             other => other.hash(h),
@@ -63,6 +65,16 @@ impl fmt::Debug for Envelope {
             Message::PrimaryAnnounced(a) => Some(a.term),
             _ => None,
         };
+        if let Message::QuorumCommit(message) = &self.message {
+            let (from, to) = (self.from.0, self.to.0);
+            return match message {
+                SyncMessage::Proposed { state, .. } => {
+                    write!(f, "Proposed {from}→{to} {:?} {:?}", state.version, state.rule)
+                }
+                SyncMessage::Shared(state) => write!(f, "Shared {from}→{to} {:?}", state.version),
+                other => write!(f, "{other:?} {from}→{to}"),
+            };
+        }
         write!(f, "{name} {}→{}", self.from.0, self.to.0)?;
         term.map_or(Ok(()), |t| write!(f, " term {t}"))
     }
@@ -134,6 +146,8 @@ pub(super) struct Postgres {
     pub(super) receiver: Option<MemberId>,
     /// How often the instance was started.
     pub(super) started: i64,
+    /// With quorum commit, the end of the WAL when the instance last began to accept writes. All earlier commits are visible.
+    pub(super) opened_at: u64,
 }
 
 impl Postgres {
@@ -186,6 +200,8 @@ pub struct Host {
     pub(super) durable: Option<Arc<Mind>>,
     pub(super) guard: Guard,
     pub(super) postgres: Option<Postgres>,
+    /// `None` in a model without quorum commit.
+    pub(super) replication: Option<Arc<Replication>>,
     pub(super) tasks: BTreeSet<Task>,
     /// The open pre-vote: the number of the request and the term that it is about.
     pub(super) asking: Option<(u64, Term)>,
@@ -233,6 +249,7 @@ impl Host {
         self.guard.shape().hash(h);
         self.guard.armed().map(|a| ahead(a.1, boot)).hash(h);
         (&self.postgres, &self.tasks).hash(h);
+        self.project_replication(h);
         (self.asking.map(|a| a.1), (self.beats.0 == now).then_some(self.beats.1)).hash(h);
         (self.granted, self.runs, self.logs).hash(h);
     }
@@ -241,7 +258,7 @@ impl Host {
     fn all(&self, h: &mut impl Hasher) {
         self.mind.id.hash(h);
         self.durable.as_ref().map(|m| m.id).hash(h);
-        (&self.guard, &self.postgres, &self.tasks).hash(h);
+        (&self.guard, &self.postgres, &self.replication, &self.tasks).hash(h);
         (self.asking, self.beats, self.ahead, self.granted, self.runs, self.logs).hash(h);
     }
 }
@@ -284,8 +301,9 @@ pub struct Ghosts {
     pub(super) forgot: u8,
     /// The promises that were sent and that a holder may still rely on.
     pub(super) promises: Vec<Promised>,
+    pub(super) clients: Clients,
     /// The invariants that are checked, as a bit mask over their indexes.
-    pub(super) judged: u16,
+    pub(super) judged: u32,
     /// The index of the violated invariant, and a description of the violation.
     pub(super) broken: Option<(u8, String)>,
 }
@@ -306,6 +324,10 @@ pub(super) struct Spent {
     pub(super) switchovers: u8,
     pub(super) pauses: u8,
     pub(super) rejoins: u8,
+    pub(super) exclusions: u8,
+    pub(super) sync_faults: u8,
+    /// The members whose host was lost during the exploration, as a bit mask.
+    pub(super) lost_hosts: u8,
 }
 
 /// A state of the model.

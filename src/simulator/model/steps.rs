@@ -66,6 +66,7 @@ impl ClusterModel {
         self.act(&mut s, action);
         self.settle(&mut s);
         s.judge_writers();
+        s.judge_commits();
         if let Action::Beats(id) = action {
             s.beyond |= self.asks_in_vain(&s, *id);
         }
@@ -79,6 +80,12 @@ impl ClusterModel {
 
     pub(super) fn settings(&self, id: MemberId) -> &crate::events::Settings {
         self.thinker.settings(id)
+    }
+
+    /// Returns every member whose host is not gone.
+    pub(super) fn there(&self, s: &State) -> impl Iterator<Item = MemberId> + use<> {
+        let gone = self.bounds.gone | s.spent.lost_hosts;
+        self.bounds.ids().filter(move |m| !Bounds::within(gone, *m))
     }
 
     /// Returns the reading of a member's clock.
@@ -159,6 +166,14 @@ impl ClusterModel {
                 }
                 return;
             }
+            Effect::Synchronize(order) => {
+                s.touched = true;
+                if let Some(own) = host.replication_mut() {
+                    own.orders.push(order.clone());
+                }
+                return;
+            }
+            Effect::WalStore(order) => return self.order_store(s, id, *order),
             Effect::PrepareSwitchover { .. } => Task::Drain,
             Effect::SwitchOver { .. } => Task::StopCleanly,
             Effect::Rejoin(_) => Task::Rejoin,
@@ -174,8 +189,6 @@ impl ClusterModel {
             | Effect::Restart { .. }
             | Effect::RunRejoinJob(_)
             | Effect::Repoint { .. }
-            | Effect::Synchronize(_)
-            | Effect::WalStore(_)
             | Effect::AnswerRejoin { .. }
             | Effect::RestartWithNewLog
             | Effect::ChangeMembers(_) => return,
@@ -190,7 +203,7 @@ impl ClusterModel {
             // A refusal has the same effect as a deadline, only earlier.
             m if is_idle_refusal(m) => {}
             // Messages to a host that is gone are dropped once the exploration has begun and the state has an `id`.
-            _ if Bounds::within(self.bounds.gone, to) && s.id > 0 => {}
+            _ if Bounds::within(self.bounds.gone | s.spent.lost_hosts, to) && s.id > 0 => {}
             Message::PreVoteAsked { number, about, .. } => {
                 let asking = Some((*number, *about));
                 let host = &mut s.hosts[usize::from(id.0)];
@@ -224,7 +237,7 @@ impl ClusterModel {
     /// a lease or a plan waits for, or half a lease from now.
     pub(super) fn next_moment(&self, s: &State) -> Option<u64> {
         let mut next = (!self.bounds.leaps).then(|| s.now + super::bounds::STEP_MAX);
-        for id in self.bounds.there() {
+        for id in self.there(s) {
             let host = &s.hosts[usize::from(id.0)];
             let boot = host.boot(s.now);
             let view = host.mind.view();

@@ -3,6 +3,7 @@
 
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
+pub mod quorum;
 
 use pgfo::simulator::model::{Action, Bounds, ClusterModel, Marks, PASSING, State};
 use stateright::{Checker, HasDiscoveries, Model, Property};
@@ -41,6 +42,11 @@ const REACHED: [Condition; Marks::ALL.len()] = [
     reached::<12>,
     reached::<13>,
     reached::<14>,
+    reached::<15>,
+    reached::<16>,
+    reached::<17>,
+    reached::<18>,
+    reached::<19>,
 ];
 
 impl Model for Explored {

@@ -1,6 +1,7 @@
 //! The planted bugs that the model can express: for each a model in which it shows, kept small by what may happen in
 //! it, and the invariant that notices.
 
+use super::quorum::{degraded, essentials, stored, three, unconfirmed};
 use super::{cut_off, gone, killed, leases, log_lost, pause, paused_at_the_witness, rejoin, voters};
 use pgfo::core::Plant;
 use pgfo::events::{Deadline, MemberId, Message};
@@ -29,6 +30,7 @@ pub fn cases() -> Vec<Case> {
     let impatient =
         || Bounds { crashes: 0, ticks: 3, hasty: true, candidates: 0b0010, beating: 0b0011, ..cut_off() };
     let five = || Bounds { witnesses: 2, ticks: 0, terms: 2, ..impatient() };
+    let dropped = || Bounds { exclusions: 1, ..degraded() };
     vec![
         case(Plant::SeatLeftOut, "S1", Bounds { crashes: 0, terms: 2, hasty: true, ..killed() }, votes_alone),
         case(Plant::VotersBeforeIgnored, "S2", Bounds { ticks: 2, ..voters() }, heard_by_one),
@@ -128,6 +130,18 @@ pub fn cases() -> Vec<Case> {
         case(Plant::CandidacyOutlivesProcess, "E11", Bounds { prompt: false, ..winner() }, votes_alone),
         case(Plant::RejoinsWhoLeads, "R1", Bounds { terms: 2, deaths: 0, crashes: 0, ..rejoin() }, any),
         case(Plant::DeadlineActsEarly, "H1", Bounds { early: true, candidates: 0, ..leases() }, any),
+        case(Plant::WitnessIgnoresSyncState, "Q3", dropped(), essentials),
+        case(Plant::SettingBeforeRecord, "Q3", dropped(), essentials),
+        case(Plant::EarlierCommitsNotAwaited, "Q3", degraded(), essentials),
+        case(Plant::OnePositionTooFew, "Q3", stored(), essentials),
+        case(
+            Plant::UnfrozenPositionProves,
+            "Q3",
+            Bounds { sees_changes_at_once: false, exclusions: 0, ..three() },
+            essentials,
+        ),
+        case(Plant::PromotesBeforeRecord, "Q8", unconfirmed(), essentials),
+        case(Plant::FloorIgnored, "Q8", unconfirmed(), essentials),
     ]
 }
 

@@ -9,7 +9,7 @@ use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// A standby has failed once it has confirmed nothing for this fraction of the lease. Commits then resume within the lease.
-const PATIENCE_DIVISOR: u64 = 5;
+pub(super) const PATIENCE_DIVISOR: u64 = 5;
 /// After a promotion, a reachable standby has at least this long to follow.
 const FOLLOW_MIN: Nanos = Nanos::from_millis(3_000);
 
