@@ -44,6 +44,14 @@ fn a_standby_streams_from_its_upstream_only_while_that_one_streams() {
     assert_eq!(next_order(&mut standby(CASCADE, A), false), None);
 }
 
+/// Q7: a cascading standby confirms nothing to the primary.
+#[test]
+fn a_synchronous_standby_stays_with_the_primary() {
+    let mut c = standby(CASCADE, A);
+    c.learns(crate::member_support::quorum::healthy());
+    assert_eq!(next_order(&mut c, true), None);
+}
+
 #[test]
 fn a_standby_without_a_configured_upstream_is_left_alone() {
     assert_eq!(next_order(&mut standby([None; 3], B), false), None);

@@ -1,6 +1,7 @@
 //! One member, stepped record by record: what the tests of its rules share. Its peers are written by hand.
 #![allow(dead_code, unreachable_pub)]
 
+pub mod quorum;
 mod settings;
 
 pub use settings::{settings, settings_among};
