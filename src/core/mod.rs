@@ -7,7 +7,6 @@ mod earlier_forwarding;
 mod effects;
 mod escalation_tracker;
 pub mod guard;
-pub mod instances;
 mod promoter;
 mod quorum;
 mod roles;
@@ -35,6 +34,7 @@ pub use shape::request;
 pub use states::States;
 pub use supervision::{DEADLINE_AGAIN, Remedy, RestartBudget, catch_panics, remedy};
 pub(crate) use supervision::{freeze_overdue, report_overdue};
+pub use view::instances;
 pub use view::{
     Adoption, Freeze, Health, Leadership, Lease, Local, LocalData, LocalInstance, MemberView, Membership,
     Pauses, Peer, PrimaryStatus, Promise, QuorumCommit, RESTART_WAIT, RoleFailures, TAKEOVER_GAP_MAX,

@@ -11,6 +11,7 @@ mod folding;
 mod former_primary;
 mod health;
 mod identity;
+pub mod instances;
 mod leadership;
 mod lines;
 mod local_data;

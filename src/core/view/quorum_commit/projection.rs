@@ -2,7 +2,7 @@
 
 use super::ORDER_TIMEOUTS;
 use super::standbys::PATIENCE_DIVISOR;
-use crate::core::instances::divergence_of;
+use crate::core::view::instances::divergence_of;
 use crate::core::{MemberView, Shape};
 
 impl MemberView {

@@ -1,7 +1,7 @@
 //! Which members confirm commits, and the setting that follows from that and from the policy (Q7). The primary judges a standby by
 //! the flush position that PostgreSQL reports, so a standby whose daemon is stopped still counts.
 
-use crate::core::instances::divergence_of;
+use crate::core::view::instances::divergence_of;
 use crate::core::{BootNanos, MemberView, Nanos};
 use crate::events::{Lsn, MemberId, SyncObstacle, SyncReport, SyncRule, SyncStanding, SyncState};
 use crate::prelude::*;

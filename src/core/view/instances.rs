@@ -1,7 +1,7 @@
 //! The state of each PostgreSQL instance as a member knows it, from its own probes and from the other members' heartbeats. The
 //! roles and the status use the same functions.
 
-use super::view::MemberView;
+use super::MemberView;
 use crate::events::{MemberId, PostgresState, Unelectable, Verdict};
 use crate::prelude::*;
 
