@@ -167,6 +167,11 @@ fn a_new_primary_names_the_members_that_are_about_to_follow() {
         (view.settings.members[2].witness, view.heartbeat_mut(C).postgres) = (true, None)
     };
     assert_eq!(wanted(&just_promoted(AVAILABLE, Blocked, has_store)), any(1, &[B, C]));
+    let has_no_state = |view: &mut MemberView| {
+        has_store(view);
+        view.heartbeat_mut(C).extensions.sync.version = version(0, 0);
+    };
+    assert_eq!(wanted(&just_promoted(AVAILABLE, Blocked, has_no_state)), any(1, &[B]));
 }
 
 #[test]
@@ -241,18 +246,7 @@ fn a_strict_policy_keeps_the_count_that_it_has_reached_as_far_as_the_members_all
         [2, 1, 1, 2]
     );
     assert_eq!(least(2, 2, |view| obstacle(view, C, KeepsNoWal)), 1);
-    assert_eq!(least(2, 2, |view| view.heartbeat_mut(C).extensions.sync.version = version(0, 0)), 1);
-    assert_eq!(least(2, 2, |view| view.peers[2].heartbeat = None), 2, "the state shows that it has a store");
-    let never_named = |view: &mut MemberView| {
-        drops_c(view);
-        view.peers[2].heartbeat = None;
-    };
-    assert_eq!(least(2, 2, never_named), 1);
-    assert_eq!(
-        least(2, 2, |view| view.heartbeat_mut(B).extensions.sync.version = version(0, 0)),
-        2,
-        "a data member"
-    );
+    assert_eq!(least(2, 2, |view| view.peers[2].heartbeat = None), 2, "silence lowers no count");
     assert_eq!(primary(AVAILABLE).sync_count_min(&healthy()), 0);
 }
 
@@ -289,6 +283,24 @@ fn a_strict_policy_prefers_the_present_names_and_takes_a_member_that_declines_la
     view.quorum_commit.setting.ordered = Some(any(1, &[B]));
     excludes(&mut view, C);
     assert_eq!(wanted(&view), any(2, &[B, C]), "a name counts once");
+}
+
+#[test]
+fn a_silent_witness_is_taken_last_unless_the_state_names_it() {
+    let with = |is_witness, is_named: bool| {
+        let mut view = primary(STRICT);
+        if !is_named {
+            drops_c(&mut view);
+        }
+        (view.settings.members[2].witness, view.peers[2].heartbeat) = (is_witness, None);
+        obstacle(&mut view, B, OptedOut);
+        excludes(&mut view, C);
+        wanted(&view)
+    };
+    assert_eq!(
+        [with(false, false), with(true, true), with(true, false)],
+        [any(1, &[C]), any(1, &[C]), any(1, &[B, C])]
+    );
 }
 
 #[test]
