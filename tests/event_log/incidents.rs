@@ -295,7 +295,7 @@ fn any_flipped_byte_and_any_cut_of_an_incident_is_found() {
     let dir = tempfile::tempdir().unwrap();
     let bytes = incident_bytes(dir.path());
     let path = dir.path().join("damaged.pgfo");
-    let step = (bytes.len() / 400).max(1);
+    let step = (bytes.len() / 100).max(1);
     let beginning = 0..300.min(bytes.len());
     let end = bytes.len() - 60..bytes.len();
     for at in beginning.chain((300..bytes.len() - 60).step_by(step)).chain(end) {

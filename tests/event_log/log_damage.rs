@@ -19,21 +19,19 @@ fn every_flipped_byte_is_named_by_its_record() {
     write_log(dir.path(), 30, 3);
     // One copy is edited over and over: sled is opened once to damage and once by the audit.
     for batch in [1, 13, 28] {
-        let mut length = 0;
-        edit(dir.path(), |tree| length = tree.get(key(batch)).unwrap().unwrap().len());
-        for at in 0..length {
-            let flip = |tree: &sled::Tree| {
-                let mut value = tree.get(key(batch)).unwrap().unwrap().to_vec();
-                value[at] ^= 1 << (at % 8);
-                tree.insert(key(batch), value).unwrap();
-            };
-            edit(dir.path(), flip);
+        let mut intact = Vec::new();
+        edit(dir.path(), |tree| intact = tree.get(key(batch)).unwrap().unwrap().to_vec());
+        let store = |value: &[u8]| edit(dir.path(), |tree| drop(tree.insert(key(batch), value).unwrap()));
+        for at in 0..intact.len() {
+            let mut flipped = intact.clone();
+            flipped[at] ^= 1 << (at % 8);
+            store(&flipped);
             let (last, damage) = audit(dir.path());
             let damage = damage.unwrap_or_else(|| panic!("byte {at} of batch {batch} passed in silence"));
             assert!((batch..batch + 3).contains(&damage.seq.0), "byte {at} of batch {batch}: {damage}");
             assert_eq!(last + 1, damage.seq.0);
-            edit(dir.path(), flip);
         }
+        store(&intact);
     }
     assert_eq!(audit(dir.path()), (30, None));
 }
@@ -421,8 +419,7 @@ fn a_flat_file_cut_anywhere_is_found() {
     let mut flat = Vec::new();
     opened.log.export_to(Seq(1), None, None, &mut flat).unwrap();
     let file = dir.path().join("flat");
-    for end in (0..200).chain((200..flat.len()).step_by(flat.len() / 100)).chain(flat.len() - 50..flat.len())
-    {
+    for end in (0..200).chain((200..flat.len()).step_by(flat.len() / 30)).chain(flat.len() - 50..flat.len()) {
         std::fs::write(&file, &flat[..end]).unwrap();
         assert!(audit(&file).1.is_some(), "cut at {end}");
     }

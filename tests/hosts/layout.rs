@@ -32,8 +32,18 @@ impl Layout {
         }
     }
 
-    /// Builds the package from the program under test, as version `version` if given.
+    /// Returns the package of the program under test, as version `version` if given. It is built in `dir`, unless the tests share it.
     pub(crate) fn package(self, dir: &Path, version: Option<&str>) -> PathBuf {
+        let name = format!("package-{self:?}-{}", version.unwrap_or("current"));
+        let build =
+            |dir: &Path| std::os::unix::fs::symlink(self.build(dir, version), dir.join("built")).unwrap();
+        match crate::once::made_once(&name, build) {
+            Some(shared) => shared.join("built").read_link().unwrap(),
+            None => self.build(dir, version),
+        }
+    }
+
+    fn build(self, dir: &Path, version: Option<&str>) -> PathBuf {
         let (script, prefix) = match self {
             Self::Debian => ("scripts/deb", "PGFO_DEB"),
             Self::Rpm => ("scripts/rpm", "PGFO_RPM"),

@@ -155,6 +155,7 @@ impl Hosts {
     pub(crate) fn await_run(&self, host: &str, what: &str, script: &str, within: Duration) {
         let begun = Instant::now();
         loop {
+            let tried = Instant::now();
             let output = self.try_run(host, script);
             if output.status.success() {
                 println!("{host}: {what} after {:.1} s", begun.elapsed().as_secs_f32());
@@ -167,7 +168,10 @@ impl Hosts {
                 "{host}: not {what} within {within:?}:\n{said}{}",
                 self.journal(host)
             );
-            std::thread::sleep(Duration::from_millis(200));
+            // Each attempt starts several processes, which must leave the processor to the hosts.
+            std::thread::sleep(
+                (tried.elapsed() * 3).clamp(Duration::from_millis(200), Duration::from_millis(800)),
+            );
         }
     }
 

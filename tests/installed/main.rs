@@ -4,6 +4,8 @@
 mod hosts;
 mod joining;
 mod observed;
+#[path = "../shared/once.rs"]
+mod once;
 mod packages;
 mod quick_start;
 mod support;
