@@ -1,11 +1,9 @@
 //! Changes the time that a running guard reserves for a fence (L7). The guard outlives a change of the timing preset, and the
 //! reserve of one preset does not fit the lease of another.
 
-use super::facts::{Asker, ClientId, Input};
-use super::protocol::{GuardState, Request, RequestNumber};
+use super::protocol::RequestNumber;
 use super::state::Machine;
 use crate::core::Nanos;
-use crate::events::Incarnation;
 use pgfo_replay::BootNanos;
 use serde::{Deserialize, Serialize};
 
@@ -33,51 +31,27 @@ impl ReserveFrame {
 pub(super) struct Reserve {
     current: Nanos,
     pub(super) wanted: Nanos,
-    /// The last registration of a daemon.
-    hello: Option<(Asker, Incarnation)>,
 }
 
 impl Reserve {
     pub(super) const fn new(reserve: Nanos) -> Self {
-        Self { current: reserve, wanted: reserve, hello: None }
+        Self { current: reserve, wanted: reserve }
     }
 
-    /// Notes a request that the machine is about to receive.
-    pub(super) const fn see(&mut self, asker: Asker, request: &Request) {
-        if let Request::Hello { incarnation } = request {
-            self.hello = Some((asker, *incarnation));
-        }
-    }
-
-    /// Replaces `machine` with one that has the wanted reserve and the same deadline, and returns that reserve. A longer reserve
-    /// waits for a deadline that leaves room for it, because it would otherwise fence a healthy primary.
+    /// Gives `machine` the wanted reserve, and returns that reserve if it has changed. A longer reserve waits for a deadline that
+    /// leaves room for it, because it would otherwise fence a healthy primary.
     pub(super) fn apply(&mut self, machine: &mut Machine, now: BootNanos) -> Option<Nanos> {
         if self.wanted == self.current {
             return None;
         }
-        let status = machine.status(now);
         let room = self.wanted.0.saturating_add(self.wanted.0 / 2);
-        let is_near = status.deadline().is_some_and(|deadline| deadline.nanos_since(now) <= room);
-        if self.wanted > self.current && is_near || matches!(status.state, GuardState::Fenced { .. }) {
+        let is_near =
+            machine.status(now).deadline().is_some_and(|deadline| deadline.nanos_since(now) <= room);
+        if self.wanted > self.current && is_near {
             return None;
         }
-        let mut next = Machine::new(self.wanted);
-        // The previous machine has already performed the actions of these inputs.
-        let mut repeat = |input| next.step(now, input, &mut Vec::new());
-        repeat(Input::DataDirChecked { sealed: status.sealed, postmaster: status.postmaster });
-        if let Some((asker, incarnation)) =
-            self.hello.filter(|(it, _)| machine.daemon_client() == Some(it.client))
-        {
-            repeat(Input::Asked(asker, Request::Hello { incarnation }));
-        }
-        if let GuardState::StoodDown { why } = status.state {
-            let no_client = Asker { client: ClientId(0), number: RequestNumber(0) };
-            repeat(Input::Asked(no_client, Request::StandDown { why }));
-        }
-        if let Some(held) = machine.held() {
-            next.inherit(held);
-        }
-        (*machine, self.current) = (next, self.wanted);
+        machine.set_reserve(self.wanted);
+        self.current = self.wanted;
         Some(self.current)
     }
 }
@@ -85,9 +59,10 @@ impl Reserve {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::Term;
+    use crate::events::{Incarnation, Term};
+    use crate::guard::facts::{Asker, ClientId, Input};
     use crate::guard::frame;
-    use crate::guard::protocol::ClientFrame;
+    use crate::guard::protocol::{ClientFrame, Request};
 
     const fn at(millis: u64) -> BootNanos {
         BootNanos(millis * 1_000_000)
@@ -102,7 +77,6 @@ mod tests {
             machine.step(at(0), Input::Asked(daemon, request), &mut Vec::new())
         };
         let arm = |millis| Request::Arm { term: Term(1), deadline: at(millis), incarnation };
-        reserve.see(daemon, &Request::Hello { incarnation });
         ask(&mut machine, Request::Hello { incarnation });
         ask(&mut machine, arm(686));
         reserve.wanted = long;
@@ -113,6 +87,21 @@ mod tests {
         assert_eq!(reserve.apply(&mut machine, at(0)), Some(short));
         ask(&mut machine, arm(4_000));
         assert_eq!(machine.wake_at(), Some(at(3_900)), "the daemon is still registered");
+    }
+
+    #[test]
+    fn a_fenced_guard_takes_the_reserve_and_keeps_its_ended_term() {
+        let (short, long, incarnation) = (Nanos::from_millis(100), Nanos::from_millis(1_000), Incarnation(7));
+        let (mut machine, mut reserve) = (Machine::new(long), Reserve::new(long));
+        let daemon = Asker { client: ClientId(1), number: RequestNumber(1) };
+        let arm = Request::Arm { term: Term(3), deadline: at(9_800), incarnation };
+        for request in [Request::Hello { incarnation }, arm] {
+            machine.step(at(0), Input::Asked(daemon, request), &mut Vec::new());
+        }
+        machine.step(at(9_000), Input::Instant, &mut Vec::new());
+        reserve.wanted = short;
+        assert_eq!(reserve.apply(&mut machine, at(9_000)), Some(short));
+        assert_eq!(machine.status(at(9_000)).ended, Term(3));
     }
 
     #[test]

@@ -200,7 +200,6 @@ impl Loop {
         }
         for index in ready.clients {
             for (asker, request) in self.clients.receive(index, &mut self.reserve.wanted) {
-                self.reserve.see(asker, &request);
                 self.step(Input::Asked(asker, request));
             }
         }
