@@ -19,6 +19,8 @@ impl Needs {
             let is_primary = member == winner.primary;
             *known = state.and_then(|state| position(&state, is_primary, layout)).or(*known);
         }
+        // A member that was invited and has not joined has no data yet. Its unknown position would keep all WAL in the store.
+        self.0.retain(|member, at| at.is_some() || !view.is_awaited(*member));
     }
 
     /// Returns the position up to which every data member has the WAL, or `None` if a position is unknown.
