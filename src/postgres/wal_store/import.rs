@@ -3,7 +3,7 @@
 
 use super::layout::WalLayout;
 use crate::events::{Lsn, Timeline};
-use crate::os::{if_there, write_whole};
+use crate::os::{if_there, write_whole_for};
 use crate::postgres::answer::StartupWait;
 use crate::postgres::conflict::CONFLICT_GRACE;
 use crate::postgres::outcome::{OperationError, Outcome};
@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use rustix::process::Signal;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -90,7 +90,7 @@ impl WalImport {
         let is_new = |number: u32| self.timeline.0 < number && number <= reached.0;
         for (number, text) in self.layout.histories.iter().rev().filter(|(number, _)| is_new(**number)) {
             let name = history_name(Timeline(*number));
-            write_whole(&self.wal_dir.join(&name), text.as_bytes(), self.file_mode()?)?;
+            write_whole_for(self.owner()?, &self.wal_dir.join(&name), text.as_bytes(), self.file_mode()?)?;
             self.mark_archived(&name)?;
         }
         self.timeline = reached;
@@ -104,8 +104,7 @@ impl WalImport {
         }
         // An import that was aborted may still be writing its last part.
         let temporary = self.wal_dir.join(format!("{TEMPORARY_NAME}{:08x}", rand::random::<u32>()));
-        let file =
-            OpenOptions::new().write(true).create_new(true).mode(self.file_mode()?).open(&temporary)?;
+        let file = self.create(&temporary)?;
         let allocated = match fallocate(&file, FallocateFlags::empty(), 0, self.layout.segment_bytes) {
             Err(Errno::OPNOTSUPP) => file.set_len(self.layout.segment_bytes),
             other => other.map_err(io::Error::from),
@@ -124,7 +123,25 @@ impl WalImport {
             return Ok(());
         }
         let path = self.wal_dir.join("archive_status").join(format!("{name}.done"));
-        OpenOptions::new().append(true).create(true).mode(self.file_mode()?).open(path).map(drop)
+        match self.create(&path) {
+            Err(why) if why.kind() != ErrorKind::AlreadyExists => Err(why),
+            _ => Ok(()),
+        }
+    }
+
+    /// Creates a file that PostgreSQL can use. Fails if the file exists.
+    fn create(&self, path: &Path) -> io::Result<File> {
+        let file = OpenOptions::new().write(true).create_new(true).mode(self.file_mode()?).open(path)?;
+        if let Some((uid, gid)) = self.owner()? {
+            fchown(&file, Some(uid), Some(gid))?;
+        }
+        Ok(file)
+    }
+
+    /// Returns the user and the group that must own new files, if the daemon runs as root.
+    fn owner(&self) -> io::Result<Option<(u32, u32)>> {
+        let dir = fs::metadata(&self.wal_dir)?;
+        Ok(rustix::process::geteuid().is_root().then(|| (dir.uid(), dir.gid())))
     }
 
     fn file_mode(&self) -> io::Result<u32> {
