@@ -19,6 +19,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 const OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first and the longest delay before an offer is repeated to a connected member that has not accepted it.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
+/// Gives the role's name if it lacks the privilege that only quorum commit needs. Release 0.2 did not grant it.
+const ROLE_WITHOUT_GRANT: &str = "SELECT CASE WHEN NOT has_parameter_privilege('restart_after_crash', 'ALTER SYSTEM') THEN format('%I', current_user) END";
 
 /// Overrides for the daemon's main loop, and the channel for the reason if it cannot apply them.
 pub(crate) type Offered = (Overrides, oneshot::Sender<Result<(), String>>);
@@ -102,8 +104,17 @@ async fn preview(config: &Config, view: &MemberView, guard: &GuardSeen, proposed
         if let Some(fault) = members.find_map(|member| check_synchronous_name(&member.name).err()) {
             inspected.obstacle = Some(format!("{}; {}", fault.problem, fault.remedy));
         }
-        match own_standby_names(config).await {
-            Ok(names) => inspected.replication.superseded = names,
+        match local_value(config, "SHOW synchronous_standby_names").await {
+            Ok(names) => {
+                inspected.replication.superseded = names;
+                // The query fails before PostgreSQL 15, where the role must be a superuser anyway.
+                if let Ok(Some(role)) = local_value(config, ROLE_WITHOUT_GRANT).await {
+                    inspected.obstacle = Some(format!(
+                        "role {role} may not set restart_after_crash; run `GRANT ALTER SYSTEM ON PARAMETER restart_after_crash TO \
+                         {role}` on the primary"
+                    ));
+                }
+            }
             // The setting of a standby that is down has no effect on commits.
             Err(_) if inspected.in_force.is_none() => {}
             Err(why) => {
@@ -114,17 +125,17 @@ async fn preview(config: &Config, view: &MemberView, guard: &GuardSeen, proposed
     inspected
 }
 
-/// Returns the local `synchronous_standby_names`, unless it is empty.
-async fn own_standby_names(config: &Config) -> anyhow::Result<Option<String>> {
+/// Returns the value that a query gives on the local instance, unless it is empty.
+async fn local_value(config: &Config, sql: &'static str) -> anyhow::Result<Option<String>> {
     let config = config.clone();
     // A connector reads the password file and the certificates, and their disk may hang.
     let connector = tokio::task::spawn_blocking(move || settings::local(&config)).await??;
     let Some(connector) = connector else { return Ok(None) };
     let deadline = Instant::now() + QUERY_TIMEOUT;
     let link = connector.open(Some(QUERY_TIMEOUT), deadline).await?;
-    let rows = link.rows("SHOW synchronous_standby_names", deadline).await?;
-    let names = rows.into_iter().flatten().next().context("the query returned no row")?;
-    Ok(names.filter(|names| !names.trim().is_empty()))
+    let rows = link.rows(sql, deadline).await?;
+    let value = rows.into_iter().flatten().next().context("the query returned no row")?;
+    Ok(value.filter(|value| !value.trim().is_empty()))
 }
 
 fn in_force(view: &MemberView) -> InForce {
