@@ -67,13 +67,12 @@ fn check_own(view: &MemberView, unproven: Option<&Unproven>) -> Result<(), Contr
         let needed = state.needed(|member| member == view.me());
         return refuse(why, format!("adopt another member, or {}", bring_back(&needed)));
     }
-    // A member that has just started reports no position for up to a lease (L4).
+    // A member that has just started reports no position for the longest lease that it has ever granted (L4).
     let settings = &view.settings;
+    let silence = Duration::from_nanos(settings.lease_duration.0.max(view.voting.promise_longest.0));
     let retried_within = Duration::from_nanos(3 * settings.retry_interval.0 + settings.freeze_timeout.0);
-    let lasts = |failed: &&Unproven| {
-        failed.last - failed.first >= Duration::from_nanos(settings.lease_duration.0)
-            && failed.last.elapsed() <= retried_within
-    };
+    let lasts =
+        |failed: &&Unproven| failed.last - failed.first >= silence && failed.last.elapsed() <= retried_within;
     match unproven.filter(lasts) {
         Some(failed) if failed.needed.is_empty() => {
             refuse("it lacks WAL that the last primary had at its promotion".to_owned(), bring_back(&[]))

@@ -57,9 +57,9 @@ pub(super) async fn switch_over(
     };
     let until = Instant::now() + Duration::from_nanos(HEARD_HEARTBEATS * config.heartbeat.interval.0);
     let mut view = known().await?;
-    // L4: a daemon that has just started can take part in an election after one lease.
-    let able_by =
-        (until + Duration::from_nanos(view.settings.lease_duration.0)).min(Instant::now() + SILENCE_WAIT_MAX);
+    // L4: a daemon that has just started can take part in an election after the longest lease that it has ever granted.
+    let silence = Duration::from_nanos(view.settings.lease_duration.0.max(view.voting.promise_longest.0));
+    let able_by = (until + silence).min(Instant::now() + SILENCE_WAIT_MAX);
     let waits = |view: &MemberView| match view.successor_for(named) {
         Ok(_) => switchover_checks::has_silent_voter(view) && Instant::now() < able_by,
         Err(why) => may_pass(why) && Instant::now() < until,
