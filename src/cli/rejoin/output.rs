@@ -54,7 +54,7 @@ impl ProgressPrinter {
         }
         match news {
             News::Busy(_) => {}
-            _ if self.json => say(&json!(news).to_string()),
+            _ if self.json => say(&json_line(news, &self.lossless_forks)),
             News::Plan(plan) => {
                 self.loss.clone_from(&plan.loss);
                 say(&sentences(&self.member, plan, &self.lossless_forks));
@@ -123,6 +123,20 @@ fn length(seconds: u64) -> String {
     humantime::format_duration(std::time::Duration::from_secs(seconds)).to_string()
 }
 
+/// Returns a report as JSON. Its loss has the key `unacknowledged` if no commit after the fork was acknowledged.
+fn json_line(news: &News, lossless_forks: &[String]) -> String {
+    let mut line = json!(news);
+    let (key, loss) = match news {
+        News::Plan(plan) => ("plan", plan.loss.as_ref()),
+        News::Result(outcome) => ("result", outcome.loss.as_ref()),
+        News::Busy(_) | News::Step(_) | News::Progress(_) | News::Note(_) => return line.to_string(),
+    };
+    if loss.is_some_and(|it| lossless_forks.contains(&it.from)) {
+        line[key]["loss"]["unacknowledged"] = true.into();
+    }
+    line.to_string()
+}
+
 fn sentences(member: &str, plan: &Plan, lossless_forks: &[String]) -> String {
     let mut text = rejoin_plan(member, plan);
     if plan.method == Method::Nothing {
@@ -178,4 +192,17 @@ fn lost(loss: &Loss, lossless_forks: &[String]) -> String {
         text += "\n  no acknowledged commit is lost, unless a client cancelled its wait or lowered synchronous_commit";
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_json_marks_only_the_loss_after_a_lossless_fork() {
+        let loss = Loss { from: "0/3000060".to_owned(), ..Loss::default() };
+        let news = News::Result(Outcome { loss: Some(loss), ..Outcome::default() });
+        assert!(json_line(&news, &["0/3000060".to_owned()]).contains(r#""unacknowledged":true"#));
+        assert_eq!(json_line(&news, &["0/5000000".to_owned()]), json!(news).to_string());
+    }
 }
