@@ -11,6 +11,7 @@ use crate::daemon::http_lock::HttpLock;
 use crate::daemon::unit;
 use crate::exit::{Exit, Refusal};
 use crate::guard::seal;
+use crate::postgres::{MANAGED_SETTINGS, SyncMarker};
 use crate::set_up::files::{self, AUTHORITY, CONFIG, PASSWORDS, TLS_DIR};
 use crate::set_up::instance::{self, Instance};
 use crate::set_up::layout::Programs;
@@ -72,6 +73,16 @@ pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> 
                 vec![format!("{DROP_SLOTS};"), format!("DROP OWNED BY {0}; DROP ROLE {0};", role::ROLE)],
             ),
         }
+    }
+    if let Some(marker) = data_dir.as_ref().map(|dir| dir.join(SyncMarker::FILE)).filter(|it| it.exists()) {
+        let resets = MANAGED_SETTINGS.iter().map(|name| format!("ALTER SYSTEM RESET {name};"));
+        plan.add(
+            format!(
+                "PostgreSQL keeps the settings of quorum commit, so commits may hang. To remove them later, delete {} and run:",
+                marker.display()
+            ),
+            resets.chain(["SELECT pg_reload_conf();".to_owned()]).collect(),
+        );
     }
     if !plan.confirm(args, report)? {
         return Ok(());
