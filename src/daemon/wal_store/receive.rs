@@ -83,6 +83,8 @@ pub(crate) struct StoreTask {
     parts: StoreParts,
     needs: Needs,
     is_loaded: bool,
+    /// Whether the store began after the end of every standby's WAL, as far as that is known.
+    has_gap: bool,
     layout: Option<WalLayout>,
     range: Option<(Lsn, Position)>,
     failure: Option<Failure>,
@@ -98,6 +100,7 @@ impl StoreTask {
             parts,
             needs,
             is_loaded: false,
+            has_gap: false,
             layout: None,
             range: None,
             failure: None,
@@ -203,7 +206,7 @@ impl StoreTask {
                     if gaps == 0 {
                         warn!(self.parts.logger, "the WAL store starts over"; "why" => why);
                     }
-                    gaps += 1;
+                    (gaps, self.has_gap) = (gaps + 1, true);
                     if let Err(why) = self.change(|files| files.start_over(Lsn(0))).await {
                         self.fail(Failure::Disk(why.to_string()));
                     }
@@ -230,10 +233,10 @@ impl StoreTask {
         let started =
             timeout_at(Instant::now() + CONNECT_TIMEOUT, link.start(layout.timeline_of_segment(at.0), at));
         started.await.map_err(|_| Interruption::OtherServer)??;
-        link.confirm(at).await?;
+        let mut begin = self.parts.files.with(|files| Ok(files.bounds().0)).await?;
+        self.reply(&mut link, winner, begin, at).await?;
         self.refusal = None;
         info!(self.parts.logger, "the WAL store receives WAL"; "timeline" => winner.lineage.timeline.0, "from" => %at);
-        let mut begin = self.parts.files.with(|files| Ok(files.bounds().0)).await?;
         let mut upkeep_at = Instant::now() + self.upkeep_interval();
         loop {
             if let Ok(batch) = timeout_at(upkeep_at, link.receive(at)).await {
@@ -250,7 +253,7 @@ impl StoreTask {
                     at = ends;
                 }
                 if batch.wants_reply || !is_empty {
-                    link.confirm(at).await?;
+                    self.reply(&mut link, winner, begin, at).await?;
                 }
                 if batch.ends_timeline {
                     return Err(Interruption::TimelineEnded);
@@ -261,11 +264,28 @@ impl StoreTask {
                     return Err(Interruption::OtherServer);
                 }
                 begin = self.prune(winner).await?;
+                // Only sending reveals a connection that the primary has closed during a partition.
+                self.reply(&mut link, winner, begin, at).await?;
                 self.report(None).await;
                 self.publish_findings(Some(winner));
                 upkeep_at = Instant::now() + self.upkeep_interval();
             }
         }
+    }
+
+    /// Confirms the WAL before `end`, unless no standby could catch up from a store that begins at `begin`. A confirmation would
+    /// then release commits that only the primary can provide.
+    async fn reply(
+        &mut self,
+        link: &mut ReplicationLink,
+        winner: &Announcement,
+        begin: Lsn,
+        end: Lsn,
+    ) -> Result<(), LinkError> {
+        if let Some(furthest) = self.needs.known(winner).map(|(_, at)| at).max() {
+            self.has_gap = furthest < begin;
+        }
+        if self.has_gap { link.report_unconfirmed(end).await } else { link.confirm(end).await }
     }
 
     async fn append(&mut self, bytes: Vec<u8>) -> Result<(), Interruption> {

@@ -307,8 +307,21 @@ impl ReplicationLink {
     /// Confirms that the WAL before this position is flushed. It is also reported as applied, because commits with
     /// `synchronous_commit = remote_apply` would otherwise wait forever while the WAL store is the only synchronous standby.
     pub async fn confirm(&mut self, flushed: Lsn) -> Result<(), LinkError> {
+        self.send_status(flushed, flushed).await
+    }
+
+    /// Reports this position as received, but confirms no commit. The primary's shutdown then does not wait for a confirmation.
+    pub async fn report_unconfirmed(&mut self, received: Lsn) -> Result<(), LinkError> {
+        self.send_status(received, Lsn(0)).await
+    }
+
+    async fn send_status(&mut self, received: Lsn, flushed: Lsn) -> Result<(), LinkError> {
         let (lsn, now) = (flushed.0.to_be_bytes(), crate::os::wall_now().0 / 1_000 - EPOCH_MICROS);
-        self.send(Some(b'd'), &[&b"r"[..], &lsn, &lsn, &lsn, &now.to_be_bytes(), &[0]].concat()).await
+        self.send(
+            Some(b'd'),
+            &[&b"r"[..], &received.0.to_be_bytes(), &lsn, &lsn, &now.to_be_bytes(), &[0]].concat(),
+        )
+        .await
     }
 
     /// Ends the session, so that the server does not log a lost connection.
