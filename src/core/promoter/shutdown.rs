@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 
 /// How long a quorum may take to agree to a pause, in heartbeats.
 const PAUSE_HEARTBEATS: u64 = 3;
+/// The minimum for that time with quorum commit.
+const PAUSE_WITH_SYNC_MIN: Nanos = Nanos::from_millis(3_000);
 
 /// The guard stands down, or is reported lost, in less than this time. After it, the guard's response counts as lost.
 const GUARD_ANSWER_MAX: Nanos = Nanos::from_millis(5_000);
@@ -109,11 +111,14 @@ impl Departure {
         match decision {
             Decision::PauseRequested(pause) => {
                 let planned = view.pauses.planned_pause.as_ref().is_some_and(|p| p.pause == *pause);
+                // Q6: a synchronous state has to be flushed too, and that takes no less time with short heartbeats.
+                let least = if view.sync_state().is_some() { PAUSE_WITH_SYNC_MIN } else { Nanos(0) };
                 self.pausing = Some(Pausing {
                     stays: planned,
                     pause: *pause,
                     agreed: Vec::new(),
-                    ends_at: view.after(Nanos(PAUSE_HEARTBEATS * view.settings.heartbeat_interval.0)),
+                    ends_at: view
+                        .after(Nanos(PAUSE_HEARTBEATS * view.settings.heartbeat_interval.0).max(least)),
                     confirmed: false,
                     confirmed_in: None,
                     lost: false,
