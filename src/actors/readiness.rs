@@ -15,7 +15,7 @@ use super::prober::ProbeTargets;
 use super::sequencer::{GetView, Sequencer};
 use crate::core::MemberView;
 use crate::core::instances::postgres_of;
-use crate::events::{MemberId, Observation, ProbeReport, Readiness, ReadinessFinding, Verdict};
+use crate::events::{MemberId, Observation, ProbeReport, Readiness, ReadinessFinding, SyncRule, Verdict};
 use crate::postgres::{
     self, ConnInfo, Connector, InstanceReadiness, Naming, Needs, Quorum, ReadinessChecker, Refused,
 };
@@ -189,8 +189,12 @@ impl Ahead {
     }
 
     /// Checks whether commits would complete if this member were the primary. The check runs only when all other members have
-    /// reported the names under which they stream.
+    /// reported the names under which they stream, and only while the setting is the operator's.
     fn commits(&self, view: &MemberView, own: &InstanceReadiness) -> Option<ReadinessFinding> {
+        let is_handed_back = view.quorum_commit.applied() == Some(&SyncRule::Unmanaged);
+        if view.sync_state().is_some() || view.quorum_commit.state.is_some() && !is_handed_back {
+            return None;
+        }
         let others = view.settings.others().filter(|m| !view.settings.is_witness(*m));
         let name = |m| view.readiness_of(m).map(|f| f.streams_as.as_str()).filter(|name| !name.is_empty());
         let names: Vec<&str> = others.map(name).collect::<Option<_>>()?;
@@ -255,7 +259,9 @@ impl Ahead {
         match local.check_readiness(needs(view), until()).await {
             Ok(check) => {
                 let mut found = check.found.clone();
-                found.extend(self.passing.lasting(check.passing.clone(), Instant::now()));
+                let of_quorum = [wrong_name(view, &check), left_settings(view, &operator.data_dir)];
+                let passing = check.passing.iter().cloned().chain(of_quorum.into_iter().flatten()).collect();
+                found.extend(self.passing.lasting(passing, Instant::now()));
                 let unarchived = || postgres::unarchived(&operator.data_dir);
                 // A timeline history that was never announced is never used for recovery.
                 found.extend((check.archives_no_more && !view.diverged()).then(unarchived).flatten());
@@ -324,5 +330,28 @@ fn needs(view: &MemberView) -> Needs {
     Needs {
         followers: others().count() + stores().count(),
         streaming: others().filter(streams).count() + stores().filter(|m| confirming.contains(m)).count(),
+        quorum_commit: view.sync_state().is_some() || view.settings.extensions.sync_policy.is_quorum(),
     }
+}
+
+/// Finds the settings of quorum commit in a cluster that has never used it, as after the restore of another cluster's backup.
+fn left_settings(view: &MemberView, data_dir: &Path) -> Option<ReadinessFinding> {
+    let is_unused = view.quorum_commit.state.is_none() && !view.settings.extensions.sync_policy.is_quorum();
+    (is_unused && postgres::SyncMarker::exists(data_dir)).then(|| {
+        let what = "this data directory has the settings of an earlier cluster in quorum mode, so commits may wait indefinitely";
+        let remedy = "run `pgfo replication quorum` to use them, and then `pgfo replication asynchronous` to remove them";
+        new_finding("quorum-commit-left", false, what.to_owned(), remedy)
+    })
+}
+
+/// In quorum mode, the controller gives the standby its member name. This finding remains if it cannot.
+fn wrong_name(view: &MemberView, own: &InstanceReadiness) -> Option<ReadinessFinding> {
+    let me = view.settings.name(view.me());
+    let name = postgres::receiver_name(&own.primary_conninfo.value, &own.cluster_name);
+    let is_wrong = view.sync_state().is_some() && own.sender.is_some() && !name.eq_ignore_ascii_case(me);
+    is_wrong.then(|| {
+        let what = format!("this member cannot confirm commits, because it streams as \"{name}\", and pgfo could not change that");
+        let remedy = format!("set application_name={me} in its primary_conninfo; the daemon's log has the reason");
+        new_finding("standby-name", false, what, remedy)
+    })
 }

@@ -1,4 +1,4 @@
-//! Decides whether the local PostgreSQL instance may start unsealed (L9).
+//! Decides whether the local PostgreSQL instance may start unsealed (L9). In quorum mode, a lease does not allow that (Q8).
 
 use crate::config::{Config, FencingMode};
 use crate::control::Request;

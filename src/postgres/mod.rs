@@ -104,7 +104,7 @@ pub use session::Session;
 pub use setting_change::SettingChange;
 pub use setting_editor::{EditError, SettingEditor, SettingReport, SettingState};
 pub use settings::{Setting, UpstreamSettings};
-pub use standby_name::Naming;
+pub use standby_name::{Naming, receiver_name};
 pub use start_check::{BELOW_PRIMARY, START_CHECK_MAX, check_start, check_start_with};
 pub use start_errors::{ServerLog, start_error};
 pub use start_options::{ALONE, NoConfigFile, StartOptions, keep_last_start, restore_last_start};

@@ -33,6 +33,13 @@ impl Naming {
     }
 }
 
+/// Returns the name that the WAL receiver sends. PostgreSQL overrides `fallback_application_name`.
+pub fn receiver_name(primary_conninfo: &str, cluster_name: &str) -> String {
+    let given = ConnInfo::parameters_of(primary_conninfo).unwrap_or_default().remove("application_name");
+    let fallback = if cluster_name.is_empty() { "walreceiver" } else { cluster_name };
+    given.filter(|name| !name.is_empty()).unwrap_or_else(|| fallback.to_owned())
+}
+
 /// Returns whether standbys get this name by default, so that it does not identify one of them.
 pub(super) fn is_default_name(name: &str) -> bool {
     name == "walreceiver" || is_debian_default(name)

@@ -40,6 +40,7 @@ mod pgbouncer;
 mod planned_work;
 mod postgres_versions;
 mod quorum_commands;
+mod quorum_commit;
 mod readiness;
 mod receiver_end;
 mod rejoin;

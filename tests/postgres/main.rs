@@ -9,5 +9,6 @@ mod postgres_probe;
 mod postgres_process;
 mod postgres_service;
 mod postgres_start_check;
+mod postgres_synchronous;
 mod postgres_tls;
 mod support_pg;

@@ -11,13 +11,16 @@ use crate::daemon::http_lock::HttpLock;
 use crate::daemon::unit;
 use crate::exit::{Exit, Refusal};
 use crate::guard::seal;
+use crate::os::write_whole_for;
 use crate::postgres::{MANAGED_SETTINGS, SyncMarker};
+use crate::set_up::conf_file::{self, AUTO_CONF};
 use crate::set_up::files::{self, AUTHORITY, CONFIG, PASSWORDS, TLS_DIR};
 use crate::set_up::instance::{self, Instance};
 use crate::set_up::layout::Programs;
 use crate::set_up::settings::{self, Server};
 use crate::set_up::{role, systemd};
 use anyhow::Context as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -74,14 +77,10 @@ pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> 
             ),
         }
     }
-    if let Some(marker) = data_dir.as_ref().map(|dir| dir.join(SyncMarker::FILE)).filter(|it| it.exists()) {
-        let resets = MANAGED_SETTINGS.iter().map(|name| format!("ALTER SYSTEM RESET {name};"));
+    if data_dir.as_deref().is_some_and(SyncMarker::exists) {
         plan.add(
-            format!(
-                "PostgreSQL keeps the settings of quorum commit, so commits may hang. To remove them later, delete {} and run:",
-                marker.display()
-            ),
-            resets.chain(["SELECT pg_reload_conf();".to_owned()]).collect(),
+            "End quorum commit, and restore your values of:",
+            MANAGED_SETTINGS.map(str::to_owned).into(),
         );
     }
     if !plan.confirm(args, report)? {
@@ -91,6 +90,9 @@ pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> 
     // A server that the daemon started exits when its lock file is gone. It would otherwise call this host the primary for good.
     files::remove(&HttpLock::path(&config.node.run_directory))?;
     files::remove(&Path::new(CHECK_DIRECTORY).join(format!("{}.sock", config.cluster.name)))?;
+    if let Some(data) = &data_dir {
+        end_quorum_commit(data)?;
+    }
     if let Some(server) = &server {
         settings::take_back(server)?;
         if let Some(instance) = &found {
@@ -171,6 +173,23 @@ fn stop() -> Result<(), Refusal> {
         systemd::run(&["stop", "pgfo-http.service"])?;
     }
     Ok(())
+}
+
+/// Restores the operator's values in `postgresql.auto.conf`. With pgfo's values, commits would wait for standbys that have left.
+fn end_quorum_commit(data_dir: &Path) -> anyhow::Result<()> {
+    let failed = || format!("could not restore synchronous_standby_names in {}", data_dir.display());
+    let Some(marker) = SyncMarker::load(data_dir).with_context(failed)? else { return Ok(()) };
+    let file = data_dir.join(AUTO_CONF);
+    let before = conf_file::read_if_there(&file)?.unwrap_or_default();
+    let is_managed =
+        |line: &[u8]| conf_file::parse(line).is_some_and(|(name, _)| MANAGED_SETTINGS.contains(&&*name));
+    let others: Vec<&[u8]> = conf_file::lines(&before).filter(|line| !is_managed(line)).collect();
+    let line = |(name, value): (&str, Option<&str>)| Some(conf_file::line(name, value?) + "\n");
+    let restored: String = marker.originals().into_iter().filter_map(line).collect();
+    let text = conf_file::with_block(&others.concat(), restored.as_bytes());
+    let dir = std::fs::metadata(data_dir).with_context(failed)?;
+    write_whole_for(Some((dir.uid(), dir.gid())), &file, &text, dir.mode() & 0o640).with_context(failed)?;
+    SyncMarker::remove(data_dir).with_context(failed)
 }
 
 /// Locates the configuration files of a stopped instance. Returns `None` if they were removed.

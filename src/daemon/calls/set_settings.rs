@@ -6,8 +6,8 @@ use crate::control::ControlError;
 use crate::daemon::api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME};
 use crate::events::{MemberId, StartCheck};
 use crate::postgres::{
-    ConnInfo, Connector, EditError, Environment, SettingChange, SettingEditor, SettingReport, SettingState,
-    check_start_with,
+    ConnInfo, Connector, EditError, Environment, MANAGED_SETTINGS, SettingChange, SettingEditor,
+    SettingReport, SettingState, SyncMarker, check_start_with,
 };
 use slog::{Logger, info, warn};
 use std::time::Duration;
@@ -42,6 +42,7 @@ pub(crate) async fn serve(
         change.check_syntax().map_err(invalid)?;
         change
             .refusal()
+            .or_else(|| managed_in_quorum_mode(change, postgres))
             .or_else(|| too_few_senders(change, &config))
             .map_or(Ok(()), |why| Err(invalid(why)))?;
     }
@@ -64,6 +65,16 @@ pub(crate) async fn serve(
         try_start(postgres.clone(), has_unit, call.changes).await?;
     }
     Ok(reports)
+}
+
+fn managed_in_quorum_mode(change: &SettingChange, postgres: &Postgres) -> Option<String> {
+    let name = change.name.as_str();
+    (MANAGED_SETTINGS.contains(&name) && SyncMarker::exists(&postgres.data_directory)).then(|| {
+        format!(
+            "{name} is managed by pgfo in quorum mode; choose the standbys with `pgfo replication quorum --standbys N` \
+             and the tag nosync, or run `pgfo replication asynchronous` to manage the setting yourself"
+        )
+    })
 }
 
 /// Any member may become the primary, and then needs a WAL sender for each other member with data.

@@ -15,6 +15,7 @@ pub use rules::has_hostssl_rule;
 pub use usage::{Usage, usage};
 
 use super::link::{Connector, LinkError};
+use super::synchronous::{MANAGED_SETTINGS, SyncMarker};
 use rules::LoadedRules;
 use settings::Settings;
 use std::collections::BTreeMap;
@@ -117,6 +118,10 @@ impl ServerFacts {
         let version = format!("{}.{}", number("version") / 10_000, number("version") % 10_000);
         let mut inventory = Inventory { properties: self.settings.properties(members), problems: Vec::new() };
         let properties = &mut inventory.properties;
+        // In quorum mode, these values depend on the member's role.
+        if SyncMarker::exists(data_dir) {
+            properties.retain(|property| !MANAGED_SETTINGS.contains(&property.name.as_str()));
+        }
         properties.push(Property::new(Kind::Version, "server_version", Value::plain(version)));
         let glibc = self.server.get("glibc").cloned().or_else(files::glibc_version);
         for (name, version) in [("glibc", glibc), ("icu", self.server.get("icu").cloned())] {

@@ -7,6 +7,7 @@ mod certificates;
 mod disk;
 mod kept;
 mod login;
+mod quorum_commit;
 mod replication;
 mod rights;
 mod room;
@@ -40,6 +41,8 @@ struct Check {
     lasting: bool,
     /// The first PostgreSQL version that the check applies to, in the format of `server_version_num`.
     since: i32,
+    /// Whether the check applies only in quorum mode, or only outside it.
+    in_quorum_mode: Option<bool>,
     /// An SQL expression that is true if the role may run the query. A permission error would appear in PostgreSQL's log.
     allowed: &'static str,
     /// Returns one row for each problem: the description and the remedy.
@@ -48,7 +51,7 @@ struct Check {
 
 impl Check {
     const fn new(name: &'static str, query: &'static str) -> Self {
-        Self { name, hint: false, lasting: false, since: 0, allowed: "true", query }
+        Self { name, hint: false, lasting: false, since: 0, in_quorum_mode: None, allowed: "true", query }
     }
 
     const fn hint(self) -> Self {
@@ -63,19 +66,24 @@ impl Check {
         Self { since, ..self }
     }
 
+    const fn in_quorum_mode(self, is_on: bool) -> Self {
+        Self { in_quorum_mode: Some(is_on), ..self }
+    }
+
     const fn allowed(self, allowed: &'static str) -> Self {
         Self { allowed, ..self }
     }
 }
 
 /// All checks, with one file for each kind.
-const TABLE: [&[Check]; 6] = [
+const TABLE: [&[Check]; 7] = [
     &archive::CHECKS,
     &rights::CHECKS,
     &settings::CHECKS,
     &room::CHECKS,
     &kept::CHECKS,
     &replication::CHECKS,
+    &quorum_commit::CHECKS,
 ];
 
 /// What the local PostgreSQL would need if this member became the primary.
@@ -85,6 +93,8 @@ pub struct Needs {
     pub followers: usize,
     /// How many of those members report that they are already streaming.
     pub streaming: usize,
+    /// Whether quorum commit is on, or this member's configuration asks for it.
+    pub quorum_commit: bool,
 }
 
 /// The result of one round of checks on a PostgreSQL instance.
@@ -165,7 +175,10 @@ impl ReadinessChecker {
         deadline: Instant,
     ) -> Result<InstanceReadiness, LinkError> {
         let (mut readiness, version) = self.identity(deadline).await?;
-        for check in TABLE.into_iter().flatten().filter(|check| check.since <= version) {
+        let applies = |check: &&Check| {
+            check.since <= version && check.in_quorum_mode.is_none_or(|is_on| is_on == needs.quorum_commit)
+        };
+        for check in TABLE.into_iter().flatten().filter(applies) {
             let allowed = format!("SELECT 1 WHERE {}", check.allowed);
             if check.allowed != "true" && self.rows(&allowed, deadline).await?.is_empty() {
                 continue;

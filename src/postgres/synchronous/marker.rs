@@ -33,12 +33,21 @@ impl SyncMarker {
 
     /// Reads the file. Returns `None` if pgfo does not manage the settings.
     pub fn load(data_dir: &Path) -> io::Result<Option<Self>> {
-        let Some(bytes) = if_there(crate::limited::read(data_dir.join(Self::FILE)))? else { return Ok(None) };
+        Ok(if_there(crate::limited::read(data_dir.join(Self::FILE)))?.map(|bytes| Self::parse(&bytes)))
+    }
+
+    /// Returns whether pgfo manages the settings of this data directory.
+    pub fn exists(data_dir: &Path) -> bool {
+        data_dir.join(Self::FILE).exists()
+    }
+
+    /// Parses the contents of the file. A damaged line counts as empty, because it must not keep a new primary from accepting
+    /// commits.
+    pub fn parse(bytes: &[u8]) -> Self {
         let mut lines = bytes.split(|byte| *byte == b'\n');
-        // A damaged file must not keep a new primary from accepting commits.
         let marker: Self =
             lines.next().and_then(|line| serde_json::from_slice(line).ok()).unwrap_or_default();
-        Ok(Some(Self { written: lines.next().and_then(|line| serde_json::from_slice(line).ok()), ..marker }))
+        Self { written: lines.next().and_then(|line| serde_json::from_slice(line).ok()), ..marker }
     }
 
     /// Creates the file if necessary, and records [`Self::written`] in it.

@@ -4,7 +4,7 @@ use super::value::member_named;
 use crate::events::{Lsn, MemberId, SyncSender};
 use crate::postgres::outcome::{OperationError, Outcome};
 use crate::postgres::session::Session;
-use crate::postgres::{ConnInfo, Naming, sql};
+use crate::postgres::{Naming, receiver_name, sql};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 use tokio_postgres::Row;
@@ -92,10 +92,8 @@ impl Status {
 
     /// Returns the name under which this server streams, if it is a standby with an upstream.
     pub(super) fn streams_as(&self) -> Option<String> {
-        (self.in_recovery && !self.primary_conninfo.is_empty()).then(|| {
-            let given = ConnInfo::application_name_of(&self.primary_conninfo);
-            given.unwrap_or_else(|| self.naming.cluster_name.clone())
-        })
+        (self.in_recovery && !self.primary_conninfo.is_empty())
+            .then(|| receiver_name(&self.primary_conninfo, &self.naming.cluster_name))
     }
 
     /// Returns what the receivers that use the members' names have confirmed.

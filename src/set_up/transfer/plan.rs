@@ -5,11 +5,11 @@ use super::logins::Login;
 use super::requirements::Requirements;
 use super::sections;
 use super::server::{Files, LocalFiles};
-use super::snapshot::{Snapshot, Value};
+use super::snapshot::{Snapshot, Value, restore_originals};
 use super::target::{AutoConf, Target};
 use super::values::{truth, with_standby_renamed};
 use crate::config::Sharing;
-use crate::postgres::{RETRY_INTERVAL, SettingScope, is_secret_setting};
+use crate::postgres::{MANAGED_SETTINGS, RETRY_INTERVAL, SettingScope, SyncMarker, is_secret_setting};
 use crate::set_up::conf_file::{self, Assignment, read_if_there};
 use crate::set_up::marked::{self, BlockPosition};
 use crate::set_up::no_archive;
@@ -172,6 +172,9 @@ impl Plan {
                 own.entry(line.name.clone()).or_default().assign(line.value.clone(), is_altered);
             }
         }
+        if let Some(marker) = SyncMarker::load(&self.target.data_dir)? {
+            restore_originals(&mut own, &marker);
+        }
         Ok((lines, own))
     }
 
@@ -202,6 +205,12 @@ impl Plan {
                 }
                 _ if self.target.is_held && HELD.contains(&name.as_str()) => {
                     self.leave_out(name, "it does not follow a primary now");
+                }
+                _ if MANAGED_SETTINGS.contains(&name.as_str())
+                    && have.altered != want.altered
+                    && SyncMarker::exists(&self.target.data_dir) =>
+                {
+                    self.leave_out(name, "pgfo manages it in quorum mode");
                 }
                 _ if name == RETRIES && want.altered.as_deref() == Some(RETRY_INTERVAL) => {
                     self.leave_out(name, "the primary has the value that pgfo sets during a failover");

@@ -5,7 +5,7 @@ use super::sections;
 use super::server::{Files, Server};
 use super::values::Kind;
 use crate::config::Sharing;
-use crate::postgres::{Connector, SettingScope};
+use crate::postgres::{Connector, MANAGED_SETTINGS, SettingScope, SyncMarker};
 use crate::restore_command::{is_of_other_file, is_pgfos, original};
 use crate::set_up::conf_file::{self, AUTO_CONF};
 use crate::set_up::files::CONFIG;
@@ -109,6 +109,8 @@ impl Snapshot {
         };
         let places = [place("config_file")?, place("hba_file")?, place("ident_file")?];
         let mut snapshot = Self { member: member.to_owned(), files: places, ..Self::default() };
+        // A role that may not read files cannot tell pgfo's values from the operator's.
+        let marker = files.read(&place("data_directory")?.join(SyncMarker::FILE)).ok().flatten();
         let [_, hba_file, ident_file] = &snapshot.files;
         let mut read =
             |file| AuthFile::read(files, file).map_err(|why| snapshot.unread = Some(format!("{why:#}")));
@@ -116,6 +118,10 @@ impl Snapshot {
         let not_applied = snapshot.read_files(server, files)?;
         for row in running {
             snapshot.add_running(row, &not_applied);
+        }
+        if let Some(marker) = marker {
+            restore_originals(&mut snapshot.settings, &SyncMarker::parse(&marker));
+            snapshot.unloaded.retain(|name, _| !MANAGED_SETTINGS.contains(&name.as_str()));
         }
         snapshot.settings.retain(|_, value| value.effective().is_some());
         snapshot
@@ -251,6 +257,13 @@ impl Snapshot {
             number(running.as_deref()) > number(self.settings.get(*name).and_then(Value::effective))
         };
         ALIKE.into_iter().filter(is_lowered).collect()
+    }
+}
+
+/// Replaces the values that pgfo sets in quorum mode with the operator's.
+pub(super) fn restore_originals(settings: &mut BTreeMap<String, Value>, marker: &SyncMarker) {
+    for (name, original) in marker.originals() {
+        settings.entry(name.to_owned()).or_default().altered = original.map(str::to_owned);
     }
 }
 

@@ -12,7 +12,11 @@ use tokio::time::Instant;
 
 static REAPER: Once = Once::new();
 
+/// Returns the path of a program. `PGFO_TEST_BIN` selects the directory of another PostgreSQL version.
 pub fn bin(program: &str) -> String {
+    if let Ok(dir) = std::env::var("PGFO_TEST_BIN") {
+        return format!("{dir}/{program}");
+    }
     let dirs = ["/usr/lib/postgresql/17/bin", "/usr/lib/postgresql/16/bin", "/usr/lib/postgresql/15/bin"];
     let found = dirs.iter().find(|dir| Path::new(dir).join("initdb").exists());
     format!("{}/{program}", found.unwrap_or(&"/usr/lib/postgresql/15/bin"))

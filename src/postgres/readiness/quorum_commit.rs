@@ -1,0 +1,59 @@
+//! Checks for privileges and settings that would break the guarantee of quorum commit.
+
+use super::Check;
+
+const GRANT: Check = Check::new(
+    "quorum-commit-grant",
+    "SELECT format('role %I may not set restart_after_crash, which pgfo needs for quorum commit', current_user), \
+     format('on the primary: GRANT ALTER SYSTEM ON PARAMETER restart_after_crash TO %I', current_user) \
+     WHERE NOT has_parameter_privilege('restart_after_crash', 'ALTER SYSTEM')",
+)
+.since(150_000);
+
+pub(super) const CHECKS: [Check; 5] = [
+    GRANT.in_quorum_mode(true),
+    GRANT.in_quorum_mode(false).hint(),
+    Check::new(
+        "command-line",
+        "SELECT 'restart_after_crash is set on PostgreSQL''s command line, where pgfo cannot turn it off: as the \
+         primary, this member could not guarantee that no commit is lost', 'remove it from PostgreSQL''s start options \
+         (the systemd unit, the container or pg_ctl -o), and restart PostgreSQL' FROM pg_settings WHERE name = \
+         'restart_after_crash' AND source = 'command line' AND setting = 'on'",
+    )
+    .in_quorum_mode(true),
+    // A setting of pgfo's own role or database hides the server's value from this session.
+    Check::new(
+        "synchronous-commit",
+        "SELECT format('synchronous_commit is %s for the whole server: as the primary, this member acknowledges commits \
+         that no standby has flushed, and a failover can lose them', value), 'run `pgfo config set \
+         synchronous_commit=on`, and lower it only for the roles or transactions that can afford a loss' FROM lower(\
+         coalesce((SELECT reset_val FROM pg_settings WHERE name = 'synchronous_commit' AND source IN ('default', \
+         'configuration file', 'command line')), (SELECT setting FROM pg_file_settings WHERE lower(name) = \
+         'synchronous_commit' ORDER BY seqno DESC LIMIT 1))) value WHERE value NOT IN ('on', 'true', 'yes', '1', \
+         'remote_apply') \
+         UNION ALL SELECT format('ALTER ROLE ALL sets %s: the primary acknowledges commits that no standby has flushed, \
+         and a failover can lose them', item), 'on the primary: ALTER ROLE ALL RESET synchronous_commit' FROM \
+         pg_db_role_setting, unnest(setconfig) item WHERE setrole = 0 AND setdatabase = 0 AND NOT pg_is_in_recovery() \
+         AND item ~* '^synchronous_commit=(?!(on|true|yes|1|remote_apply)$)'",
+    )
+    .allowed(
+        "has_table_privilege('pg_file_settings', 'SELECT') \
+         AND has_function_privilege('pg_show_all_file_settings()', 'EXECUTE')",
+    )
+    .in_quorum_mode(true),
+    // These settings are replicated, so only the primary reports them.
+    Check::new(
+        "synchronous-commit-lowered",
+        "SELECT format('synchronous_commit is lowered for %s: these commits are acknowledged before a standby has \
+         flushed them, and a failover can lose them', string_agg(format('%s (%s)', owner, split_part(item, '=', 2)), \
+         ', ' ORDER BY owner)), 'if that is not intended, remove the setting with ALTER ROLE, ALTER DATABASE or ALTER \
+         FUNCTION and RESET synchronous_commit' FROM (SELECT concat_ws(' in ', 'role ' || quote_ident(rolname), \
+         'database ' || quote_ident(datname)) AS owner, setconfig FROM pg_db_role_setting LEFT JOIN pg_roles r ON \
+         r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase WHERE setrole <> 0 OR setdatabase <> 0 \
+         UNION ALL SELECT 'function ' || oid::regprocedure, proconfig FROM pg_proc WHERE proconfig IS NOT NULL) owners, \
+         unnest(setconfig) item WHERE item ~* '^synchronous_commit=(?!(on|true|yes|1|remote_apply)$)' \
+         AND NOT pg_is_in_recovery() HAVING count(*) > 0",
+    )
+    .hint()
+    .in_quorum_mode(true),
+];

@@ -1,0 +1,191 @@
+//! The settings of quorum commit on a real PostgreSQL: what is verified, what is reported, and what is restored.
+
+use crate::support_pg::{Cluster, bin, deadline};
+use pgfo::events::{MemberId, SyncOrder, SyncReport, SyncRule};
+use pgfo::postgres::{BLOCKED, Connector, Needs, ReadinessChecker, SyncMarker, SyncSession, Synchronized};
+use rustix::process::{Pid, Signal, kill_process};
+use std::time::{Duration, Instant};
+
+const MEMBERS: [&str; 3] = ["node1", "node-2", "any"];
+const SETTINGS: &str =
+    "SELECT current_setting('synchronous_standby_names'), current_setting('restart_after_crash')";
+
+fn any(count: u8, numbers: &[u8]) -> SyncRule {
+    SyncRule::any(count, numbers.iter().copied().map(MemberId).collect())
+}
+
+/// Returns a primary with the role of docs/privileges.md.
+fn primary() -> Cluster {
+    let cluster = Cluster::primary();
+    let page = include_str!("../../docs/privileges.md");
+    match cluster.sql("SHOW server_version_num").starts_with("14") {
+        true => cluster.sql("CREATE ROLE pgfo LOGIN REPLICATION SUPERUSER"),
+        false => cluster.sql(page.split("```sql").nth(1).and_then(|rest| rest.split("```").next()).unwrap()),
+    };
+    cluster
+}
+
+fn session(cluster: &Cluster, name: &str) -> SyncSession {
+    SyncSession::new(Connector::new(cluster.conninfo("user=pgfo")).unwrap(), &cluster.data(), name)
+}
+
+async fn perform(session: &mut SyncSession, change: Option<&SyncRule>) -> Synchronized {
+    let order = SyncOrder { number: 1, change: change.cloned(), writes_wal: false };
+    session.perform(&order, &MEMBERS.map(str::to_owned), deadline(20_000)).await.unwrap()
+}
+
+async fn check(session: &mut SyncSession) -> SyncReport {
+    perform(session, None).await.report
+}
+
+/// Repeats a change until it is verified, as the core does.
+async fn apply(session: &mut SyncSession, rule: &SyncRule) -> Synchronized {
+    let began = Instant::now();
+    loop {
+        let done = perform(session, Some(rule)).await;
+        assert_eq!(done.report.setting, *rule);
+        if done.report.verified {
+            return done;
+        }
+        assert!(began.elapsed() < Duration::from_secs(60), "{rule:?} was never verified");
+    }
+}
+
+fn signal(cluster: &Cluster, condition: &str, signal: Signal) {
+    let pid = cluster.sql(&format!("SELECT pid FROM pg_stat_activity WHERE {condition}"));
+    kill_process(Pid::from_raw(pid.parse().unwrap()).unwrap(), signal).unwrap();
+}
+
+#[tokio::test]
+async fn a_value_counts_only_once_the_checkpointer_uses_it_and_the_operator_gets_theirs_back() {
+    let cluster = primary();
+    let mut sync = session(&cluster, "node1");
+    assert_eq!(check(&mut sync).await.setting, SyncRule::Unmanaged, "an empty value is not pgfo's");
+    cluster.set("synchronous_standby_names", "ANY 1 (node1)");
+    apply(&mut sync, &SyncRule::Unmanaged).await;
+    assert_eq!(cluster.sql(SETTINGS), "ANY 1 (node1)|on");
+
+    apply(&mut sync, &SyncRule::ALONE).await;
+    assert_eq!(cluster.sql(SETTINGS), "|off");
+    let rule = any(1, &[1, 2]);
+    signal(&cluster, "backend_type = 'checkpointer'", Signal::STOP);
+    for _ in 0..2 {
+        let report = perform(&mut sync, Some(&rule)).await.report;
+        assert_eq!((&report.setting, report.verified), (&rule, false));
+    }
+    signal(&cluster, "backend_type = 'checkpointer'", Signal::CONT);
+    apply(&mut sync, &rule).await;
+    assert_eq!(cluster.sql(SETTINGS), r#"ANY 1 ("node-2", "any")|off"#);
+
+    let reloads = || cluster.log().matches("received SIGHUP").count();
+    let (before, mut sync) = (reloads(), session(&cluster, "node1"));
+    apply(&mut sync, &rule).await;
+    assert_eq!(reloads(), before, "a new process recognizes the value");
+
+    for (name, value) in [("synchronous_standby_names", ""), ("restart_after_crash", "on")] {
+        cluster.set(name, value);
+        assert_eq!(check(&mut sync).await.setting, SyncRule::Unmanaged, "{name}");
+        apply(&mut sync, &rule).await;
+    }
+    apply(&mut sync, &SyncRule::Blocked).await;
+    assert_eq!(cluster.sql(SETTINGS), format!("{BLOCKED}|on"));
+    apply(&mut sync, &rule).await;
+    apply(&mut sync, &SyncRule::Unmanaged).await;
+    assert_eq!(cluster.sql(SETTINGS), "ANY 1 (node1)|on");
+    assert_eq!(SyncMarker::load(&cluster.data()).unwrap(), None);
+}
+
+#[tokio::test]
+async fn waiting_commits_are_released_at_once_and_only_unique_names_count() {
+    let cluster = primary();
+    let standby = Cluster::standby_of(&cluster);
+    standby.set("wal_receiver_status_interval", "1h");
+    standby.session().stream_as("legacy", deadline(20_000)).await.unwrap();
+    standby.wait_for("SELECT 1 WHERE current_setting('primary_conninfo') ~ 'legacy'");
+    let (mut sync, mut standby_sync) = (session(&cluster, "node1"), session(&standby, "node-2"));
+    let blocked = apply(&mut standby_sync, &SyncRule::Blocked).await;
+    assert!(blocked.report.in_recovery && blocked.report.fsync && !blocked.report.delayed);
+    standby.session().stream_as(&blocked.rename_to.unwrap(), deadline(20_000)).await.unwrap();
+    cluster.wait_for(
+        "SELECT 1 FROM pg_stat_replication WHERE application_name = 'node-2' AND flush_lsn IS NOT NULL",
+    );
+    assert_eq!(perform(&mut standby_sync, None).await.rename_to, None);
+
+    for before in [SyncRule::Blocked, any(2, &[1, 2])] {
+        apply(&mut sync, &before).await;
+        let client = cluster.connector().open(None, deadline(20_000)).await.unwrap();
+        let commit = client.rows("SELECT pg_logical_emit_message(true, 'test', '')", deadline(60_000));
+        let release = async {
+            let is_confirmed = |r: SyncReport| r.waiting == 1 && r.senders[0].flushed >= r.wal_end;
+            while !is_confirmed(check(&mut sync).await) {}
+            apply(&mut sync, &any(1, &[1])).await;
+            Instant::now()
+        };
+        let (committed, changed) = tokio::join!(commit, release);
+        assert!(committed.is_ok() && changed.elapsed() < Duration::from_secs(5), "{committed:?}");
+    }
+
+    // A stopped WAL sender would still release commits after its name is gone, or with too few confirmations.
+    signal(&cluster, "backend_type = 'walsender'", Signal::STOP);
+    for rule in [any(1, &[2]), any(2, &[1, 2])] {
+        assert!(!perform(&mut sync, Some(&rule)).await.report.verified, "{rule:?}");
+    }
+    signal(&cluster, "backend_type = 'walsender'", Signal::CONT);
+    apply(&mut sync, &any(2, &[1, 2])).await;
+
+    let wal = tempfile::tempdir().unwrap();
+    let conninfo = format!("{} application_name=NODE-2", cluster.conninfo_text());
+    let mut second = std::process::Command::new(bin("pg_receivewal"));
+    let mut second = second.args(["-n", "-d", &conninfo, "-D"]).arg(wal.path()).spawn().unwrap();
+    cluster.wait_for("SELECT 1 FROM pg_stat_replication WHERE application_name = 'NODE-2'");
+    let senders = check(&mut sync).await.senders;
+    second.kill().unwrap();
+    second.wait().unwrap();
+    assert!(senders.len() == 1 && senders[0].member == MemberId(1) && senders[0].is_ambiguous, "{senders:?}");
+
+    let ended = apply(&mut standby_sync, &SyncRule::Unmanaged).await;
+    assert_eq!((ended.rename_to.as_deref(), &*standby.sql(SETTINGS)), (Some("legacy"), "|on"));
+}
+
+#[tokio::test]
+async fn the_readiness_checks_name_what_breaks_the_guarantee() {
+    let cluster = primary();
+    let findings = async |quorum_commit| {
+        let mut checker = ReadinessChecker::new(Connector::new(cluster.conninfo("user=pgfo")).unwrap());
+        let needs = Needs { quorum_commit, ..Needs::default() };
+        let found = checker.check_readiness(needs, deadline(20_000)).await.unwrap().found.into_iter();
+        let found = found.filter(|finding| finding.check.contains("commit"));
+        found.map(|f| (f.hint, format!("{}; {}", f.what, f.remedy))).collect::<Vec<_>>()
+    };
+    cluster.sql("ALTER ROLE pgfo SET synchronous_commit = 'TRUE'");
+    assert_eq!(findings(true).await, []);
+
+    cluster.set("synchronous_commit", "remote_write");
+    cluster.sql(
+        "ALTER ROLE ALL SET synchronous_commit = local; ALTER DATABASE postgres SET synchronous_commit = off; \
+         CREATE ROLE \"Loader\"; ALTER ROLE \"Loader\" IN DATABASE template1 SET synchronous_commit = local; \
+         CREATE FUNCTION fast() RETURNS int LANGUAGE sql SET synchronous_commit = off AS 'SELECT 1'",
+    );
+    assert_eq!(findings(false).await, []);
+    let found = findings(true).await;
+    for (hint, words) in [
+        (false, "remote_write for the whole server"),
+        (false, "ALTER ROLE ALL sets synchronous_commit=local"),
+        (
+            true,
+            "database postgres (off), function public.fast() (off), role \"Loader\" in database template1 (local)",
+        ),
+    ] {
+        assert!(found.iter().any(|f| f.0 == hint && f.1.contains(words)), "{words}: {found:?}");
+    }
+
+    if !cluster.sql("SHOW server_version_num").starts_with("14") {
+        cluster.sql("REVOKE ALTER SYSTEM ON PARAMETER restart_after_crash FROM pgfo");
+        for quorum_commit in [false, true] {
+            let grant = "GRANT ALTER SYSTEM ON PARAMETER restart_after_crash TO pgfo";
+            assert!(
+                findings(quorum_commit).await.iter().any(|f| f.0 != quorum_commit && f.1.contains(grant))
+            );
+        }
+    }
+}
