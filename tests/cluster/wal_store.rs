@@ -33,7 +33,7 @@ fn await_status(cluster: &Cluster, node: &Node, words: &str, is_there: bool) {
 }
 
 fn segments(witness: &Node) -> usize {
-    let entries = std::fs::read_dir(witness.event_log().join("wal")).unwrap();
+    let entries = std::fs::read_dir(witness.dir().join("log/wal")).unwrap();
     entries.filter(|entry| entry.as_ref().unwrap().file_name().len() == 24).count()
 }
 
@@ -59,7 +59,7 @@ fn enable_tls(node: &Node) {
 #[test]
 fn the_witness_keeps_the_commits_that_the_standby_missed() {
     let builder =
-        support::quick_cluster().data(2).witness(1).auth(Auth::Scram).wal_store("size_max = \"80MB\"");
+        support::quick_cluster().data(2).witness(1).auth(Auth::Scram).wal_store("size_max = \"64MB\"");
     let cluster =
         builder.toml("[replication]\nmode = \"quorum\"\n[rejoin]\nmode = \"rewind\"").build().unwrap();
     let (first, second, witness) = (cluster.node("node1"), cluster.node("node2"), cluster.node("witness1"));
@@ -102,10 +102,10 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
 
     // At its limit, the store stops counting as a copy.
     let full = "has reached wal_store.size_max";
-    (0..3).for_each(|_| fill_segment(second));
+    (0..4).for_each(|_| fill_segment(second));
     await_status(&cluster, second, full, true);
     await_synchronous(&cluster, second, "");
-    assert!(segments(witness) <= 5);
+    assert!(segments(witness) <= 4);
 
     // It recovers when the former primary has caught up, and keeps only the current segment.
     first.start_daemon().unwrap();

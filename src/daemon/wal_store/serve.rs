@@ -15,6 +15,8 @@ use std::time::Duration;
 
 /// The most WAL in one reply. Heartbeats share the connection, and wait for at most one reply.
 const PART_BYTES_MAX: u64 = 256 << 10;
+/// The fastest regular level, which is faster than a gigabit network.
+const COMPRESSION_LEVEL: i32 = 1;
 /// After this time, the candidate starts another election, in which other members may respond.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -36,7 +38,7 @@ struct ReadWal {
 
 impl Call for ReadWal {
     const NAME: &'static str = "read-wal";
-    /// The WAL in Base64.
+    /// The WAL, compressed with zstd, in Base64.
     type Reply = String;
 }
 
@@ -60,7 +62,8 @@ pub(crate) fn serve(calls: &Calls, files: &SharedFiles) {
             if files.range().is_none_or(|(_, end)| end.lineage != lineage) {
                 return Err(io::Error::other("the store has switched to another timeline"));
             }
-            files.read(from, until.bytes_since(from).min(PART_BYTES_MAX)).map(|bytes| STANDARD.encode(bytes))
+            let bytes = files.read(from, until.bytes_since(from).min(PART_BYTES_MAX))?;
+            Ok(STANDARD.encode(zstd::bulk::compress(&bytes, COMPRESSION_LEVEL)?))
         };
         async move { files.with(read).await.map_err(unavailable) }
     });
@@ -80,7 +83,9 @@ pub(crate) fn fetcher(calls: &Calls) -> WalFetcher {
             let calls = reading.clone();
             Box::pin(async move {
                 let reply = calls.ask(witness, &ReadWal { lineage, from, until }, REPLY_TIMEOUT).await;
-                STANDARD.decode(reply.map_err(|why| why.to_string())?).map_err(|why| why.to_string())
+                let packed =
+                    STANDARD.decode(reply.map_err(|why| why.to_string())?).map_err(|why| why.to_string())?;
+                zstd::bulk::decompress(&packed, PART_BYTES_MAX as usize).map_err(|why| why.to_string())
             })
         }),
     }
