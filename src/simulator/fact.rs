@@ -110,6 +110,8 @@ pub enum Fact {
     BackupRestored {
         branch: BranchId,
         lsn: Lsn,
+        /// The end of the standby's WAL before the restore.
+        had: Lsn,
         is_noticeable: bool,
     },
     FaultBegan(TimedFault),

@@ -72,12 +72,13 @@ impl World {
             }) => a.replayed.filter(|_| *target == id),
             _ => None,
         });
+        let had = p.lsn;
         // A restore takes longer than a real log stays unflushed.
         let log = &mut self.node_mut(id).log;
         log.flushed = log.records.len();
         self.postgres_killed(id, run);
         self.at_postgres(id, |p| (p.lsn, p.torn, p.commits.setting) = (lsn, 0, SyncRule::Unmanaged));
-        self.fact(Fact::BackupRestored { branch, lsn, is_noticeable: recorded > Some(lsn) });
+        self.fact(Fact::BackupRestored { branch, lsn, had, is_noticeable: recorded > Some(lsn) });
         self.queue_start(id, self.now().plus(Nanos::from_millis(1_000)));
     }
 }

@@ -20,6 +20,8 @@ pub(super) struct Ledger {
     void_until: SyncVersion,
     /// The members that the operator has named with `--accept-data-loss`.
     named: BTreeSet<MemberId>,
+    /// The position from which a standby last went back unnoticeably. Its confirmations may still be in transit.
+    restored: Option<(BranchId, Lsn)>,
     /// Whether a pause has taken effect, and no state has relied on the standbys since (Q6).
     is_paused: bool,
 }
@@ -32,6 +34,9 @@ impl Ledger {
         let state = state.filter(|state| state.primary == commit.member && state.version > self.void_until);
         // No member can know of the operator's change before the primary's daemon has found it.
         if commit.by_hand && !self.is_paused && state.is_none_or(|state| state.rule != SyncRule::ALONE) {
+            return;
+        }
+        if self.restored.is_some_and(|(branch, had)| commit.branch == branch && commit.lsn <= had) {
             return;
         }
         self.base = self.base.or(state.map(|_| commit.branch));
@@ -60,7 +65,8 @@ impl Ledger {
                 }
             }
             Fact::LogLost { .. } if !is_remembered(world) => self.void(SyncVersion::default()),
-            Fact::BackupRestored { branch, lsn, is_noticeable: false } => {
+            Fact::BackupRestored { branch, lsn, had, is_noticeable: false } => {
+                self.restored = Some((*branch, *had));
                 for (own, end) in std::mem::take(&mut self.commits) {
                     self.insert(world, own, world.fork_between(own, end, *branch).min(*lsn));
                 }
