@@ -25,7 +25,8 @@ mod switchover;
 mod synchronize;
 pub(super) mod unguarded;
 mod wal_end;
-pub(super) mod wal_fetch;
+mod wal_fetch;
+pub(super) mod wal_source;
 
 use super::complaint::Complaint;
 use super::complete_records::WholeRecords;
@@ -85,7 +86,7 @@ pub struct ControllerShared {
     /// Publishes whether a guard is connected.
     pub guard: watch::Sender<GuardSeen>,
     pub poolers: Poolers,
-    pub fetcher: wal_fetch::WalFetcher,
+    pub fetcher: wal_source::WalFetcher,
     /// In shadow mode only: whether another member's PostgreSQL accepts writes.
     pub shadow: Option<watch::Receiver<bool>>,
 }

@@ -44,7 +44,7 @@ pub use controller::operations::Notes;
 pub use controller::receiver_password::UsePassfile;
 pub use controller::shadow::not_promoted;
 pub use controller::unguarded::GuardSeen;
-pub use controller::wal_fetch::{StoredWal, WalFetcher};
+pub use controller::wal_source::{StoredWal, WalFetcher};
 pub use controller::{ControllerShared, GuardReached, Perform, PostgresController, Reconfigure};
 pub use dispatcher::{DaemonOrder, EffectDispatcher};
 pub use emergency::{end_at_once, spawn_vital};

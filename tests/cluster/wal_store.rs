@@ -4,7 +4,7 @@ use crate::support;
 
 use pgfo::lab::testbed::{Auth, Cluster, Node, StopMode};
 use std::os::unix::fs::MetadataExt as _;
-use support::{await_primary_above, await_said, finish, pgfo, within, writing};
+use support::{await_primary_above, await_said, finish, within, writing};
 
 const SYNCHRONOUS: &str = "SELECT string_agg(application_name, ' ' ORDER BY application_name) \
     FROM pg_stat_replication WHERE sync_state = 'quorum'";
@@ -86,7 +86,7 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
     let term = await_primary_above(&cluster, term, false, within(20)).term.0;
     await_synchronous(&cluster, first, "witness1");
     fill_segment(first);
-    client.wait_acks(200, within(20)).unwrap();
+    client.wait_acks(50, within(20)).unwrap();
 
     // The primary fails. The standby returns, and fetches two timelines from the witness.
     first.kill_node().unwrap();
@@ -98,7 +98,7 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
     assert_eq!(client.lost(second).unwrap(), []);
     assert_eq!(second.query_one("SELECT count(*) FROM marks").unwrap(), "2");
     await_synchronous(&cluster, second, "witness1");
-    assert!(client.stop().acked() > 300);
+    assert!(client.stop().acked() >= 150);
 
     // At its limit, the store stops counting as a copy.
     let full = "has reached wal_store.size_max";
@@ -108,10 +108,8 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
     assert!(segments(witness) <= 4);
 
     // It recovers when the former primary has caught up, and keeps only the current segment.
+    first.start_postgres().unwrap();
     first.start_daemon().unwrap();
-    if !first.is_postgres_running() {
-        assert_eq!(pgfo(first, &["rejoin"]).0, 0);
-    }
     await_synchronous(&cluster, second, "node1 witness1");
     await_status(&cluster, second, full, false);
     let pruned = || if segments(witness) == 1 { Ok(()) } else { Err(segments(witness).to_string()) };

@@ -46,7 +46,7 @@ pub(super) struct Tools {
     pub(super) observer: Observer,
     pub(super) peers: PeerHandle<Envelope>,
     pub(super) poolers: Poolers,
-    pub(super) fetcher: super::wal_fetch::WalFetcher,
+    pub(super) fetcher: super::wal_source::WalFetcher,
     /// Determines how much of the received WAL counts.
     pub(super) records: Rc<WholeRecords>,
     /// Problems with the operator's configuration, shown in the status.

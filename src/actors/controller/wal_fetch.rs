@@ -2,31 +2,11 @@
 //! meanwhile, so it receives nothing else.
 
 use super::operations::Tools;
-use crate::events::{FollowOutcome, FreezeOutcome, Lineage, Lsn, MemberId, Observation, Position, Term};
-use crate::postgres::{OperationError, Outcome, WalImport, WalLayout};
-use serde::{Deserialize, Serialize};
+use super::wal_source::StoredWal;
+use crate::events::{FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, Term};
+use crate::postgres::{OperationError, Outcome, WalImport};
 use std::io;
-use std::pin::Pin;
-use std::rc::Rc;
 use tokio::time::{Instant, timeout_at};
-
-type Reply<T> = Pin<Box<dyn Future<Output = Result<T, String>>>>;
-
-/// The contents of a WAL store.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct StoredWal {
-    pub layout: WalLayout,
-    pub begin: Lsn,
-    pub end: Position,
-}
-
-/// The requests to a witness's daemon.
-#[derive(Clone)]
-pub struct WalFetcher {
-    pub describe: Rc<dyn Fn(MemberId) -> Reply<StoredWal>>,
-    /// Returns the first part of the WAL between two positions.
-    pub read: Rc<dyn Fn(MemberId, Lineage, Lsn, Lsn) -> Reply<Vec<u8>>>,
-}
 
 impl Tools {
     pub(super) async fn catch_up_from_store(&self, term: Term, witness: MemberId, until: Lsn) {
