@@ -103,9 +103,9 @@ pub(super) async fn adopt(
     let may_lose_commits = loss.is_some();
     let warnings = [loss, warning, waits].into_iter().flatten().collect();
     let plan = Plan { missing_bytes, may_lose_commits, warnings, ..Plan::default() };
-    // If the member's position is not known yet, a repetition of the request reports the plan.
+    // If the member's position is not known yet, a repetition of the request reports the plan. The warning of a loss cannot wait.
     let known = postgres_of(view, member).is_some_and(|p| p.in_recovery.is_some());
-    Ok(under_way(asked, known.then_some(plan), vec![request]))
+    Ok(under_way(asked, (known || may_lose_commits).then_some(plan), vec![request]))
 }
 
 pub(super) fn already_primary(asked: &Adoption, view: &MemberView) -> Prepared {
