@@ -201,14 +201,23 @@ fn last_hash(frames: &[u8]) -> Hash {
     Hash(*frames.last_chunk().expect("a frame"))
 }
 
-/// Generates events until one has a valid list of extensions, whose tags must be in ascending order.
-fn drawn_event(draw: &mut Draw) -> Event {
+/// Generates values until one has a valid list of extensions, whose tags must be in ascending order.
+fn drawn_value<T: de::DeserializeOwned>(draw: &mut Draw) -> T {
     loop {
-        match Event::deserialize(&mut *draw) {
-            Ok(event) => return event,
+        match T::deserialize(&mut *draw) {
+            Ok(value) => return value,
             Err(Refused(why)) => assert!(why.contains("extension"), "{why}"),
         }
     }
+}
+
+/// All messages are within one variant of an observation, so they need draws of their own.
+fn drawn_event(draw: &mut Draw) -> Event {
+    if draw.rng.random_ratio(3, 4) {
+        return drawn_value(draw);
+    }
+    let (from, sent_by, message) = drawn_value(draw);
+    Event::Observed(crate::events::Observation::MessageReceived { from, sent_by, message })
 }
 
 fn drawn(draw: &mut Draw, first: u64, count: u64) -> Vec<Record<Event>> {
@@ -227,7 +236,7 @@ fn drawn(draw: &mut Draw, first: u64, count: u64) -> Vec<Record<Event>> {
 #[test]
 fn every_kind_of_event_comes_back() {
     let mut draw = Draw::new(11);
-    for first in 1..80 {
+    for first in 1..100 {
         let records = drawn(&mut draw, first * 100, 100);
         let frames = frames_of(&records);
         let mut again = Vec::new();
