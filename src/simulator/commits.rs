@@ -129,7 +129,7 @@ impl World {
     /// Handles a confirmation that arrives at a primary. It counts even if its sender has frozen or died in the meantime.
     pub(super) fn confirmed(&mut self, id: MemberId, run: Run, sender: Box<Sender>) {
         let now = self.now();
-        if !self.node(id).postgres.as_ref().is_some_and(|p| p.run == run) {
+        if self.node(id).postgres.as_ref().is_none_or(|p| p.run != run) {
             return;
         }
         if now.since(sender.heard_at) >= RECEIVER_TIMEOUT && !self.is_streaming(id, &sender) {

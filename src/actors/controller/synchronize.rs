@@ -48,14 +48,15 @@ impl PostgresController {
                 }
                 Err(_) => Err("timed out waiting for the previous order".to_owned()),
             };
-            let outcome = outcome.map(|Synchronized { report, rename_to }| {
-                if let Some(to) = rename_to {
-                    controller.do_send(Rename { to, is_final: order.change == Some(SyncRule::Unmanaged) });
-                }
-                Arc::new(report)
-            });
+            let rename_to = outcome.as_ref().ok().and_then(|done| done.rename_to.clone());
+            let outcome = outcome.map(|Synchronized { report, .. }| Arc::new(report));
             let checked = SyncObservation::Checked { number: order.number, outcome };
             observer.report(Observation::QuorumCommit(checked)).await;
+            if let Some(to) = rename_to {
+                // The call fails only if the controller has stopped, and the daemon is then exiting.
+                let _stopped =
+                    controller.send(Rename { to, is_final: order.change == Some(SyncRule::Unmanaged) }).await;
+            }
         });
     }
 }

@@ -9,7 +9,6 @@ use crate::log::hash::Hash;
 use pgfo_replay::{BootNanos, Record, Seq, WallNanos};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use serde::Deserialize as _;
 use serde::de::{self, DeserializeSeed, IntoDeserializer as _, Visitor};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -28,10 +28,10 @@ pub(super) fn invariant() -> Invariant {
                     && Quorum::of(&primary.settings).voters > 2
                     && !world.scenario.replication.strict;
             }
-            Fact::Acknowledged { commit, waited, .. } if applies => {
-                if *waited > world.node(commit.member).settings.lease_duration {
-                    return Err(format!("a commit on m{} waited for {waited}", commit.member.0));
-                }
+            Fact::Acknowledged { commit, waited, .. }
+                if applies && *waited > world.node(commit.member).settings.lease_duration =>
+            {
+                return Err(format!("a commit on m{} waited for {waited}", commit.member.0));
             }
             _ => {}
         }
