@@ -116,6 +116,29 @@ fn a_standby_may_discard_what_it_streamed_and_nothing_that_was_written_later() {
     assert_eq!(protection(&mut b, written), Some(Protection::UnelectedCommits));
 }
 
+/// A power cut takes up to 2 s from the end of the log, which is longer than the lease of the fast preset.
+#[test]
+fn short_timings_still_cover_the_unflushed_end_of_the_log() {
+    for mut member in [leads(), standby()] {
+        member.reload(|settings| {
+            settings.heartbeat_interval = Nanos::from_millis(150);
+            settings.lease_duration = Nanos::from_millis(700);
+        });
+        if member.view.leadership.tenure.is_none() {
+            member.probe_own(Answer { streaming: true, receiver: true, ..answer(true, 1) });
+        }
+        member.flushed();
+        let found = small(&member);
+        for (after, expected) in [(3 * SECOND / 2, None), (3 * SECOND, Some(Protection::UnelectedCommits))] {
+            let at = WallNanos(found.commit_times.unwrap().1.0 + after);
+            assert_eq!(
+                protection(&mut member, Divergence { commit_times: Some((at, at)), ..found }),
+                expected
+            );
+        }
+    }
+}
+
 /// PostgreSQL may have been started by hand between the reboot and the daemon's fence.
 #[test]
 fn a_release_after_a_reboot_does_not_cover_the_time_before_it() {

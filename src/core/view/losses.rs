@@ -12,6 +12,8 @@ use pgfo_replay::{Nanos, WallNanos};
 
 /// A standby that was seen streaming may receive WAL for this many heartbeats before the next probe shows that it stopped.
 const STREAMING_HEARTBEATS: u64 = 2;
+/// The daemon flushes every record within this time.
+const UNFLUSHED_MAX: Nanos = Nanos::from_millis(2_000);
 
 impl MemberView {
     /// R4: decides whether an automatic rejoin may discard this WAL.
@@ -58,7 +60,7 @@ impl MemberView {
         match &record.event {
             Event::Observed(Observation::HeartbeatDue { .. }) => self.extend_elected(record.wall),
             Event::Decided(Decision::ElectionWon { .. }) => {
-                self.data.elected_until = Some(later(record.wall, self.settings.lease_duration));
+                self.data.elected_until = Some(later(record.wall, self.elected_margin()));
             }
             // The fence is complete (L8). A lease that ended before this process started leaves a gap that it did not observe.
             Event::Decided(Decision::LeaseReleased { term, .. }) => {
@@ -96,11 +98,23 @@ impl MemberView {
                 && self.data.lineage == self.announced().map(|winner| winner.lineage)
         };
         if self.lease_is_valid() || self.hands_off() {
-            self.data.elected_until = Some(later(now, self.settings.lease_duration));
+            self.data.elected_until = Some(later(now, self.elected_margin()));
         } else if streams() {
             let unseen = Nanos(STREAMING_HEARTBEATS * self.settings.heartbeat_interval.0);
-            self.data.elected_until = Some(later(now, unseen));
+            self.data.elected_until = Some(later(now, self.at_least(unseen, UNFLUSHED_MAX)));
         }
+    }
+
+    fn elected_margin(&self) -> Nanos {
+        self.at_least(
+            self.settings.lease_duration,
+            Nanos(UNFLUSHED_MAX.0 + self.settings.heartbeat_interval.0),
+        )
+    }
+
+    /// With short timings, the margin must still cover the heartbeats that a power cut takes from the end of the log.
+    fn at_least(&self, margin: Nanos, unflushed: Nanos) -> Nanos {
+        if self.revision >= 8 { margin.max(unflushed) } else { margin }
     }
 
     /// The old primary may never return to have its WAL read. Its last reported position is a lower bound for the loss.
