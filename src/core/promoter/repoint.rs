@@ -1,5 +1,5 @@
 //! M11: points the local standby at its configured upstream while that upstream follows the primary, and otherwise at the
-//! primary. The machine reads only its own state and the view. It is inactive unless an upstream is configured.
+//! primary. The machine reads only its own state and the view. It is inactive unless an upstream is configured or quorum commit is on.
 
 use crate::core::instances::{has_diverged, postgres_of};
 use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
@@ -58,7 +58,7 @@ impl Repoint {
 
     pub(super) fn apply(&mut self, view: &MemberView, decision: &Decision) {
         if matches!(decision, Decision::FollowOrdered { .. } | Decision::RepointOrdered { .. })
-            && self.upstream_of(view.me()).is_some()
+            && (self.upstream_of(view.me()).is_some() || view.sync_state().is_some() && self.choice.is_some())
         {
             self.pending_until = Some(view.after(Nanos(2 * view.settings.follow_timeout.0)));
         }
@@ -76,7 +76,10 @@ impl Repoint {
 
     /// Returns the member that the standby should stream from, or `None` if the standby must be left alone.
     fn choose(&self, view: &MemberView) -> Option<MemberId> {
-        let configured = self.upstream_of(view.me())?;
+        // Q1: a standby that missed a failover may stream from the former primary, and its confirmations would not count.
+        let strays =
+            view.sync_state().is_some() && view.sender().is_some_and(|sender| Some(sender) != view.primary());
+        let configured = self.upstream_of(view.me()).or_else(|| view.primary().filter(|_| strays))?;
         let winner = view.announced().filter(|winner| winner.primary != view.me())?;
         let calm = view.primary_status.verdict == Verdict::Reachable
             && view.pauses.paused.is_none()
