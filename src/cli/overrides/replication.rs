@@ -47,7 +47,7 @@ pub struct ReplicationArgs {
 enum Choice {
     /// Commits wait for standbys, and no failover loses an acknowledged commit.
     Quorum,
-    /// Commits do not wait, and a failover may lose the latest ones.
+    /// pgfo does not make commits wait, and a failover may lose the latest ones.
     Asynchronous,
     /// Returns to the mode in the members' files.
     Reset,
@@ -195,6 +195,8 @@ fn warn(preview: &Replies<'_>, old: Replication, wanted: Replication, outcome: &
     }
     if old.is_quorum() && !wanted.is_quorum() {
         outcome.warnings.push("in asynchronous mode, a failover may lose the latest commits".to_owned());
+        let own = "if you had set synchronous_standby_names yourself, it applies again, and commits wait for the standbys that it names";
+        outcome.warnings.push(own.to_owned());
     }
 }
 

@@ -41,6 +41,9 @@ pub(crate) fn last_known(view: &MemberView) -> String {
     };
     let if_lost = match view.has_left(view.me()) {
         true => "",
+        false if view.sync_state().is_some() => {
+            "; if they are lost permanently, run `pgfo adopt NAME --others-are-gone --accept-data-loss` on the survivor"
+        }
         false => "; if they are lost permanently, run `pgfo adopt NAME --others-are-gone` on the survivor",
     };
     format!(

@@ -64,5 +64,12 @@ pub(crate) fn is_lossless(view: &MemberView) -> bool {
     view.binding_sync_state().is_some()
         && view.settings.fencing != Fencing::Off
         && older_voters(view).next().is_none()
+        && !view.settings.ids().any(|member| lowers_synchronous_commit(view, member))
         && would_await(view, |_| false).is_none()
+}
+
+/// Returns whether a member's whole server acknowledges commits without waiting for a standby's flush.
+fn lowers_synchronous_commit(view: &MemberView, member: MemberId) -> bool {
+    view.readiness_of(member)
+        .is_some_and(|readiness| readiness.found.iter().any(|one| one.check == "synchronous-commit"))
 }
