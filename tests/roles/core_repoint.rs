@@ -52,6 +52,16 @@ fn a_synchronous_standby_stays_with_the_primary() {
     assert_eq!(next_order(&mut c, true), None);
 }
 
+/// Q1: a standby that missed a switchover still streams from the former primary.
+#[test]
+fn with_quorum_commit_only_a_configured_cascade_remains() {
+    for (sender, expected) in [(B, Some((3, A))), (A, None)] {
+        let mut c = standby([None; 3], sender);
+        c.learns(crate::member_support::quorum::healthy());
+        assert_eq!(next_order(&mut c, true), expected);
+    }
+}
+
 #[test]
 fn a_standby_without_a_configured_upstream_is_left_alone() {
     assert_eq!(next_order(&mut standby([None; 3], B), false), None);
