@@ -53,14 +53,14 @@ impl Outcome {
 /// The replies of all members.
 pub(super) struct Replies<'a>(pub(super) Vec<(&'a Member, Result<Inspected, CallError>)>);
 
-type Replies<'a, T> = Vec<(&'a Member, Result<T, CallError>)>;
+type Outcomes<'a, T> = Vec<(&'a Member, Result<T, CallError>)>;
 
 /// Calls the members at the same time.
 fn call_all<'a, C: Call<Reply: Send> + Sync>(
     config: &'a Config,
     request: &C,
     within: Duration,
-) -> Result<Replies<'a, C::Reply>, Refusal> {
+) -> Result<Outcomes<'a, C::Reply>, Refusal> {
     std::thread::scope(|scope| {
         let members = config.membership.members().iter().filter(|member| !member.removed);
         let calls: Vec<_> =
