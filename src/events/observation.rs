@@ -234,7 +234,7 @@ pub enum Observation {
     StartCompleted {
         outcome: StartOutcome,
     },
-    /// The time of a fence that the daemon learned of late. No decision depends on it.
+    /// The time of a fence that the daemon learned of late (R4).
     FenceDated(FenceDate),
     /// A switchover that was ordered on this member failed.
     SwitchoverFailed(SwitchoverFailure),

@@ -139,6 +139,25 @@ fn short_timings_still_cover_the_unflushed_end_of_the_log() {
     }
 }
 
+/// The daemon was killed, its last lease extensions were lost, and the guard fenced at the deadline that it held.
+#[test]
+fn commits_before_the_guards_fence_were_written_under_the_lease() {
+    let unelected = Some(Protection::UnelectedCommits);
+    for (fenced_after, committed_after, expected) in [(6, 5, None), (6, 7, unelected), (50, 40, unelected)] {
+        let mut a = leads();
+        let found = small(&a);
+        let began = a.now.plus_nanos(fenced_after * SECOND.unsigned_abs());
+        a.now = a.now.plus_nanos(60 * SECOND.unsigned_abs());
+        a.see(Observation::FenceDated(pgfo_core::events::FenceDate {
+            began,
+            took: Nanos(0),
+            complete: true,
+        }));
+        let at = WallNanos(found.commit_times.unwrap().1.0 + committed_after * SECOND);
+        assert_eq!(protection(&mut a, Divergence { commit_times: Some((at, at)), ..found }), expected);
+    }
+}
+
 /// PostgreSQL may have been started by hand between the reboot and the daemon's fence.
 #[test]
 fn a_release_after_a_reboot_does_not_cover_the_time_before_it() {

@@ -69,6 +69,17 @@ impl MemberView {
                     self.data.elected_until = Some(record.wall);
                 }
             }
+            // The guard let the primary write until a deadline whose last extensions may be missing from the log.
+            Event::Observed(Observation::FenceDated(fence))
+                if self.revision >= 8 && self.leadership.tenure.is_some() =>
+            {
+                let fenced_at =
+                    WallNanos(record.wall.0.saturating_sub_unsigned(record.boot.nanos_since(fence.ended())));
+                self.data.elected_until = self
+                    .data
+                    .elected_until
+                    .map(|until| fenced_at.clamp(until, later(until, self.unflushed_max())));
+            }
             Event::Decided(Decision::PrimaryAnnounced(winner) | Decision::AnnouncementAdopted(winner)) => {
                 self.estimate_loss(winner);
             }
@@ -106,10 +117,12 @@ impl MemberView {
     }
 
     fn elected_margin(&self) -> Nanos {
-        self.at_least(
-            self.settings.lease_duration,
-            Nanos(UNFLUSHED_MAX.0 + self.settings.heartbeat_interval.0),
-        )
+        self.at_least(self.settings.lease_duration, self.unflushed_max())
+    }
+
+    /// Returns the longest time between the last heartbeat in the log and a crash.
+    fn unflushed_max(&self) -> Nanos {
+        Nanos(UNFLUSHED_MAX.0 + self.settings.heartbeat_interval.0)
     }
 
     /// With short timings, the margin must still cover the heartbeats that a power cut takes from the end of the log.
