@@ -1,5 +1,6 @@
-//! Packs old hot batches into compressed blocks, in small steps. Packing must never change a byte of a record. It must not run
-//! while a batch is waiting, unless `force_records` is exceeded.
+//! Packs old hot batches into compressed blocks, in small steps. Packing must never change a byte of a record. A block is
+//! compressed on a thread of its own, because that can take seconds on an overloaded host, and a vote must not wait for it.
+//! The log's thread waits for a block only if `force_records` is exceeded.
 
 use super::entry::{
     BLOCK_RAW_BYTES_MAX, COLUMNS_RAW_BYTES_MAX, Entry, INLINE_BYTES_MAX, count_frames, pack, pack_columns,
@@ -7,6 +8,7 @@ use super::entry::{
 use super::hash::Hash;
 use super::store::{Store, StoreError};
 use pgfo_replay::Seq;
+use std::thread::{self, JoinHandle};
 
 /// The limits for hot (unpacked) records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +19,7 @@ pub struct PackOptions {
     pub start_records: u64,
     /// Above this many hot records, a step is taken even while batches are waiting.
     pub force_records: u64,
-    /// The maximum number of batches in one step. This limits how long a flush can wait for the step.
+    /// The maximum number of batches in one block. This limits how long a flush can wait while they are read or replaced.
     pub step_batches_max: usize,
 }
 
@@ -49,6 +51,7 @@ pub(crate) struct Packer {
     target_bytes: usize,
     /// Whether packing is in progress. It continues until only `keep_records` hot records are left.
     running: bool,
+    compressing: Option<JoinHandle<Result<Block, StoreError>>>,
 }
 
 impl Packer {
@@ -60,6 +63,7 @@ impl Packer {
             packed_bytes: 0,
             target_bytes: TARGET_BYTES,
             running: false,
+            compressing: None,
         }
     }
 
@@ -74,9 +78,10 @@ impl Packer {
     }
 
     /// Restarts at `hot_first`, the end of the records that are known to be packed on disk.
-    pub(crate) const fn restart(&mut self, hot_first: Seq) {
+    pub(crate) fn restart(&mut self, hot_first: Seq) {
         self.hot_first = hot_first;
         self.unfilled = None;
+        self.compressing = None;
     }
 
     const fn hot_records(&self, last: Seq) -> u64 {
@@ -100,46 +105,60 @@ impl Packer {
         self.hot_records(last) > self.options.force_records
     }
 
-    /// Packs old batches into one block. The caller flushes before the step, so that only durable records are moved. It also
-    /// flushes afterwards, so that the freed space is not reused before the block is durable.
-    pub(crate) fn step(&mut self, store: &Store, last: Seq) -> Result<(), StoreError> {
+    /// Returns the next block once it is compressed, and begins to compress one if none is in progress. With `wait`, the block is
+    /// compressed on the calling thread, or awaited.
+    pub(crate) fn next_block(
+        &mut self,
+        store: &Store,
+        last: Seq,
+        wait: bool,
+    ) -> Result<Option<Block>, StoreError> {
+        if let Some(thread) = self.compressing.take_if(|thread| wait || thread.is_finished()) {
+            let panicked = |_| StoreError::Environment("the thread that packs the log panicked".to_owned());
+            return thread.join().map_err(panicked)?.map(Some);
+        }
+        if self.compressing.is_some() {
+            return Ok(None);
+        }
         let end = Seq((last.0 + 1).saturating_sub(self.options.keep_records));
-        let mut gathered = self.gather(store, end)?;
-        loop {
-            let Some(first) = gathered.firsts.first().copied() else {
-                // Less than one batch is left to pack.
-                self.running = false;
-                return Ok(());
-            };
-            let batches = gathered.firsts.len();
-            let value = match gathered.pack(first)? {
-                Some(value) if value.len() <= INLINE_BYTES_MAX || batches == 1 => value,
-                too_large => {
-                    let fits = |value: Vec<u8>| gathered.frames.len() * INLINE_BYTES_MAX / value.len();
-                    let bytes = too_large.map_or(BLOCK_RAW_BYTES_MAX, fits) / 16 * 15;
-                    self.target_bytes = bytes.clamp(INLINE_BYTES_MAX, TARGET_BYTES_MAX);
-                    gathered.truncate_to(self.target_bytes);
-                    continue;
-                }
-            };
-            let next = Seq(first.0 + u64::from(gathered.count));
-            if next <= self.hot_first {
-                // Nothing can be added to the unfilled block.
-                self.unfilled = None;
-                return Ok(());
-            }
-            let bytes = value.len();
-            store.replace(&gathered.firsts, value)?;
-            // An unfilled block is the first entry that was collected, so it has just been replaced.
-            self.packed_bytes -= self.unfilled.map_or(0, |(_, bytes)| bytes);
-            self.packed_bytes += bytes as u64;
-            self.unfilled = (bytes < FILL_BYTES_MIN / 2).then_some((first, bytes as u64));
-            if bytes < FILL_BYTES_MIN && gathered.frames.len() >= self.target_bytes * 7 / 8 {
-                self.target_bytes = (self.target_bytes * 9 / 8).min(TARGET_BYTES_MAX);
-            }
-            self.hot_first = next;
+        let (gathered, target_bytes) = (self.gather(store, end)?, self.target_bytes);
+        if gathered.firsts.is_empty() {
+            // Less than one batch is left to pack.
+            self.running = false;
+            return Ok(None);
+        }
+        if wait {
+            return gathered.compress(target_bytes).map(Some);
+        }
+        match thread::Builder::new()
+            .name("log-packer".to_owned())
+            .spawn(move || gathered.compress(target_bytes))
+        {
+            Ok(thread) => self.compressing = Some(thread),
+            // The process has reached its limit of threads.
+            Err(_) => return self.next_block(store, last, true),
+        }
+        Ok(None)
+    }
+
+    /// Replaces batches with their block. The caller flushes before, so that only durable records are moved. It also flushes
+    /// afterwards, so that the freed space is not reused before the block is durable.
+    pub(crate) fn store(&mut self, store: &Store, block: Block) -> Result<(), StoreError> {
+        let Block { firsts, next, value, target_bytes } = block;
+        self.target_bytes = target_bytes;
+        // Either nothing can be added to the unfilled block, or retention has removed it during the compression.
+        if next <= self.hot_first || store.entry_at(firsts[0])?.is_none() {
+            self.unfilled = None;
             return Ok(());
         }
+        let bytes = value.len();
+        store.replace(&firsts, value)?;
+        // An unfilled block is the first entry that was collected, so it has just been replaced.
+        self.packed_bytes -= self.unfilled.map_or(0, |(_, bytes)| bytes);
+        self.packed_bytes += bytes as u64;
+        self.unfilled = (bytes < FILL_BYTES_MIN / 2).then_some((firsts[0], bytes as u64));
+        self.hot_first = next;
+        Ok(())
     }
 
     fn gather(&self, store: &Store, end: Seq) -> Result<Gathered, StoreError> {
@@ -178,6 +197,18 @@ impl Packer {
     }
 }
 
+/// A compressed block that is not stored yet.
+#[derive(Debug)]
+pub(crate) struct Block {
+    /// The first record of each entry that the block replaces.
+    firsts: Vec<Seq>,
+    /// The first record after the block.
+    next: Seq,
+    value: Vec<u8>,
+    /// The size of the frames to collect for the next block, in bytes.
+    target_bytes: usize,
+}
+
 /// The batches collected for one block.
 struct Gathered {
     before: Hash,
@@ -210,6 +241,26 @@ impl Gathered {
         self.ends.truncate(batches);
         self.frames.truncate(bytes);
         self.count = count;
+    }
+
+    /// Compresses as many of the batches as fit into a block. There must be at least one batch.
+    fn compress(mut self, mut target_bytes: usize) -> Result<Block, StoreError> {
+        let first = self.firsts[0];
+        let value = loop {
+            match self.pack(first)? {
+                Some(value) if value.len() <= INLINE_BYTES_MAX || self.firsts.len() == 1 => break value,
+                too_large => {
+                    let fits = |value: Vec<u8>| self.frames.len() * INLINE_BYTES_MAX / value.len();
+                    let bytes = too_large.map_or(BLOCK_RAW_BYTES_MAX, fits) / 16 * 15;
+                    target_bytes = bytes.clamp(INLINE_BYTES_MAX, TARGET_BYTES_MAX);
+                    self.truncate_to(target_bytes);
+                }
+            }
+        };
+        if value.len() < FILL_BYTES_MIN && self.frames.len() >= target_bytes * 7 / 8 {
+            target_bytes = (target_bytes * 9 / 8).min(TARGET_BYTES_MAX);
+        }
+        Ok(Block { next: Seq(first.0 + u64::from(self.count)), firsts: self.firsts, value, target_bytes })
     }
 
     /// Returns the value of a block that begins at `first`, or `None` if the frames are too large for any kind of block.

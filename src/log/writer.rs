@@ -30,7 +30,7 @@ const GROUP_BATCHES_MAX: usize = 256;
 const BUFFERED_AGE_MAX: Duration = Duration::from_secs(2);
 /// Buffered batches are flushed earlier if they exceed this size, to keep the backlog small.
 const BUFFERED_BYTES_MAX: usize = 1024 * 1024;
-/// The pause between two packing steps. Packing uses at most half of one core, and yields to any waiting batch.
+/// The pause between two packing steps, and between two checks for a compressed block.
 const PACK_PAUSE: Duration = Duration::from_millis(4);
 /// The pause between two write attempts after an error.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -231,13 +231,18 @@ impl<E: Serialize> Writer<E> {
     /// Takes one packing step if the log is idle and there is something to pack, or if far too many records are unpacked.
     fn pack(&mut self, idle: bool) -> Result<(), StoreError> {
         let last = self.head.last;
-        if !(self.packer.must(last) || (idle && self.packer.wants(last))) {
+        let must = self.packer.must(last);
+        if !(must || (idle && self.packer.wants(last))) {
             return Ok(());
         }
+        let packer = &mut self.packer;
+        let Some(block) = self.shared.with_store(|store| packer.next_block(store, last, must))? else {
+            return Ok(());
+        };
         self.flush()?;
         let packer = &mut self.packer;
         self.shared.with_store(|store| {
-            packer.step(store, last)?;
+            packer.store(store, block)?;
             store.flush()
         })?;
         self.shared.hot_first.store(self.packer.hot_first().0, Ordering::Release);
