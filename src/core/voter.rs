@@ -145,7 +145,8 @@ impl Voter {
         let found = !view.membership.forgetful
             && !self.flush_unknown
             && mark.incarnation == view.process.incarnation
-            && (mark.seq > view.flushed || self.isolation.is_some_and(|period| period.contains(mark.seq)));
+            && (mark.seq > view.flushed
+                || self.isolation.is_some_and(|period| period.contains(mark.seq, view.revision)));
         if found || self.renewal_owed {
             out.push(Event::Decided(Decision::RollbackDetected {
                 peer,

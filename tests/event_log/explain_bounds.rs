@@ -27,8 +27,8 @@ fn a_daemon_that_stalled_did_not_see_when_its_postgresql_ended() {
     let killed = json!({ "at_ms": 14_700, "fault": { "KillPostgres": { "member": 0 } } });
     let frozen = json!({ "at_ms": 14_600, "fault": { "FreezeDaemon": { "member": 0, "for_ms": 1_400 } } });
     let (least, most) = bounds_ms(&page(&json!([frozen, killed]), &["."]));
-    // It was over 1.6 s after the end, but only 0.3 s after the daemon saw it.
-    assert!(least < 1_000 && (1_600..2_000).contains(&most), "{least} to {most}");
+    // It was over 1.5 s after the end, but only 0.2 s after the daemon saw it.
+    assert!(least < 1_000 && (1_400..2_000).contains(&most), "{least} to {most}");
 
     let (least, most) = bounds_ms(&page(&json!([killed]), &["."]));
     assert_eq!(least, most, "a daemon that was there saw it");

@@ -114,6 +114,22 @@ fn a_primary_that_is_writable_when_its_rollback_is_detected_has_diverged() {
     }
 }
 
+/// A snapshot that was taken just before the host stopped lacks fewer records than a daemon writes at its start.
+#[test]
+fn a_rollback_is_detected_after_the_log_has_passed_the_position_with_its_first_flush() {
+    for (after_start, is_rollback) in [(0, false), (1, true)] {
+        let mut b = Member::new(B, false);
+        b.led_by_a();
+        b.start_alone(LogFound::Intact);
+        b.heard = Seq(b.view.flushed.0 + after_start);
+        b.see(Observation::PostmasterGone { sealed: false });
+        b.flushed();
+        assert!(b.heard < b.view.flushed);
+        let said = b.hear_heartbeat(C, Some(announcement(1, A, lineage(1, 1))), 1);
+        assert_eq!(said.iter().any(|d| matches!(d, Decision::RollbackDetected { .. })), is_rollback);
+    }
+}
+
 #[test]
 fn a_rollback_is_detected_after_the_isolated_daemon_was_restarted() {
     let mut b = Member::new(B, false);

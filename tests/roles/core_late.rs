@@ -310,3 +310,19 @@ fn a_long_history_misses_no_member() {
         assert!(!b.view.misses_winners(), "term {term}");
     }
 }
+
+/// E1: the voters' probes are not in step, so the first member to finish its retries finds the others still retrying.
+#[test]
+fn a_pre_vote_is_repeated_soon_if_the_missing_voter_is_still_retrying() {
+    let pause_after = |about: u64, verdict: Verdict| {
+        let (mut b, asked) = crate::core_candidate::orphan();
+        crate::core_candidate::answers_pre_vote(&mut b, C, &asked, |it| {
+            (it.about, it.verdict) = (Term(about), verdict)
+        });
+        let pause = b.due(Deadline::ElectionDue).expect("another attempt").nanos_since(b.now);
+        (pause, b.view.settings.retry_interval.0)
+    };
+    let (pause, interval) = pause_after(1, Verdict::Suspect);
+    assert_eq!(pause, interval / 4);
+    assert!(pause_after(1, Verdict::Reachable).0 > interval && pause_after(0, Verdict::Suspect).0 > interval);
+}

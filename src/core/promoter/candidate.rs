@@ -259,6 +259,19 @@ impl Candidate {
         view.after(Nanos(view.settings.retry_interval.0 + spread))
     }
 
+    /// Returns whether `holders` and the voters that suspect the primary in their pre-vote responses form a quorum.
+    fn awaits_retries(&self, view: &MemberView, holders: &[MemberId]) -> bool {
+        let Phase::Asking { answers, .. } = &self.phase else { return false };
+        let suspects = |member| {
+            answers
+                .get(&member)
+                .is_some_and(|(_, it)| (it.about, it.verdict) == (view.announced_term(), Verdict::Suspect))
+        };
+        view.revision >= 9
+            && view.successor().is_none()
+            && view.is_quorum(|m| holders.contains(&m) || suspects(m))
+    }
+
     // ---- decisions -----------------------------------------------
 
     pub(super) fn apply(&mut self, view: &MemberView, decision: &Decision) {
@@ -298,6 +311,12 @@ impl Candidate {
                     self.tries.waited_since = self.tries.waited_since.or(Some(view.now));
                 }
                 // This wait prolongs the outage, so check again soon.
+                self.idle_until(view.after(Nanos(view.settings.retry_interval.0 / 4)));
+            }
+            // E1: the retries of those voters end in a moment. After a full pause, a member that ranks lower would run first.
+            Decision::ElectionAbandoned { why: NoElection::TooFewHoldItDown { holders, .. }, .. }
+                if self.awaits_retries(view, holders) =>
+            {
                 self.idle_until(view.after(Nanos(view.settings.retry_interval.0 / 4)));
             }
             Decision::ElectionAbandoned { why, term } => {

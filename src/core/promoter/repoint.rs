@@ -77,8 +77,9 @@ impl Repoint {
     /// Returns the member that the standby should stream from, or `None` if the standby must be left alone.
     fn choose(&self, view: &MemberView) -> Option<MemberId> {
         // Q1: a standby that missed a failover may stream from the former primary, and its confirmations would not count.
-        let strays =
-            view.sync_state().is_some() && view.sender().is_some_and(|sender| Some(sender) != view.primary());
+        let may_confirm =
+            view.sync_state().is_some() && view.votes(view.me()) && !view.settings.extensions.nosync;
+        let strays = may_confirm && view.sender().is_some_and(|sender| Some(sender) != view.primary());
         let configured = self.upstream_of(view.me()).or_else(|| view.primary().filter(|_| strays))?;
         let winner = view.announced().filter(|winner| winner.primary != view.me())?;
         let calm = view.primary_status.verdict == Verdict::Reachable

@@ -16,6 +16,7 @@ pub(super) struct Isolation {
     /// The position at the period's second-to-last heartbeat. The last heartbeat may have been sent over a connection that was
     /// recorded just after it.
     until: Seq,
+    /// The position at the period's last heartbeat.
     last: Seq,
     is_over: bool,
     /// `from` and `until` of the period in which an earlier process ended. A crash may have lost the record of its end.
@@ -60,8 +61,10 @@ impl Isolation {
     }
 
     /// Returns whether the log passed `position` during this period.
-    pub(super) fn contains(self, position: Seq) -> bool {
+    pub(super) fn contains(self, position: Seq, revision: u32) -> bool {
         let within = |(from, until): (Seq, Seq)| from < position && position < until;
-        within((self.from, self.until)) || self.earlier.is_some_and(within)
+        // No heartbeat carries a position that lies between those of two consecutive heartbeats.
+        let is_skipped = revision >= 9 && within((self.until, self.last));
+        within((self.from, self.until)) || is_skipped || self.earlier.is_some_and(within)
     }
 }
