@@ -22,7 +22,12 @@ pub(super) fn invariant() -> Invariant {
                         | Fault::WalStoreFull { .. }
                 );
                 let primary = world.node(world.scenario.primary);
+                // Some seeds give a member a shorter lease than a daemon accepts.
+                let settings = &primary.settings;
+                let is_accepted =
+                    settings.lease_duration.0 > 2 * settings.heartbeat_interval.0 + settings.fence_reserve.0;
                 applies = faults == 1
+                    && is_accepted
                     && is_loss
                     && timed.fault.member() != Some(primary.id)
                     && Quorum::of(&primary.settings).voters > 2
