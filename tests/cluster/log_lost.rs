@@ -1,11 +1,11 @@
 //! A member that has lost its event log may have forgotten a vote, so it does not vote until the primary has registered its new
 //! log. An event log that cannot be written does not affect a healthy primary.
 
+use crate::small_disk::SmallDisk;
 use crate::support;
 
 use pgfo::events::Decision;
-use pgfo::lab::testbed::{Client, ClientOptions, Node, Sandbox};
-use std::path::Path;
+use pgfo::lab::testbed::{Client, ClientOptions, Node};
 use std::process::Command;
 use std::time::Duration;
 use support::{await_primary_above, await_said, finish, finish_but, history, within, writes_for};
@@ -100,26 +100,6 @@ fn a_lost_log_votes_once_it_is_registered() {
     finish_but(cluster, Some("node3"));
 }
 
-/// A separate file system for a directory, unmounted when dropped.
-struct SmallDisk<'a>(&'a Path);
-
-impl<'a> SmallDisk<'a> {
-    fn mount(sandbox: &Sandbox, path: &'a Path) -> Self {
-        let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=24m,mode=0700", "tmpfs"]).arg(path);
-        assert!(mount.status().unwrap().success(), "this test mounts a tmpfs: run it as root");
-        sandbox.user().own(path).unwrap();
-        Self(path)
-    }
-}
-
-impl Drop for SmallDisk<'_> {
-    fn drop(&mut self) {
-        let unmounted = Command::new("umount").arg("--lazy").arg(self.0).status();
-        assert!(std::thread::panicking() || unmounted.is_ok_and(|s| s.success()));
-    }
-}
-
 #[test]
 fn a_full_disk_under_the_log_leaves_the_primary_alone() {
     // Frequent heartbeats use up the space that the log file has already allocated.
@@ -132,7 +112,7 @@ fn a_full_disk_under_the_log_leaves_the_primary_alone() {
     let kept = primary.dir().join("log.kept");
     std::fs::rename(&log, &kept).unwrap();
     cluster.sandbox().directory(&format!("{}/log", primary.name())).unwrap();
-    let disk = SmallDisk::mount(cluster.sandbox(), &log);
+    let disk = SmallDisk::mount(cluster.sandbox(), &log, "24m");
     let copied = Command::new("cp").arg("-a").arg(kept.join(".")).arg(&log).status().unwrap();
     assert!(copied.success());
     primary.start_daemon().unwrap();
@@ -141,11 +121,7 @@ fn a_full_disk_under_the_log_leaves_the_primary_alone() {
     client.wait_acks(50, within(20)).unwrap();
 
     let mark = primary.log_mark();
-    let filler = log.join("filler");
-    let mut file = std::fs::File::create(&filler).unwrap();
-    let full = std::io::copy(&mut std::io::repeat(7), &mut file).unwrap_err();
-    assert_eq!(full.kind(), std::io::ErrorKind::StorageFull);
-    drop(file);
+    let filler = disk.fill();
     let stalled = |line: &serde_json::Value| line.to_string().contains("could not write the event log");
     cluster.wait_log(primary, mark, "the alarm", within(90), stalled).unwrap();
     cluster
@@ -165,8 +141,7 @@ fn a_full_disk_under_the_log_leaves_the_primary_alone() {
     assert_eq!((&after.primary, after.term), (&before.primary, before.term));
     client.wait_acks(50, within(20)).unwrap();
     // The daemon crashes while the disk is full. It restarts within the lease, and still shuts down on request.
-    let mut file = std::fs::File::create(&filler).unwrap();
-    std::io::copy(&mut std::io::repeat(7), &mut file).unwrap_err();
+    disk.fill();
     primary.kill_daemon().unwrap();
     primary.start_daemon().unwrap();
     writes_for(&client, Duration::from_secs(10));

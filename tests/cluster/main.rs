@@ -56,6 +56,7 @@ mod rotation;
 mod secrets;
 mod set_settings;
 mod shadow;
+mod small_disk;
 mod stale_standby;
 #[cfg(feature = "fault-injection")]
 mod status_hangs;

@@ -1,5 +1,6 @@
 //! Two databases and a witness that keeps WAL lose no commit when the standby fails first and the primary later (Q9).
 
+use crate::small_disk::SmallDisk;
 use crate::support;
 
 use pgfo::lab::testbed::{Auth, Cluster, Node, StopMode};
@@ -114,6 +115,42 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
     await_status(&cluster, second, full, false);
     let pruned = || if segments(witness) == 1 { Ok(()) } else { Err(segments(witness).to_string()) };
     cluster.wait_until("the store to remove its old segments", within(5), pruned).unwrap();
+
+    // The witness gets a new disk while the standby's PostgreSQL is down. The standby may lack WAL from before the store's new beginning, so the
+    // store confirms nothing, also after a restart.
+    let postgres = |verb| {
+        let (code, text) =
+            support::pgfo(first, &["postgres", verb, "--config", first.config_file().to_str().unwrap()]);
+        assert_eq!(code, 0, "{text}");
+    };
+    postgres("stop");
+    first.kill_daemon().unwrap();
+    first.start_daemon().unwrap();
+    support::wait_member(&cluster, (second, "node1"), "able to vote", within(20), |m| m["able"] == true);
+    witness.kill_daemon().unwrap();
+    let directory = witness.dir().join("log/wal");
+    let disk = SmallDisk::mount(cluster.sandbox(), &directory, "80m");
+    await_synchronous(&cluster, second, "");
+    fill_segment(second);
+    for restarts in [true, false] {
+        witness.start_daemon().unwrap();
+        await_status(&cluster, witness, "the WAL store confirms no commit", true);
+        let confirmed = "SELECT count(flush_lsn) FROM pg_stat_replication";
+        assert_eq!(second.query_one(confirmed).unwrap(), "0");
+        if restarts {
+            witness.kill_daemon().unwrap();
+        }
+    }
+    postgres("start");
+    await_synchronous(&cluster, second, "node1 witness1");
+
+    // On a full disk, the store stops counting as a copy until there is space again.
+    let filler = disk.fill();
+    fill_segment(second);
+    await_status(&cluster, second, "the WAL store does not count as a copy", true);
+    await_synchronous(&cluster, second, "node1");
+    std::fs::remove_file(filler).unwrap();
+    await_synchronous(&cluster, second, "node1 witness1");
 
     // A clean shutdown does not wait for the store.
     second.stop_postgres(StopMode::Fast).unwrap();

@@ -34,6 +34,11 @@ impl Needs {
         self.0.iter().filter_map(move |(member, at)| Some((*member, at.filter(|_| *member != primary)?)))
     }
 
+    /// Returns whether a standby is known to have reached `begin`, or the cluster has no standby.
+    pub(super) fn is_reached(&self, winner: &Announcement, begin: Lsn) -> bool {
+        self.0.keys().all(|member| *member == winner.primary) || self.known(winner).any(|(_, at)| at >= begin)
+    }
+
     pub(super) fn of(&self, member: MemberId) -> Option<Lsn> {
         *self.0.get(&member)?
     }

@@ -83,7 +83,7 @@ pub(crate) struct StoreTask {
     parts: StoreParts,
     needs: Needs,
     is_loaded: bool,
-    /// Whether the store began after the end of every standby's WAL, as far as that is known.
+    /// Whether the store has started over, and no standby is known to have reached its beginning since.
     has_gap: bool,
     layout: Option<WalLayout>,
     range: Option<(Lsn, Position)>,
@@ -206,7 +206,7 @@ impl StoreTask {
                     if gaps == 0 {
                         warn!(self.parts.logger, "the WAL store starts over"; "why" => why);
                     }
-                    (gaps, self.has_gap) = (gaps + 1, true);
+                    gaps += 1;
                     if let Err(why) = self.change(|files| files.start_over(Lsn(0))).await {
                         self.fail(Failure::Disk(why.to_string()));
                     }
@@ -233,7 +233,9 @@ impl StoreTask {
         let started =
             timeout_at(Instant::now() + CONNECT_TIMEOUT, link.start(layout.timeline_of_segment(at.0), at));
         started.await.map_err(|_| Interruption::OtherServer)??;
-        let mut begin = self.parts.files.with(|files| Ok(files.bounds().0)).await?;
+        let mut begin;
+        (begin, self.has_gap) =
+            self.parts.files.with(|files| Ok((files.bounds().0, files.has_gap()?))).await?;
         self.reply(&mut link, winner, begin, at).await?;
         self.refusal = None;
         info!(self.parts.logger, "the WAL store receives WAL"; "timeline" => winner.lineage.timeline.0, "from" => %at);
@@ -281,11 +283,13 @@ impl StoreTask {
         winner: &Announcement,
         begin: Lsn,
         end: Lsn,
-    ) -> Result<(), LinkError> {
-        if let Some(furthest) = self.needs.known(winner).map(|(_, at)| at).max() {
-            self.has_gap = furthest < begin;
+    ) -> Result<(), Interruption> {
+        // A position never opens a gap, because a standby that has just restarted reports less WAL than it has.
+        if self.has_gap && self.needs.is_reached(winner, begin) {
+            self.change(WalFiles::close_gap).await?;
+            self.has_gap = false;
         }
-        if self.has_gap { link.report_unconfirmed(end).await } else { link.confirm(end).await }
+        Ok(if self.has_gap { link.report_unconfirmed(end).await } else { link.confirm(end).await }?)
     }
 
     async fn append(&mut self, bytes: Vec<u8>) -> Result<(), Interruption> {
@@ -517,6 +521,15 @@ impl StoreTask {
         }));
         if let Some((winner, (begin, _))) = winner.zip(self.range) {
             let view = self.parts.view.borrow();
+            if self.has_gap && self.needs.known(winner).next().is_none() {
+                let what = format!(
+                    "the WAL store confirms no commit, because it began again at {begin}, and no standby is known to have reached that position"
+                );
+                found.push(finding(
+                    what,
+                    "start a standby and its daemon, or remove the standbys that are lost".to_owned(),
+                ));
+            }
             found.extend(self.needs.known(winner).filter(|(_, at)| *at < begin).map(|(member, at)| {
                 let name = view.settings.name(member);
                 let what = format!(

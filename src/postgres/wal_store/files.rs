@@ -13,6 +13,8 @@ use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, Open
 use std::path::{Path, PathBuf};
 
 const LAYOUT_NAME: &str = "store.json";
+/// This file exists from a new beginning of the store until a standby is known to have reached that beginning.
+const GAP_NAME: &str = "gap";
 const PROBE_NAME: &str = "probe";
 /// A file grows by this many zeros at a time, so that most flushes do not have to change its metadata.
 const GROWTH_BYTES: u64 = 256 << 10;
@@ -148,6 +150,25 @@ impl WalFiles {
         for name in self.segment_files()? {
             if_there(fs::remove_file(self.dir.join(name)))?;
         }
+        if self.layout.is_some() {
+            OpenOptions::new()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(self.dir.join(GAP_NAME))?;
+        }
+        self.sync_directory()
+    }
+
+    /// Returns whether the store may begin after the end of every standby's WAL.
+    pub fn has_gap(&self) -> io::Result<bool> {
+        self.dir.join(GAP_NAME).try_exists()
+    }
+
+    /// Records that a standby can catch up from the store.
+    pub fn close_gap(&mut self) -> io::Result<()> {
+        if_there(fs::remove_file(self.dir.join(GAP_NAME)))?;
         self.sync_directory()
     }
 
@@ -155,6 +176,7 @@ impl WalFiles {
     pub fn discard(&mut self) -> io::Result<()> {
         self.layout = None;
         self.start_over(Lsn(0))?;
+        self.close_gap()?;
         if_there(fs::remove_file(self.dir.join(LAYOUT_NAME))).map(drop)
     }
 
