@@ -185,8 +185,11 @@ fn too_few_hold_it_down(
 ) -> String {
     let w = &scene.words;
     let mut text = format!("only {}", w.hold_down(holders));
-    let (suspecting, seeing): (Vec<MemberId>, Vec<MemberId>) =
-        seers.iter().partition(|m| scene.memory.suspects(**m));
+    let has = |member: &MemberId, verdict| scene.memory.pre_vote_verdict(*member) == Some(verdict);
+    let (suspecting, others): (Vec<MemberId>, Vec<MemberId>) =
+        seers.iter().partition(|m| has(m, Verdict::Suspect));
+    let (unsure, seeing): (Vec<MemberId>, Vec<MemberId>) =
+        others.iter().partition(|m| has(m, Verdict::Unknown));
     let mut say = |who: &[MemberId], sees: &str, see: &str| {
         if !who.is_empty() {
             text.push_str(&format!("; {} {}", w.names(who), if who.len() == 1 { sees } else { see }));
@@ -194,6 +197,7 @@ fn too_few_hold_it_down(
     };
     say(&seeing, "can still reach it", "can still reach it");
     say(&suspecting, "suspects a failure but is still retrying", "suspect a failure but are still retrying");
+    say(&unsure, "has not probed it yet", "have not probed it yet");
     if !silent.is_empty() {
         text.push_str(&format!("; {} did not respond", w.names(silent)));
     }

@@ -134,9 +134,9 @@ impl StoryMemory {
         self.asked.filter(|(c, t, _)| *c == candidate && *t == term).map(|(_, _, kind)| kind)
     }
 
-    /// Returns whether a member's last pre-vote response only suspected the primary.
-    pub(super) fn suspects(&self, member: MemberId) -> bool {
-        self.pre_vote_verdicts.get(&member) == Some(&Verdict::Suspect)
+    /// Returns the verdict in a member's last pre-vote response.
+    pub(super) fn pre_vote_verdict(&self, member: MemberId) -> Option<Verdict> {
+        self.pre_vote_verdicts.get(&member).copied()
     }
 
     /// Returns whether this member has proved for this term that it has every acknowledged commit.

@@ -41,6 +41,24 @@ fn a_failover_whose_first_promotion_fails_is_one_incident() {
     }
 }
 
+/// The standby is lost first and the primary later, so the standby needs the WAL of the witness.
+#[test]
+fn a_fetch_of_wal_is_no_failed_election() {
+    let pages = pages(&json!({
+        "members": [{}, {}, { "witness": true, "wal_store_bytes": 100_000_000 }],
+        "replication": { "standbys": 1, "strict": false },
+        "faults": [
+            { "at_ms": 15_000, "fault": { "KillHost": { "member": 1, "for_ms": 20_000 } } },
+            { "at_ms": 30_000, "fault": { "KillHost": { "member": 0, "for_ms": 60_000 } } },
+        ],
+        "heal_at_ms": 100_000,
+        "end_at_ms": 160_000,
+    }));
+    let phases = pages.iter().flat_map(|page| page["phases"].as_array().unwrap());
+    let names: Vec<_> = phases.map(|phase| phase["name"].as_str().unwrap()).collect();
+    assert!(names.contains(&"fetch WAL") && !names.contains(&"earlier tries"), "{pages:#?}");
+}
+
 /// As node2 stands, nobody hears anybody any more, for 40 s.
 #[test]
 fn a_time_in_which_no_member_ran_for_election_is_no_try() {

@@ -101,7 +101,8 @@ pub(super) fn phases(logs: &[Gathered], incident: &Incident, settings: &Settings
     // If the winner's records are missing, the first member that learned of it is the only evidence of the announcement.
     let learned = last_other(&|w| *w == What::Learned).filter(|at| promoted.is_some() || taken < Some(*at));
     let followed = last_other(&|w| matches!(w, What::Followed { streams: true }));
-    let tried = asked.map_or_else(Vec::new, |until| tries(&actions, incident, until));
+    let fetched = asked.zip(candidate).and_then(|(until, winner)| fetch_began(&actions, winner, until));
+    let tried = fetched.or(asked).map_or_else(Vec::new, |until| tries(&actions, incident, until));
     let tried = tried.into_iter().map(|(from, to)| {
         let what = "elections that were abandoned, got too few votes, or ended in a failed promotion";
         ("earlier tries", Some(from), Some(to), what)
@@ -120,6 +121,7 @@ pub(super) fn phases(logs: &[Gathered], incident: &Incident, settings: &Settings
             "until the former primary's lease expired; no election can start earlier",
         ),
         ("fence", fence, over, "until no process was left and the lease was released"),
+        ("fetch WAL", fetched, asked, "until the candidate had fetched and replayed the WAL that it lacked"),
         (
             "pre-vote",
             asked,
@@ -184,6 +186,14 @@ fn at<'a>(
 ) -> Option<i64> {
     let found = actions.find(|(_, action)| by.is_none_or(|by| action.who == by) && is(&action.what));
     found.map(|(mark, _)| mark.at)
+}
+
+/// Returns the start of the candidacies that the winner ended only to fetch WAL, if they were its last ones before `until`.
+fn fetch_began(actions: &[MarkedAction], winner: MemberId, until: i64) -> Option<i64> {
+    let own = || actions.iter().filter(|(mark, action)| mark.at < until && action.who == winner);
+    let has_fetched = |term| own().any(|(_, action)| action.term == term && action.what == What::CaughtUp);
+    let candidacies = own().rev().filter(|(_, action)| matches!(action.what, What::RanForElection(_)));
+    candidacies.take_while(|(_, action)| has_fetched(action.term)).last().map(|(mark, _)| mark.at)
 }
 
 /// Returns the periods before the common time `until` in which failed elections in lower terms were in progress.
