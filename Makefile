@@ -2,7 +2,7 @@
 
 CARGO ?= cargo
 
-.PHONY: help setup demo deb rpm check lint doc test upgrade-test compare-patroni model campaign coverage mutants disturbances verify
+.PHONY: help setup demo deb rpm check lint doc test test-long upgrade-test compare-patroni model campaign coverage mutants disturbances verify
 
 help: ## Lists the targets.
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -23,17 +23,23 @@ rpm: ## Builds the RPM package and prints its path. This takes several minutes.
 check: lint ## Runs `make lint` and all tests that need no PostgreSQL cluster.
 	@CARGO="$(CARGO)" scripts/test --without-postgres
 
+# The profile `dev` shares its build scripts and macros with the tests. From an empty directory, `demo` builds them faster.
+LINT_PROFILE ?= dev
+
 lint: ## Checks the formatting, and runs shellcheck, eslint and clippy.
 	$(CARGO) fmt --all --check
 	grep -rlE --exclude='*.rs' '^#!.*[/ ](ba)?sh$$' .ci contrib dist scripts tests | xargs shellcheck
 	NODE_PATH=/usr/share/nodejs eslint --format unix --max-warnings 0 src/http/pages/assets
-	$(CARGO) clippy --workspace --all-targets --all-features --locked -- -D warnings
+	$(CARGO) clippy --workspace --all-targets --all-features --locked --profile $(LINT_PROFILE) -- -D warnings
 
 doc: ## Builds the documentation of the source code, and fails on a warning.
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps --locked
 
-test: ## Runs all tests. The tests that use PostgreSQL need `make setup` first.
+test: ## Runs the test suite. The tests that use PostgreSQL need `make setup` first.
 	@CARGO="$(CARGO)" scripts/test
+
+test-long: ## Runs the long tests of `pgfo join`, the systemd units, the RPM package and the mutation tool. This takes several minutes.
+	@CARGO="$(CARGO)" scripts/test --long
 
 # To test another release: make upgrade-test OLD=COMMIT, or set PGFO_OLD_BINARY to its executable.
 OLD ?= 40734d8

@@ -17,6 +17,7 @@ fn judged(changes: &[&str]) -> Output {
 }
 
 #[test]
+#[ignore = "takes minutes: run `make test-long`"]
 fn a_handful_of_changes_is_noticed_and_what_is_not_is_reported() {
     let noticed = [
         "Promoter::count_grant | !of_tenure -> false",

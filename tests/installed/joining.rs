@@ -94,6 +94,7 @@ fn passwords_and_rpm_layout(hosts: &Hosts) {
 }
 
 #[test]
+#[ignore = "takes minutes: run `make test-long`"]
 fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     if !hosts::possible() {
         return;

@@ -180,6 +180,7 @@ fn the_debian_package_never_stops_a_running_postgresql() {
 }
 
 #[test]
+#[ignore = "takes minutes: run `make test-long`"]
 fn the_rpm_package_sets_up_a_cluster_and_never_stops_a_running_postgresql() {
     if !hosts::possible() {
         return;

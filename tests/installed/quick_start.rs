@@ -46,7 +46,9 @@ fn set_up(hosts: &Hosts) {
                 match line.strip_prefix("pgfo init ") {
                     Some(_) => hosts.run(
                         host,
-                        &format!("{{ yes | head -n 3; yes n; }} | script -qec '{line}' /dev/null"),
+                        &format!(
+                            "{{ yes | head -n 3; yes n | head -n 9; }} | script -qec '{line}' /dev/null"
+                        ),
                     ),
                     None => hosts.run(host, line),
                 };

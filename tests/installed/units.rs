@@ -16,6 +16,7 @@ fn unit_file(hosts: &Hosts, host: &str, name: &str, text: &str) {
 /// L11. The daemon of node1 cannot query systemd, because that host has no D-Bus. The daemon of node2 can, if D-Bus is
 /// installed.
 #[test]
+#[ignore = "takes minutes: run `make test-long`"]
 fn every_unit_that_starts_postgresql_runs_the_guard_or_is_reported() {
     if !hosts::possible() {
         return;
