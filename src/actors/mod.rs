@@ -57,8 +57,8 @@ pub use poolers::{POOLER_AHEAD, POOLER_FILE_REMEDY, Poolers, could_lead};
 pub use postmaster::watch_postmaster;
 pub use prober::{HeartbeatProber, Massage, ProbeTargets, Retime, WatchPrimary};
 pub use readiness::{
-    InstanceOf, LOCAL_UNREACHED, LOWER_SETTING, ReadinessConfig, WRONG_INSTANCE, WRONG_UPSTREAM,
-    misses_postgres_of, run_readiness_checks,
+    COMMITS_WAIT, InstanceOf, LOCAL_UNREACHED, LOWER_SETTING, ReadinessConfig, WRONG_INSTANCE,
+    WRONG_UPSTREAM, misses_postgres_of, run_readiness_checks,
 };
 pub use receiver::ReceiverWatch;
 pub use records::{Delivery, DurableRecords, RecordStream};

@@ -31,6 +31,8 @@ use upstream::Upstream;
 
 /// How the finding begins that the local PostgreSQL instance is not at the address in `postgres.conninfo`.
 pub const LOCAL_UNREACHED: &str = "PostgreSQL is running, but cannot be reached";
+/// The beginning of the finding about a primary whose commits wait because of the operator's `synchronous_standby_names`.
+pub const COMMITS_WAIT: &str = "every commit waits";
 
 /// The interval between full rounds of checks.
 const ROUND: Duration = Duration::from_secs(60);
@@ -204,7 +206,7 @@ impl Ahead {
         // The former primary that this member replaces may be down for a long time.
         let leads = view.leadership.tenure.is_some();
         let (hint, when) = match listed {
-            _ if listed < needed && leads => (false, "every commit waits"),
+            _ if listed < needed && leads => (false, COMMITS_WAIT),
             _ if listed < needed => (false, "if this member became the primary, every commit would wait"),
             _ if listed == needed && leads => {
                 (true, "if one of the other members were down, every commit would wait")

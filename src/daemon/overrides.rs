@@ -9,6 +9,7 @@ use crate::daemon::calls::Calls;
 use crate::daemon::settings;
 use crate::daemon::tasks::guard::set_reserve;
 use crate::events::{Capability, MemberId, SyncObstacle, SyncRule};
+use crate::postgres::SyncMarker;
 use anyhow::Context as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,9 @@ const OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
 /// Gives the role's name if it lacks the privilege that only quorum commit needs. Release 0.2 did not grant it.
 const ROLE_WITHOUT_GRANT: &str = "SELECT CASE WHEN NOT has_parameter_privilege('restart_after_crash', 'ALTER SYSTEM') THEN format('%I', current_user) END";
+/// Gives the value of `synchronous_standby_names` in the operator's configuration files.
+const NAMES_IN_FILES: &str = "SELECT (SELECT setting FROM pg_file_settings WHERE lower(name) = 'synchronous_standby_names' \
+    AND sourcefile NOT LIKE '%/postgresql.auto.conf' ORDER BY seqno DESC LIMIT 1)";
 
 /// Overrides for the daemon's main loop, and the channel for the reason if it cannot apply them.
 pub(crate) type Offered = (Overrides, oneshot::Sender<Result<(), String>>);
@@ -72,6 +76,7 @@ fn inspect(config: &Config, view: &MemberView) -> Inspected {
             file: config.file.replication,
             may_confirm: has_wal && config.this_member().votes && !config.is_nosync(),
             superseded: None,
+            restored: None,
         },
         timing: MemberTiming {
             preset: config.timing.preset,
@@ -122,7 +127,25 @@ async fn preview(config: &Config, view: &MemberView, guard: &GuardSeen, proposed
             }
         }
     }
+    if !new.replication.is_quorum() && view.sync_state().is_some() {
+        let unknown = |why: anyhow::Error| Some(format!("(unknown: {why:#})"));
+        // The setting of a standby that is down has no effect on commits.
+        inspected.replication.restored =
+            operators_names(config).await.unwrap_or_else(|why| inspected.in_force.as_ref().and(unknown(why)));
+    }
     inspected
+}
+
+/// Returns the `synchronous_standby_names` that pgfo's value supersedes, unless it is empty.
+async fn operators_names(config: &Config) -> anyhow::Result<Option<String>> {
+    let Some(postgres) = &config.postgres else { return Ok(None) };
+    let data_dir = postgres.data_directory.clone();
+    let marker =
+        timeout(QUERY_TIMEOUT, tokio::task::spawn_blocking(move || SyncMarker::load(&data_dir))).await???;
+    match marker.and_then(|mut marker| marker.original.remove("synchronous_standby_names")) {
+        Some(altered) => Ok(Some(altered).filter(|names| !names.trim().is_empty())),
+        None => local_value(config, NAMES_IN_FILES).await,
+    }
 }
 
 /// Returns the value that a query gives on the local instance, unless it is empty.

@@ -2,6 +2,7 @@
 
 use crate::support::{self, within};
 use pgfo::lab::testbed::{Cluster, Node};
+use pgfo::postgres::SyncMarker;
 use std::time::Duration;
 
 fn run(node: &Node, arguments: &[&str]) -> (i32, String) {
@@ -108,5 +109,38 @@ fn planned_work_stalls_no_commit_and_only_the_override_loses_one() {
     expect(witness, &overrides, 0, &["Acknowledged commits may be lost", "node1 is the primary"]);
     assert_eq!(node1.query_one("SELECT to_regclass('only_on_node2') IS NULL").unwrap(), "t");
     node1.query("CREATE TABLE after_the_override ()").unwrap();
+    support::finish(cluster);
+}
+
+/// The data directories come from a backup of a cluster in quorum mode.
+#[test]
+fn the_settings_of_an_earlier_cluster_are_reported_and_removed() {
+    let cluster = support::healthy(support::quick_cluster().data(2).witness(1));
+    let node1 = cluster.node("node1");
+    let own = "ANY 1 (node1, node2)";
+    for node in [node1, cluster.node("node2")] {
+        let original = [("synchronous_standby_names".to_owned(), own.to_owned())].into();
+        SyncMarker { original, ..SyncMarker::default() }.save(node.data_directory().unwrap()).unwrap();
+        node.query("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (pgfo_awaits_promotion)'").unwrap();
+        node.query("SELECT pg_reload_conf()").unwrap();
+    }
+    let is_critical = || match run(node1, &["check"]) {
+        (2, text)
+            if text.contains("every commit waits") && text.contains("an earlier cluster in quorum mode") =>
+        {
+            Ok(())
+        }
+        (code, text) => Err(format!("{code}: {text}")),
+    };
+    cluster.wait_until("the check to be critical", within(20), is_critical).unwrap();
+
+    let (code, text) = run(node1, &["replication", "quorum"]);
+    assert!(code <= 1, "{code}: {text}");
+    node1.query("CREATE TABLE in_quorum_mode ()").unwrap();
+    let restored = format!("node1: your synchronous_standby_names = '{own}' applies again");
+    expect(node1, &["replication", "asynchronous"], 0, &[&restored]);
+    assert_eq!(node1.query_one("SHOW synchronous_standby_names").unwrap(), own);
+    cluster.wait_healthy(within(20)).unwrap();
+    assert!(!SyncMarker::exists(node1.data_directory().unwrap()));
     support::finish(cluster);
 }

@@ -1,10 +1,12 @@
 //! The replication mode and the timing preset of a new cluster.
 
+use crate::cli::difference::printable;
 use crate::config::{
     Config, ConfigWriter, Preset, Replication, ReplicationMode, ReplicationPolicy, STANDBYS_MAX,
     check_synchronous_name,
 };
 use crate::exit::Refusal;
+use crate::set_up::instance::Instance;
 use anyhow::Context as _;
 
 /// The options of `pgfo init` that the members who join later take over.
@@ -96,8 +98,34 @@ fn check_name(member: &str) -> Result<(), Refusal> {
         .map_err(|fault| format!("{}: specify another one with --name", fault.problem).into())
 }
 
+/// Returns what the operator may not expect of quorum commit on this instance.
+pub(super) fn cautions(instance: &Instance) -> anyhow::Result<Vec<String>> {
+    let rows = instance.ask(
+        "SELECT current_setting('synchronous_standby_names'), (SELECT reset_val FROM pg_settings WHERE name = 'synchronous_commit')",
+    )?;
+    match rows.concat().as_slice() {
+        [names, commit] => Ok(cautions_for(names, commit)),
+        other => anyhow::bail!("PostgreSQL returned {} settings instead of 2", other.len()),
+    }
+}
+
+fn cautions_for(standby_names: &str, synchronous_commit: &str) -> Vec<String> {
+    let superseded = (!standby_names.trim().is_empty()).then(|| {
+        let names = printable(standby_names);
+        format!("In quorum mode, pgfo supersedes synchronous_standby_names = '{names}': commits wait only for members.")
+    });
+    let lowered = (!["on", "remote_apply"].contains(&synchronous_commit)).then(|| {
+        format!(
+            "synchronous_commit is {synchronous_commit}, so quorum commit protects no commit until you run \
+             `pgfo config set synchronous_commit=on`."
+        )
+    });
+    superseded.into_iter().chain(lowered).collect()
+}
+
 /// Asks on the terminal. No answer means asynchronous replication.
-pub(super) fn ask(member: &str) -> Result<Replication, Refusal> {
+pub(super) fn ask(member: &str, cautions: &[String]) -> Result<Replication, Refusal> {
+    cautions.iter().for_each(|caution| anstream::eprintln!("{caution}"));
     anstream::eprint!(
         "With quorum commit, each commit waits for a standby, and no failover loses an acknowledged commit. With\n\
          asynchronous replication, commits are faster, and a failover may lose the latest ones. Use quorum commit? [y/N] "
@@ -113,6 +141,13 @@ pub(super) fn ask(member: &str) -> Result<Replication, Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn settings_that_quorum_commit_supersedes_or_depends_on_are_named() {
+        assert_eq!(cautions_for("", "on"), [""; 0]);
+        let [superseded, lowered] = &cautions_for("FIRST 1 (barman)", "local")[..] else { panic!() };
+        assert!(superseded.contains("'FIRST 1 (barman)'") && lowered.contains("synchronous_commit is local"));
+    }
 
     #[test]
     fn the_options_reach_the_file_and_a_repetition_must_agree_with_it() {

@@ -164,6 +164,9 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
             Vec::new(),
         );
         args.choices.planned(asks_mode).for_each(|line| plan.add(line, Vec::new()));
+        if args.choices.replication().is_some_and(|it| it.is_quorum()) {
+            choices::cautions(&found.instance)?.into_iter().for_each(|line| plan.add(line, Vec::new()));
+        }
     }
     if !plan.confirm(args, report)? {
         return Ok(());
@@ -173,7 +176,7 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
         http = http_option::ask(&found.address)?;
     }
     let replication = match asks_mode {
-        true => choices::ask(&found.member.name)?,
+        true => choices::ask(&found.member.name, &choices::cautions(&found.instance)?)?,
         false => args.choices.replication().unwrap_or_default(),
     };
     found.apply(accepts, http.as_ref(), &args.choices.sections(replication))?;

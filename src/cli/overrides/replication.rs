@@ -192,11 +192,16 @@ fn warn(preview: &Replies<'_>, old: Replication, wanted: Replication, outcome: &
             let (name, names) = (&member.name, printable(names));
             format!("{name}: pgfo supersedes synchronous_standby_names = '{names}' for as long as quorum mode is on")
         }));
+        outcome.warnings.extend(inspected.replication.restored.as_ref().map(|names| {
+            let (name, names) = (&member.name, printable(names));
+            format!(
+                "{name}: your synchronous_standby_names = '{names}' applies again, so commits on it wait for as long as those \
+                 standbys do not stream"
+            )
+        }));
     }
     if old.is_quorum() && !wanted.is_quorum() {
         outcome.warnings.push("in asynchronous mode, a failover may lose the latest commits".to_owned());
-        let own = "if you had set synchronous_standby_names yourself, it applies again, and commits wait for the standbys that it names";
-        outcome.warnings.push(own.to_owned());
     }
 }
 

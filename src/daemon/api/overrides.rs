@@ -48,6 +48,9 @@ pub struct MemberReplication {
     /// The operator's `synchronous_standby_names`, if the proposed overrides would supersede it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub superseded: Option<String>,
+    /// The operator's `synchronous_standby_names`, if the proposed overrides would make it apply again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -174,6 +174,10 @@ pub(super) fn sync_changes(
         &[Heading::ModeNotInForce],
     ];
     let is_brief = |kinds: &&[Heading]| {
+        // In asynchronous mode, commits wait only because of the operator's setting, which pgfo does not change.
+        if kinds[0] == Heading::CommitsWait && view.sync_state().is_none() {
+            return false;
+        }
         let mut faults = status.faults.iter().filter(|fault| fault.heading() == Some(kinds[0]));
         !beside.sync.lasting.contains(&kinds[0]) && faults.any(|fault| !explains(known, fault, view, status))
     };

@@ -4,7 +4,9 @@
 use super::components::{COMMAND, GUARD, POOLER};
 use super::replication::faults::{NAME_CHECK, SETTING_CHECK};
 use super::{duplicates, vip};
-use crate::actors::{LOCAL_UNREACHED, POOLER_AHEAD, WRONG_INSTANCE, WRONG_UPSTREAM, misses_postgres_of};
+use crate::actors::{
+    COMMITS_WAIT, LOCAL_UNREACHED, POOLER_AHEAD, WRONG_INSTANCE, WRONG_UPSTREAM, misses_postgres_of,
+};
 use crate::core::MemberView;
 use crate::daemon::api::reload::REFUSED_RELOAD;
 use crate::daemon::api::status::{HealthFault, MemberFinding};
@@ -72,6 +74,7 @@ fn heading(finding: &ReadinessFinding) -> Heading {
         "other-cluster" | WRONG_INSTANCE => Heading::FailoverWouldFail,
         "login" | "login-elsewhere" | "replication" => Heading::LoginRefused,
         WRONG_UPSTREAM => Heading::NotStreaming,
+        "synchronous" if finding.what.starts_with(COMMITS_WAIT) => Heading::CommitsWait,
         SETTING_CHECK => Heading::SyncSettingFails,
         NAME_CHECK => Heading::GuaranteeAtRisk,
         "disk-full" => Heading::DiskFull,

@@ -9,7 +9,7 @@ use crate::daemon::api::adoption::CheckLossless;
 use crate::daemon::api::call::CallError;
 use crate::daemon::calls::Calls;
 use crate::daemon::health::other_data::has_other_data;
-use crate::events::{MemberId, SyncObstacle, Unelectable};
+use crate::events::{MemberId, Unelectable};
 use crate::story::{listed, sync_state, unelectable};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -133,8 +133,8 @@ pub(super) fn forced_refusal(view: &MemberView, risk: &str) -> ControlError {
 /// Returns the warning for an adoption of `member` with `--accept-data-loss`, unless that member recorded the newest state.
 pub(super) fn override_warning(view: &MemberView, member: MemberId) -> Option<String> {
     let state = view.binding_sync_state()?;
-    let has_gone_back = view.sync_standing_of(member).and_then(|standing| standing.obstacle)
-        == Some(SyncObstacle::MayHaveGoneBack);
+    // A member reports only one obstacle, so any other one may hide that its data has gone back.
+    let has_gone_back = view.sync_standing_of(member).is_some_and(|standing| standing.obstacle.is_some());
     let (name, known) = (view.settings.name(member), sync_state(&view.settings, state));
     (state.primary != member || has_gone_back).then(|| {
         format!("Acknowledged commits may be lost: {known}, and {name} fetches no WAL before its promotion.")

@@ -259,9 +259,9 @@ pub(crate) fn member_needed(view: &MemberView, refused: Option<&[MemberId]>) -> 
     }));
     // Q2: the winner of an unfinished promotion has every acknowledged commit, although it cannot run for election.
     let winner = view.binding_sync_state().filter(|it| it.rule == SyncRule::Blocked).map(|it| it.primary);
-    let is_intact = |member: &MemberId| {
-        view.sync_standing_of(*member).is_some_and(|it| it.obstacle != Some(SyncObstacle::MayHaveGoneBack))
-    };
+    // A member reports only one obstacle, so any other one may hide that its data has gone back.
+    let is_intact =
+        |member: &MemberId| view.sync_standing_of(*member).is_some_and(|it| it.obstacle.is_none());
     if let Some(name) = winner.filter(is_intact).map(|member| view.settings.name(member)) {
         parts.push(format!("{name} won the last election and has every commit: start its PostgreSQL, and run `pgfo adopt {name}`"));
         return Some(HealthFault::new(Heading::MemberNeeded, parts.join("; ")));
