@@ -20,7 +20,6 @@ use crate::daemon::start_guard;
 use crate::events::loss::Limit;
 use crate::events::rejoin::{Method, News, Outcome, Plan, RunId, Step};
 use crate::exit::{Exit, Refusal};
-use crate::os::names_postgres;
 use crate::postgres::{CommandEnd, Postmaster, PostmasterError, StopMode, scan, unit_of};
 use crate::rejoin::{self, Done, Job, Lock, RejoinError, RejoinState};
 use anyhow::Context as _;
@@ -362,7 +361,7 @@ fn primary_in(report: StatusReport) -> Result<String, Refusal> {
 /// that process.
 fn require_unused_data_dir(job: &Job) -> Result<(), Refusal> {
     let others = scan(&job.data_dir).context("could not list the processes that use the data directory")?;
-    match others.iter().find(|process| !names_postgres(&process.name)) {
+    match others.iter().find(|process| !process.belongs_to_postgres(&others)) {
         None => Ok(()),
         Some(other) => refused(format!(
             "{} (process {}) is using {}: stop that process first",

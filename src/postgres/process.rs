@@ -29,9 +29,20 @@ pub enum ProcessState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LiveProcess {
     pub pid: i32,
+    pub parent: i32,
     /// The name of the process's program, at most 15 bytes.
     pub name: String,
     pub state: ProcessState,
+}
+
+impl LiveProcess {
+    /// Returns whether this is a process of PostgreSQL, or a command that one of those in `found` runs, such as `restore_command`.
+    pub fn belongs_to_postgres(&self, found: &[Self]) -> bool {
+        let parent = |child: &&Self| found.iter().find(|process| process.pid == child.parent);
+        std::iter::successors(Some(self), parent)
+            .take(found.len())
+            .any(|process| names_postgres(&process.name))
+    }
 }
 
 /// Why a scan has no result.
@@ -77,6 +88,7 @@ fn inspect_process(pid: i32, dir: Inode, owner: u32) -> Result<Option<LiveProces
     match cwd_inode(pid) {
         Ok(cwd) if cwd == dir => Ok(stat()?.map(|stat| LiveProcess {
             pid,
+            parent: stat.parent.0,
             state: match stat.is_uninterruptible() {
                 true => ProcessState::Uninterruptible,
                 false => ProcessState::Normal,
@@ -249,6 +261,22 @@ impl AsFd for Postmaster {
 mod tests {
     use super::*;
     use rustix::io::Errno;
+
+    #[test]
+    fn a_command_that_postgresql_runs_belongs_to_it() {
+        let process = |(pid, parent, name): (i32, i32, &str)| LiveProcess {
+            pid,
+            parent,
+            name: name.to_owned(),
+            state: ProcessState::Normal,
+        };
+        let found =
+            [(2, 1, "postgres"), (3, 2, "sh"), (4, 3, "cp"), (5, 1, "bash"), (6, 5, "tar")].map(process);
+        assert_eq!(
+            found.each_ref().map(|it| it.belongs_to_postgres(&found)),
+            [true, true, true, false, false]
+        );
+    }
 
     #[test]
     fn only_the_kernels_word_that_it_is_gone_is_evidence() {
