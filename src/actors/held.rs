@@ -21,6 +21,8 @@ pub struct Held {
     pub(super) answering: Answering,
     /// The state that the last postmaster left on disk, once that state no longer changes.
     pub(super) left: Rc<RefCell<Option<Remains>>>,
+    /// A process that has outlived the last postmaster. PostgreSQL cannot start while it runs, and `left` may still change.
+    pub(super) orphan: Rc<Cell<Option<ProcessId>>>,
     /// The log of the postmaster that was stopped for a planned restart, until another one answers.
     pub(super) server_log: Rc<RefCell<Option<ServerLog>>>,
     /// The time until which this process held a lease.

@@ -8,7 +8,8 @@ use crate::events::Observation;
 use crate::guard::procs::Watched;
 use crate::guard::protocol::{Postmaster as Named, ProcessId, StartTicks};
 use crate::guard::seal;
-use crate::postgres::{DeathWatch, Postmaster, PostmasterError, Remains, end_of_wal, unit_of};
+use crate::os::names_postgres;
+use crate::postgres::{DeathWatch, Postmaster, PostmasterError, Remains, end_of_wal, scan, unit_of};
 use slog::Logger;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -36,6 +37,7 @@ pub async fn watch_postmaster(
             watched_any = true;
             let pid = u32::try_from(watch.pid()).unwrap_or(0);
             held.left.take();
+            held.orphan.take();
             observer.report(Observation::PostmasterSeen { pid, sealed: sealed() }).await;
             match unit_of(watch.pid()) {
                 Ok(found) if found != unit => {
@@ -65,6 +67,8 @@ pub async fn watch_postmaster(
             reported_gone = true;
         } else if reported_gone && gone && !reported_remains {
             reported_remains = report_remains(&data_dir, &observer, &held, &unseen).await;
+        } else if gone && held.orphan.get().is_some() {
+            note_remains(&data_dir, &held, &unseen).await;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -73,26 +77,18 @@ pub async fn watch_postmaster(
 /// Reports the state that PostgreSQL left on disk, once two checks agree: processes that outlive a postmaster may still write
 /// for a moment. Returns whether it has been reported. If there is no data, the operator who creates it also starts PostgreSQL.
 async fn report_remains(data_dir: &Path, observer: &Observer, held: &Held, complaint: &Complaint) -> bool {
-    let dir = data_dir.to_path_buf();
-    // The disk may hang.
-    let checked = tokio::task::spawn_blocking(move || Remains::inspect(&dir)).await;
-    let found = match checked.map_err(io::Error::other).and_then(|checked| checked) {
-        Ok(Some(found)) => found,
-        Ok(None) => {
-            held.left.take();
-            observer.report(Observation::WalEndRead { end: None }).await;
-            return true;
-        }
-        Err(why) => {
-            complaint.say("could not determine how PostgreSQL was stopped", &why);
-            return false;
-        }
-    };
-    let (clean_shutdown, checkpoint) = (found.was_stopped_cleanly(), found.checkpoint());
-    let before = held.left.replace(Some(found));
-    if before != *held.left.borrow() {
+    let before = held.left();
+    if !note_remains(data_dir, held, complaint).await {
         return false;
     }
+    let Some(found) = held.left() else {
+        observer.report(Observation::WalEndRead { end: None }).await;
+        return true;
+    };
+    if before.as_ref() != Some(&found) {
+        return false;
+    }
+    let (clean_shutdown, checkpoint) = (found.was_stopped_cleanly(), found.checkpoint());
     let dir = data_dir.to_path_buf();
     let read = tokio::task::spawn_blocking(move || end_of_wal(&dir, checkpoint)).await;
     let end = read.map_err(io::Error::other).and_then(|read| read).unwrap_or_else(|why| {
@@ -101,6 +97,35 @@ async fn report_remains(data_dir: &Path, observer: &Observer, held: &Held, compl
     });
     observer.report(Observation::PostgresLeft { clean_shutdown, end }).await;
     true
+}
+
+/// Notes the state on disk, and a process that has outlived its postmaster and may still change that state. Returns whether the
+/// check succeeded.
+pub(super) async fn note_remains(data_dir: &Path, held: &Held, complaint: &Complaint) -> bool {
+    let dir = data_dir.to_path_buf();
+    // The disk may hang. The processes are checked first, so that the state is final if none is found.
+    let checked = tokio::task::spawn_blocking(move || Ok((orphan_in(&dir), Remains::inspect(&dir)?))).await;
+    match checked.map_err(io::Error::other).and_then(|checked| checked) {
+        Ok((orphan, found)) => {
+            held.orphan.set(orphan);
+            held.left.replace(found);
+            true
+        }
+        Err(why) => {
+            complaint.say("could not determine how PostgreSQL was stopped", &why);
+            false
+        }
+    }
+}
+
+/// Returns a process of PostgreSQL that is known to work in a data directory without a postmaster. If the scan fails, the next start
+/// reports the cause.
+fn orphan_in(data_dir: &Path) -> Option<ProcessId> {
+    scan(data_dir)
+        .ok()?
+        .iter()
+        .find(|process| names_postgres(&process.name))
+        .map(|process| ProcessId(process.pid))
 }
 
 /// Returns a watch on the postmaster that runs in `data_dir`, and a handle to it. Returns `None` if no postmaster is running or

@@ -109,6 +109,21 @@ fn no_acknowledged_commit_is_lost() {
     await_standbys(&cluster, node1, &["node2", "node3"]);
     standbys_that_cannot_confirm_leave(&cluster, &client);
 
+    // A process that outlives a standby's postmaster delays the next start, but does not prevent it.
+    let orphan = process(node3, "checkpointer");
+    signal(orphan, Signal::STOP);
+    let mark = node3.log_mark();
+    node3.kill_postmaster().unwrap();
+    support::await_said(
+        &cluster,
+        node3,
+        mark,
+        &format!("process {orphan} of the last postmaster is still running"),
+    );
+    signal(orphan, Signal::KILL);
+    await_value(&cluster, node1, SENDERS, "node2 node3");
+    await_standbys(&cluster, node1, &["node2", "node3"]);
+
     let second = fail_over(&cluster, &client, || signal(process(node1, "background writer"), Signal::KILL));
     await_recorded(&cluster, second, &format!("is on {} and on", second.name()));
     let third = fail_over(&cluster, &client, || second.kill_postmaster().unwrap());

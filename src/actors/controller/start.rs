@@ -4,7 +4,9 @@
 
 use super::config::Starter;
 use super::operations::Tools;
+use crate::actors::complaint::Complaint;
 use crate::actors::held::Held;
+use crate::actors::postmaster::note_remains;
 use crate::events::{Observation, StartOutcome};
 use crate::postgres::{CommandEnd, Postmaster, Remains, START_LOG, ServerLog, start_error};
 use std::time::Duration;
@@ -34,6 +36,11 @@ impl Tools {
     async fn start_now(&self, unit: Option<String>, held: &Held) -> Result<StartOutcome, String> {
         if self.runs() {
             return Ok(StartOutcome::Runs);
+        }
+        if let Some(pid) = held.orphan.get() {
+            return Err(format!(
+                "process {pid} of the last postmaster is still running; end it if it does not exit"
+            ));
         }
         let dir = self.config.data_dir.clone();
         let checked = tokio::task::spawn_blocking(move || Remains::inspect(&dir)).await;
@@ -66,6 +73,8 @@ impl Tools {
         if report.end == CommandEnd::Exited(0) || self.runs() {
             return Ok(StartOutcome::Runs);
         }
+        // A failed start removes the PID file and may have begun recovery. The next attempt must not take that for an operator's work.
+        note_remains(&self.config.data_dir, held, &Complaint::new(self.logger.clone())).await;
         let logged =
             tokio::task::spawn_blocking(move || log.start_error()).await.map_err(|e| e.to_string())?;
         let reason = match logged.or_else(|| start_error(&report.output_tail)) {
