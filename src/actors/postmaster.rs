@@ -68,7 +68,12 @@ pub async fn watch_postmaster(
         } else if reported_gone && gone && !reported_remains {
             reported_remains = report_remains(&data_dir, &observer, &held, &unseen).await;
         } else if gone && held.orphan.get().is_some() {
+            let before = held.left();
             note_remains(&data_dir, &held, &unseen).await;
+            // An orphan does not replace the directory, so an operator has.
+            if !before.zip(held.left()).is_some_and(|(before, now)| now.has_directory_of(&before)) {
+                held.left.take();
+            }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -124,7 +129,7 @@ fn orphan_in(data_dir: &Path) -> Option<ProcessId> {
     scan(data_dir)
         .ok()?
         .iter()
-        .find(|process| names_postgres(&process.name))
+        .find(|process| names_postgres(&process.name) && !process.is_logger())
         .map(|process| ProcessId(process.pid))
 }
 

@@ -36,6 +36,11 @@ pub struct LiveProcess {
 }
 
 impl LiveProcess {
+    /// Returns whether this is the logging collector. It runs until every holder of its pipe has exited, and prevents no start.
+    pub fn is_logger(&self) -> bool {
+        title(self.pid).is_ok_and(|title| title.trim_end_matches(['\0', ' ']).ends_with(": logger"))
+    }
+
     /// Returns whether this is a process of PostgreSQL, or a command that one of those in `found` runs, such as `restore_command`.
     pub fn belongs_to_postgres(&self, found: &[Self]) -> bool {
         let parent = |child: &&Self| found.iter().find(|process| process.pid == child.parent);

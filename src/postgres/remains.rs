@@ -38,6 +38,11 @@ impl Remains {
         }
     }
 
+    /// Returns whether both states were read from the same directory.
+    pub fn has_directory_of(&self, other: &Self) -> bool {
+        self.directory == other.directory
+    }
+
     /// Returns whether PostgreSQL exited by itself after its last checkpoint. Otherwise it was killed or crashed.
     pub fn was_stopped_cleanly(&self) -> bool {
         self.control.was_stopped_cleanly() && !self.killed

@@ -5,42 +5,57 @@ use crate::events::{Announcement, Lsn, MemberId, PostgresState};
 use crate::postgres::WalLayout;
 use std::collections::BTreeMap;
 
-/// The last position that each data member reported. A member that is away still has that WAL on its disk.
+/// The positions that the data members have reported.
 #[derive(Default)]
-pub(super) struct Needs(BTreeMap<MemberId, Option<Lsn>>);
+pub(super) struct Needs {
+    /// A member that is away still has the WAL before its last position on its disk.
+    last: BTreeMap<MemberId, Option<Lsn>>,
+    /// A standby that has just restarted reports less WAL than it has.
+    highest: BTreeMap<MemberId, Lsn>,
+}
 
 impl Needs {
     pub(super) fn update(&mut self, view: &MemberView, winner: &Announcement, layout: &WalLayout) {
         let has_data = |member: MemberId| !view.settings.is_witness(member) && !view.has_left(member);
-        self.0.retain(|member, _| has_data(*member));
+        self.last.retain(|member, _| has_data(*member));
         for member in view.settings.others().filter(|member| has_data(*member)) {
             let state = view.peer(member).and_then(|peer| peer.heartbeat.as_ref()?.postgres);
-            let known = self.0.entry(member).or_default();
+            let known = self.last.entry(member).or_default();
             let is_primary = member == winner.primary;
             *known = state.and_then(|state| position(&state, is_primary, layout)).or(*known);
+            let highest = self.highest.entry(member).or_default();
+            *highest = known.unwrap_or_default().max(*highest);
         }
         // A member that was invited and has not joined has no data yet. Its unknown position would keep all WAL in the store.
-        self.0.retain(|member, at| at.is_some() || !view.is_awaited(*member));
+        let incarnations = &view.membership.roster.incarnations;
+        let has_joined =
+            |member: MemberId| incarnations.get(usize::from(member.0)).is_some_and(Option::is_some);
+        self.last.retain(|member, at| at.is_some() || !view.is_awaited(*member) || has_joined(*member));
     }
 
     /// Returns the position up to which every data member has the WAL, or `None` if a position is unknown.
     pub(super) fn all_have(&self) -> Option<Lsn> {
-        self.0.values().copied().min().flatten()
+        self.last.values().copied().min().flatten()
     }
 
     /// Returns the known positions of the members other than the primary.
-    pub(super) fn known(&self, winner: &Announcement) -> impl Iterator<Item = (MemberId, Lsn)> {
-        let primary = winner.primary;
-        self.0.iter().filter_map(move |(member, at)| Some((*member, at.filter(|_| *member != primary)?)))
+    pub(super) fn known(&self, primary: MemberId) -> impl Iterator<Item = (MemberId, Lsn)> {
+        self.last.iter().filter_map(move |(member, at)| Some((*member, at.filter(|_| *member != primary)?)))
     }
 
     /// Returns whether a standby is known to have reached `begin`, or the cluster has no standby.
-    pub(super) fn is_reached(&self, winner: &Announcement, begin: Lsn) -> bool {
-        self.0.keys().all(|member| *member == winner.primary) || self.known(winner).any(|(_, at)| at >= begin)
+    pub(super) fn is_reached(&self, primary: MemberId, begin: Lsn) -> bool {
+        self.last.keys().all(|member| *member == primary) || self.known(primary).any(|(_, at)| at >= begin)
+    }
+
+    /// Returns whether positions of standbys are known, and none of them has ever reached `begin`.
+    pub(super) fn all_lack(&self, primary: MemberId, begin: Lsn) -> bool {
+        let highest = self.known(primary).filter_map(|(member, _)| self.highest.get(&member)).max();
+        highest.is_some_and(|at| *at < begin)
     }
 
     pub(super) fn of(&self, member: MemberId) -> Option<Lsn> {
-        *self.0.get(&member)?
+        *self.last.get(&member)?
     }
 }
 
@@ -56,5 +71,25 @@ fn position(state: &PostgresState, is_primary: bool, layout: &WalLayout) -> Opti
         // A standby without a WAL receiver shows no timeline.
         None if newest.begins == Lsn(0) || lsn <= newest.begins => Some(lsn),
         None => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_standby_that_restarts_opens_no_gap_but_the_removal_of_the_furthest_one_does() {
+        let primary = MemberId(0);
+        let (restarted, behind, begin) = (MemberId(1), MemberId(2), Lsn(500));
+        let mut needs = Needs {
+            last: [(primary, Some(Lsn(900))), (restarted, Some(Lsn(100))), (behind, Some(Lsn(200)))].into(),
+            highest: [(primary, Lsn(900)), (restarted, Lsn(800)), (behind, Lsn(200))].into(),
+        };
+        assert!(!needs.all_lack(primary, begin) && !needs.is_reached(primary, begin));
+        needs.last.remove(&restarted);
+        assert!(needs.all_lack(primary, begin));
+        needs.last.remove(&behind);
+        assert!(!needs.all_lack(primary, begin) && needs.is_reached(primary, begin));
     }
 }

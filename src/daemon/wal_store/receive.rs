@@ -83,7 +83,7 @@ pub(crate) struct StoreTask {
     parts: StoreParts,
     needs: Needs,
     is_loaded: bool,
-    /// Whether the store has started over, and no standby is known to have reached its beginning since.
+    /// Whether the store may begin after the end of every standby's WAL.
     has_gap: bool,
     layout: Option<WalLayout>,
     range: Option<(Lsn, Position)>,
@@ -284,10 +284,13 @@ impl StoreTask {
         begin: Lsn,
         end: Lsn,
     ) -> Result<(), Interruption> {
-        // A position never opens a gap, because a standby that has just restarted reports less WAL than it has.
-        if self.has_gap && self.needs.is_reached(winner, begin) {
-            self.change(WalFiles::close_gap).await?;
-            self.has_gap = false;
+        let has_gap = match self.has_gap {
+            true => !self.needs.is_reached(winner.primary, begin),
+            false => self.needs.all_lack(winner.primary, begin),
+        };
+        if has_gap != self.has_gap {
+            self.change(if has_gap { WalFiles::open_gap } else { WalFiles::close_gap }).await?;
+            self.has_gap = has_gap;
         }
         Ok(if self.has_gap { link.report_unconfirmed(end).await } else { link.confirm(end).await }?)
     }
@@ -382,7 +385,7 @@ impl StoreTask {
         let (size_max, last) = (self.size_max(), Lsn(flushed.0.saturating_sub(1)));
         let fits =
             |at: &Lsn| !begins_at_end && flushed.0.saturating_sub(layout.segment_start(at.0)) < size_max;
-        let first = self.needs.known(winner).map(|(_, at)| at).filter(fits).fold(last, Lsn::min);
+        let first = self.needs.known(winner.primary).map(|(_, at)| at).filter(fits).fold(last, Lsn::min);
         let needless = self.needs.all_have().map_or(0, |at| layout.segment_start(at.min(last).0));
         let (new, lineage, replaces) = (layout.clone(), winner.lineage, winner.replaces_history());
         let prepare = move |files: &mut WalFiles| {
@@ -521,7 +524,7 @@ impl StoreTask {
         }));
         if let Some((winner, (begin, _))) = winner.zip(self.range) {
             let view = self.parts.view.borrow();
-            if self.has_gap && self.needs.known(winner).next().is_none() {
+            if self.has_gap && self.needs.known(winner.primary).next().is_none() {
                 let what = format!(
                     "the WAL store confirms no commit, because it began again at {begin}, and no standby is known to have reached that position"
                 );
@@ -530,7 +533,7 @@ impl StoreTask {
                     "start a standby and its daemon, or remove the standbys that are lost".to_owned(),
                 ));
             }
-            found.extend(self.needs.known(winner).filter(|(_, at)| *at < begin).map(|(member, at)| {
+            found.extend(self.needs.known(winner.primary).filter(|(_, at)| *at < begin).map(|(member, at)| {
                 let name = view.settings.name(member);
                 let what = format!(
                     "{name} is too far behind to catch up from the WAL store: its WAL ends at {at}, and the store begins at {begin}"

@@ -57,6 +57,7 @@ impl WalFiles {
 
     /// Verifies all stored WAL, and returns a description of any damage. The store ends before the first invalid record.
     pub fn load(&mut self) -> io::Result<Option<String>> {
+        let began = self.layout.is_some().then_some(self.begin);
         *self = Self::new(&self.dir, &self.log_dir);
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         if self.dir.join("archive_status").exists() || self.dir.join("PG_VERSION").exists() {
@@ -78,6 +79,10 @@ impl WalFiles {
             self.segments.extend(segment_start(&name, layout.segment_bytes).map(|at| (at.0, (path, length))));
         }
         let begin = self.segments.keys().next().copied().unwrap_or(0);
+        // The oldest segments were removed, and a standby may need them.
+        if began.is_some_and(|began| began < begin) {
+            self.open_gap()?;
+        }
         let mut scanner = RecordScanner::new(layout.segment_bytes, layout.page_bytes, begin, true);
         while self.segments.contains_key(&layout.segment_start(scanner.at())) {
             if scanner.feed(&self.read_file(&layout, scanner.at(), GROWTH_BYTES)?).is_err() {
@@ -150,18 +155,21 @@ impl WalFiles {
         for name in self.segment_files()? {
             if_there(fs::remove_file(self.dir.join(name)))?;
         }
-        if self.layout.is_some() {
-            OpenOptions::new()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(self.dir.join(GAP_NAME))?;
-        }
+        if self.layout.is_some() { self.open_gap() } else { self.sync_directory() }
+    }
+
+    /// Records that the store may begin after the end of every standby's WAL.
+    pub fn open_gap(&mut self) -> io::Result<()> {
+        OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(self.dir.join(GAP_NAME))?;
         self.sync_directory()
     }
 
-    /// Returns whether the store may begin after the end of every standby's WAL.
+    /// Returns whether a gap was recorded and has not been closed.
     pub fn has_gap(&self) -> io::Result<bool> {
         self.dir.join(GAP_NAME).try_exists()
     }

@@ -126,6 +126,23 @@ fn the_store_ends_at_its_last_complete_record_also_after_a_crash() {
 }
 
 #[test]
+fn a_new_beginning_is_remembered_until_a_standby_has_reached_it() {
+    let (dir, mut wal) = (tempfile::tempdir().unwrap(), Wal::default());
+    let mut files = started(dir.path());
+    wal.record(200_000, 0);
+    files.append(&wal.0).unwrap();
+    assert!(loaded(dir.path()).0.has_gap().unwrap());
+    files.close_gap().unwrap();
+    files.load().unwrap();
+    assert!(!files.has_gap().unwrap());
+    fs::remove_file(dir.path().join(layout(&[], &[]).segment_name(SEGMENT))).unwrap();
+    files.load().unwrap();
+    assert!(files.has_gap().unwrap());
+    files.discard().unwrap();
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+#[test]
 fn a_damaged_store_reports_what_it_has() {
     let (dir, mut wal) = (tempfile::tempdir().unwrap(), Wal::default());
     let mut files = started(dir.path());
