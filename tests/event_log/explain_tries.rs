@@ -59,6 +59,30 @@ fn a_fetch_of_wal_is_no_failed_election() {
     assert!(names.contains(&"fetch WAL") && !names.contains(&"earlier tries"), "{pages:#?}");
 }
 
+/// The witness loses its log, so no standby takes over, and the failure lasts until the primary's host has rebooted.
+#[test]
+fn each_log_alone_shows_that_a_host_which_returned_had_gone_down() {
+    let dir = tempfile::tempdir().unwrap();
+    let scenario = json!({
+        "members": [{}, {}, { "witness": true, "wal_store_bytes": 100_000_000 }],
+        "replication": { "standbys": 1, "strict": false },
+        "faults": [
+            { "at_ms": 15_000, "fault": { "KillHost": { "member": 1, "for_ms": 30_000 } } },
+            { "at_ms": 25_000, "fault": { "KillHost": { "member": 0, "for_ms": 70_000 } } },
+            { "at_ms": 25_000, "fault": { "LoseLog": { "member": 2 } } },
+            { "at_ms": 25_100, "fault": { "KillHost": { "member": 2, "for_ms": 10_000 } } },
+        ],
+        "heal_at_ms": 120_000,
+        "end_at_ms": 200_000,
+    });
+    let logs = simulated(&scenario, dir.path());
+    for member in ["node1", "node2"] {
+        let (_, json) = explain_json(&ExplainArgs { all: true, ..page_args(&[logs.join(member)]) });
+        let cause = json["incidents"][0]["cause"].to_string();
+        assert!(cause.contains("the host of node1 went down"), "{member}: {cause}");
+    }
+}
+
 /// As node2 stands, nobody hears anybody any more, for 40 s.
 #[test]
 fn a_time_in_which_no_member_ran_for_election_is_no_try() {

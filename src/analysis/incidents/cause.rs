@@ -165,7 +165,10 @@ impl<'a> Case<'a> {
         let longest = self.heartbeats(STILL_HEARTBEATS);
         let begins = self.incident.began - self.heartbeats(STILL_HEARTBEATS + 1);
         // After a power failure of all hosts, the first sign of failure comes from the first member that returns.
-        let is_of_it = |last: i64, next: i64| last >= begins || next > self.incident.began;
+        // If that is the former primary, the sign follows the start of its daemon.
+        let is_of_it = |last: i64, next: i64, seq| {
+            last >= begins || next > self.incident.began - if starts_at(seq) { self.heartbeats(1) } else { 0 }
+        };
         // A crash loses the last records of a log, so the other members may have received later heartbeats.
         let silent_since = |last: i64, next: i64, seq| {
             let heard = starts_at(seq).then(|| self.last_heard(next)).flatten();
@@ -180,7 +183,7 @@ impl<'a> Case<'a> {
                 (Some(last), None) => break Some((last, None)),
                 (Some(last), Some((seq, next)))
                     if next - last > longest
-                        && is_of_it(last, next)
+                        && is_of_it(last, next, seq)
                         && next - silent_since(last, next, seq) > longest =>
                 {
                     break Some((silent_since(last, next, seq), Some((next, seq))));
@@ -372,7 +375,12 @@ impl<'a> Case<'a> {
             _ => None,
         });
         let confirmed = self.marks().any(|(_, k)| k.action.who == old && k.action.what == What::Confirmed);
-        if confirmed || self.marks().any(|(_, k)| shows_end(&k.record.event)) {
+        let (before, after) = self.processes();
+        // A host that was silent at first and has rebooted since refuses connections only because it is starting.
+        let has_rebooted = before.zip(after).is_some_and(|(before, after)| before.boot_id != after.boot_id);
+        let was_lost =
+            has_rebooted && matches!(failed, Some(ProbeFailure::TimedOut | ProbeFailure::Unreachable));
+        if !was_lost && (confirmed || self.marks().any(|(_, k)| shows_end(&k.record.event))) {
             let words = format!(
                 "PostgreSQL on {name} exited while its host was up; the log of that member shows whether it was shut \
                  down or killed"
@@ -380,7 +388,6 @@ impl<'a> Case<'a> {
             return Some(self.new_cause(Why::Ended, confirmed, words));
         }
         failed.or_else(|| (!self.incident.down.is_empty()).then_some(ProbeFailure::TimedOut))?;
-        let (before, after) = self.processes();
         Some(match before.zip(after) {
             Some((before, after)) if before.boot_id != after.boot_id => {
                 let words = format!("the host of {name} went down: it had rebooted when it returned");
