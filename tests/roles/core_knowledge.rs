@@ -248,6 +248,15 @@ fn a_planned_pause_outlives_the_news_of_earlier_winners() {
 
 /// Nobody has heard yet that it won, and it has only just been promoted.
 #[test]
+fn the_start_of_a_standby_is_not_taken_for_the_primarys() {
+    let mut b = Member::new(B, false);
+    b.led_by_a();
+    let service = Service::Refused(pgfo_core::events::SignOfLife::StartingUp);
+    b.see(Observation::ServiceSeen { service, allowed: Nanos(SECOND) });
+    assert!(b.view.instance.unserved.is_none());
+}
+
+#[test]
 fn a_winner_is_not_stopped_for_not_serving_before_it_is_announced() {
     let mut b = Member::new(B, false);
     let term = elected(&mut b);

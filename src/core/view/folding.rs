@@ -55,7 +55,7 @@ impl MemberView {
                 self.flushed = *flushed;
                 self.sample_primary();
             }
-            Observation::ServiceSeen { service, allowed } => self.see_service(*service, *allowed),
+            Observation::ServiceSeen { service, allowed } => self.see_own_service(*service, *allowed),
             Observation::ProbeCompleted { target, report, .. } if *target == self.me() => {
                 self.see_local(*report)
             }

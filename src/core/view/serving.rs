@@ -34,7 +34,7 @@ impl Unserved {
 }
 
 impl MemberView {
-    pub(super) fn see_service(&mut self, service: Service, allowed: Nanos) {
+    fn see_service(&mut self, service: Service, allowed: Nanos) {
         let since = self.instance.unserved.map_or(self.now, |u| u.since);
         let has_started = |u: &Unserved| u.service.starts_up() && !service.starts_up();
         let started = self.instance.unserved.and_then(|u| match has_started(&u) {
@@ -43,6 +43,15 @@ impl MemberView {
         });
         self.instance.unserved =
             (service != Service::Given).then_some(Unserved { since, service, allowed, started });
+    }
+
+    /// A daemon that has just started also watches a standby, whose start says nothing about the primary.
+    pub(super) fn see_own_service(&mut self, service: Service, allowed: Nanos) {
+        let follows =
+            self.leadership.tenure.is_none() && self.primary().is_some_and(|primary| primary != self.me());
+        if !follows || self.revision < 9 {
+            self.see_service(service, allowed);
+        }
     }
 
     /// Records the sign of life that another member's primary gave instead of an answer. This is only for display, because only
