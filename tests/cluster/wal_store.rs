@@ -146,7 +146,6 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
 
     // On a full disk, the store stops counting as a copy until there is space again.
     let filler = disk.fill();
-    fill_segment(second);
     await_status(&cluster, second, "the WAL store does not count as a copy", true);
     await_synchronous(&cluster, second, "node1");
     std::fs::remove_file(filler).unwrap();

@@ -140,9 +140,11 @@ pub(crate) fn missing_wal(view: &MemberView, member: MemberId) -> Option<(u64, S
         let other = last_reported(m).filter(|p| p.system_id == own.system_id)?;
         Some((other.received.max(other.replayed)?, m))
     });
+    let of_stores = view.settings.ids().filter_map(|m| Some((view.sync_standing_of(m)?.stored?.1, m)));
     let of_primary =
         view.primary_status.primary_lsn.zip(view.announced()).filter(|((term, _), a)| *term == a.term);
-    let (furthest, holder) = of_members.chain(of_primary.map(|((_, lsn), a)| (lsn, a.primary))).max()?;
+    let (furthest, holder) =
+        of_members.chain(of_stores).chain(of_primary.map(|((_, lsn), a)| (lsn, a.primary))).max()?;
     let bytes = Some(furthest.bytes_since(lsn)).filter(|bytes| *bytes > 0)?;
     let (name, holder) = (view.settings.name(member), view.settings.name(holder));
     let text = format!(

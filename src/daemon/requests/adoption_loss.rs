@@ -37,8 +37,11 @@ fn check_own(view: &MemberView, unproven: Option<&Unproven>) -> Result<(), Contr
     let is_needed = !view.has_all_commits_as_primary() && view.leadership.tenure.is_none();
     let Some(state) = view.binding_sync_state().filter(|_| is_needed) else { return Ok(()) };
     let me = view.settings.name(view.me());
+    // A witness that is reachable is running already, and has no PostgreSQL to start.
     let others = |members: &[MemberId]| -> Vec<&str> {
-        members.iter().filter(|m| **m != view.me()).map(|m| view.settings.name(*m)).collect()
+        let can_return =
+            |m: &&MemberId| **m != view.me() && !(view.settings.is_witness(**m) && view.reaches(**m));
+        members.iter().filter(can_return).map(|m| view.settings.name(*m)).collect()
     };
     let refuse = |why: String, remedy: String| {
         let why = format!("{me} may lack acknowledged commits: {why}");
@@ -47,8 +50,8 @@ fn check_own(view: &MemberView, unproven: Option<&Unproven>) -> Result<(), Contr
     };
     let bring_back = |members: &[MemberId]| match others(members).as_slice() {
         [] => "start pgfo and PostgreSQL on the other members, or adopt the one with the most WAL".to_owned(),
-        [one] => format!("start pgfo and PostgreSQL on {one}, which the failover needs"),
-        several => format!("start pgfo and PostgreSQL on {}; one of them may suffice", listed(several)),
+        [one] => format!("bring back {one} with its data, which the failover needs"),
+        several => format!("bring back {} with their data; one of them may suffice", listed(several)),
     };
     let known = sync_state(&view.settings, state);
     if let Some(needed) = view.sync_members_needed() {

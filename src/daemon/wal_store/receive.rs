@@ -266,6 +266,8 @@ impl StoreTask {
                     return Err(Interruption::OtherServer);
                 }
                 begin = self.prune(winner).await?;
+                // A quiet primary may not need more space for a long time, but a failover needs a new segment at once.
+                self.parts.files.with(|files| files.require_space(1)).await?;
                 // Only sending reveals a connection that the primary has closed during a partition.
                 self.reply(&mut link, winner, begin, at).await?;
                 self.report(None).await;
@@ -538,7 +540,7 @@ impl StoreTask {
                 let what = format!(
                     "{name} is too far behind to catch up from the WAL store: its WAL ends at {at}, and the store begins at {begin}"
                 );
-                finding(what, format!("let {name} catch up from the primary, or run `pgfo rejoin {name}`"))
+                finding(what, format!("let {name} catch up from a running primary; if that primary no longer has the WAL, run `pgfo rejoin {name}`"))
             }));
         }
         self.parts.findings.set("WAL store", found);

@@ -268,7 +268,8 @@ impl WalFiles {
         write_whole(&path, b"pgfo", 0o600).and_then(|()| fs::remove_file(path))
     }
 
-    fn require_space(&self, segments: u64) -> io::Result<()> {
+    /// Checks that the disk has room for this many segments.
+    pub fn require_space(&self, segments: u64) -> io::Result<()> {
         let shares_disk = fs::metadata(&self.dir)?.dev() == fs::metadata(&self.log_dir)?.dev();
         let needed = segments * self.layout.as_ref().map_or(0, |layout| layout.segment_bytes)
             + if shares_disk { RESERVE_BYTES } else { 0 };
