@@ -216,7 +216,13 @@ impl MemberView {
         let beside = |(mine, newest): (Lineage, &Announcement)| {
             mine != newest.lineage && mine.timeline >= newest.lineage.timeline
         };
+        // An abandoned history may have used the newest timeline's number too.
+        let seen = self.answer().and_then(|answer| answer.timeline);
+        let is_ambiguous = self.revision >= 9
+            && self.on_unknown_timeline()
+            && seen == self.announced().map(|newest| newest.lineage.timeline);
         let left = self.left_history()
+            || is_ambiguous
             || self.has_other_data()
             || self.data.lineage.zip(self.announced()).is_some_and(beside);
         // Afterwards, only streaming directly from the winner identifies the timeline history.
