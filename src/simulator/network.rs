@@ -89,6 +89,11 @@ impl Network {
         self.reaches(one, other) && self.reaches(other, one)
     }
 
+    /// Returns whether messages between two members are held up in either direction.
+    pub fn is_clogged(&self, now: SimNanos, one: MemberId, other: MemberId) -> bool {
+        now < self.link(one, other).clogged.max(self.link(other, one).clogged)
+    }
+
     /// Returns the next message number for one direction.
     pub fn number(&mut self, from: MemberId, to: MemberId) -> u64 {
         let n = &mut self.link_mut(from, to).sent;

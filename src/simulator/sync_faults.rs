@@ -72,6 +72,8 @@ impl World {
             }) => a.replayed.filter(|_| *target == id),
             _ => None,
         });
+        // I2: the position of an unidentified instance may be that of other data.
+        let recorded = recorded.filter(|_| node.view().is_none_or(|view| !view.is_unidentified()));
         let had = p.lsn;
         // A restore takes longer than a real log stays unflushed.
         let log = &mut self.node_mut(id).log;

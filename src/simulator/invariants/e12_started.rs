@@ -83,9 +83,9 @@ impl Started {
             let pgfos_since = self.down_since.get(&n.id).map(|at| at.plus(left_to_unit));
             let starts = n.start_fails.is_none_or(|(_, until)| now >= until);
             let only_down = starts && hears(node, n.id) && long(pgfos_since.as_ref());
-            let soon_back =
-                reunited && !hears(node, n.id) && p.lives() && world.network.both_ways(winner, n.id);
-            let starts = n.start_fails.is_none_or(|(_, until)| now >= until);
+            let is_linked =
+                world.network.both_ways(winner, n.id) && !world.network.is_clogged(now, winner, n.id);
+            let soon_back = reunited && !hears(node, n.id) && p.lives() && is_linked;
             more && may && starts && awake && !inactive && (only_down || soon_back)
         });
         match passed_over {
