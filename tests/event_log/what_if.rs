@@ -156,26 +156,21 @@ fn a_silent_a_slow_and_an_absent_member() {
     }
 }
 
-/// node3 would not have planned to stand; what it decided next is no later or earlier plan.
+/// Without node3, node2 would not have planned to run for election. Its refusal is not a delayed plan.
 #[test]
 fn a_decision_is_not_measured_against_one_of_another_kind() {
     let dir = tempfile::tempdir().unwrap();
     let logs = [struck(json!({ "KillHost": { "member": 0, "for_ms": 20_000 } }), dir.path())];
     let (_, case) = answer(&logs, &["drop=node3"]);
-    let node3 = part(&case, "node3");
-    let side = |name: &str| (node3[name]["after_ns"].as_i64(), node3[name]["text"].as_str().unwrap());
+    let node2 = part(&case, "node2");
+    let side = |name: &str| (node2[name]["after_ns"].as_i64(), node2[name]["text"].as_str().unwrap());
     let (was, would) = (side("recorded"), side("what_if"));
-    assert!(was.1.starts_with("node3 will run for election in "), "{node3:#}");
-    assert!(
-        would.1.starts_with(
-            "node3 agreed to stop its WAL receiver for the election in term 2 (candidate: node2)"
-        ),
-        "{node3:#}"
-    );
-    assert_eq!(node3["earlier_by_ns"], Value::Null, "{node3:#}");
+    assert!(was.1.starts_with("node2 will run for election in "), "{node2:#}");
+    assert!(would.1.starts_with("node2 did not run for election: "), "{node2:#}");
+    assert_eq!(node2["earlier_by_ns"], Value::Null, "{node2:#}");
     let apart = pgfo::analysis::span(would.0.unwrap() - was.0.unwrap());
     let (_, out, _) = replay(&what_if(&logs, &["drop=node3"]));
-    let reported = &out[out.find("  node3: ").unwrap()..out.find("\nModelled").unwrap()];
+    let reported = &out[out.find("  node2: ").unwrap()..out.find("  node3: ").unwrap()];
     let says = format!(
         "    the first decision would not have been made; the second would have been made instead, {apart} later\n"
     );

@@ -267,8 +267,8 @@ fn cases() -> Vec<Case> {
         case(Plant::ClosedUnderItsLease, 0, &["L8"], lost_election_in_higher_term()),
         case(Plant::ReleasedThoughWritable, 0, &["L8"], adopted_and_dead()),
         case(Plant::ThawsForOldPrimary, 0, &["E2"], lost_election()),
-        case(Plant::VotesTwice, 12, &["S4"], two_of_one_term()),
-        case(Plant::VotesInOldTerm, 12, &["S3", "S4"], two_of_one_term()),
+        case(Plant::VotesTwice, 30, &["S4"], two_of_one_term()),
+        case(Plant::VotesInOldTerm, 30, &["S3", "S4"], two_of_one_term()),
         case(Plant::VotesAgainstPromise, 0, &["L1", "S2"], won_and_silent()),
         case(Plant::NoIncumbent, 0, &["V3"], lost_election()),
         case(Plant::PauseUnconfirmed, 0, &["S2"], paused_by_itself()),
@@ -319,7 +319,7 @@ fn cases() -> Vec<Case> {
             late_wal(vec![(15_000, Fault::FreezeUnobserved { member: B, for_ms: 9_950 })])
         }),
         case(Plant::TimelineIgnored, 1, &["S6"], longer_but_older()),
-        case(Plant::TimelineNumberTrusted, 237, &["E3"], kept("138_two_promotions_of_one_number")),
+        case(Plant::TimelineNumberTrusted, 27, &["E3"], kept("138_two_promotions_of_one_number")),
         case(Plant::DivergedFollows, 0, &["E3"], {
             let timings = Timings { promote_ms: 5_000, ..Timings::default() };
             let s = scenario(three(), vec![promotion(PromotionFault::ReportLost), dark(20_000)]);
@@ -340,7 +340,7 @@ fn cases() -> Vec<Case> {
             scenario(three(), vec![(20_000, Fault::TornRecord { bytes: 1_000_000 })])
         }),
         case(Plant::FencedStaysDown, 0, &["E12"], all_apart()),
-        case(Plant::ReturnedPassedOver, 117_172, &["E12"], kept("320_old_primary_returns_before_the_vote")),
+        case(Plant::ReturnedPassedOver, 15, &["E12"], kept("320_old_primary_returns_before_the_vote")),
         case(Plant::StaleStandbyTakesOver, 0, &["E14"], kept("322_stale_standby_beside_a_crashed_primary")),
         case(Plant::MissingPassedOver, 0, &["E12"], all_apart()),
         case(Plant::PositionNotCompared, 0, &["S6"], {
@@ -482,8 +482,7 @@ fn first(case: &Case, seeds: std::ops::Range<u64>) -> Option<(u64, &'static str)
 fn each_planted_bug_is_caught_by_the_invariant_of_its_rule() {
     let mut missed = Vec::new();
     for case in cases() {
-        // A kept scenario may bring the seed that it was found with.
-        assert!(case.seed < SEEDS || case.seed == case.scenario.seed);
+        assert!(case.seed < SEEDS);
         if first(&case, case.seed..case.seed + 1).is_none() {
             let s = Scenario { seed: case.seed, planted: Some(case.plant), ..case.scenario.clone() };
             let instead = run(&s).broken.map(|b| format!("{}: {}", b.id, b.how));
