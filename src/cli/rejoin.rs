@@ -233,7 +233,7 @@ fn rejoin(
         restore_if_emptied(config, postgres, &job, &mut |note| printer.report(&News::Note(note)));
     }
     let mut done = rejoin::run(&job, inspection.as_ref(), &lock, &mut |news| printer.report(&news));
-    // A start that was allowed just before the lock was taken may have happened only now. Nothing was changed, so retry.
+    // systemd may have started PostgreSQL only now, after a check just before the lock was taken. Nothing was changed, so retry.
     if matches!(done, Err(RejoinError::Refused(_))) && runs(&job)? {
         stop_standby(printer)?;
         done = rejoin::run(&job, inspection.as_ref(), &lock, &mut |news| printer.report(&news));

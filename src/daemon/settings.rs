@@ -170,6 +170,7 @@ pub(crate) fn operator(config: &Config) -> anyhow::Result<Option<ControllerConfi
         starter: Starter {
             control: control(postgres)?,
             configured: postgres.start_command.is_some(),
+            state_dir: config.log.directory.clone(),
             decide: {
                 let config = config.clone();
                 Arc::new(move || start_guard::decided(&config, false).map_err(|e| format!("{e:#}")))

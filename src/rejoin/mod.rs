@@ -47,7 +47,7 @@ pub use plan::{Inspection, inspect};
 pub use primary::{WalHeld, hold_wal, slot_name};
 pub use run::{Done, run};
 pub use settings::set as set_settings;
-pub use state::{Lock, RejoinState, noted_in, rejoin_state, wait_for_end};
+pub use state::{Lock, RejoinState, StartLock, noted_in, rejoin_state, wait_for_end};
 pub use streaming::await_streaming;
 pub use timelines::close_archive_for_start;
 pub use unused::set_aside_unused;

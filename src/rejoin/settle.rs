@@ -9,8 +9,8 @@ use super::tools::{Tools, last_words, succeeded};
 use super::{Job, copy};
 use crate::events::Lsn;
 use crate::postgres::{
-    ALONE, CommandEnd, ConnInfo, Connector, Environment, StartOptions, keep_last_start, restore_last_start,
-    shell_quote,
+    ALONE, CommandEnd, ConnInfo, Connector, Environment, Postmaster, StartOptions, keep_last_start,
+    restore_last_start, shell_quote,
 };
 use std::time::Duration;
 use tokio::time::Instant;
@@ -61,6 +61,10 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
     let words = || last_words(&crate::limited::read_to_string(&log).unwrap_or_default());
     if started.end != CommandEnd::Exited(0) {
         restored()?;
+        if Postmaster::open(data_dir).is_ok() {
+            let why = "another program has started PostgreSQL in the meantime: run the command again";
+            return Err(RejoinError::Refused(why.to_owned()));
+        }
         let why = format!("recovery of the old data failed: {}; see {log_name}", words());
         return Err(RejoinError::Failed(why));
     }

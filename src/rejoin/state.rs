@@ -18,6 +18,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 const LOCK: &str = "rejoin.lock";
+const START_LOCK: &str = "start.lock";
 const STATE: &str = "rejoin.json";
 
 /// The current state of the data.
@@ -114,12 +115,34 @@ fn open_lock(state_dir: &Path) -> io::Result<Option<File>> {
     if_there(File::open(state_dir.join(LOCK)))
 }
 
+/// The lock that the daemon holds from before it checks [`rejoin_state`] until the postmaster that it starts is visible. A rejoin
+/// waits for it, so that no postmaster appears after the rejoin has found the data directory unused.
+#[derive(Debug)]
+pub struct StartLock {
+    _file: File,
+}
+
+impl StartLock {
+    /// Acquires the lock.
+    pub fn take(state_dir: &Path) -> io::Result<Self> {
+        let file = OpenOptions::new().append(true).create(true).open(state_dir.join(START_LOCK))?;
+        rustix::io::retry_on_intr(|| rustix::fs::flock(&file, FlockOperation::LockExclusive))?;
+        Ok(Self { _file: file })
+    }
+
+    fn await_release(state_dir: &Path) -> io::Result<()> {
+        let Some(file) = if_there(File::open(state_dir.join(START_LOCK)))? else { return Ok(()) };
+        Ok(rustix::io::retry_on_intr(|| rustix::fs::flock(&file, FlockOperation::LockShared))?)
+    }
+}
+
 /// The lock that is held while a rejoin is in progress.
 #[derive(Debug)]
 pub struct Lock(File);
 
 impl Lock {
-    /// Acquires the lock. Programs that a killed rejoin left running are terminated first.
+    /// Acquires the lock. Programs that a killed rejoin left running are terminated first. If the daemon is starting
+    /// PostgreSQL, this waits until the postmaster is visible.
     pub fn take(state_dir: &Path) -> Result<Self, RejoinError> {
         let path = state_dir.join(LOCK);
         let open = || {
@@ -151,6 +174,7 @@ impl Lock {
         file.set_len(0).map_err(at("could not write", &path))?;
         let mut start = open().map_err(at("could not open", &path))?;
         writeln!(start, "{}", std::process::id()).map_err(at("could not write", &path))?;
+        StartLock::await_release(state_dir).map_err(at("could not lock", &state_dir.join(START_LOCK)))?;
         Ok(Self(file))
     }
 

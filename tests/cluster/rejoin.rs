@@ -417,6 +417,44 @@ fn a_rejoin_goes_on_by_itself_after_a_power_cut() {
     finish(&cluster);
 }
 
+/// The daemon has decided to start the former primary, but its postmaster appears only after the rejoin has begun.
+#[test]
+fn a_rejoin_waits_for_a_start_that_is_in_progress() {
+    let cluster = healthy(support::quick_cluster().data(2).witness(1));
+    let old = cluster.node("node1");
+    let (waiting, gate) = (old.dir().join("waiting"), old.dir().join("gate"));
+    let start = format!(
+        "[postgres]\nstart_command = 'touch {}; for i in $(seq 1200); do test -e {} && break; sleep 0.05; done; \
+         %b/pg_ctl start -D %d -w -s -l %d/start.log -o %o'\n",
+        waiting.display(),
+        gate.display()
+    );
+    let config = fs::read_to_string(old.config_file()).unwrap();
+    fs::write(old.config_file(), config.replace("[postgres]\n", &start)).unwrap();
+    old.stop_daemon().unwrap();
+    old.start_daemon().unwrap();
+    cluster.wait_healthy(within(40)).unwrap();
+    let primary = past_the_fork(&cluster, "CREATE TABLE lost AS SELECT 1");
+    let is_waiting = || waiting.exists().then_some(()).ok_or_else(String::new);
+    cluster.wait_until("the start command to run", within(30), is_waiting).unwrap();
+
+    let config = old.config_file();
+    let child = old.spawn_pgfo(&["rejoin", "--json", "--config", &config.to_string_lossy()]).unwrap();
+    let blocked = format!("-> FLOCK ADVISORY READ {} ", child.id());
+    let is_blocked = || {
+        let locks =
+            fs::read_to_string("/proc/locks").unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+        locks.contains(&blocked).then_some(()).ok_or(locks)
+    };
+    cluster.wait_until("the rejoin to wait for the start", within(30), is_blocked).unwrap();
+    fs::write(gate, "").unwrap();
+    let output = child.wait_with_output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && text.contains(r#"{"step":"stop"}"#), "{text}");
+    wait_followed(&cluster, primary, &["node1"], within(20));
+    finish(&cluster);
+}
+
 /// Configures the cluster to archive its WAL and to retain none for standbys.
 fn archiving(builder: Builder, archive: &Path) -> Builder {
     // PostgreSQL runs `restore_command` in the data directory, so it may name files there.

@@ -49,6 +49,8 @@ pub struct Starter {
     pub control: PgCtl,
     /// Whether the operator configured the start command.
     pub configured: bool,
+    /// The directory with the locks that keep a start and a rejoin apart.
+    pub state_dir: PathBuf,
     /// Decides how PostgreSQL may start, and seals it unless a lease is valid (L9). This call blocks.
     pub decide: Arc<dyn Fn() -> Result<String, String> + Send + Sync>,
 }

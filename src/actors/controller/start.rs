@@ -9,10 +9,14 @@ use crate::actors::held::Held;
 use crate::actors::postmaster::note_remains;
 use crate::events::{Observation, StartOutcome};
 use crate::postgres::{CommandEnd, Postmaster, Remains, START_LOG, ServerLog, start_error};
+use crate::rejoin::StartLock;
+use std::convert::Infallible;
 use std::time::Duration;
 
 /// Crash recovery takes minutes.
 const START_MAX: Duration = Duration::from_secs(600);
+/// The interval for checking whether the start command has created a postmaster.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The maximum number of characters of PostgreSQL's error message that are reported.
 const WORDS_MAX: usize = 700;
 
@@ -53,7 +57,7 @@ impl Tools {
                     .to_owned();
             return Ok(StartOutcome::Touched { why });
         }
-        let Starter { control, configured, decide } = self.config.starter.clone();
+        let Starter { control, configured, state_dir, decide } = self.config.starter.clone();
         if let Some(unit) = unit.filter(|_| !configured) {
             return Err(match self.start_error().await {
                 Some(why) => format!("{unit} cannot start it: {why}"),
@@ -62,13 +66,28 @@ impl Tools {
                 ),
             });
         }
-        let decided = tokio::task::spawn_blocking(move || decide()).await;
-        let how = decided.map_err(|e| e.to_string())??;
+        let decided = tokio::task::spawn_blocking(move || (StartLock::take(&state_dir), decide())).await;
+        let (lock, how) = decided.map_err(|e| e.to_string())?;
+        let how = how?;
+        // A full disk under the event log must not keep PostgreSQL from starting.
+        if let Err(why) = &lock {
+            slog::warn!(self.logger, "could not prevent a rejoin during the start of PostgreSQL: {}", why);
+        }
         slog::info!(self.logger, "starting PostgreSQL: {}", how);
         let log = self.config.data_dir.join(START_LOG);
         let log =
             tokio::task::spawn_blocking(|| ServerLog::from_now(log)).await.map_err(|e| e.to_string())?;
-        let report = control.start(self.until(START_MAX)).await.map_err(|e| e.to_string())?;
+        let unlock = async move {
+            while !self.runs() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            drop(lock);
+            std::future::pending::<Infallible>().await
+        };
+        let report = tokio::select! {
+            report = control.start(self.until(START_MAX)) => report.map_err(|e| e.to_string())?,
+            never = unlock => match never {},
+        };
         // Another process may have started PostgreSQL first, or recovery takes longer than the command waits.
         if report.end == CommandEnd::Exited(0) || self.runs() {
             return Ok(StartOutcome::Runs);
