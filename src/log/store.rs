@@ -12,6 +12,7 @@ use pgfo_replay::Seq;
 use sled::{Batch, Db, IVec, Tree};
 use std::fs::File;
 use std::io;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -130,6 +131,22 @@ fn call<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, StoreError> {
     }
 }
 
+/// Runs `work` on a thread whose timeouts the kernel may postpone by a minute, so `work` must not sleep.
+///
+/// sled starts seven threads at its first read or flush, and each wakes once a second to find that it has no work. Threads inherit the
+/// timer slack of their creator, which suppresses those wake-ups. A thread that is given work still wakes at once.
+fn with_lazy_timers<T: Send>(work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    const SLACK_NANOS: Option<NonZeroU64> = NonZeroU64::new(60_000_000_000);
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, || {
+            // If a sandbox forbids this call, the only effect is that the threads keep waking.
+            let _optional = rustix::thread::set_current_timer_slack(SLACK_NANOS);
+            work()
+        })?;
+        Ok(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
+}
+
 /// Removes snapshots that sled could not finish because of a full disk or a power failure. sled treats such a snapshot as
 /// damaged and refuses to open the store. Without it, sled uses the previous snapshot or reads its whole file.
 fn remove_unfinished_snapshots(path: &Path) -> io::Result<()> {
@@ -150,16 +167,16 @@ fn remove_unfinished_snapshots(path: &Path) -> io::Result<()> {
 impl Store {
     /// Opens or creates the store in the directory `path`, and makes its existence durable.
     pub(crate) fn open(path: &Path, cache_bytes: u64) -> Result<Self, StoreError> {
+        let open = || Self::open_copy(path, cache_bytes).and_then(|store| store.flush().map(|()| store));
         let begun = Instant::now();
         let store = loop {
-            match Self::open_copy(path, cache_bytes) {
+            match with_lazy_timers(open)? {
                 Err(StoreError::Locked) if begun.elapsed() < UNLOCK_TIME_MAX => {
                     std::thread::sleep(UNLOCK_PAUSE);
                 }
                 opened => break opened?,
             }
         };
-        store.flush()?;
         for entry in std::fs::read_dir(path)? {
             let entry = entry?;
             if entry.file_type()?.is_file() {
