@@ -1,5 +1,5 @@
 //! Returns memory that a long-running process does not use to the operating system. This is the only place with `unsafe`,
-//! because neither call has a safe wrapper.
+//! because these calls have no safe wrappers.
 
 use anyhow::Context as _;
 use std::ops::Range;
@@ -23,6 +23,16 @@ pub fn return_large_buffers() -> bool {
 #[cfg(not(target_env = "gnu"))]
 pub const fn return_large_buffers() -> bool {
     true
+}
+
+/// Returns the free pages within glibc's heaps. musl does that by itself.
+#[allow(unsafe_code)]
+pub fn release_free_heap() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: `malloc_trim` takes an integer, and changes only free memory under the allocator's locks.
+    unsafe {
+        libc::malloc_trim(0);
+    }
 }
 
 /// Unmaps the pages of the executable that the process has used so far. Most of them are needed only at the start, to relocate

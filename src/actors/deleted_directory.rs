@@ -18,16 +18,16 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The postmaster stops its backends first. If it has not exited after this many checks, it is killed.
 const CHECKS_BEFORE_KILL: u32 = 10;
 
-/// Polls for as long as the held postmaster is running.
-pub(super) async fn end_homeless(held: &Held, logger: &Logger) -> Infallible {
+/// Polls for as long as the held postmaster, whose process ID is `pid`, is running.
+pub(super) async fn stop_if_directory_deleted(pid: ProcessId, held: &Held, logger: &Logger) -> Infallible {
     let mut reported = 0;
     loop {
         sleep_about(POLL_INTERVAL).await;
-        let Some(watched) = held.living() else { continue };
-        let pid = watched.postmaster.pid;
-        if !is_homeless(pid) || held.may_lead() {
+        if !is_directory_deleted(pid) || held.may_lead() {
             continue;
         }
+        // The PID belongs to the postmaster only if the postmaster is still running after that check.
+        let Some(watched) = held.living() else { continue };
         if reported == 0 {
             warn!(logger, "stopping PostgreSQL because its data directory was deleted"; "pid" => pid.0);
         }
@@ -39,7 +39,7 @@ pub(super) async fn end_homeless(held: &Held, logger: &Logger) -> Infallible {
 
 /// Whether the kernel reports the working directory of the process as deleted. An existing directory whose name merely ends in
 /// " (deleted)" does not count.
-fn is_homeless(pid: ProcessId) -> bool {
+fn is_directory_deleted(pid: ProcessId) -> bool {
     let Ok(named) = std::fs::read_link(format!("/proc/{pid}/cwd")) else { return false };
     if !named.to_string_lossy().ends_with(" (deleted)") {
         return false;
@@ -58,22 +58,22 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn only_a_directory_that_is_gone_leaves_a_process_homeless() {
+    fn only_a_directory_that_is_gone_counts_as_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let named_so = dir.path().join("data (deleted)");
         let moved = dir.path().join("moved");
         std::fs::create_dir(&named_so).unwrap();
         let mut child = Command::new("sleep").arg("60").current_dir(&named_so).spawn().unwrap();
         let pid = ProcessId(i32::try_from(child.id()).unwrap());
-        assert!(!is_homeless(pid), "only its name ends in (deleted)");
+        assert!(!is_directory_deleted(pid), "only its name ends in (deleted)");
         std::fs::rename(&named_so, &moved).unwrap();
-        assert!(!is_homeless(pid), "it was moved");
+        assert!(!is_directory_deleted(pid), "it was moved");
         std::fs::remove_dir(&moved).unwrap();
-        assert!(is_homeless(pid));
+        assert!(is_directory_deleted(pid));
         std::fs::create_dir(&moved).unwrap();
-        assert!(is_homeless(pid), "a new directory replaced it");
+        assert!(is_directory_deleted(pid), "a new directory replaced it");
         child.kill().unwrap();
         child.wait().unwrap();
-        assert!(!is_homeless(pid));
+        assert!(!is_directory_deleted(pid));
     }
 }

@@ -1,7 +1,7 @@
 //! Watches the local postmaster through a pidfd, so that its exit is detected within a millisecond.
 
 use super::complaint::Complaint;
-use super::deleted_directory::end_homeless;
+use super::deleted_directory::stop_if_directory_deleted;
 use super::held::Held;
 use super::observer::Observer;
 use crate::events::Observation;
@@ -49,7 +49,7 @@ pub async fn watch_postmaster(
             }
             let died = tokio::select! {
                 died = watch.died() => died,
-                never = end_homeless(&held, &logger) => match never {},
+                never = stop_if_directory_deleted(ProcessId(watch.pid()), &held, &logger) => match never {},
             };
             if let Err(why) = died {
                 complaint.say("could not wait for the postmaster to exit", &why);

@@ -14,6 +14,7 @@ use crate::os::is_short;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
@@ -155,10 +156,10 @@ impl LinkError {
     }
 }
 
-/// Opens connections to one PostgreSQL instance.
+/// Opens connections to one PostgreSQL instance. It is cheap to clone.
 #[derive(Clone)]
 pub struct Connector {
-    conninfo: ConnInfo,
+    conninfo: Arc<ConnInfo>,
     tls: Option<MakeRustlsConnect>,
     passwords: Passwords,
     /// Whether sessions are opened without session-level settings.
@@ -176,7 +177,7 @@ impl Connector {
     pub fn new(conninfo: ConnInfo) -> Result<Self, ConnInfoError> {
         let passwords = Passwords::read(&conninfo)?;
         let tls = tls::client(&conninfo)?;
-        Ok(Self { conninfo, tls, passwords, plain: false })
+        Ok(Self { conninfo: Arc::new(conninfo), tls, passwords, plain: false })
     }
 
     /// Returns the same connector for a server that is not PostgreSQL. PgBouncer rejects clients that pass settings.
@@ -195,7 +196,7 @@ impl Connector {
         self.conninfo.hosts().iter().filter(named).for_each(|host| names::remember(&host.name));
     }
 
-    pub const fn conninfo(&self) -> &ConnInfo {
+    pub fn conninfo(&self) -> &ConnInfo {
         &self.conninfo
     }
 
