@@ -116,7 +116,7 @@ fn open_lock(state_dir: &Path) -> io::Result<Option<File>> {
 }
 
 /// The lock that the daemon holds from before it checks [`rejoin_state`] until the postmaster that it starts is visible. A rejoin
-/// waits for it, so that no postmaster appears after the rejoin has found the data directory unused.
+/// needs it to begin, so that no postmaster appears after the rejoin has found the data directory unused.
 #[derive(Debug)]
 pub struct StartLock {
     _file: File,
@@ -125,14 +125,14 @@ pub struct StartLock {
 impl StartLock {
     /// Acquires the lock.
     pub fn take(state_dir: &Path) -> io::Result<Self> {
-        let file = OpenOptions::new().append(true).create(true).open(state_dir.join(START_LOCK))?;
+        let path = state_dir.join(START_LOCK);
+        // Reading suffices for the lock, and also works if the file belongs to root.
+        let file = match if_there(File::open(&path))? {
+            Some(file) => file,
+            None => OpenOptions::new().append(true).create(true).open(&path)?,
+        };
         rustix::io::retry_on_intr(|| rustix::fs::flock(&file, FlockOperation::LockExclusive))?;
         Ok(Self { _file: file })
-    }
-
-    fn await_release(state_dir: &Path) -> io::Result<()> {
-        let Some(file) = if_there(File::open(state_dir.join(START_LOCK)))? else { return Ok(()) };
-        Ok(rustix::io::retry_on_intr(|| rustix::fs::flock(&file, FlockOperation::LockShared))?)
     }
 }
 
@@ -144,6 +144,9 @@ impl Lock {
     /// Acquires the lock. Programs that a killed rejoin left running are terminated first. If the daemon is starting
     /// PostgreSQL, this waits until the postmaster is visible.
     pub fn take(state_dir: &Path) -> Result<Self, RejoinError> {
+        // This lock comes first, because a start command that runs `pgfo guard` waits for a rejoin that has begun.
+        let _no_start =
+            StartLock::take(state_dir).map_err(at("could not lock", &state_dir.join(START_LOCK)))?;
         let path = state_dir.join(LOCK);
         let open = || {
             let mut options = OpenOptions::new();
@@ -174,7 +177,6 @@ impl Lock {
         file.set_len(0).map_err(at("could not write", &path))?;
         let mut start = open().map_err(at("could not open", &path))?;
         writeln!(start, "{}", std::process::id()).map_err(at("could not write", &path))?;
-        StartLock::await_release(state_dir).map_err(at("could not lock", &state_dir.join(START_LOCK)))?;
         Ok(Self(file))
     }
 

@@ -417,7 +417,8 @@ fn a_rejoin_goes_on_by_itself_after_a_power_cut() {
     finish(&cluster);
 }
 
-/// The daemon has decided to start the former primary, but its postmaster appears only after the rejoin has begun.
+/// The daemon has decided to start the former primary, but its postmaster appears only after `pgfo rejoin` was called. Like a
+/// systemd unit, the start command runs `pgfo guard`.
 #[test]
 fn a_rejoin_waits_for_a_start_that_is_in_progress() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
@@ -425,9 +426,11 @@ fn a_rejoin_waits_for_a_start_that_is_in_progress() {
     let (waiting, gate) = (old.dir().join("waiting"), old.dir().join("gate"));
     let start = format!(
         "[postgres]\nstart_command = 'touch {}; for i in $(seq 1200); do test -e {} && break; sleep 0.05; done; \
-         %b/pg_ctl start -D %d -w -s -l %d/start.log -o %o'\n",
+         {} guard --config {} && %b/pg_ctl start -D %d -w -s -l %d/start.log -o %o'\n",
         waiting.display(),
-        gate.display()
+        gate.display(),
+        fs::read_link(format!("/proc/{}/exe", old.daemon_pid().unwrap())).unwrap().display(),
+        old.config_file().display()
     );
     let config = fs::read_to_string(old.config_file()).unwrap();
     fs::write(old.config_file(), config.replace("[postgres]\n", &start)).unwrap();
@@ -440,7 +443,7 @@ fn a_rejoin_waits_for_a_start_that_is_in_progress() {
 
     let config = old.config_file();
     let child = old.spawn_pgfo(&["rejoin", "--json", "--config", &config.to_string_lossy()]).unwrap();
-    let blocked = format!("-> FLOCK ADVISORY READ {} ", child.id());
+    let blocked = format!("-> FLOCK ADVISORY WRITE {} ", child.id());
     let is_blocked = || {
         let locks =
             fs::read_to_string("/proc/locks").unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
