@@ -131,7 +131,7 @@ ruled! {
     StartsBeforePeersAreHeard, "M7", "A paused primary starts writable before any peer could report a rollback of its log.";
     RejoinForgotten, "R3", "Data that diverged from the history still counts as diverged after its rejoin.";
     LoggedLeaseCounts, "L12", "A restarted daemon fences for the lease in its log before its guard has reported a later one.";
-    StandDownAwaitsDisk, "L12", "The guard's deadline runs out during a pause while the order to stand down waits for the disk.";
+    StandDownAwaitsDisk, "L12", "The guard's deadline runs out during a pause while the order to disarm waits for the disk.";
     DiscardsBeyondLimit, "R4", "An automatic rejoin discards diverged WAL of any size.";
     RejoinsOutOfTurn, "R2", "An automatic rejoin starts while another member's rejoin is in progress.";
     RejoinsWhilePaused, "R6", "An automatic rejoin starts during a pause.";

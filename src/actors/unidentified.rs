@@ -104,8 +104,8 @@ impl State {
     fn fenceable(&self) -> Option<&Watched> {
         let (unidentified, winner) = (self.unidentified.as_ref()?, self.winner?);
         let another = |(member, started)| member == winner.primary && started != unidentified.started;
-        let nobodys = self.mine || self.primary_started.is_some_and(another);
-        let ours = winner.system_id == unidentified.system_id && nobodys;
+        let is_unclaimed = self.mine || self.primary_started.is_some_and(another);
+        let ours = winner.system_id == unidentified.system_id && is_unclaimed;
         Some(&unidentified.postmaster).filter(|postmaster| ours && !postmaster.has_ended())
     }
 }

@@ -34,9 +34,9 @@ pub(super) fn notice(notice: &Notice) -> (Priority, String) {
     }
 }
 
-/// Returns the priority of a line from the state machine. Only arming and standing down are routine.
+/// Returns the priority of a line from the state machine. Only arming and disarming are routine.
 pub(super) fn priority_of(line: &str) -> Priority {
-    let is_routine = ["armed for term", "stood down"].iter().any(|start| line.starts_with(start));
+    let is_routine = ["armed for term", "disarmed"].iter().any(|start| line.starts_with(start));
     if is_routine { Priority::Info } else { Priority::Warning }
 }
 
@@ -64,7 +64,7 @@ pub fn state(state: &GuardState) -> String {
     match state {
         GuardState::Idle => "the guard is idle".to_owned(),
         GuardState::Armed { term, .. } => format!("the guard is armed for term {}", term.0),
-        GuardState::StoodDown { why } => format!("the guard has stood down: {why}"),
+        GuardState::StoodDown { why } => format!("the guard is disarmed: {why}"),
         GuardState::Fenced { why, .. } => format!("the guard has fenced PostgreSQL: {why}"),
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub enum GuardError {
     /// Another guard holds the data directory or the run directory.
     #[error(
-        "another guard is already running for {path}; use that guard, or make it stand down and stop it first"
+        "another guard is already running for {path}; use that guard, or stop its daemon and then the guard"
     )]
     AlreadyServed {
         /// The directory that is held.

@@ -63,7 +63,7 @@ pub fn say(run_dir: &Path, term: Term, incarnation: Incarnation, deadline: BootN
     in_memory(run_dir, SAID)?.write_all_at(write(os::boot_id()?, Some(said)).as_bytes(), 0)
 }
 
-/// The equivalent of a guard standing down, for use while there is no guard and the run directory is locked. Returns whether
+/// The equivalent of disarming a guard, for use while there is no guard and the run directory is locked. Returns whether
 /// nothing will be fenced any more. A guard that was killed during a fence leaves that fence to the next guard.
 pub(super) fn stand_down(run_dir: &Path) -> io::Result<bool> {
     let file = match in_memory(run_dir, FILE) {

@@ -57,7 +57,7 @@ pub(super) fn take(
     Ok(locks)
 }
 
-/// Stands down on behalf of a guard that is gone, so that the next guard does not fence for its deadline. Returns whether that
+/// Disarms a guard that is gone, so that the next guard does not fence for its deadline. Returns whether that
 /// succeeded. It does not while a guard is running, or if the previous guard was in the middle of a fence.
 ///
 /// # Errors

@@ -51,7 +51,7 @@ pub struct ServeOptions {
     pub log: Log,
 }
 
-/// Runs the guard until it has stood down and receives SIGTERM. Call this early, on the main thread of a dedicated process,
+/// Runs the guard until it is disarmed and receives SIGTERM. Call this early, on the main thread of a dedicated process,
 /// because it changes the working directory, the session and signal handling.
 ///
 /// # Errors

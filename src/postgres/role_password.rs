@@ -67,7 +67,9 @@ impl Session {
         let settings = self.read_upstream_settings(deadline).await?;
         // E2: the saved setting is restored or replaced later, and may contain the password.
         if settings.are_untied() {
-            return Err(OperationError::Failed("the standby is frozen for an election".to_owned()));
+            return Err(OperationError::Failed(
+                "the standby has stopped its WAL receiver for an election".to_owned(),
+            ));
         }
         let mut parameters = ConnInfo::parameters_of(&settings.primary_conninfo.value).unwrap_or_default();
         if parameters.get("user").is_none_or(|user| user != role) {

@@ -65,7 +65,7 @@ impl Session {
         let settings = self.read_upstream_settings(deadline).await?;
         // E2: a freeze must not be undone.
         if settings.are_untied() || settings.primary_conninfo.value.is_empty() {
-            return Err(failed("the standby is frozen for an election"));
+            return Err(failed("the standby has stopped its WAL receiver for an election"));
         }
         if self.upstream_is_fixed(deadline).await? {
             return Err(failed("primary_conninfo is set on PostgreSQL's command line"));

@@ -86,7 +86,7 @@ impl Guard {
         self.said = Some(Held { term, incarnation, deadline, fences: false });
     }
 
-    /// Orders the next guard to stand down while no guard is running. Returns whether it will do so.
+    /// Orders the next guard to disarm while no guard is running. Returns whether it will do so.
     pub fn stand_down_for_next(&mut self) -> bool {
         let stands_down = self.gone && !self.left.is_some_and(|left| left.fences);
         if let Some(left) = self.left.filter(|_| stands_down) {
@@ -178,7 +178,7 @@ impl Guard {
     }
 
     /// Ends the tenure of a term. The guard refuses if processes are left and nothing was fenced. The caller then orders the
-    /// guard to stand down, unless it holds the deadline of a later term, because the remaining processes belong to a standby
+    /// guard to disarm, unless it holds the deadline of a later term, because the remaining processes belong to a standby
     /// that keeps running.
     pub fn release(&mut self, term: Term, sealed: bool, lives: bool) {
         let refused =
@@ -196,7 +196,7 @@ impl Guard {
         }
     }
 
-    /// Stands the guard down, unless a fence is in progress. Returns whether the guard stood down.
+    /// Disarms the guard, unless a fence is in progress. Returns whether the guard was disarmed.
     pub fn stand_down(&mut self) -> bool {
         if !self.fencing {
             self.state = GuardState::StoodDown;

@@ -279,9 +279,8 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
             description(Level::Info, "log recovered", format!("the event log of {me} is writable again"))
         }
         Observation::UpstreamRecorded { primary_conninfo } => {
-            let text = format!(
-                "{me} saved its primary_conninfo before stopping its WAL receiver: {primary_conninfo}"
-            );
+            let value = if primary_conninfo.is_empty() { "it is empty" } else { primary_conninfo };
+            let text = format!("{me} saved its primary_conninfo before stopping its WAL receiver: {value}");
             description(Level::Info, "upstream recorded", text)
         }
         Observation::SettingsChanged { settings, .. } => {

@@ -93,7 +93,7 @@ fn version(version: SyncVersion) -> String {
 
 fn reported(who: &str, at: Option<&Position>) -> Description {
     let text = match at {
-        Some(at) => format!("{who} has no acknowledged commit after {}", position(at)),
+        Some(at) => format!("{who} has confirmed no commit beyond {}", position(at)),
         None => format!("{who} cannot say which acknowledged commits it has"),
     };
     description(Level::Info, "synchronous position", text)

@@ -32,7 +32,7 @@ pub(super) async fn ask(
     answer.map_err(|e| e.to_string())
 }
 
-/// Asks the guard to stand down: either the connected guard or its replacement. If there is no guard, the order is saved for
+/// Asks the guard to disarm: either the connected guard or its replacement. If there is no guard, the order is saved for
 /// the next one, because a service manager that is stopping the daemon and the guard starts neither in the meantime.
 pub(super) async fn stand_down(
     mut guard: Option<GuardClient>,

@@ -132,7 +132,7 @@ impl<'a> Evidence<'a> {
                 )
             }
             _ if self.is_attested => format!(
-                "no acknowledged commit was lost: {name} recorded that it had proven to have all of them{state}; the \
+                "no acknowledged commit was lost: {name} verified before its promotion that it had all of them{state}; the \
                  event log of {name} has the positions"
             ),
             _ if self.is_overridden => format!(

@@ -184,7 +184,7 @@ impl Machine {
             // No member relies on a deadline, so PostgreSQL gets the full grace period.
             _ => Some(now.plus_nanos(self.reserve.0)),
         };
-        // A fence ends every tenure known here, including one from which the guard had stood down.
+        // A fence ends every tenure known here, including one from which the guard was disarmed.
         self.ended = self.ended.max(self.highest);
         self.state = GuardState::Fenced { term: self.ended, why: why.clone(), at: now, outcome: None };
         out.push(Action::Notify(Notice::FenceStarted { why: why.clone() }));
@@ -360,7 +360,7 @@ impl Machine {
             return Reply::Refused(Refusal::FenceIncomplete);
         }
         let why = cut_text(why);
-        out.push(Action::Log(format!("stood down: {why}")));
+        out.push(Action::Log(format!("disarmed: {why}")));
         self.state = GuardState::StoodDown { why };
         Reply::Ok
     }
@@ -429,7 +429,7 @@ impl Machine {
     fn termination(&self) -> Action {
         match &self.state {
             GuardState::Idle | GuardState::StoodDown { .. } => Action::Exit,
-            _ => Action::Log("SIGTERM ignored while armed or fenced: stand the guard down first".into()),
+            _ => Action::Log("the guard ignores SIGTERM until its daemon has disarmed it".into()),
         }
     }
 

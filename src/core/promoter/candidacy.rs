@@ -165,7 +165,7 @@ impl Promoter {
         if self.orders.fencing || self.now() >= *ends_at {
             return;
         }
-        // L6: a win would arm the guard, which has been or is about to be ordered to stand down.
+        // L6: a win would arm the guard, which has been or is about to be ordered to disarm.
         if self.departure.leaving || self.departure.pausing.is_some() {
             return;
         }

@@ -194,7 +194,7 @@ impl Promoter {
             }
             Some(GuardReport::Fenced { term }) => {
                 self.release_again(term, out);
-                // M3: the guard did not get the order to stand down in time, and fenced during the pause. The other members
+                // M3: the guard did not get the order to disarm in time, and fenced during the pause. The other members
                 // wait for the pause to end, and it no longer protects anything.
                 if self.view.leadership.tenure == Some(term) && self.view.pause_protects() {
                     self.release_or_fence(term, FenceReason::GuardDecided, out);
@@ -262,13 +262,13 @@ impl Promoter {
         }
     }
 
-    /// Returns whether the guard was ordered to stand down and must stay disarmed.
+    /// Returns whether the guard was ordered to disarm and must stay disarmed.
     fn stands_down(&self) -> bool {
         self.departure.leaving || self.view.hands_off() && !planted(Plant::OperatorsPauseEnds)
     }
 
     pub(super) fn extend(&self, out: &mut Vec<Event>) {
-        // L6: an extension would arm the guard, which was ordered to stand down.
+        // L6: an extension would arm the guard, which was ordered to disarm.
         let stood_down = self.stands_down() && !self.departure.is_flushing();
         let may = !self.orders.fencing && !stood_down && !self.view.is_unidentified();
         let Some(term) = self.view.leadership.tenure.filter(|_| may) else { return };

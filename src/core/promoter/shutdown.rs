@@ -1,5 +1,5 @@
-//! The clean shutdown of a primary's daemon: a quorum pauses, the guard stands down, and the process exits (L6, M3). For an
-//! operator's pause, the guard stands down and the process stays (M5). PostgreSQL never runs unguarded without a pause that
+//! The clean shutdown of a primary's daemon: a quorum pauses, the guard disarms, and the process exits (L6, M3). For an
+//! operator's pause, the guard disarms and the process stays (M5). PostgreSQL never runs unguarded without a pause that
 //! this member holds too.
 
 use super::{Promoter, decided, guard_said, heard};
@@ -16,7 +16,7 @@ const PAUSE_HEARTBEATS: u64 = 3;
 /// The minimum for that time with quorum commit.
 const PAUSE_WITH_SYNC_MIN: Nanos = Nanos::from_millis(3_000);
 
-/// The guard stands down, or is reported lost, in less than this time. After it, the guard's response counts as lost.
+/// The guard disarms, or is reported lost, in less than this time. After it, the guard's response counts as lost.
 const GUARD_ANSWER_MAX: Nanos = Nanos::from_millis(5_000);
 
 /// A clean shutdown of the primary's daemon that waits for a quorum (L6).
@@ -26,7 +26,7 @@ pub(super) struct Pausing {
     pub(super) agreed: Vec<MemberId>,
     pub(super) ends_at: BootNanos,
     pub(super) confirmed: bool,
-    /// The record of the pause's confirmation, until that record is known to be flushed. The guard is ordered to stand down
+    /// The record of the pause's confirmation, until that record is known to be flushed. The guard is ordered to disarm
     /// after the flush.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) confirmed_in: Option<Seq>,
@@ -36,7 +36,7 @@ pub(super) struct Pausing {
     /// An operator requested the pause, and the daemon keeps running.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(super) stays: bool,
-    /// The lease was extended after the confirmation, so the guard may have been armed again after it stood down (L12).
+    /// The lease was extended after the confirmation, so the guard may have been armed again after it was disarmed (L12).
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(super) rearmed: bool,
 }
@@ -57,13 +57,13 @@ impl Pausing {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Departure {
     pub(super) pausing: Option<Pausing>,
-    /// A pause was confirmed for the shutdown of this daemon, and the guard was ordered to stand down. The guard is not armed
+    /// A pause was confirmed for the shutdown of this daemon, and the guard was ordered to disarm. The guard is not armed
     /// again unless the daemon keeps running (L6).
     pub(super) leaving: bool,
 }
 
 impl Departure {
-    /// L12: whether the order to stand down may still be waiting for the log. The guard fences at its deadline until it
+    /// L12: whether the order to disarm may still be waiting for the log. The guard fences at its deadline until it
     /// receives that order, so the lease is extended meanwhile.
     pub(super) fn is_flushing(&self) -> bool {
         self.pausing.as_ref().is_some_and(|p| !p.was_notified()) && !planted(Plant::StandDownAwaitsDisk)
@@ -154,7 +154,7 @@ impl Departure {
 }
 
 /// L12: begins an operator's pause whose confirmation is already flushed. The guard's deadline is no longer extended, so the
-/// order to stand down must not wait for the disk.
+/// order to disarm must not wait for the disk.
 pub(super) fn begin_again(pause: PauseId, out: &mut Vec<Event>) {
     out.push(decided(Decision::PauseBegun(pause)));
     if !planted(Plant::StandDownAwaitsDisk) {
@@ -186,7 +186,7 @@ impl Promoter {
         let notified = confirmed && self.departure.pausing.as_ref().is_some_and(|p| p.was_notified());
         let holds = self.departure.pausing.as_ref().is_some_and(|p| self.view.pauses.paused == Some(p.pause));
         match guard_said(observation) {
-            // The guard cannot be ordered to stand down, so it would stop PostgreSQL. Do not refuse before the order was due
+            // The guard cannot be ordered to disarm, so it would stop PostgreSQL. Do not refuse before the order was due
             // to be sent: an order that still waits for the disk would then be performed after the refusal.
             Some(GuardReport::Lost) if notified => self.refuse_stop(out),
             // L12: an extension may have followed that order, so only the answer to the repeated order counts.
@@ -215,7 +215,7 @@ impl Promoter {
                 out.push(decided(Decision::StopAllowed));
             }
             Decision::LeaseReleased { .. } => self.refuse_stop(out),
-            // The daemon keeps running. The guard may have stood down although its response was lost. So it is armed again,
+            // The daemon keeps running. The guard may be disarmed although its response was lost. So it is armed again,
             // with a deadline that includes the grants received in the meantime.
             Decision::StopRefused { .. } | Decision::PauseNotAgreed { .. } => {
                 let notified = out.len();
@@ -230,7 +230,7 @@ impl Promoter {
 
     fn stop(&self, out: &mut Vec<Event>) {
         if self.view.hands_off() && self.departure.pausing.is_none() {
-            // M5: the guard has already stood down, so it does not matter which members are reachable now.
+            // M5: the guard is already disarmed, so it does not matter which members are reachable now.
             return out.push(decided(Decision::StopAllowed));
         }
         if self.departure.pausing.is_some() || self.departure.leaving {
@@ -257,7 +257,7 @@ impl Promoter {
         out.push(decided(Decision::PauseRequested(held.unwrap_or_else(another))));
     }
 
-    /// Returns the pause that this member holds and whose guard may have been armed after its first order to stand down.
+    /// Returns the pause that this member holds and whose guard may have been armed after its first order to disarm.
     fn rearmed_pause(&self) -> Option<&Pausing> {
         self.departure.pausing.as_ref().filter(|p| p.rearmed && self.view.pauses.paused == Some(p.pause))
     }
@@ -282,7 +282,7 @@ impl Promoter {
     }
 
     /// The daemon keeps running. The pause is ended, whether or not this member holds it, so that the members that agreed stop
-    /// waiting. A pause for which the guard was ordered to stand down ends only once the guard is armed again.
+    /// waiting. A pause for which the guard was ordered to disarm ends only once the guard is armed again.
     fn refuse_stop(&self, out: &mut Vec<Event>) {
         let Some(p) = self.departure.pausing.as_ref() else { return };
         let (agreed, needed) = (p.agreed.clone(), self.view.quorum().needed_u8());

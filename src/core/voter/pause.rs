@@ -8,7 +8,7 @@ use alloc::sync::Arc;
 
 impl Voter {
     /// M3: agrees only if a lease for that term could be granted as well. A member that voted for another candidate must not
-    /// let the guard stand down.
+    /// let the guard disarm.
     pub(super) fn agree_to_pause(&self, from: MemberId, pause: PauseId, out: &mut Vec<Event>) {
         let view = &self.view;
         let from_primary =

@@ -41,7 +41,7 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(200);
 /// The file in the run directory that tells the next daemon why its predecessor ended.
 const FILE_NAME: &str = "planned-restart";
 
-/// Tells a member that the caller has begun planned work on its own host.
+/// Notifies a member that the caller has begun planned work on its own host.
 #[derive(Serialize, Deserialize)]
 struct WorkBegun {
     kind: WorkKind,
@@ -221,7 +221,7 @@ pub(crate) fn leave_note(run_directory: &Path, kind: WorkKind, logger: &Logger) 
     }
 }
 
-/// Tells all members that this member has begun planned work.
+/// Notifies all members that this member has begun planned work.
 pub(crate) async fn announce(calls: &Calls, view: &watch::Receiver<MemberView>, kind: WorkKind) {
     let members: Vec<MemberId> = view.borrow().settings.ids().collect();
     let asking: Vec<_> = members

@@ -13,7 +13,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// How long a daemon that has just started may take to find the other members, in addition.
 const STARTUP_TIME: Duration = Duration::from_secs(10);
 
-/// The health that the hooks were last told.
+/// The health that was last reported to the hooks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Reported {
     pub(super) health: Health,

@@ -1,4 +1,4 @@
-//! Q3: tells whether `pgfo adopt` may lose an acknowledged commit, and then refuses it unless the operator accepts the loss. The
+//! Q3: determines whether `pgfo adopt` may lose an acknowledged commit, and then refuses it unless the operator accepts the loss. The
 //! core enforces this for an ordinary adoption, but treats a forced adoption as an override, so only this module checks that one.
 
 use super::feed::{RequestFeed, Unproven};
