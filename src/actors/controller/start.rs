@@ -3,7 +3,7 @@
 //! changed since it stopped (E12).
 
 use super::config::Starter;
-use super::operations::Tools;
+use super::operations::{POLL_INTERVAL, Tools};
 use crate::actors::complaint::Complaint;
 use crate::actors::held::Held;
 use crate::actors::postmaster::note_remains;
@@ -15,8 +15,6 @@ use std::time::Duration;
 
 /// Crash recovery takes minutes.
 const START_MAX: Duration = Duration::from_secs(600);
-/// The interval for checking whether the start command has created a postmaster.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The maximum number of characters of PostgreSQL's error message that are reported.
 const WORDS_MAX: usize = 700;
 
