@@ -13,7 +13,8 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(80);
-const GUARD_RSS_KIB_MAX: u64 = 12 * 1024;
+/// The limit for an unoptimized build, whose code is several times as large as that of a release.
+const GUARD_RSS_KIB_MAX: u64 = 20 * 1024;
 
 #[tokio::test]
 async fn under_write_load_no_write_is_acknowledged_after_the_deadline() {
@@ -177,7 +178,7 @@ async fn a_disk_that_hangs_does_not_hold_the_kill() {
 async fn it_guards_as_the_servers_own_user_too() {
     let bed = Bed::with_postgres();
     // A copy, since that user need not reach where this was built.
-    let program = bed.other_run_dir().join("guard_serve");
+    let program = bed.other_run_dir().join("pgfo");
     bed.give(&bed.other_run_dir());
     bed.give(&bed.run_dir());
     std::fs::copy(Bed::exe(), &program).unwrap();
@@ -227,11 +228,9 @@ async fn a_dead_guards_socket_is_taken_over() {
 #[tokio::test]
 #[ignore = "run by another test as a process of its own"]
 async fn daemon_process() {
-    let Ok(root) = std::env::var("GUARD_TEST_ROOT") else { return };
+    let Some(run_dir) = std::env::var_os("GUARD_TEST_RUN_DIR").map(std::path::PathBuf::from) else { return };
     let lease_ms: u64 = std::env::var("GUARD_TEST_LEASE_MS").unwrap().parse().unwrap();
-    let root = std::path::Path::new(&root);
-    let (run_dir, data_dir) = (root.join("run"), root.join("data"));
-    let args = [run_dir.clone(), data_dir, RESERVE.as_millis().to_string().into()];
+    let args: Vec<_> = std::env::split_paths(&std::env::var_os("GUARD_TEST_ARGS").unwrap()).collect();
     let (client, _events) = spawn(&Bed::exe(), args, &run_dir, PATIENCE).await.unwrap();
     let daemon = Daemon::over(client, 1).await;
     assert_eq!(daemon.arm(1, now().plus_nanos(lease_ms * 1_000_000)).await, Reply::Ok);

@@ -217,10 +217,8 @@ async fn a_daemons_guard_makes_room_for_a_units_which_makes_none() {
     let (daemon, mut events) = Daemon::start(&bed, 1).await;
     let deadline = now().plus_nanos(60_000_000_000);
     assert_eq!(daemon.arm(1, deadline).await, Reply::Ok);
-    let of_unit = || {
-        let args = bed.guard_args(&bed.run_dir());
-        std::process::Command::new(Bed::exe()).args(args).arg("unit").spawn().unwrap()
-    };
+    let of_unit =
+        || std::process::Command::new(Bed::exe()).args(bed.unit_args(&bed.run_dir())).spawn().unwrap();
     let mut first = of_unit();
     while !matches!(events.recv().await, Some(GuardEvent::Disconnected { .. })) {}
     let until = now().plus_nanos(LEASE.0);

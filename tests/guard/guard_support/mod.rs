@@ -14,7 +14,6 @@ use pgfo_replay::BootNanos;
 use rustix::process::{Pid, Signal};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
@@ -77,44 +76,32 @@ impl Bed {
         self.root.path().join("other")
     }
 
-    /// The guard as a program; built here, since a run of some tests only builds no examples.
     pub fn exe() -> PathBuf {
-        static EXE: OnceLock<PathBuf> = OnceLock::new();
-        let build = || {
-            let own = std::env::current_exe().unwrap();
-            let target = own.ancestors().nth(2).unwrap();
-            let profile = match target.file_name().and_then(|n| n.to_str()).unwrap() {
-                "debug" => "dev",
-                other => other,
-            };
-            // With the features of these tests, so that the library is not built once more.
-            let on = [
-                ("fault-injection", cfg!(feature = "fault-injection")),
-                ("planted-bugs", cfg!(feature = "planted-bugs")),
-            ];
-            let features: Vec<_> =
-                on.iter().filter(|(_, on)| *on).map(|(name, _)| format!("pgfo/{name}")).collect();
-            let mut cargo = Command::new(env!("CARGO"));
-            // What describes this package to its tests means another build to some dependencies' build scripts.
-            let own = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
-            for (name, _) in std::env::vars().filter(|(name, _)| own(name)) {
-                cargo.env_remove(name);
-            }
-            cargo
-                .args(["build", "--quiet", "--workspace", "--example", "guard_serve"])
-                .args(["--features", &features.join(","), "--profile", profile, "--target-dir"])
-                .arg(target.parent().unwrap())
-                .current_dir(env!("CARGO_MANIFEST_DIR"));
-            if crate::once::made_once("guard-example", |_| done(&mut cargo)).is_none() {
-                done(&mut cargo);
-            }
-            target.join("examples/guard_serve")
-        };
-        EXE.get_or_init(build).clone()
+        env!("CARGO_BIN_EXE_pgfo").into()
     }
 
+    /// Returns the arguments with which a systemd unit starts the guard, and writes the configuration file that they name.
+    pub fn unit_args(&self, run_dir: &Path) -> Vec<PathBuf> {
+        let (path, log_dir, data_dir) =
+            (run_dir.with_extension("toml"), self.root.path().join("log"), self.data_dir());
+        let conninfo = format!("host=127.0.0.1 port={} user={USER}", self.port);
+        let text = format!(
+            "[cluster]\nname = \"guarded\"\n[node]\nname = \"one\"\nrun_directory = {run_dir:?}\n[log]\ndirectory = {log_dir:?}\n\
+             [postgres]\nconninfo = {conninfo:?}\ndata_directory = {data_dir:?}\nbin_directory = {BIN:?}\n\
+             [fencing]\nreserve = \"{}ms\"\n\
+             [[member]]\nname = \"one\"\naddress = \"127.0.0.1:1\"\nconninfo = {conninfo:?}\n",
+            RESERVE.as_millis()
+        );
+        // A running guard may be reading the file.
+        if !path.exists() {
+            pgfo::os::write_whole_for(None, &path, text.as_bytes(), 0o644).unwrap();
+        }
+        vec!["guard".into(), "--config".into(), path, "--serve".into()]
+    }
+
+    /// Returns the arguments with which a daemon starts the guard.
     pub fn guard_args(&self, run_dir: &Path) -> Vec<PathBuf> {
-        vec![run_dir.into(), self.data_dir(), RESERVE.as_millis().to_string().into()]
+        [self.unit_args(run_dir), vec!["--detach".into()]].concat()
     }
 
     fn server_command(&self, program: &str) -> Command {
@@ -228,7 +215,8 @@ impl Bed {
     pub fn start_daemon_process(&self, lease_ms: u64) -> Child {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["guard_hostile::daemon_process", "--exact", "--ignored", "--nocapture"])
-            .env("GUARD_TEST_ROOT", self.root.path())
+            .env("GUARD_TEST_RUN_DIR", self.run_dir())
+            .env("GUARD_TEST_ARGS", std::env::join_paths(self.guard_args(&self.run_dir())).unwrap())
             .env("GUARD_TEST_LEASE_MS", lease_ms.to_string())
             .stdout(Stdio::piped())
             .spawn()
