@@ -5,7 +5,7 @@ use super::cluster::Cluster;
 use super::error::{DemoError, Result};
 use super::locks;
 use super::networks::{NetworkLocation, Networks, SHARED_PORT};
-use super::node::{Access, Node, Postgres};
+use super::node::{Access, Node, Postgres, QUERY_WITHIN};
 use super::program::Pgfo;
 use super::sandbox::{Sandbox, SandboxOptions};
 use super::template::{ROLE, Template, single_user};
@@ -102,7 +102,7 @@ setters! {
     setup_sql(statement: impl Into<String>) |b| b.setup_sql.push(statement.into());
     /// Sets an environment variable for every daemon. `{dir}` in the value is replaced with the node's directory.
     daemon_environment(name: &str, value: &str) |b| b.daemon_environment.push((name.to_owned(), value.to_owned()));
-        /// Adds an argument to every `pgfo daemon`, such as `--shadow`.
+    /// Adds an argument to every `pgfo daemon`, such as `--shadow`.
     daemon_argument(argument: &str) |b| b.daemon_arguments.push(argument.to_owned());
     /// Runs a separate `initdb` for this cluster, so that it has its own system identifier.
     own_system_id() |b| b.own_system_id = true;
@@ -287,6 +287,10 @@ impl Builder {
             data.split_first().ok_or_else(|| DemoError::State("no data member".into()))?;
         self.prepare_primary(cluster.sandbox(), primary)?;
         primary.start_postgres()?;
+        // Without a slot, the checkpoint of one base backup can remove WAL that another has not streamed yet.
+        let mut holder = primary.session()?;
+        holder
+            .query("SELECT pg_create_physical_replication_slot('pgfo_harness', true, true)", QUERY_WITHIN)?;
         std::thread::scope(|scope| {
             let making: Vec<_> =
                 standbys.iter().map(|standby| scope.spawn(|| standby.base_backup_from(primary))).collect();
@@ -297,6 +301,8 @@ impl Builder {
             })
         })?;
         cluster.wait_streaming(primary, standbys.len(), deadline)?;
+        holder.query("SELECT pg_drop_replication_slot('pgfo_harness')", QUERY_WITHIN)?;
+        drop(holder);
         cluster.start_daemons()?;
         let is_shadow = self.daemon_arguments.iter().any(|argument| argument == "--shadow");
         if self.http.is_none() || self.pgfo.is_none() || is_shadow {

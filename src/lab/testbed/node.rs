@@ -21,7 +21,7 @@ const STARTED_OR_FAILED_AFTER: Duration = Duration::from_secs(10);
 /// A new loopback connection takes milliseconds, but a frozen node never responds.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 /// The harness's own queries are small.
-const QUERY_WITHIN: Duration = Duration::from_secs(20);
+pub(super) const QUERY_WITHIN: Duration = Duration::from_secs(20);
 
 /// PostgreSQL's shutdown mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
