@@ -6,10 +6,11 @@
 pub use pgfo_cli::cli;
 pub use pgfo_config::{config, import, set_up};
 pub use pgfo_core::{core, events, planted};
-pub use pgfo_daemon::{actors, allocator, daemon, exit, peer, subscription};
+pub use pgfo_daemon::{actors, daemon};
 pub use pgfo_http::http;
 pub use pgfo_lab::lab;
 pub use pgfo_log::{analysis, detection, log, retention};
+pub use pgfo_member::{allocator, api, cluster_events, exit, host, peer, subscription};
 pub use pgfo_postgres::{guard, pooler, postgres, rejoin};
 pub use pgfo_simulator::simulator;
 pub use pgfo_story::story;

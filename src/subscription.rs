@@ -1,13 +1,13 @@
 //! The subscriber's side of the role that the daemon publishes (L13). The HTTP server and the process that holds the virtual address
 //! keep answering from it while the daemon is stopped, hangs or is upgraded.
 
+use crate::api::member_state::KnownMember;
+use crate::api::routing::Routing;
 use crate::control::{AsyncRequest, ClientError, ReplyPart, Request, Subscriber, SubscriberProblem};
 use crate::core::routing::{PrimaryCheck, PrimaryLease};
-use crate::daemon::api::member_state::KnownMember;
-use crate::daemon::api::routing::Routing;
-use crate::daemon::last_role;
 use crate::guard::procs::{self, Watched};
 use crate::guard::protocol::Postmaster;
+use crate::host::last_role;
 use crate::journal::{self, Priority};
 use crate::os;
 use serde::{Deserialize, Serialize};

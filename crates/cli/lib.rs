@@ -5,9 +5,9 @@ pub mod cli;
 
 use pgfo_config::{config, import, set_up};
 use pgfo_core::{core, events};
-use pgfo_daemon::{allocator, daemon, exit, peer};
 use pgfo_http::http;
 use pgfo_log::{analysis, detection, log, retention};
+use pgfo_member::{allocator, api, cluster_events, exit, host, peer};
 use pgfo_postgres::{guard, postgres, rejoin};
 use pgfo_story::story;
 use pgfo_system::{control, control_file, journal, limited, os, runbook, text};

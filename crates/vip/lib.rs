@@ -5,5 +5,5 @@ pub mod vip;
 
 use pgfo_config::config;
 use pgfo_core::core;
-use pgfo_daemon::{daemon, subscription};
+use pgfo_member::{api, subscription};
 use pgfo_system::{control, journal, os};

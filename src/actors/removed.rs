@@ -84,7 +84,7 @@ mod tests {
             data_directory = \"/d\"\nbin_directory = \"/b\"\n\
             [[member]]\nname = \"a\"\naddress = \"127.0.0.1:1\"\nconninfo = \"host=h\"\n";
         let config = crate::config::Config::parse("pgfo.toml".as_ref(), text).unwrap().0;
-        let mut view = MemberView::new(crate::daemon::settings::settings(&config));
+        let mut view = MemberView::new(config.settings());
         list.put_into(&mut view.settings);
         view.membership.listed = Some(Arc::new(ListedRoster { roster: Roster::default(), list }));
         view

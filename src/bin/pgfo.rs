@@ -127,7 +127,10 @@ fn main() -> ExitCode {
         Command::Init(args) => cli::init::run(args),
         Command::Invite(args) => cli::invite::run(args),
         Command::Join(args) => cli::join::run(args),
-        Command::Daemon(args) => cli::daemon::run(args),
+        Command::Daemon(args) => cli::daemon::run(
+            args,
+            &cli::daemon::Service { check: pgfo::daemon::check, run: pgfo::daemon::run },
+        ),
         Command::Status(args) => cli::status::run(args),
         Command::Check(args) => Ok(cli::check::run(args)),
         Command::Replay(args) => args.with_default_log().and_then(|args| {

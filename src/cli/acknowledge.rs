@@ -2,8 +2,8 @@
 
 use super::request::submit;
 use super::{Target, load, pipe};
+use crate::api::status::LossSeen;
 use crate::control::Command;
-use crate::daemon::api::status::LossSeen;
 use crate::events::printable;
 use crate::exit::Exit;
 use serde_json::json;

@@ -3,11 +3,11 @@
 
 use super::request::submit;
 use super::{Target, ask, load, pipe};
+use crate::api::adoption::{Answer, Plan, TRANSIENT};
+use crate::api::requests::Primary;
 use crate::config::{Config, read_duration};
 use crate::control::{Adoption, ClientError, Command, Request};
 use crate::core::Nanos;
-use crate::daemon::api::adoption::{Answer, Plan, TRANSIENT};
-use crate::daemon::api::requests::Primary;
 use crate::exit::{Exit, Refusal};
 use anyhow::Context as _;
 use serde_json::{Value, json};

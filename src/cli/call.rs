@@ -1,8 +1,8 @@
 //! Calls the daemon of any member through the local daemon.
 
+use crate::api::call::{Call, CallError};
 use crate::config::Config;
 use crate::control::{CONTROL_SOCKET, Client, ClientError, Request};
-use crate::daemon::api::call::{Call, CallError};
 use crate::exit::Refusal;
 use anyhow::Context as _;
 use std::path::Path;

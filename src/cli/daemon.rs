@@ -1,16 +1,13 @@
-//! `pgfo daemon`: runs a member. This module has the arguments and `--check`; the service is [`crate::daemon`].
+//! `pgfo daemon`: runs a member. This module has the arguments and the output of `--check`. The service is in `src/daemon/`.
 
 mod as_owner;
 
 use crate::cli::pipe;
-use crate::config::Config;
-use crate::daemon::health::renumbered;
-use crate::daemon::settings;
-use crate::daemon::startup::preflight;
+use crate::config::{Config, Warning};
 use crate::exit::Exit;
 use crate::journal::{self, Priority};
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Arguments of `pgfo daemon`.
 #[derive(clap::Args, Debug)]
@@ -27,11 +24,19 @@ pub struct DaemonArgs {
     pub shadow: bool,
 }
 
+/// The entry points of the service. The executable passes them in, so that the commands do not depend on the service's crate.
+pub struct Service {
+    /// Checks the configuration against this host. It returns the warnings, or the text of the errors.
+    pub check: fn(&Config, &Path) -> Result<Vec<Warning>, String>,
+    /// Runs the service, and logs the warnings first.
+    pub run: fn(Config, &Path, Vec<Warning>) -> anyhow::Result<Exit>,
+}
+
 /// Runs the daemon until it is asked to stop.
 ///
 /// # Errors
 /// Returns an error if the daemon cannot start. Later failures are reported in the logs.
-pub fn run(args: &DaemonArgs) -> anyhow::Result<Exit> {
+pub fn run(args: &DaemonArgs, service: &Service) -> anyhow::Result<Exit> {
     let (config, mut warnings) = match Config::load(&args.config) {
         Ok((config, warnings)) if args.shadow => (config.into_shadow(), warnings),
         Ok(loaded) => loaded,
@@ -40,40 +45,22 @@ pub fn run(args: &DaemonArgs) -> anyhow::Result<Exit> {
             return Ok(Exit::Usage);
         }
     };
-    if args.check
-        && let Some(exit) = as_owner::check(args, &config)?
-    {
+    if !args.check {
+        return (service.run)(config, &args.config, warnings);
+    }
+    if let Some(exit) = as_owner::check(args, &config)? {
         return Ok(exit);
     }
-    let listen = match preflight::check_host(&config, &args.config) {
-        Ok((more, listen)) => {
-            warnings.extend(more);
-            listen
-        }
+    match (service.check)(&config, &args.config) {
+        Ok(more) => warnings.extend(more),
         Err(errors) => {
             journal::report(Priority::Error, errors);
             return Ok(Exit::Usage);
         }
-    };
-    if args.check {
-        let control = config.node.run_directory.join(crate::control::CONTROL_SOCKET);
-        let settings = settings::settings(&config);
-        if let Some(why) = renumbered::renumbered_since(&config.log.directory, &control, &settings) {
-            journal::report(Priority::Error, format_args!("{}: member: {why}", args.config.display()));
-            return Ok(Exit::Usage);
-        }
-        match crate::daemon::http_files::check(&config, &args.config) {
-            Ok(more) => warnings.extend(more),
-            Err(errors) => {
-                journal::report(Priority::Error, errors);
-                return Ok(Exit::Usage);
-            }
-        }
-        for warning in &warnings {
-            journal::report(Priority::Warning, warning);
-        }
-        write!(pipe::stdout(), "{}", config.effective().text)?;
-        return Ok(Exit::Ok);
     }
-    crate::daemon::run(config, &args.config, listen, &warnings)
+    for warning in &warnings {
+        journal::report(Priority::Warning, warning);
+    }
+    write!(pipe::stdout(), "{}", config.effective().text)?;
+    Ok(Exit::Ok)
 }

@@ -3,10 +3,10 @@
 use super::replay::text::{BAD, BOLD, DIM, GOOD, WARNING};
 use super::{Target, connect, load, pipe};
 use crate::analysis::time;
+use crate::api::events::{ClusterEvent, EventBatch, EventKind};
+use crate::cluster_events::history::{Found, of_stopped_daemon};
 use crate::config::Config;
 use crate::control::{ClientError, Request, StreamPart};
-use crate::daemon::api::events::{ClusterEvent, EventBatch, EventKind};
-use crate::daemon::cluster_events::history::{Found, of_stopped_daemon};
 use crate::events::{Incarnation, printable};
 use crate::exit::{Exit, Refusal};
 use crate::os;

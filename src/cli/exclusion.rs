@@ -2,11 +2,11 @@
 //! it, so a command that is interrupted or killed leaves none behind. In asynchronous mode, nothing is excluded.
 
 use super::request::submit;
+use crate::api::exclusion::{EXCLUDED_FOR, Impact, STRICT_REMEDY};
+use crate::api::requests::Submitted;
 use crate::config::Config;
 use crate::control::{CONTROL_SOCKET, Client, ClientError, Command, Request};
 use crate::core::Nanos;
-use crate::daemon::api::exclusion::{EXCLUDED_FOR, Impact, STRICT_REMEDY};
-use crate::daemon::api::requests::Submitted;
 use crate::exit::{Exit, Refusal};
 use anyhow::Context as _;
 use serde::de::IgnoredAny;
@@ -64,7 +64,7 @@ pub(super) fn check(config: &Config, name: &str, absence: Absence) -> Result<Imp
 }
 
 fn is_quorum_mode(config: &Config) -> bool {
-    crate::daemon::settings::settings(config).extensions.sync_policy.is_quorum()
+    config.settings().extensions.sync_policy.is_quorum()
 }
 
 /// Waits until a member is a synchronous standby again.

@@ -3,10 +3,10 @@
 
 use super::{Target, load, pipe};
 use crate::config::Config;
-use crate::daemon::start_guard::decided;
-use crate::daemon::unit::{self, Installed, Units, monitor};
 use crate::exit::Exit;
 use crate::guard::{self, GuardError, ServeOptions};
+use crate::host::start_guard::decided;
+use crate::host::unit::{self, Installed, Units, monitor};
 use crate::journal::{self, Priority};
 use crate::rejoin::{self, RejoinState};
 use crate::set_up::systemd;

@@ -2,10 +2,10 @@
 
 use super::call::call;
 use super::{Target, load, pipe};
+use crate::api::call::CallError;
+use crate::api::events::RunSeen;
+use crate::api::hooks::{HookAction, OperateHook};
 use crate::config::Hook;
-use crate::daemon::api::call::CallError;
-use crate::daemon::api::events::RunSeen;
-use crate::daemon::api::hooks::{HookAction, OperateHook};
 use crate::events::printable;
 use crate::exit::{Exit, Refusal};
 use clap::builder::{PossibleValuesParser, TypedValueParser};

@@ -1,9 +1,9 @@
 //! The steps that `pgfo init` and `pgfo join` share: writing pgfo's files on this host and starting pgfo.
 
 use super::{ask, load};
+use crate::api::status::StatusReport;
 use crate::config::{Config, ConfigWriter, Http, PeerAddress, VipAddress};
 use crate::control::Request;
-use crate::daemon::api::status::StatusReport;
 use crate::events::ListedMember;
 use crate::exit::Refusal;
 use crate::set_up::files::{self, CONFIG, Owner, PASSWORDS, TLS_DIR, USER};

@@ -2,12 +2,12 @@
 
 use super::call::call;
 use super::host;
+use crate::api::call::CallError;
+use crate::api::credentials::SetKey;
+use crate::api::membership::Members;
 use crate::config::Config;
-use crate::daemon::api::call::CallError;
-use crate::daemon::api::credentials::SetKey;
-use crate::daemon::api::membership::Members;
-use crate::daemon::credentials::files::{self, KEYS};
 use crate::exit::Refusal;
+use crate::host::credential_files::{self as files, KEYS};
 use crate::limited;
 use crate::peer::tls::key_in;
 use crate::peer::{Fingerprint, KeyList, KeyObjection, TlsMaterial, TlsPaths, redeem_invitation, unix_now};

@@ -1,10 +1,10 @@
 //! Tries a member's new address or connection string from the other members, before `pgfo member` changes the member list.
 
 use super::call::call;
+use crate::api::call::{Call, CallError};
+use crate::api::membership::Members;
+use crate::api::trial::{OfferAddress, OwnInstance, Tried, TryAddress, TryConninfo};
 use crate::config::{Config, Conninfo, PeerAddress};
-use crate::daemon::api::call::{Call, CallError};
-use crate::daemon::api::membership::Members;
-use crate::daemon::api::trial::{OfferAddress, OwnInstance, Tried, TryAddress, TryConninfo};
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
 use crate::postgres::Instance;

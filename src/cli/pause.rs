@@ -2,11 +2,11 @@
 
 use super::request::submit;
 use super::{Target, load, pipe};
+use crate::api::requests::{PauseReceipt, Primary, ResumeReceipt};
+use crate::api::status::PauseSeen;
 use crate::config::read_duration;
 use crate::control::Command;
 use crate::core::Nanos;
-use crate::daemon::api::requests::{PauseReceipt, Primary, ResumeReceipt};
-use crate::daemon::api::status::PauseSeen;
 use crate::exit::{Exit, Refusal};
 use serde_json::json;
 use std::io::Write as _;

@@ -4,8 +4,8 @@
 use super::exclusion::{self, Absence, Exclusion};
 use super::{Target, guard, load, pipe};
 use crate::config::Postgres;
-use crate::daemon::local_postgres::control;
 use crate::exit::Exit;
+use crate::host::local_postgres::control;
 use crate::postgres::{CommandEnd, CommandReport, START_LOG, StartOptions, StopMode};
 use anyhow::Context as _;
 use std::io::Write as _;

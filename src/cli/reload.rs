@@ -1,8 +1,8 @@
 //! `pgfo reload`: makes this member's daemon read its configuration file and its certificates again, and reports its verdict.
 
 use super::{Target, ask, load, pipe};
+use crate::api::reload::Reloaded;
 use crate::control::{ClientError, Request};
-use crate::daemon::api::reload::Reloaded;
 use crate::exit::{Exit, Refusal};
 use anyhow::Context as _;
 use rustix::process::{Pid, Signal, kill_process};

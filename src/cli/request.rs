@@ -3,9 +3,9 @@
 mod older;
 
 use super::{ask, connect};
+use crate::api::requests::{Outcome, Submitted};
 use crate::config::Config;
 use crate::control::{ClientError, Command, Request, StreamPart};
-use crate::daemon::api::requests::{Outcome, Submitted};
 use crate::events::RequestId;
 use crate::exit::{Exit, Refusal};
 use serde::de::{DeserializeOwned, IgnoredAny};

@@ -1,9 +1,9 @@
 //! Gives a member that is cloned or rebuilt the configuration that the primary has at this moment.
 
+use crate::api::sync::ReadSnapshot;
 use crate::cli::call::call;
 use crate::cli::difference;
 use crate::config::{Config, Postgres};
-use crate::daemon::api::sync::ReadSnapshot;
 use crate::exit::Refusal;
 use crate::limited;
 use crate::os::if_there;

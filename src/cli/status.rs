@@ -6,9 +6,9 @@ mod page;
 
 use super::width::width;
 use super::{Target, load, pipe};
+use crate::api::status::{Health, StatusReport};
 use crate::config::Config;
 use crate::control::{CONTROL_SOCKET, Client, ClientError, Request};
-use crate::daemon::api::status::{Health, StatusReport};
 use crate::exit::Exit;
 use serde::Deserialize as _;
 use std::io::{ErrorKind, Write};

@@ -3,11 +3,11 @@
 use super::request::{Submission, submit};
 use super::{Target, load, pipe};
 use crate::analysis::Moment;
+use crate::api::requests::Primary;
+use crate::api::switchover::{Answer, Check};
 use crate::config::{Config, read_duration};
 use crate::control::Command;
 use crate::core::Nanos;
-use crate::daemon::api::requests::Primary;
-use crate::daemon::api::switchover::{Answer, Check};
 use crate::exit::{Exit, Refusal};
 use serde_json::json;
 use std::io::Write as _;

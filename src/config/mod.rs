@@ -23,6 +23,7 @@ mod pooler;
 mod reader;
 mod replication;
 mod resolve;
+mod role_settings;
 mod schema;
 mod shadow;
 mod sharing;

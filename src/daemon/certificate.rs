@@ -2,8 +2,8 @@
 //! renewal, and a certificate must never expire without a warning.
 
 use crate::actors::Envelope;
-use crate::os;
 use crate::peer::PeerHandle;
+use crate::peer::tls::days_until;
 use slog::{Logger, info, warn};
 use std::time::Duration;
 
@@ -53,12 +53,6 @@ pub(crate) fn problem_in_use(peers: &Peers) -> Option<String> {
 /// Returns the number of whole days until expiry, negative after expiry. Returns `None` if TLS is not configured.
 fn days_left(peers: &Peers) -> Option<i64> {
     peers.certificate_expires_unix_s().map(days_until)
-}
-
-pub(crate) fn days_until(expires_unix_s: i64) -> i64 {
-    let now = os::wall_now().0.div_euclid(1_000_000_000);
-    let day = i64::try_from(DAY.as_secs()).unwrap_or(i64::MAX);
-    (expires_unix_s - now).div_euclid(day)
 }
 
 /// Returns the problem with a certificate that expires at the given time, if any.

@@ -3,9 +3,9 @@
 //! neither the daemon nor the control socket.
 
 use crate::actors::spawn_vital;
+use crate::api::check::{CHECK_DIRECTORY, CHECK_SOCKET, CheckReport};
 use crate::config::Config;
-use crate::daemon::api::check::{CHECK_DIRECTORY, CHECK_SOCKET, CheckReport};
-use crate::daemon::api::handle::Daemon;
+use crate::daemon::handle::Daemon;
 use crate::os::if_there;
 use anyhow::{Context as _, ensure};
 use serde_json::json;

@@ -1,10 +1,10 @@
 //! Measures who reaches whom, on request. All measurements run at once, so a partition delays the reply by one timeout.
 
-use super::api::call::{CallError, Ping};
-use super::api::matrix::{Link, Matrix, MeasureMatrix, MeasureRow, Measurement, Row};
 use super::calls::Calls;
 use super::certificate::Peers;
 use crate::actors::ReadinessConfig;
+use crate::api::call::{CallError, Ping};
+use crate::api::matrix::{Link, Matrix, MeasureMatrix, MeasureRow, Measurement, Row};
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::events::MemberId;

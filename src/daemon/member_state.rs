@@ -1,10 +1,10 @@
 //! Derives the state of this member that the health checks need from its view. It reads only memory.
 
+use crate::api::member_state::{Condition, InstanceState, Lag, MemberState};
+use crate::api::replication::Commits;
 use crate::config::{Config, Tags};
 use crate::core::instances::{divergence_of, is_primary, seers};
 use crate::core::{BootNanos, MemberView, Nanos};
-use crate::daemon::api::member_state::{Condition, InstanceState, Lag, MemberState};
-use crate::daemon::api::replication::Commits;
 use crate::daemon::details::{Collector, tags};
 use crate::daemon::health::no_quorum::is_apart;
 use crate::daemon::health::rejoin::Rejoins;

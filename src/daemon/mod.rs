@@ -1,22 +1,19 @@
 //! The service. It starts the actors, answers requests and stops cleanly. The core decides about failover.
 
-pub mod api;
 mod assessment;
+mod awaited;
 mod calls;
 mod certificate;
 mod check_socket;
-pub mod cluster_events;
 mod comparison;
 pub mod credentials;
 mod details;
+mod event_feed;
+mod handle;
 pub mod health;
 mod hooks;
-pub mod http_files;
-pub mod http_lock;
 mod incidents;
-pub(crate) mod last_role;
 pub mod listen;
-pub mod local_postgres;
 mod logging;
 mod matrix;
 mod member_list;
@@ -27,37 +24,54 @@ mod record_log;
 mod requests;
 mod routing;
 pub mod settings;
-pub mod start_guard;
 pub mod startup;
 mod status;
 mod subscribers;
 mod tasks;
 mod timelines;
 mod trial;
-pub mod unit;
 mod wal_store;
 
-use crate::config::Config;
+use crate::config::{Config, Warning};
 use crate::exit::Exit;
 use crate::journal::{self, Priority};
 use crate::os::{go_to_root_directory, reexec};
 use anyhow::Context as _;
-use listen::Listening;
 use slog::{o, warn};
-use startup::{Ended, assemble};
-use std::fmt::Display;
+use startup::{Ended, assemble, preflight};
 use std::path::Path;
+
+/// Checks the configuration against this host without starting anything, and returns the warnings.
+///
+/// # Errors
+/// Returns the text of the errors that would prevent a start, or break the HTTP server.
+pub fn check(config: &Config, file: &Path) -> Result<Vec<Warning>, String> {
+    let (mut warnings, _listen) = preflight::check_host(config, file).map_err(|errors| errors.to_string())?;
+    let control = config.node.run_directory.join(crate::control::CONTROL_SOCKET);
+    if let Some(why) =
+        health::renumbered::renumbered_since(&config.log.directory, &control, &config.settings())
+    {
+        return Err(format!("{}: member: {why}", file.display()));
+    }
+    warnings.extend(crate::host::http_files::check(config, file).map_err(|errors| errors.to_string())?);
+    Ok(warnings)
+}
 
 /// Runs the daemon until it is asked to stop. `file` is the configuration file, and `warnings` are logged first.
 ///
 /// # Errors
 /// Returns an error if the daemon cannot start. Later failures are reported in the logs.
-pub fn run(
-    config: Config,
-    file: &Path,
-    listen: Listening,
-    warnings: &[impl Display],
-) -> anyhow::Result<Exit> {
+pub fn run(config: Config, file: &Path, mut warnings: Vec<Warning>) -> anyhow::Result<Exit> {
+    let listen = match preflight::check_host(&config, file) {
+        Ok((more, listen)) => {
+            warnings.extend(more);
+            listen
+        }
+        Err(errors) => {
+            journal::report(Priority::Error, errors);
+            return Ok(Exit::Usage);
+        }
+    };
     let path = std::path::absolute(file).context("could not resolve the path of the configuration file")?;
     let me = format!("{}{}", config.node.name, if config.shadow { " (shadow)" } else { "" });
     if !crate::allocator::return_large_buffers() {

@@ -1,10 +1,10 @@
 //! Serves the calls of `pgfo replication` and `pgfo timing`, and passes the overrides that they have set to the other members.
 
 use crate::actors::GuardSeen;
+use crate::api::overrides::{InForce, Inspect, Inspected, MemberReplication, MemberTiming, Offer};
 use crate::config::{Config, Overrides, Replication, check_synchronous_name};
 use crate::control::ControlError;
 use crate::core::MemberView;
-use crate::daemon::api::overrides::{InForce, Inspect, Inspected, MemberReplication, MemberTiming, Offer};
 use crate::daemon::calls::Calls;
 use crate::daemon::settings;
 use crate::daemon::tasks::guard::set_reserve;

@@ -1,9 +1,9 @@
 //! Asks other members whether they could redirect the poolers: continuously, and before a switchover.
 
-use super::api::call::{Call, CallError};
-use super::api::switchover::Check;
 use super::calls::Calls;
 use crate::actors::{POOLER_AHEAD, POOLER_FILE_REMEDY, Poolers, TaskFindings, could_lead, sleep_about};
+use crate::api::call::{Call, CallError};
+use crate::api::switchover::Check;
 use crate::core::MemberView;
 use crate::events::{MemberId, ReadinessFinding};
 use crate::pooler::{Pooler, Trouble, prove};

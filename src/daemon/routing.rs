@@ -1,12 +1,12 @@
 //! Publishes this member's role to the HTTP server and to the process that holds the virtual address (L13). It costs nothing while
 //! neither is subscribed.
 
+use crate::api::routing::Routing;
+use crate::api::vip::VipSettings;
 use crate::config::Config;
 use crate::control::{ClientGone, Replier, Subscriber, SubscriberProblem};
 use crate::core::routing::Route;
 use crate::core::{BootNanos, MemberView};
-use crate::daemon::api::routing::Routing;
-use crate::daemon::api::vip::VipSettings;
 use crate::daemon::health::vip::should_be_held_by_other;
 use crate::daemon::member_state::StateReader;
 use crate::guard::procs;

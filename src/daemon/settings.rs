@@ -1,11 +1,11 @@
-//! Maps the configuration to the settings that the roles and actors need.
+//! Maps the configuration to the settings that the actors need.
 
 use crate::actors::{ControllerConfig, ProbeTargets, ReadinessConfig, ServiceLimits, Starter};
-use crate::config::{CommandLine, Config, FailoverMode, FencingMode, MemberRole};
+use crate::config::{CommandLine, Config, FencingMode};
 use crate::core::Nanos;
-use crate::daemon::local_postgres::control;
-use crate::daemon::start_guard;
-use crate::events::{Fencing, MemberId, MemberSettings, Settings, SettingsExtensions};
+use crate::events::MemberId;
+use crate::host::local_postgres::control;
+use crate::host::start_guard;
 use crate::pooler::{CONSOLE, Pooler};
 use crate::postgres::{ConnInfo, ConnInfoError, Connector, Environment};
 use crate::rejoin::slot_name;
@@ -14,51 +14,6 @@ use anyhow::Context as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Returns the settings that decisions depend on.
-pub fn settings(config: &Config) -> Settings {
-    let members = config.membership.members().iter();
-    Settings {
-        cluster: config.cluster.name.clone(),
-        members: members
-            .map(|m| MemberSettings {
-                name: m.name.clone(),
-                witness: m.role == MemberRole::Witness || m.removed,
-                votes: m.votes,
-            })
-            .collect(),
-        me: config.me(),
-        automatic: config.failover.mode == FailoverMode::Automatic,
-        priority: config.failover.priority,
-        lag_bytes_max: config.failover.lag_max.map(|l| l.0),
-        heartbeat_interval: config.heartbeat.interval,
-        escalation_attempts: u8::try_from(config.escalation.attempts).unwrap_or(u8::MAX),
-        escalation_interval: config.escalation.interval,
-        sign_of_life_max: config.escalation.sign_of_life_max,
-        testimony_timeout: config.election.testimony_timeout,
-        rank_delay: config.election.rank_delay,
-        retry_interval: config.election.retry_interval,
-        freeze_timeout: config.election.freeze_timeout,
-        lease_duration: config.lease.duration,
-        fence_reserve: config.fencing.reserve,
-        fencing: match config.fencing.mode {
-            FencingMode::Guard => Fencing::Guard,
-            FencingMode::Daemon => Fencing::Daemon,
-            FencingMode::Off => Fencing::Off,
-        },
-        promote_timeout: config.failover.promote_timeout,
-        follow_timeout: config.failover.follow_timeout,
-        extensions: SettingsExtensions {
-            shadow: config.shadow,
-            wal_store: config.active_wal_store().is_some(),
-            locations: config.membership.members().iter().map(|m| m.location.clone()).collect(),
-            preferred_locations: config.failover.locations.clone(),
-            sync_policy: config.sync_policy(),
-            nosync: config.is_nosync(),
-            ..SettingsExtensions::default()
-        },
-    }
-}
 
 /// Returns the retention limits for records and incidents.
 pub(crate) fn limits(config: &Config) -> Limits {

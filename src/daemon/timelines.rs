@@ -1,11 +1,11 @@
 //! Serves the timeline history of the cluster. It comes from PostgreSQL's history files and from the announcements in the event log, so it
 //! needs no storage of its own, and is the same on all members.
 
+use crate::api::call::Call;
+use crate::api::timelines::{GetTimelineHistory, TimelineSwitch};
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::MemberView;
-use crate::daemon::api::call::Call;
-use crate::daemon::api::timelines::{GetTimelineHistory, TimelineSwitch};
 use crate::daemon::calls::Calls;
 use crate::events::{Lsn, Timeline};
 use crate::postgres::history_name;

@@ -1,10 +1,10 @@
 //! Serves the calls that try an address or a connection string before `pgfo member` puts it into effect.
 
-use super::api::trial::{OfferAddress, OwnInstance, Tried, TryAddress, TryConninfo};
 use super::calls::Calls;
 use super::certificate::Peers;
 use super::{listen, settings};
 use crate::actors::InstanceOf;
+use crate::api::trial::{OfferAddress, OwnInstance, Tried, TryAddress, TryConninfo};
 use crate::config::{Config, PeerAddress};
 use crate::core::MemberView;
 use crate::peer::connect_to;

@@ -7,7 +7,7 @@ use super::handover;
 use super::listener::Listener;
 use crate::config::{Config, Http};
 use crate::control::SubscriberProblem;
-use crate::daemon::http_files::{HttpFiles, HttpTls};
+use crate::host::http_files::{HttpFiles, HttpTls};
 use crate::journal::{self, Priority};
 use anyhow::Context as _;
 use std::io::{self, ErrorKind};

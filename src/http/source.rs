@@ -1,9 +1,9 @@
 //! The data that the responses are built from.
 
 use super::timeline_history::LastHistory;
+use crate::api::monitoring::Monitoring;
 use crate::config::Config;
 use crate::control::{AsyncRequest, CONTROL_SOCKET, Request};
-use crate::daemon::api::monitoring::Monitoring;
 use crate::subscription::LocalRole;
 use std::path::PathBuf;
 use std::rc::Rc;

@@ -304,6 +304,11 @@ fn check_key_mode(path: &Path) -> Result<(), TlsFileError> {
     Ok(())
 }
 
+/// Returns the number of whole days until a certificate expires. It is negative after the expiry.
+pub fn days_until(expires_unix_s: i64) -> i64 {
+    (expires_unix_s - crate::os::wall_now().0.div_euclid(1_000_000_000)).div_euclid(24 * 3600)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,9 +14,9 @@ mod link;
 mod monitor;
 mod readable;
 
+use crate::api::vip::VipSettings;
 use crate::config::{Config, Vip};
 use crate::control::{CONTROL_SOCKET, Subscriber, SubscriberProblem};
-use crate::daemon::api::vip::VipSettings;
 use crate::journal::Priority;
 use crate::subscription::{self, LocalRole};
 use anyhow::Context as _;

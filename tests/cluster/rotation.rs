@@ -1,8 +1,8 @@
 //! `pgfo rotate` replaces the credentials of a running cluster without a failover, and a removed member is not obeyed.
 
 use crate::support::{self, within};
-use pgfo::daemon::api::call::{CallError, Ping};
-use pgfo::daemon::api::credentials::TrustAuthority;
+use pgfo::api::call::{CallError, Ping};
+use pgfo::api::credentials::TrustAuthority;
 use pgfo::lab::testbed::{Auth, Cluster, Node};
 use serde_json::Value;
 use std::fs;

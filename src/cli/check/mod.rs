@@ -4,9 +4,9 @@ mod output;
 mod socket;
 
 use super::{load, pipe};
+use crate::api::assessment::Level;
+use crate::api::check::{CHECK_DIRECTORY, CHECK_SOCKET};
 use crate::config::{read_duration, read_size};
-use crate::daemon::api::assessment::Level;
-use crate::daemon::api::check::{CHECK_DIRECTORY, CHECK_SOCKET};
 use crate::exit::Exit;
 use output::Thresholds;
 use socket::Failure;

@@ -1,8 +1,8 @@
 //! Formats the result by the conventions for Nagios plugins: one line with the performance data after a `|`, then the details.
 
-use crate::daemon::api::assessment::{Level, Problem};
-use crate::daemon::api::check::CheckReport;
-use crate::daemon::api::status::{HealthFault, bytes};
+use crate::api::assessment::{Level, Problem};
+use crate::api::check::CheckReport;
+use crate::api::status::{HealthFault, bytes};
 use crate::runbook::Heading;
 
 /// The maximum length of the summary in bytes. NRPE 2 passes on 1,023 bytes, which must include the performance data.

@@ -1,7 +1,7 @@
 //! Finds a daemon's check socket, and reads its answer within the timeout.
 
-use crate::daemon::api::assessment::Level;
-use crate::daemon::api::check::CheckReport;
+use crate::api::assessment::Level;
+use crate::api::check::CheckReport;
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixStream;

@@ -1,12 +1,12 @@
 //! `pgfo config diff`: prints a table of the differences between the members.
 
 use super::Common;
+use crate::api::call::CallError;
+use crate::api::comparison::{Compare, Comparison, Difference, Kind, Severity};
 use crate::cli::call::call;
 use crate::cli::width::{width, wrapped};
 use crate::cli::{load, pipe};
 use crate::config::{Config, Conninfo};
-use crate::daemon::api::call::CallError;
-use crate::daemon::api::comparison::{Compare, Comparison, Difference, Kind, Severity};
 use crate::events::printable;
 use crate::exit::{Exit, Refusal};
 use crate::set_up::network::ports_hint;

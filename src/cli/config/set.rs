@@ -1,12 +1,12 @@
 //! `pgfo config set` and `pgfo config reset`: change PostgreSQL settings on every member, after all of them have checked the
 //! change.
 
+use crate::api::call::CallError;
+use crate::api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME};
 use crate::cli::call::call;
 use crate::cli::pause::operator;
 use crate::cli::{load, member, pipe};
 use crate::config::Config;
-use crate::daemon::api::call::CallError;
-use crate::daemon::api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME};
 use crate::exit::{Exit, Refusal};
 use crate::postgres::{SettingChange, SettingReport, SettingState};
 use anyhow::Context as _;

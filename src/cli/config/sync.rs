@@ -1,5 +1,7 @@
 //! `pgfo config sync`: shows how the standbys differ from the primary, and gives them its settings and authentication rules.
 
+use crate::api::call::CallError;
+use crate::api::sync::{ApplySnapshot, NO_ANSWER, ReadSnapshot, Synced};
 use crate::cli::call::call;
 use crate::cli::difference::{changes, printable};
 use crate::cli::init::agreed;
@@ -7,8 +9,6 @@ use crate::cli::pause::operator;
 use crate::cli::pipe::{self, say};
 use crate::cli::{load, member};
 use crate::config::Config;
-use crate::daemon::api::call::CallError;
-use crate::daemon::api::sync::{ApplySnapshot, NO_ANSWER, ReadSnapshot, Synced};
 use crate::exit::{Exit, Refusal};
 use anyhow::Context as _;
 use serde::Serialize;

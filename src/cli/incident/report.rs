@@ -3,11 +3,11 @@
 
 use crate::analysis::Moment;
 use crate::analysis::incidents::{Choice, Page, gather, incidents};
+use crate::api::incidents::ReadIncident;
+use crate::api::monitoring::Monitoring;
 use crate::cli::call::call_at;
 use crate::cli::explain::html::{Origin, document};
 use crate::control::{Client, Request};
-use crate::daemon::api::incidents::ReadIncident;
-use crate::daemon::api::monitoring::Monitoring;
 use crate::exit::Exit;
 use anyhow::Context as _;
 use base64::prelude::{BASE64_STANDARD, Engine as _};

@@ -2,7 +2,7 @@
 
 use crate::analysis::Verdict;
 use crate::analysis::incidents::{Page, gather, incidents};
-use crate::daemon::api::incidents::{IncidentSummary, Summarized};
+use crate::api::incidents::{IncidentSummary, Summarized};
 use crate::exit::Exit;
 use std::io::Write;
 use std::path::PathBuf;

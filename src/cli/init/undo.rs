@@ -1,16 +1,16 @@
 //! `pgfo init --undo`: restores this host to its state before pgfo. Event logs are kept as evidence.
 
 use super::{InitArgs, Plan};
+use crate::api::check::CHECK_DIRECTORY;
 use crate::cli::pipe::say;
 use crate::cli::report::Report;
 use crate::cli::{host, member};
 use crate::config::{Config, Overrides, Postgres, copy_members, keep_members, read_members};
-use crate::daemon::api::check::CHECK_DIRECTORY;
-use crate::daemon::credentials::files::{KEYS, PASSWORD, places};
-use crate::daemon::http_lock::HttpLock;
-use crate::daemon::unit;
 use crate::exit::{Exit, Refusal};
 use crate::guard::seal;
+use crate::host::credential_files::{KEYS, PASSWORD, places};
+use crate::host::http_lock::HttpLock;
+use crate::host::unit;
 use crate::os::write_whole_for;
 use crate::postgres::{MANAGED_SETTINGS, SyncMarker};
 use crate::set_up::conf_file::{self, AUTO_CONF};

@@ -1,10 +1,10 @@
 //! Tests the network between this host and the other members, for `pgfo join`.
 
+use crate::api::trial::TryConninfo;
 use crate::cli::call::call;
 use crate::cli::member;
 use crate::cli::report::Report;
 use crate::config::{Config, PeerAddress};
-use crate::daemon::api::trial::TryConninfo;
 use crate::exit::{Exit, Refusal};
 use crate::set_up::invitation::Invitation;
 use crate::set_up::{network, systemd};

@@ -3,9 +3,9 @@
 
 use crate::cli::report::Report;
 use crate::control_file::ControlFile;
-use crate::daemon::unit::Units;
 use crate::exit::Refusal;
 use crate::guard::seal;
+use crate::host::unit::Units;
 use crate::postgres::program_major;
 use crate::set_up::files::{Owner, USER};
 use crate::set_up::instance::{self, Instance};

@@ -2,10 +2,10 @@
 
 use super::AGREED_WITHIN;
 use super::place::LocalInstallation;
+use crate::api::membership::Members;
 use crate::cli::pipe::say;
 use crate::cli::{host, load, member};
 use crate::config::Config;
-use crate::daemon::api::membership::Members;
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
 use crate::postgres::ConnInfo;

@@ -1,10 +1,10 @@
 //! Asks all members about their overrides, gives them new ones, and prints the result.
 
+use crate::api::call::{Call, CallError};
+use crate::api::overrides::{InForce, Inspect, Inspected, Offer};
 use crate::cli::call::call;
 use crate::cli::pipe;
 use crate::config::{Config, Member, Overrides};
-use crate::daemon::api::call::{Call, CallError};
-use crate::daemon::api::overrides::{InForce, Inspect, Inspected, Offer};
 use crate::exit::{Exit, Refusal};
 use serde_json::{Map, Value, json};
 use std::io::Write as _;

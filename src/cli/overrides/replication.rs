@@ -1,13 +1,13 @@
 //! `pgfo replication`: shows the replication mode, and switches the running cluster to quorum commit and back.
 
 use super::members::{Outcome, Replies, inspect_one, offer, source};
+use crate::api::overrides::{InForce, Inspected};
 use crate::cli::difference::printable;
 use crate::cli::{Target, load};
 use crate::config::{
     Config, Override, Overrides, Replication, ReplicationMode, ReplicationPolicy, STANDBYS_MAX, read_duration,
 };
 use crate::core::Nanos;
-use crate::daemon::api::overrides::{InForce, Inspected};
 use crate::exit::{Exit, Refusal};
 use serde_json::json;
 use std::time::{Duration, Instant};

@@ -1,10 +1,10 @@
 //! `pgfo timing`: shows the timing preset of all members, and changes it while the cluster runs.
 
 use super::members::{Outcome, Replies, offer, source};
+use crate::api::call::CallError;
+use crate::api::overrides::Inspected;
 use crate::cli::{Target, load};
 use crate::config::{Config, Override, Overrides, Preset};
-use crate::daemon::api::call::CallError;
-use crate::daemon::api::overrides::Inspected;
 use crate::exit::{Exit, Refusal};
 use serde_json::json;
 

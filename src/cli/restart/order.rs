@@ -1,7 +1,7 @@
 //! Chooses the order of restarts. A standby needs limits such as `max_connections` at least as high as its primary: with a
 //! lower value it does not start, and it pauses replay when the primary restarts with a higher one.
 
-use crate::daemon::api::restart::MemberLimits;
+use crate::api::restart::MemberLimits;
 use crate::postgres::Limits;
 
 /// A member's name and its limits.

@@ -2,16 +2,16 @@
 
 use super::order::{self, Known};
 use super::progress::reporting;
+use crate::api::call::CallError;
+use crate::api::restart::{Checked, MemberLimits, QueryLimits};
+use crate::api::status::{Role, StatusReport};
+use crate::api::switchover::Answer;
 use crate::cli::ask;
 use crate::cli::call::call;
 use crate::cli::exclusion::{self, Absence};
 use crate::cli::request::submit;
 use crate::config::Config;
 use crate::control::{ClientError, Command, Request};
-use crate::daemon::api::call::CallError;
-use crate::daemon::api::restart::{Checked, MemberLimits, QueryLimits};
-use crate::daemon::api::status::{Role, StatusReport};
-use crate::daemon::api::switchover::Answer;
 use crate::exit::Refusal;
 use crate::postgres::BELOW_PRIMARY;
 use anyhow::Context as _;

@@ -1,9 +1,9 @@
 //! Says what a restart is waiting for, so that the command is never silent for long.
 
+use crate::api::status::StatusReport;
 use crate::cli::ask;
 use crate::config::Config;
 use crate::control::Request;
-use crate::daemon::api::status::StatusReport;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 

@@ -3,10 +3,10 @@
 
 use super::certificate::{chosen, renew};
 use super::cluster::{Cluster, Report, unfinished};
+use crate::api::credentials::TrustAuthority;
 use crate::cli::cert::{self, CaArgs};
-use crate::daemon::api::credentials::TrustAuthority;
-use crate::daemon::credentials::files::replace;
 use crate::exit::Refusal;
+use crate::host::credential_files::replace;
 use crate::limited;
 use anyhow::Context as _;
 use std::fs::{self, DirBuilder};

@@ -1,9 +1,9 @@
 //! `pgfo rotate certificate`. Each daemon creates its own private key, and this command signs the public key.
 
 use super::cluster::{Changed, Cluster, Report, cannot_take_part, unfinished};
+use crate::api::credentials::{CreateKey, InstallCertificate};
 use crate::cli::cert;
 use crate::cli::init::CERTIFICATE_DAYS;
-use crate::daemon::api::credentials::{CreateKey, InstallCertificate};
 use crate::exit::Refusal;
 use crate::peer::Fingerprint;
 use std::path::Path;

@@ -1,10 +1,10 @@
 //! The members as a rotation sees them, and the report of a rotation.
 
+use crate::api::call::{Call, CallError};
+use crate::api::credentials::{CredentialState, InspectCredentials};
 use crate::cli::call::call;
 use crate::cli::member;
 use crate::config::Config;
-use crate::daemon::api::call::{Call, CallError};
-use crate::daemon::api::credentials::{CredentialState, InspectCredentials};
 use crate::exit::{Exit, Refusal};
 use crate::peer::Fingerprint;
 use serde::Serialize;

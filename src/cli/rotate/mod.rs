@@ -6,9 +6,9 @@ mod cluster;
 mod password;
 
 use super::{host, load, pipe};
+use crate::api::credentials::CHECK;
 use crate::config::read_duration;
 use crate::core::Nanos;
-use crate::daemon::credentials::CHECK;
 use crate::exit::Exit;
 use crate::set_up::files::AUTHORITY;
 use cluster::Cluster;

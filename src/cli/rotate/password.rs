@@ -1,8 +1,8 @@
 //! `pgfo rotate password`. The primary's daemon creates the password, and the other daemons fetch it, so this command never sees it.
 
 use super::cluster::{Changed, Cluster, Report, cannot_take_part};
-use crate::daemon::api::call::CallError;
-use crate::daemon::api::credentials::ChangePassword;
+use crate::api::call::CallError;
+use crate::api::credentials::ChangePassword;
 use crate::exit::Refusal;
 
 pub(super) fn rotate(cluster: &Cluster<'_>) -> Result<Report, Refusal> {

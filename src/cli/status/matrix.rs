@@ -1,10 +1,10 @@
 //! `pgfo status --matrix`: prints who reaches whom.
 
+use crate::api::matrix::{Link, Matrix, MeasureMatrix, Measurement, Row};
 use crate::cli::call::call;
 use crate::cli::replay::text::{BAD, BOLD, DIM};
 use crate::cli::width::{width, wrapped};
 use crate::config::Config;
-use crate::daemon::api::matrix::{Link, Matrix, MeasureMatrix, Measurement, Row};
 use crate::events::printable;
 use crate::exit::{Exit, Refusal};
 use anstyle::Style;

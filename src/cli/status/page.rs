@@ -1,9 +1,9 @@
 //! The text output of `pgfo status`. Faults come first. If the terminal is too narrow for the whole table, the least important
 //! columns are omitted.
 
+use crate::api::status::{Health, Member, Role, SeesPrimary, StatusReport, bytes};
 use crate::cli::replay::text::{BAD, BOLD, DIM, GOOD, WARNING, printable};
 use crate::cli::width::wrapped;
-use crate::daemon::api::status::{Health, Member, Role, SeesPrimary, StatusReport, bytes};
 use crate::events::Lsn;
 use crate::runbook::{Heading, PAGE};
 use anstyle::Style;
@@ -233,8 +233,8 @@ fn seconds(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::daemon::api::replication::Replication;
-    use crate::daemon::api::status::{HealthFault, State};
+    use crate::api::replication::Replication;
+    use crate::api::status::{HealthFault, State};
 
     fn member(name: &str, role: Role, state: State) -> Member {
         Member {

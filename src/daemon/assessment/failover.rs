@@ -1,10 +1,10 @@
 //! Predicts the election that would follow if the primary's host failed now.
 
 use super::planned::Work;
+use crate::api::assessment::{Blocker, BlockerKind, Failover};
+use crate::api::status::{Member, Role, State, StatusReport};
 use crate::core::instances::postgres_of;
 use crate::core::{MemberView, precedes};
-use crate::daemon::api::assessment::{Blocker, BlockerKind, Failover};
-use crate::daemon::api::status::{Member, Role, State, StatusReport};
 use crate::daemon::health::exposure::{is_behind_for_long, momentary_loss};
 use crate::daemon::health::local_status::Beside;
 use crate::daemon::health::readiness::{bars_promotion, is_cut_off};

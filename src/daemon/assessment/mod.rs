@@ -5,11 +5,11 @@ pub(crate) mod notices;
 mod planned;
 mod sync_watch;
 
-use crate::core::MemberView;
-use crate::daemon::api::assessment::{
+use crate::api::assessment::{
     Assessment, BlockerKind, FAILOVER_IMPOSSIBLE, Level, PlannedWork, Problem, WORK_OVERDUE,
 };
-use crate::daemon::api::status::{HealthFault, StatusReport};
+use crate::api::status::{HealthFault, StatusReport};
+use crate::core::MemberView;
 use crate::daemon::health::local_status::Beside;
 use crate::runbook::Heading;
 use failover::Prospects;

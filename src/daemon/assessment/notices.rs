@@ -4,9 +4,9 @@
 //! decision depends on it, and a notice that is lost only makes a monitor report the work as a fault.
 
 use super::sync_watch::SyncWatch;
+use crate::api::assessment::WorkKind;
+use crate::api::call::Call;
 use crate::core::MemberView;
-use crate::daemon::api::assessment::WorkKind;
-use crate::daemon::api::call::Call;
 use crate::daemon::calls::Calls;
 use crate::events::{
     Decision, Event, Heartbeat, MemberId, Message, Observation, Record, Refusal, Settings, Switchover, Term,

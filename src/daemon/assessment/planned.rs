@@ -1,10 +1,10 @@
 //! The planned work in progress, the faults that each kind of work explains, and how long it may take.
 
 use super::notices::{NoticeSeen, NoticesSeen};
+use crate::api::assessment::WorkKind;
+use crate::api::status::{HealthFault, StatusReport};
 use crate::core::instances::postgres_of;
 use crate::core::{MemberView, Nanos};
-use crate::daemon::api::assessment::WorkKind;
-use crate::daemon::api::status::{HealthFault, StatusReport};
 use crate::daemon::health::local_status::Beside;
 use crate::daemon::health::replication::election::would_await;
 use crate::events::{MemberId, Refusal, Service, SignOfLife};

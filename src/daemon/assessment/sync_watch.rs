@@ -4,9 +4,9 @@
 //! The heartbeats drive the task, so it has no timer, and it never runs in a cluster that has not used quorum commit.
 
 use crate::actors::TaskFindings;
+use crate::api::call::Call;
 use crate::core::instances::{is_primary, postgres_of};
 use crate::core::{BootNanos, MemberView, Nanos};
-use crate::daemon::api::call::Call;
 use crate::daemon::calls::Calls;
 use crate::daemon::health::replication::commits::has_wrong_setting;
 use crate::daemon::health::replication::faults::{NAME_CHECK, SETTING_CHECK, SyncSeen, with_primary};

@@ -6,8 +6,8 @@ pub(crate) mod set_settings;
 pub(crate) mod sync;
 
 use crate::actors::Envelope;
+use crate::api::call::{Call, CallError};
 use crate::control::ControlError;
-use crate::daemon::api::call::{Call, CallError};
 use crate::events::{Capability, MemberId};
 use crate::peer::{CallFrame, PeerHandle, SendOutcome};
 use assembly::{Assembly, BODY_BYTES_MAX, split};

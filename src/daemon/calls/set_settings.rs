@@ -1,9 +1,9 @@
 //! Checks or changes settings of the local PostgreSQL instance when a member asks for it, and logs each change.
 
 use super::permission::require_accepted;
+use crate::api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME};
 use crate::config::{Config, Postgres};
 use crate::control::ControlError;
-use crate::daemon::api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME};
 use crate::events::{MemberId, StartCheck};
 use crate::postgres::{
     ConnInfo, Connector, EditError, Environment, MANAGED_SETTINGS, SettingChange, SettingEditor,

@@ -1,9 +1,9 @@
 //! Serves the calls that read the primary's configuration and apply it to this member. The work blocks, so it has its own thread.
 
 use super::permission::require_accepted;
+use crate::api::sync::{ApplySnapshot, NO_ANSWER, Synced};
 use crate::config::{Config, Postgres};
 use crate::control::ControlError;
-use crate::daemon::api::sync::{ApplySnapshot, NO_ANSWER, Synced};
 use crate::limited;
 use crate::postgres::{ConnInfo, Connector, Environment, Postmaster, PostmasterError};
 use crate::set_up::files::Owner;

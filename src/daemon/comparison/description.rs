@@ -1,9 +1,9 @@
 //! Serves the calls with which the members describe themselves to each other. One query runs at a time, and callers that arrive
 //! together share its result.
 
+use crate::api::call::Call;
 use crate::config::Config;
 use crate::control::ControlError;
-use crate::daemon::api::call::Call;
 use crate::daemon::calls::Calls;
 use crate::postgres::inventory::{Inventory, InventoryError, RuleMemory, ServerFacts, Usage, digest, usage};
 use crate::postgres::{ConnInfo, Connector, Environment, Refused, refused};

@@ -1,8 +1,8 @@
 //! Finds the differences between the members' descriptions, and decides how much each one matters.
 
 use super::description::Description;
+use crate::api::comparison::{Difference, MemberValue, NotCompared, Severity};
 use crate::config::Sharing;
-use crate::daemon::api::comparison::{Difference, MemberValue, NotCompared, Severity};
 use crate::postgres::inventory::{Kind, Property, Usage, Value};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,10 +6,10 @@ mod differences;
 pub(crate) mod sentences;
 
 use crate::actors::{postgres_of, sleep_about};
+use crate::api::call::CallError;
+use crate::api::comparison::{Compare, Comparison, NotCompared, Severity};
 use crate::config::Config;
 use crate::core::MemberView;
-use crate::daemon::api::call::CallError;
-use crate::daemon::api::comparison::{Compare, Comparison, NotCompared, Severity};
 use crate::daemon::calls::Calls;
 use crate::daemon::health::instances::{is_primary, is_unidentified};
 use crate::events::MemberId;

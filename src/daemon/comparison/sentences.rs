@@ -1,9 +1,9 @@
 //! Turns a comparison into the faults and hints of `pgfo status`, and into the checks of a switchover.
 
 use super::differences::RULE_ORDER;
-use crate::daemon::api::comparison::{Comparison, Difference, Kind, MemberValue, NotCompared, Severity};
-use crate::daemon::api::status::HealthFault;
-use crate::daemon::api::switchover::Check;
+use crate::api::comparison::{Comparison, Difference, Kind, MemberValue, NotCompared, Severity};
+use crate::api::status::HealthFault;
+use crate::api::switchover::Check;
 use crate::events::printable;
 use crate::runbook::Heading;
 

@@ -1,8 +1,8 @@
 //! Replaces this member's certificate and its trusted authorities. Each write leaves files with which the daemon can start.
 
-use super::files::{self, off_thread};
 use crate::config::Config;
 use crate::daemon::certificate::Peers;
+use crate::host::credential_files::{self as files, off_thread};
 use crate::peer::tls::{self, REPLACEMENT_MARK};
 use crate::peer::{Fingerprint, TlsMaterial, TlsPaths};
 use anyhow::{Context as _, ensure};

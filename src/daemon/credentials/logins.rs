@@ -1,8 +1,8 @@
 //! The logins of the role on this host, and the password files from which they take the password.
 
-use super::files;
 use crate::config::Config;
 use crate::daemon::settings;
+use crate::host::credential_files as files;
 use crate::limited;
 use crate::os::if_there;
 use crate::postgres::{ConnInfo, Environment, with_password};

@@ -2,26 +2,26 @@
 //! it has missed, and serves the calls of `pgfo rotate`. No secret is logged or recorded.
 
 mod certificates;
-pub mod files;
+
 mod logins;
 mod password;
 
 use crate::actors::{PostgresController, ReadinessConfig};
-use crate::config::Config;
-use crate::control::ControlError;
-use crate::daemon::api::call::{Call, CallError};
-use crate::daemon::api::credentials::{
-    ChangePassword, CreateKey, CredentialState, ExchangeKeys, FetchPassword, InspectCredentials,
+use crate::api::call::{Call, CallError};
+use crate::api::credentials::{
+    CHECK, ChangePassword, CreateKey, CredentialState, ExchangeKeys, FetchPassword, InspectCredentials,
     InstallCertificate, Password, SetKey, TrustAuthority,
 };
+use crate::config::Config;
+use crate::control::ControlError;
 use crate::daemon::calls::Calls;
 use crate::daemon::certificate::Peers;
 use crate::events::{MemberId, ReadinessFinding};
+use crate::host::credential_files::{self as files, KEYS, PASSWORD, off_thread};
 use crate::peer::tls::key_in;
 use crate::peer::{KeyList, unix_now};
 use actix::Addr;
 use anyhow::{Context as _, anyhow};
-use files::{KEYS, PASSWORD, off_thread};
 use logins::Logins;
 use password::PasswordState;
 use slog::{Logger, info, warn};
@@ -30,8 +30,6 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify, watch};
 
-/// The name of the check in `pgfo status --json`.
-pub const CHECK: &str = "rotation";
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before a failed step is repeated. An idle daemon has no timer.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);

@@ -1,12 +1,12 @@
 //! Changes the role's password on the primary, and installs it on every member. Each step is stored first, so that a daemon
 //! continues after an interruption.
 
-use super::files::{self, PASSWORD, off_thread};
 use super::logins::{Logins, parse};
 use crate::actors::{PostgresController, UsePassfile};
+use crate::api::credentials::Password;
 use crate::config::Config;
-use crate::daemon::api::credentials::Password;
 use crate::daemon::settings;
+use crate::host::credential_files::{self as files, PASSWORD, off_thread};
 use crate::peer::unix_now;
 use crate::postgres::{Connector, OperationError, accepts_login, set_role_password};
 use crate::set_up::role;

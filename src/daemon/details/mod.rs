@@ -5,12 +5,10 @@ mod server;
 mod sync_role;
 
 use crate::actors::{postgres_of, sleep_about};
+use crate::api::call::CallError;
+use crate::api::details::{Details, FailoverSettings, GetDetails, MemberInfo, ServerDetails, SyncRole};
 use crate::config::{Config, Member, NO_LOAD_BALANCE, RejoinMode, TagValue, Tags};
 use crate::core::MemberView;
-use crate::daemon::api::call::CallError;
-use crate::daemon::api::details::{
-    Details, FailoverSettings, GetDetails, MemberInfo, ServerDetails, SyncRole,
-};
 use crate::daemon::calls::Calls;
 use crate::daemon::health::readiness::has_wrong_upstream;
 use crate::events::{MemberId, ProbeReport, SignOfLife};

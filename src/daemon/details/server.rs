@@ -1,7 +1,7 @@
 //! Queries the local PostgreSQL instance for the details that the probes do not record. The connection is kept between the queries.
 
+use crate::api::details::{PendingValue, ServerDetails};
 use crate::config::{MASK, Postgres};
-use crate::daemon::api::details::{PendingValue, ServerDetails};
 use crate::postgres::{ConnInfo, Connector, Environment, Link, is_secret_setting};
 use anyhow::Context as _;
 use serde::Deserialize;

@@ -1,8 +1,8 @@
 //! Decides whether a standby is synchronous. This is the only place that does, for the health checks, `/cluster` and the metrics.
 
+use crate::api::details::{SyncRole, WalSender};
 use crate::core::MemberView;
 use crate::core::instances::postgres_of;
-use crate::daemon::api::details::{SyncRole, WalSender};
 use crate::daemon::health::replication::commits::Confirmations;
 use crate::events::MemberId;
 

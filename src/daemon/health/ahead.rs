@@ -5,8 +5,8 @@
 //! primary again. That answer is newer than every heartbeat, so a standby beyond that position really is ahead.
 
 use crate::actors::postgres_of;
+use crate::api::status::HealthFault;
 use crate::core::MemberView;
-use crate::daemon::api::status::HealthFault;
 use crate::events::{Lsn, MemberId, PostgresState};
 use crate::postgres::{Connector, ProbeOutcome, Prober};
 use crate::runbook::Heading;

@@ -4,16 +4,16 @@
 use super::saved_config::SavedConfig;
 use super::{command_checks, duplicates};
 use crate::actors::{GetView, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch, sleep_about};
+use crate::api::http_endpoint::HttpEndpoint;
+use crate::api::reload::{REFUSED_RELOAD, refusal_remedy};
 use crate::config::{Config, FencingMode};
 use crate::core::RoleFailures;
-use crate::daemon::api::http_endpoint::HttpEndpoint;
-use crate::daemon::api::reload::{REFUSED_RELOAD, refusal_remedy};
 use crate::daemon::certificate;
 use crate::daemon::credentials::Credentials;
-use crate::daemon::unit::{Units, monitor};
 use crate::events::{Actor, GuardReport, Observation, ReadinessFinding};
 use crate::guard::protocol::{GuardState, Reply, Request};
 use crate::guard::{GuardClient, GuardError};
+use crate::host::unit::{Units, monitor};
 use crate::set_up::systemd;
 use actix::Addr;
 use std::collections::BTreeMap;
@@ -146,7 +146,7 @@ impl OwnParts {
             tokio::time::timeout(HOOKS_MAX, check_task).await.ok().and_then(Result::ok).unwrap_or_default();
         found.extend(missing.into_iter().map(|(key, why)| {
             new_finding(
-                if key.starts_with("hooks.") { crate::daemon::api::hooks::CHECK } else { COMMAND },
+                if key.starts_with("hooks.") { crate::api::hooks::CHECK } else { COMMAND },
                 format!("{key} cannot be run: {why}"),
                 command_checks::remedy(&why).to_owned(),
             )

@@ -2,10 +2,9 @@
 //! (E14).
 
 use crate::actors::postgres_of;
-use crate::core::{MemberView, TAKEOVER_GAP_MAX};
-use crate::daemon::api::status::{FailoverLoss, HealthFault, Member, Role, State, bytes};
+use crate::api::status::{FailoverLoss, Member, Role, State, bytes};
+use crate::core::MemberView;
 use crate::events::{Lsn, MemberId, Unelectable};
-use crate::runbook::Heading;
 
 /// A standby's position excludes an incomplete record, so a streaming standby may stay up to one WAL page behind an idle
 /// primary.
@@ -54,29 +53,6 @@ pub(crate) fn failover_loss(view: &MemberView, members: &[Member]) -> Option<Fai
         standby: best.member.name.clone(),
         beyond_lag_max: matches!(best.electable, Err(Unelectable::Lagging { .. })),
     })
-}
-
-impl FailoverLoss {
-    /// Returns whether the loss makes the cluster degraded. A smaller loss is only a hint.
-    pub(crate) const fn is_fault(&self) -> bool {
-        self.beyond_lag_max || self.bytes > TAKEOVER_GAP_MAX
-    }
-
-    pub(crate) fn sentence(&self) -> String {
-        let limit = match self.beyond_lag_max {
-            true => "; that exceeds failover.lag_max, so it would not take over automatically",
-            false => "",
-        };
-        format!(
-            "a failover now would lose {} of WAL: {}, the most advanced standby, is that far behind{limit}",
-            bytes(self.bytes),
-            self.standby
-        )
-    }
-
-    pub(crate) fn fault(&self) -> Option<HealthFault> {
-        self.is_fault().then(|| HealthFault::new(Heading::StandbysBehind, self.sentence()))
-    }
 }
 
 /// Explains why the standbys are waiting for the former primary, if they are.

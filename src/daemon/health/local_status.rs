@@ -3,8 +3,8 @@
 use super::rejoin::RejoinsSeen;
 use super::replication::faults::SyncSeen;
 use crate::actors::PoolersSeen;
+use crate::api::comparison::Comparison;
 use crate::core::MemberView;
-use crate::daemon::api::comparison::Comparison;
 use crate::daemon::listen::Listening;
 use crate::events::{MemberId, ReadinessFinding, Refusal};
 use crate::postgres::Obstacle;

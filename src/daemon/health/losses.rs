@@ -2,9 +2,9 @@
 //! (R5).
 
 use crate::actors::{Delivery, Observer, RecordStream};
+use crate::api::status::{HealthFault, LossSeen};
 use crate::control::ControlError;
 use crate::core::MemberView;
-use crate::daemon::api::status::{HealthFault, LossSeen};
 use crate::events::loss::{Count, Divergence, Limit, LostCommits};
 use crate::events::rejoin::RunId;
 use crate::events::{Decision, Event, Observation};

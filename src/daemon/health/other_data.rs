@@ -1,8 +1,8 @@
 //! Detects a member whose data is not the cluster's, and names the remedy (O3).
 
+use crate::api::status::HealthFault;
 use crate::control::ControlError;
 use crate::core::MemberView;
-use crate::daemon::api::status::HealthFault;
 use crate::events::{MemberId, Unelectable};
 use crate::runbook::Heading;
 

@@ -7,12 +7,13 @@ use super::{duplicates, vip};
 use crate::actors::{
     COMMITS_WAIT, LOCAL_UNREACHED, POOLER_AHEAD, WRONG_INSTANCE, WRONG_UPSTREAM, misses_postgres_of,
 };
+use crate::api::credentials;
+use crate::api::reload::REFUSED_RELOAD;
+use crate::api::status::{HealthFault, MemberFinding};
 use crate::core::MemberView;
-use crate::daemon::api::reload::REFUSED_RELOAD;
-use crate::daemon::api::status::{HealthFault, MemberFinding};
-use crate::daemon::unit::monitor;
-use crate::daemon::{certificate, credentials};
+use crate::daemon::certificate;
 use crate::events::{MemberId, ReadinessFinding};
+use crate::host::unit::monitor;
 use crate::postgres::REPLAY_DELAYED;
 use crate::runbook::Heading;
 
@@ -61,7 +62,7 @@ fn heading(finding: &ReadinessFinding) -> Heading {
     match finding.check.as_str() {
         GUARD | monitor::CHECK => Heading::Unguarded,
         COMMAND => Heading::CommandFails,
-        crate::daemon::api::hooks::CHECK => Heading::HookFails,
+        crate::api::hooks::CHECK => Heading::HookFails,
         "http" => Heading::HttpFails,
         vip::CHECK => Heading::VipFails,
         REFUSED_RELOAD => Heading::ReloadRefused,

@@ -1,7 +1,7 @@
 //! Tracks the rejoins of all members from the event log records, for `pgfo status` and for `pgfo rejoin NAME`. It starts
 //! no rejoin itself. `pgfo rejoin` uses this state to wait for its turn (R2).
 
-use crate::daemon::api::rejoin::SILENCE_MAX;
+use crate::api::rejoin::SILENCE_MAX;
 use crate::events::rejoin::{News, Outcome, Progress, RejoinReport, RunId, Step};
 use crate::events::{Decision, Event, Heartbeat, MemberId, Message, Observation, Record};
 use std::cell::RefCell;

@@ -1,9 +1,9 @@
 //! Members are numbered in the order of their names, and the event log refers to them by number. A log must not be used if its
 //! numbers now refer to different members. This module detects that case and returns a remedy, but changes nothing.
 
+use crate::api::status::HealthFault;
 use crate::control::{Client, Request};
 use crate::core::{MemberView, States};
-use crate::daemon::api::status::HealthFault;
 use crate::events::{Event, Observation, Settings};
 use crate::log::{LogReader, is_open};
 use crate::retention::open_state;

@@ -1,8 +1,8 @@
 //! Notices that the configuration file was saved with an error, so that the daemon would not start again, or with
 //! changes that the daemon has not loaded.
 
+use crate::api::reload::REFUSED_RELOAD;
 use crate::config::{Applies, Change, Config, diff};
-use crate::daemon::api::reload::REFUSED_RELOAD;
 use crate::events::ReadinessFinding;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};

@@ -1,7 +1,7 @@
 //! Determines which locations the cluster can lose entirely: a quorum and a possible primary must remain elsewhere.
 
+use crate::api::status::{Member, Role, Site};
 use crate::config::Config;
-use crate::daemon::api::status::{Member, Role, Site};
 use std::collections::BTreeSet;
 
 /// Evaluates each location. Returns an empty list if all members are in one location.

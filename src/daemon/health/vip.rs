@@ -1,8 +1,8 @@
 //! The checks of the virtual address that need facts about other members. `pgfo vip` checks everything else.
 
+use crate::api::vip::UNANSWERED;
 use crate::config::Config;
 use crate::core::MemberView;
-use crate::daemon::api::vip::UNANSWERED;
 use crate::events::{ReadinessFinding, Verdict};
 use crate::set_up::network::server_of;
 

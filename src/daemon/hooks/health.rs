@@ -1,8 +1,8 @@
 //! Decides when a change of the cluster's health becomes an event. Restarts and planned work cause faults that clear by themselves,
 //! and those must alert no operator.
 
+use crate::api::status::{Health, HealthFault};
 use crate::config::Hook;
-use crate::daemon::api::status::{Health, HealthFault};
 use crate::runbook::Heading;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

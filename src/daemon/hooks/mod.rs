@@ -7,13 +7,13 @@ mod repmgr;
 mod runner;
 mod state;
 
-use super::api::events::{ClusterEvent, EventKind};
-use super::api::handle::Daemon;
-use super::api::status::Health;
 use super::calls::Calls;
-use super::cluster_events::feed::{Feed, on_thread};
-use super::cluster_events::history::Found;
+use super::event_feed::feed::{Feed, on_thread};
+use super::handle::Daemon;
 use crate::actors::{Observer, TaskFindings};
+use crate::api::events::{ClusterEvent, EventKind};
+use crate::api::status::Health;
+use crate::cluster_events::history::Found;
 use crate::config::{Config, Hook};
 use crate::core::MemberView;
 use crate::events::Event;

@@ -1,7 +1,7 @@
 //! Runs the process of one hook. All waiting happens on a thread of its own, because starting a program blocks while its disk hangs.
 
 use crate::core::Nanos;
-use crate::daemon::cluster_events::feed::on_thread;
+use crate::daemon::event_feed::feed::on_thread;
 use crate::events::HookEnd;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{MemfdFlags, memfd_create};

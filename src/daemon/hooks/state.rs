@@ -3,9 +3,9 @@
 use super::health::Reported;
 use super::process::Leader;
 use super::repmgr;
+use crate::api::events::{ClusterEvent, EventKind, RunSeen};
+use crate::api::hooks::CHECK;
 use crate::config::{Hook, Hooks};
-use crate::daemon::api::events::{ClusterEvent, EventKind, RunSeen};
-use crate::daemon::api::hooks::CHECK;
 use crate::events::{Incarnation, ReadinessFinding};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};

@@ -6,9 +6,9 @@ mod reading;
 
 pub(crate) use reading::serve;
 
-use crate::daemon::api::handle::Daemon;
-use crate::daemon::api::incidents::IncidentHistory;
-use crate::daemon::api::status::{LossSeen, Role, SeesPrimary, State, StatusReport};
+use crate::api::incidents::IncidentHistory;
+use crate::api::status::{LossSeen, Role, SeesPrimary, State, StatusReport};
+use crate::daemon::handle::Daemon;
 use crate::events::Event;
 use crate::log::EventLog;
 use book::Book;

@@ -3,8 +3,8 @@
 
 use super::book::Found;
 use crate::analysis::Moment;
+use crate::api::incidents::{ReadIncident, Summarized};
 use crate::control::ControlError;
-use crate::daemon::api::incidents::{ReadIncident, Summarized};
 use crate::daemon::calls::Calls;
 use crate::events::Event;
 use crate::log::{Checkpoint, EventLog};

@@ -1,8 +1,8 @@
 //! The daemon's side of `pgfo acknowledge` (R5).
 
 use super::goal::{Delivery, Goal, Prepared, Step};
+use crate::api::requests::{Done, Receipt};
 use crate::core::MemberView;
-use crate::daemon::api::requests::{Done, Receipt};
 use crate::daemon::health::losses::seen;
 use crate::events::OperatorRequest;
 use crate::events::loss::LostCommits;

@@ -4,11 +4,11 @@
 use super::adoption_loss;
 use super::goal::{self, Goal, Prepared};
 use crate::actors::postgres_of;
+use crate::api::adoption::{Answer, Plan};
+use crate::api::requests::{Primary, Receipt};
 use crate::config::{Config, members_file};
 use crate::control::{Adoption, ControlError};
 use crate::core::MemberView;
-use crate::daemon::api::adoption::{Answer, Plan};
-use crate::daemon::api::requests::{Primary, Receipt};
 use crate::daemon::calls::Calls;
 use crate::daemon::certificate::Peers;
 use crate::daemon::health::instances::is_primary;

@@ -3,10 +3,10 @@
 
 use super::feed::{RequestFeed, Unproven};
 use crate::actors::postgres_of;
+use crate::api::adoption::CheckLossless;
+use crate::api::call::CallError;
 use crate::control::ControlError;
 use crate::core::MemberView;
-use crate::daemon::api::adoption::CheckLossless;
-use crate::daemon::api::call::CallError;
 use crate::daemon::calls::Calls;
 use crate::daemon::health::other_data::has_other_data;
 use crate::events::{MemberId, Unelectable};

@@ -7,18 +7,18 @@ use super::membership::members;
 use super::restart::check_start;
 use super::socket;
 use crate::actors::{GetLog, GetView, Observer, Sequencer};
+use crate::api::call::Call as _;
+use crate::api::comparison::Compare;
+use crate::api::matrix::MeasureMatrix;
+use crate::api::monitoring::Monitoring;
+use crate::api::reload::ReloadRequest;
 use crate::config::Config;
 use crate::control::{ControlError, Incoming, Replier, Request};
 use crate::core::{MemberView, Nanos};
-use crate::daemon::api::call::Call as _;
-use crate::daemon::api::comparison::Compare;
-use crate::daemon::api::handle::Daemon;
-use crate::daemon::api::matrix::MeasureMatrix;
-use crate::daemon::api::monitoring::Monitoring;
-use crate::daemon::api::reload::ReloadRequest;
 use crate::daemon::calls::Calls;
-use crate::daemon::cluster_events::serve::{EventServer, Query};
 use crate::daemon::details::Collector;
+use crate::daemon::event_feed::serve::{EventServer, Query};
+use crate::daemon::handle::Daemon;
 use crate::daemon::health::losses;
 use crate::daemon::incidents::Incidents;
 use crate::daemon::routing::Publisher;
@@ -214,10 +214,7 @@ pub(crate) async fn answer(
             Request::Events { count, since_ms, follow } => {
                 let around = around.clone();
                 actix::spawn(async move {
-                    let (query, settings) = (
-                        Query { count, since_ms, follow },
-                        crate::daemon::settings::settings(&around.config()),
-                    );
+                    let (query, settings) = (Query { count, since_ms, follow }, around.config().settings());
                     let answer = around.events.serve(query, around.api.records(), settings, &reply).await;
                     end(reply, answer);
                 });

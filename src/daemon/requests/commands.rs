@@ -6,10 +6,10 @@ use super::{
     acknowledge, adoption, exclusion, forced_adoption, membership, pause, rejoin, restart, switchover,
 };
 use crate::actors::{GetView, Sequencer};
+use crate::api::requests::{Done, Receipt};
 use crate::config::Config;
 use crate::control::{Command, ControlError};
 use crate::core::{MemberView, Nanos};
-use crate::daemon::api::requests::{Done, Receipt};
 use crate::daemon::calls::Calls;
 use crate::daemon::certificate::Peers;
 use crate::daemon::comparison::Comparer;

@@ -3,11 +3,11 @@
 
 use super::goal::{Delivery, Goal, Prepared, Step};
 use crate::actors::postgres_of;
+use crate::api::exclusion::{EXCLUDED_FOR, Impact, STRICT_REMEDY};
+use crate::api::requests::{Done, Receipt};
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::{BootNanos, MemberView, Nanos};
-use crate::daemon::api::exclusion::{EXCLUDED_FOR, Impact, STRICT_REMEDY};
-use crate::daemon::api::requests::{Done, Receipt};
 use crate::daemon::health::instances::takes_writes;
 use crate::daemon::member_list::unknown;
 use crate::events::{MemberId, OperatorRequest, SyncObstacle, SyncPolicy, SyncRule, SyncState};

@@ -1,8 +1,8 @@
 //! The state that a command is to reach. Each command's module prepares a goal, and compares it with the view.
 
+use crate::api::requests::{Done, Outcome, Primary, Receipt};
 use crate::control::Adoption;
 use crate::core::{BootNanos, MemberView};
-use crate::daemon::api::requests::{Done, Outcome, Primary, Receipt};
 use crate::daemon::health::instances::is_primary;
 use crate::events::rejoin::RunId;
 use crate::events::{ListedMember, MemberId, OperatorRequest, Term};

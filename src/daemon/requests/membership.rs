@@ -2,11 +2,11 @@
 //! whether the cluster would still work after a change, but decides nothing.
 
 use super::goal::{Goal, Prepared, Step};
+use crate::api::membership::{Listed, Members};
+use crate::api::requests::{Done, Receipt, WithdrawalReceipt};
 use crate::config::{Config, Conninfo, MEMBERS_MAX, Member, PeerAddress};
 use crate::control::ControlError;
 use crate::core::{MemberView, Quorum};
-use crate::daemon::api::membership::{Listed, Members};
-use crate::daemon::api::requests::{Done, Receipt, WithdrawalReceipt};
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::member_list::unknown;
 use crate::events::{Capability, ListedMember, MemberId, MemberList, OperatorRequest};

@@ -3,10 +3,10 @@
 
 use super::goal::{self, Delivery, Goal, Prepared, Step};
 use crate::actors::postgres_of;
+use crate::api::requests::{Done, PauseReceipt, Receipt, ResumeReceipt};
+use crate::api::status::PauseSeen;
 use crate::control::ControlError;
 use crate::core::MemberView;
-use crate::daemon::api::requests::{Done, PauseReceipt, Receipt, ResumeReceipt};
-use crate::daemon::api::status::PauseSeen;
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::health::other_data::{has_other_data, other_data_refusal};
 use crate::events::{MemberId, OperatorRequest, PauseRequest};

@@ -1,10 +1,10 @@
 //! The daemon's side of `pgfo rejoin NAME`: checks that the member can rejoin, and derives the outcome from its reports.
 
 use super::goal::{Goal, Prepared, Step};
+use crate::api::requests::{Done, Outcome, Receipt};
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::{MemberView, Nanos};
-use crate::daemon::api::requests::{Done, Outcome, Receipt};
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::member_list::unknown;
 use crate::events::rejoin::{News, RejoinRequest, RunId};

@@ -3,11 +3,11 @@
 
 use super::goal::{Goal, Prepared, Restart, Step};
 use crate::actors::Observer;
+use crate::api::requests::{Done, Outcome, Receipt};
+use crate::api::restart::{Checked, MemberLimits, Run};
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::{MemberView, Nanos};
-use crate::daemon::api::requests::{Done, Outcome, Receipt};
-use crate::daemon::api::restart::{Checked, MemberLimits, Run};
 use crate::daemon::member_list::unknown;
 use crate::daemon::settings;
 use crate::daemon::tasks::start_checks::StartChecks;

@@ -1,9 +1,9 @@
 //! Adapts the API for commands to the control socket.
 
+use crate::api::requests::{Outcome, Progress, Receipt};
 use crate::control::{Command, ControlError, Replier};
-use crate::daemon::api::awaited::Update;
-use crate::daemon::api::handle::Daemon;
-use crate::daemon::api::requests::{Outcome, Progress, Receipt};
+use crate::daemon::awaited::Update;
+use crate::daemon::handle::Daemon;
 use crate::events::RequestId;
 use crate::events::rejoin::{News, SILENCE_MAX};
 use serde_json::json;

@@ -2,9 +2,9 @@
 //! instances, and runs no queries itself.
 
 use super::exclusion::Standbys;
+use crate::api::exclusion::STRICT_REMEDY;
+use crate::api::switchover::Check;
 use crate::core::{MemberView, Nanos};
-use crate::daemon::api::exclusion::STRICT_REMEDY;
-use crate::daemon::api::switchover::Check;
 use crate::events::{Ability, MemberId, NoSwitchover, Refusal, SyncObstacle};
 use crate::postgres::{BEHIND_BYTES_MAX, Primary, Prospects, REPLAY_QUICK, ReplayProgress, Unlogged};
 use crate::story::{grouped, no_switchover, refusal};

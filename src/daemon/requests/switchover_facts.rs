@@ -2,10 +2,10 @@
 
 use super::switchover_checks::Seen;
 use crate::actors::postgres_of;
+use crate::api::switchover::{Check, ListUnlogged};
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::core::{MemberView, Nanos};
-use crate::daemon::api::switchover::{Check, ListUnlogged};
 use crate::daemon::calls::Calls;
 use crate::daemon::settings;
 use crate::events::MemberId;

@@ -7,10 +7,9 @@ use super::{Ended, background};
 use crate::actors::{GetLog, spawn_vital};
 use crate::config::Config;
 use crate::control::{CONTROL_SOCKET, ControlServer};
-use crate::daemon::api::handle::Daemon;
-use crate::daemon::cluster_events::serve::EventServer;
+use crate::daemon::event_feed::serve::EventServer;
+use crate::daemon::handle::Daemon;
 use crate::daemon::health::obstacles::Obstacles;
-use crate::daemon::last_role;
 use crate::daemon::listen::Listening;
 use crate::daemon::logging::LogFlusher;
 use crate::daemon::requests::answers;
@@ -19,6 +18,7 @@ use crate::daemon::requests::registry::Requests;
 use crate::daemon::settings;
 use crate::daemon::status::{LastRefresh, Status};
 use crate::events::{Actor, Event};
+use crate::host::last_role;
 use crate::log::EventLog;
 use crate::names;
 use crate::os;
@@ -97,7 +97,7 @@ fn cache_addresses(config: &Config, logger: Logger) {
 fn start_keeper(config: &Config, log: Arc<EventLog<Event>>, logger: Logger) -> anyhow::Result<Keeper> {
     Keeper::start(KeeperConfig {
         log,
-        settings: settings::settings(config),
+        settings: config.settings(),
         incidents: config.log.directory.join(INCIDENTS_DIR),
         limits: settings::limits(config),
         logger,

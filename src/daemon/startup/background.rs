@@ -7,8 +7,8 @@ use crate::actors::{
 };
 use crate::config::Config;
 use crate::core::{RejoinJob, WalStoreOrder};
-use crate::daemon::api::handle::Daemon;
 use crate::daemon::certificate;
+use crate::daemon::handle::Daemon;
 use crate::daemon::health::components::{OwnParts, check_units};
 use crate::daemon::health::saved_config::SavedConfig;
 use crate::daemon::hooks::HookParts;

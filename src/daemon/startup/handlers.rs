@@ -1,10 +1,10 @@
 //! Registers the handler of each call that this member serves.
 
 use super::parts::Parts;
-use crate::daemon::api::call::Ping;
-use crate::daemon::api::http_endpoint::{FindHttp, HttpEndpoint};
-use crate::daemon::api::restart::QueryLimits;
-use crate::daemon::api::sync::{ApplySnapshot, ReadSnapshot};
+use crate::api::call::Ping;
+use crate::api::http_endpoint::{FindHttp, HttpEndpoint};
+use crate::api::restart::QueryLimits;
+use crate::api::sync::{ApplySnapshot, ReadSnapshot};
 use crate::daemon::calls::set_settings;
 use crate::daemon::calls::sync;
 use crate::daemon::requests::restart::query_limits;

@@ -8,9 +8,9 @@ use crate::actors::{
     PostgresController, ProbeTargets, ReadinessConfig, ReceiverWatch, RoleShell, Sequencer, SequencerConfig,
     TaskFindings,
 };
+use crate::api::reload::ReloadRequest;
 use crate::config::Config;
 use crate::core::{MemberView, Nanos, RejoinJob, WalStoreOrder};
-use crate::daemon::api::reload::ReloadRequest;
 use crate::daemon::assessment::notices::Notices;
 use crate::daemon::calls::Calls;
 use crate::daemon::certificate::Peers;
@@ -129,7 +129,7 @@ impl Parts {
         logger: &Logger,
     ) -> anyhow::Result<(Self, Inputs)> {
         let Recovery { log, conditions, states, next, process, first_observations } = recovery;
-        let shell = |name| RoleShell::start(name, settings::settings(config), &states);
+        let shell = |name| RoleShell::start(name, config.settings(), &states);
         let roles = Actor::ROLES.map(|name| (name, shell(name))).to_vec();
         let view = states.view;
         let link = LinkConfig {
@@ -153,7 +153,7 @@ impl Parts {
         let (rejoins, start_checks) = (Rejoins::new(), StartChecks::new());
         let request_feed = RequestFeed::new();
         let notices = Notices::default();
-        notices.recall(&config.node.run_directory, &settings::settings(config), logger);
+        notices.recall(&config.node.run_directory, &config.settings(), logger);
         let (notes, poolers) = (Notes::default(), Poolers::default());
         let postgres = PostgresInputs {
             guard_lost,

@@ -33,7 +33,7 @@ pub(super) struct Recovery {
 /// Restores every role and the sequencer's view with a single fold from the newest checkpoint. Returns `Break` if the daemon
 /// has to exit or restart instead.
 pub(super) fn recover(config: &Config, logger: &Logger) -> anyhow::Result<ControlFlow<Ended, Recovery>> {
-    let core_settings = settings::settings(config);
+    let core_settings = config.settings();
     let (opened, recovered) = match open_log(&config.log.directory, LogOptions::default(), &core_settings) {
         Ok(opened) => opened,
         Err(why) => {

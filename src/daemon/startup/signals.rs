@@ -6,20 +6,19 @@ use super::parts::Parts;
 use super::retiming;
 use super::shutdown::ask_to_end;
 use crate::actors::{DaemonOrder, Reconfigure, Retime, end_at_once};
+use crate::api::assessment::WorkKind;
+use crate::api::reload::{REFUSED_RELOAD, ReloadRequest, Reloaded, moved_checks_warning, refusal_remedy};
 use crate::config::{Config, Overrides, reload_changes};
 use crate::control::ControlError;
 use crate::core::MemberView;
-use crate::daemon::api::assessment::WorkKind;
-use crate::daemon::api::reload::{
-    REFUSED_RELOAD, ReloadRequest, Reloaded, moved_checks_warning, refusal_remedy,
-};
 use crate::daemon::assessment::notices::{announce, leave_note};
 use crate::daemon::logging::LogFlusher;
 use crate::daemon::member_list::Change;
 use crate::daemon::overrides::Offered;
-use crate::daemon::{certificate, http_files, member_list, settings};
+use crate::daemon::{certificate, member_list, settings};
 use crate::events::{Actor, Observation};
 use crate::exit::Exit;
+use crate::host::http_files;
 use crate::log::HEAD_NAME;
 use crate::retention::Keeper;
 use anyhow::Context as _;
@@ -307,7 +306,7 @@ impl Running<'_> {
         if !(retimed && reconfigured) {
             end_at_once(logger, "an actor has stopped", &"it did not accept the new configuration");
         }
-        let settings = Box::new(settings::settings(new));
+        let settings = Box::new(new.settings());
         let configuration_digest = settings::digest(new);
         self.parts
             .observer(Actor::Daemon)

@@ -5,15 +5,15 @@ mod report;
 mod snapshot;
 
 use crate::actors::{GuardSeen, Notes, Poolers, PoolersSeen, sleep_about};
+use crate::api::assessment::Assessment;
+use crate::api::status::StatusReport;
 use crate::config::Config;
 use crate::core::MemberView;
-use crate::daemon::api::assessment::Assessment;
-use crate::daemon::api::handle::StatusSource;
-use crate::daemon::api::status::StatusReport;
 use crate::daemon::assessment::assess;
 use crate::daemon::assessment::notices::Notices;
 use crate::daemon::certificate::{self, Peers};
 use crate::daemon::comparison::{Comparer, Patience};
+use crate::daemon::handle::StatusSource;
 use crate::daemon::health::components::unguarded;
 use crate::daemon::health::local_status::Beside;
 use crate::daemon::health::obstacles::Obstacles;

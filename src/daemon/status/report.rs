@@ -2,11 +2,11 @@
 
 use super::snapshot::{Snapshot, reported_lease_end};
 use crate::actors::postgres_of;
-use crate::config::{Config, Conninfo, MemberRole};
-use crate::core::{MemberView, Nanos};
-use crate::daemon::api::status::{
+use crate::api::status::{
     FailoverLoss, Health, Member, Pooler, RejoinSeen, Role, SETTLING, SeesPrimary, State, StatusReport,
 };
+use crate::config::{Config, Conninfo, MemberRole};
+use crate::core::{MemberView, Nanos};
 use crate::daemon::comparison::sentences;
 use crate::daemon::health::exposure::failover_loss;
 use crate::daemon::health::faults::faults;

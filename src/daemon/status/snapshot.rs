@@ -1,8 +1,8 @@
 //! The view that the sequencer last published, evaluated against the clock. Time passes even if the sequencer hangs, so a
 //! lease can end and the view can become stale without any record.
 
+use crate::api::status::HealthFault;
 use crate::core::{BootNanos, MemberView, Nanos};
-use crate::daemon::api::status::HealthFault;
 use crate::daemon::health::instances::{is_primary, is_unidentified};
 use crate::events::MemberId;
 use crate::runbook::Heading;

@@ -3,9 +3,8 @@
 mod assessment_tests;
 
 use super::*;
+use crate::api::status::{Health, Role};
 use crate::core::{BootNanos, Lease, Nanos};
-use crate::daemon::api::status::{Health, Role};
-use crate::daemon::settings;
 use crate::events::{
     Announcement, Answer, Fencing, FlushedMark, Heartbeat, Incarnation, Lineage, MemberId, PauseId,
     ProbeReport, SystemId, Term, Verdict,
@@ -38,7 +37,7 @@ impl Published {
                 &format!("[[member]]\nname = \"n{n}\"\naddress = \"127.0.0.1:{n}\"\nconninfo = \"host=h\"\n");
         }
         let config = Config::parse(Path::new("pgfo.toml"), &text).unwrap().0;
-        let mut view = MemberView::new(settings::settings(&config));
+        let mut view = MemberView::new(config.settings());
         let (lineage, system_id) = (Lineage::UNKNOWN, SystemId(1));
         let winner = Announcement { term: TERM, primary: N1, lineage, forked: None, system_id };
         view.now = PUBLISHED;

@@ -180,7 +180,7 @@ impl HistoryWatch {
             let config = self.config.borrow();
             let Some(postgres) = &config.postgres else { return Ok(()) };
             let primary = view.settings.name(winner.primary);
-            crate::daemon::local_postgres::job(&config, postgres, primary, false)
+            crate::host::local_postgres::job(&config, postgres, primary, false)
                 .map_err(|refusal| refusal.why)?
         };
         let logged = view.data.lineage.map(|lineage| lineage.timeline);

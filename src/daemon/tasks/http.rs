@@ -4,10 +4,10 @@
 use crate::actors::TaskFindings;
 use crate::config::Config;
 use crate::control::{Subscriber, SubscriberProblem};
-use crate::daemon::http_lock::HttpLock;
 use crate::daemon::routing::Publisher;
 use crate::daemon::subscribers::Expected;
 use crate::events::ReadinessFinding;
+use crate::host::http_lock::HttpLock;
 use crate::os::if_there;
 use crate::set_up::systemd;
 use anyhow::Context as _;

@@ -2,8 +2,8 @@
 
 use super::shared::SharedFiles;
 use crate::actors::{StoredWal, WalFetcher};
+use crate::api::call::Call;
 use crate::control::ControlError;
-use crate::daemon::api::call::Call;
 use crate::daemon::calls::Calls;
 use crate::events::{Lineage, Lsn};
 use base64::Engine as _;

@@ -1,8 +1,8 @@
 //! The series about the present state of the cluster.
 
 use super::exposition::Exposition;
-use crate::daemon::api::assessment::{Assessment, BlockerKind, FAILOVER_IMPOSSIBLE, Level, WorkKind};
-use crate::daemon::api::status::{Member, Role, State, StatusReport};
+use crate::api::assessment::{Assessment, BlockerKind, FAILOVER_IMPOSSIBLE, Level, WorkKind};
+use crate::api::status::{Member, Role, State, StatusReport};
 use crate::runbook::Heading;
 use std::collections::BTreeMap;
 

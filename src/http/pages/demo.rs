@@ -2,10 +2,10 @@
 
 use super::events::{self, Frame};
 use super::{assets, report};
+use crate::api::incidents::IncidentHistory;
+use crate::api::monitoring::Monitoring;
 use crate::config::Config;
 use crate::control::{AsyncRequest, CONTROL_SOCKET, Request};
-use crate::daemon::api::incidents::IncidentHistory;
-use crate::daemon::api::monitoring::Monitoring;
 use crate::http::response::{self, Response};
 use hyper::StatusCode;
 use hyper::body::Bytes;

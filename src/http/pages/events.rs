@@ -1,8 +1,8 @@
 //! The server-sent events of the live page. Each event holds a complete state, so a page that reconnects has missed nothing.
 
+use crate::api::incidents::IncidentHistory;
+use crate::api::monitoring::Monitoring;
 use crate::config::Config;
-use crate::daemon::api::incidents::IncidentHistory;
-use crate::daemon::api::monitoring::Monitoring;
 use crate::http::response::{self, Response};
 use http_body_util::BodyExt as _;
 use http_body_util::channel::Channel;

@@ -3,12 +3,12 @@
 use super::member::{IN_ARCHIVE_RECOVERY, STREAMING};
 use super::status::add_pending_restart;
 use super::time;
+use crate::api::details::{MemberInfo, SyncRole};
+use crate::api::monitoring::Monitoring;
+use crate::api::replication::Policy;
+use crate::api::status::{Member, Role, State};
+use crate::api::timelines::TimelineSwitch;
 use crate::core::Nanos;
-use crate::daemon::api::details::{MemberInfo, SyncRole};
-use crate::daemon::api::monitoring::Monitoring;
-use crate::daemon::api::replication::Policy;
-use crate::daemon::api::status::{Member, Role, State};
-use crate::daemon::api::timelines::TimelineSwitch;
 use crate::events::Lsn;
 use serde_json::{Value, json};
 

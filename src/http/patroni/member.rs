@@ -1,8 +1,8 @@
 //! This member at the moment of a request, in Patroni's terms.
 
+use crate::api::details::{ServerDetails, SyncRole};
+use crate::api::member_state::{Condition, MemberState};
 use crate::config::{Config, NO_LOAD_BALANCE, TagValue};
-use crate::daemon::api::details::{ServerDetails, SyncRole};
-use crate::daemon::api::member_state::{Condition, MemberState};
 use crate::events::Answer;
 use crate::os;
 use crate::subscription::LocalRole;

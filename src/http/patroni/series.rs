@@ -1,7 +1,7 @@
 //! Writes the `patroni_*` series, with Patroni's names, types and labels.
 
 use super::member::{IN_ARCHIVE_RECOVERY, Member, PATRONI_VERSION, STREAMING};
-use crate::daemon::api::details::SyncRole;
+use crate::api::details::SyncRole;
 use crate::events::Lsn;
 
 /// The name without the prefix, the type, the description and the value.

@@ -2,7 +2,7 @@
 
 use super::member::{Member, PATRONI_VERSION};
 use super::time;
-use crate::daemon::api::details::{PendingValue, SyncRole, WalSender};
+use crate::api::details::{PendingValue, SyncRole, WalSender};
 use crate::events::Lsn;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

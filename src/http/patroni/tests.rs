@@ -3,9 +3,9 @@
 use super::checks::{Check, PATHS, Query};
 use super::member::Member;
 use super::{cluster, series, status};
+use crate::api::details::{MemberInfo, PendingValue, ServerDetails, SyncRole, WalSender};
+use crate::api::member_state::{Condition, InstanceState, Lag, MemberState};
 use crate::config::TagValue;
-use crate::daemon::api::details::{MemberInfo, PendingValue, ServerDetails, SyncRole, WalSender};
-use crate::daemon::api::member_state::{Condition, InstanceState, Lag, MemberState};
 use crate::events::{Answer, Lsn, SystemId, Timeline};
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -6,7 +6,7 @@ mod timeline;
 use super::text::{reservations, since};
 use crate::analysis::incidents::{Gathered, Incident, Kind, Line, Page, Why, both_wrote, no_incident};
 use crate::analysis::{Verdict, span};
-use crate::daemon::api::status::bytes;
+use crate::api::status::bytes;
 use crate::events::loss::Count;
 use crate::story::{grouped, listed};
 use anyhow::Context as _;

@@ -1,9 +1,9 @@
 //! Derives from the synchronous state and from the primary's heartbeat how many copies a commit has, and whether commits wait.
 
 use super::election;
+use crate::api::replication::{Commits, Mode, Policy, Replication, WalStoreSeen};
 use crate::core::MemberView;
 use crate::core::instances::postgres_of;
-use crate::daemon::api::replication::{Commits, Mode, Policy, Replication, WalStoreSeen};
 use crate::events::{MemberId, SyncRule, SyncStanding, SyncState};
 use crate::story::{sync_rule, sync_state};
 

@@ -2,9 +2,9 @@
 
 use super::commits::{Confirmations, is_paused};
 use super::election::{awaited, older_voters, unusable, would_await};
+use crate::api::status::HealthFault;
 use crate::core::MemberView;
 use crate::core::instances::postgres_of;
-use crate::daemon::api::status::HealthFault;
 use crate::events::{Capability, Fencing, MemberId, SyncObstacle, SyncPolicy, SyncRule};
 use crate::runbook::Heading;
 use crate::story::{listed, sync_obstacle, sync_rule};

@@ -3,7 +3,7 @@
 mod quorum_tests;
 
 use super::*;
-use crate::daemon::api::assessment::{BlockerKind, Level, WorkKind};
+use crate::api::assessment::{BlockerKind, Level, WorkKind};
 use crate::daemon::assessment::notices::{NoticeSeen, NoticesSeen};
 use crate::daemon::health::rejoin::UnderWay;
 use crate::events::rejoin::Step;

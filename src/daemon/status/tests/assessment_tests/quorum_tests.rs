@@ -1,7 +1,7 @@
 //! Assesses a cluster with quorum commit, as its primary `n1` or its standby `n2` sees it.
 
 use super::*;
-use crate::daemon::api::replication::Mode;
+use crate::api::replication::Mode;
 use crate::events::{SyncObstacle, SyncPolicy, SyncRule, SyncStanding, SyncState, SyncVersion};
 use crate::runbook::Heading;
 

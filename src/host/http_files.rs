@@ -1,9 +1,9 @@
 //! Reads and checks the files that `[http]` names. `pgfo daemon --check`, a reload and the HTTP server share this code, so their
 //! results cannot differ. No message contains anything from a file.
 
-use super::certificate;
 use crate::config::{Config, ConfigErrors, HostCheck, Http, Warning};
 use crate::control::SubscriberProblem;
+use crate::peer::tls::days_until;
 use crate::{limited, text};
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
@@ -165,10 +165,10 @@ fn exposure(key: &'static str, path: &Path) -> Option<FileProblem> {
 
 fn expiry(begins_unix_s: i64, expires_unix_s: i64) -> Option<FileProblem> {
     let last_part_s = (expires_unix_s - begins_unix_s).max(0) / LIFETIME_PARTS;
-    if certificate::days_until(expires_unix_s - last_part_s) >= 0 {
+    if days_until(expires_unix_s - last_part_s) >= 0 {
         return None;
     }
-    let when = match certificate::days_until(expires_unix_s) {
+    let when = match days_until(expires_unix_s) {
         ..0 => "has expired".to_owned(),
         0 => "expires within a day".to_owned(),
         days @ 1..WARNING_DAYS => format!("expires in less than {} days", days + 1),

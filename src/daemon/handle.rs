@@ -1,10 +1,10 @@
 //! The daemon's typed API. The control socket is one adapter for it. An adapter only translates requests and responses.
 
-use super::assessment::Assessment;
 use super::awaited::Awaited;
-use super::requests::{Receipt, Submitted};
-use super::status::StatusReport;
 use crate::actors::{DurableRecords, RecordStream};
+use crate::api::assessment::Assessment;
+use crate::api::requests::{Receipt, Submitted};
+use crate::api::status::StatusReport;
 use crate::control::{Command, ControlError};
 use crate::core::Nanos;
 use crate::events::RequestId;
@@ -14,9 +14,9 @@ use std::rc::Rc;
 /// A handle to the running daemon. It is cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Daemon {
-    pub(in crate::daemon) status: Rc<dyn StatusSource>,
-    pub(in crate::daemon) records: DurableRecords,
-    pub(in crate::daemon) requests: Rc<dyn RequestSink>,
+    pub(super) status: Rc<dyn StatusSource>,
+    pub(super) records: DurableRecords,
+    pub(super) requests: Rc<dyn RequestSink>,
 }
 
 /// Provides the status. The code that evaluates the cluster's health imports this module's response types, so the handle

@@ -2,6 +2,7 @@
 //! their meaning, but new ones may be added.
 
 use super::replication::Replication;
+use crate::core::TAKEOVER_GAP_MAX;
 use crate::events::Verdict;
 use crate::events::rejoin::Step;
 use crate::runbook::Heading;
@@ -29,7 +30,7 @@ macro_rules! words {
     };
 }
 
-pub(super) use words;
+pub(crate) use words;
 
 words! {
     /// The health of the cluster, as one member sees it.
@@ -182,6 +183,29 @@ pub struct FailoverLoss {
     pub beyond_lag_max: bool,
 }
 
+impl FailoverLoss {
+    /// Returns whether the loss makes the cluster degraded. A smaller loss is only a hint.
+    pub const fn is_fault(&self) -> bool {
+        self.beyond_lag_max || self.bytes > TAKEOVER_GAP_MAX
+    }
+
+    pub fn sentence(&self) -> String {
+        let limit = match self.beyond_lag_max {
+            true => "; that exceeds failover.lag_max, so it would not take over automatically",
+            false => "",
+        };
+        format!(
+            "a failover now would lose {} of WAL: {}, the most advanced standby, is that far behind{limit}",
+            bytes(self.bytes),
+            self.standby
+        )
+    }
+
+    pub fn fault(&self) -> Option<HealthFault> {
+        self.is_fault().then(|| HealthFault::new(Heading::StandbysBehind, self.sentence()))
+    }
+}
+
 /// Formats an amount of WAL for display.
 pub fn bytes(n: u64) -> String {
     match n {
@@ -254,7 +278,7 @@ impl HealthFault {
         Heading::ALL.iter().copied().find(|heading| heading.kind() == self.kind)
     }
 
-    pub(crate) fn about(self, member: &str) -> Self {
+    pub fn about(self, member: &str) -> Self {
         Self { member: Some(member.to_owned()), ..self }
     }
 }

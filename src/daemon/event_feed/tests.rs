@@ -1,8 +1,8 @@
 //! Derives events from recorded logs, and from records that repeat or that a restarted daemon writes.
 
-use super::derive::Deriver;
 use super::feed::Feed;
 use crate::actors::DurableRecords;
+use crate::cluster_events::derive::Deriver;
 use crate::core::BootNanos;
 use crate::events::{Decision, Event, FenceReason, GuardReport, Observation, Record, Settings, Term};
 use crate::log::{Durability, EventLog, LogOptions, LogReader};

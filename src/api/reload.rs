@@ -14,13 +14,13 @@ pub struct Reloaded {
 }
 
 /// A request for a reload: the channel for its result.
-pub(crate) type ReloadRequest = oneshot::Sender<Result<Reloaded, ControlError>>;
+pub type ReloadRequest = oneshot::Sender<Result<Reloaded, ControlError>>;
 
 /// The name of the readiness check that reports a refused reload.
-pub(crate) const REFUSED_RELOAD: &str = "reload";
+pub const REFUSED_RELOAD: &str = "reload";
 
 /// Returns the remedy for a reload that was refused for the reason `why`.
-pub(crate) fn refusal_remedy(why: &str) -> &'static str {
+pub fn refusal_remedy(why: &str) -> &'static str {
     if why.contains(Change::NEEDS_RESTART) {
         "to apply the file, run `systemctl restart pgfo`"
     } else {
@@ -29,7 +29,7 @@ pub(crate) fn refusal_remedy(why: &str) -> &'static str {
 }
 
 /// Returns a warning if a reload moves the health checks of a data member. pgfo cannot see whether load balancers follow.
-pub(crate) fn moved_checks_warning(old: &Config, new: &Config) -> Option<String> {
+pub fn moved_checks_warning(old: &Config, new: &Config) -> Option<String> {
     let (before, after) = (old.http_address()?, new.http_address()?);
     (before != after && new.postgres.is_some()).then(|| {
         format!(

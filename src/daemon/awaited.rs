@@ -1,15 +1,15 @@
 //! How a client of the API waits for the progress and the outcome of one request.
 
-use super::requests::{Outcome, Progress};
+use crate::api::requests::{Outcome, Progress};
 use std::collections::VecDeque;
 use tokio::sync::watch;
 
 /// What a client can learn about a request.
 #[derive(Default)]
-pub(in crate::daemon) struct Published {
+pub(super) struct Published {
     /// The latest progress reports, each with its number, which starts at 1.
-    pub(in crate::daemon) progress: VecDeque<(u64, Progress)>,
-    pub(in crate::daemon) outcome: Option<Outcome>,
+    pub(super) progress: VecDeque<(u64, Progress)>,
+    pub(super) outcome: Option<Outcome>,
 }
 
 /// What happened next to a request.
@@ -27,7 +27,7 @@ pub(crate) struct Awaited {
 }
 
 impl Awaited {
-    pub(in crate::daemon) const fn new(published: Option<watch::Receiver<Published>>) -> Self {
+    pub(super) const fn new(published: Option<watch::Receiver<Published>>) -> Self {
         Self { published, seen: 0 }
     }
 

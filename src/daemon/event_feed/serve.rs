@@ -1,10 +1,10 @@
 //! Answers `pgfo events` on the control socket.
 
 use super::feed::{Feed, on_thread};
-use super::history::{Found, first_since};
 use crate::actors::RecordStream;
+use crate::api::events::EventBatch;
+use crate::cluster_events::history::{Found, first_since};
 use crate::control::{ClientGone, ControlError, Replier};
-use crate::daemon::api::events::EventBatch;
 use crate::events::{Event, Settings};
 use crate::log::EventLog;
 use crate::os;

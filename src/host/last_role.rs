@@ -4,7 +4,7 @@
 //! exactly what a subscriber that never stopped would know, even if the lease is open. A file that a subscriber saved could have missed
 //! the end of a pause. The run directory may survive a reboot, so the file names its boot.
 
-use crate::daemon::api::routing::Routing;
+use crate::api::routing::Routing;
 use crate::{limited, os};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -24,16 +24,16 @@ fn boot() -> io::Result<String> {
     Ok(format!("{boot:032x}"))
 }
 
-pub(crate) fn save(run_dir: &Path, routing: Routing) -> io::Result<()> {
+pub fn save(run_dir: &Path, routing: Routing) -> io::Result<()> {
     os::write_whole(&run_dir.join(FILE), &serde_json::to_vec(&LastRole { boot: boot()?, routing })?, 0o600)
 }
 
-pub(crate) fn remove(run_dir: &Path) -> io::Result<()> {
+pub fn remove(run_dir: &Path) -> io::Result<()> {
     os::if_there(std::fs::remove_file(run_dir.join(FILE))).map(drop)
 }
 
 /// Returns the role if the last daemon of this boot has shut down cleanly, and no other has started since.
-pub(crate) fn read(run_dir: &Path) -> io::Result<Option<Routing>> {
+pub fn read(run_dir: &Path) -> io::Result<Option<Routing>> {
     let Some(bytes) = os::if_there(limited::read(run_dir.join(FILE)))? else { return Ok(None) };
     let last: LastRole = serde_json::from_slice(&bytes)?;
     Ok((last.boot == boot()?).then_some(last.routing))

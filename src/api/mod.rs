@@ -1,8 +1,7 @@
-//! The daemon's API: the handle that adapters call, and its responses. `--json` prints the responses, so their keys are stable.
+//! The requests and responses of the daemon's API. `--json` prints the responses, so their keys are stable.
 
 pub mod adoption;
 pub mod assessment;
-pub(crate) mod awaited;
 pub mod call;
 pub mod check;
 pub mod comparison;
@@ -10,7 +9,6 @@ pub mod credentials;
 pub mod details;
 pub mod events;
 pub mod exclusion;
-pub(super) mod handle;
 pub mod hooks;
 pub mod http_endpoint;
 pub mod incidents;

@@ -1,9 +1,9 @@
 //! The events from a given record on, each exactly once and in order. The stream of durable records provides the new events, and the
 //! event log provides the earlier ones and those that the stream dropped.
 
-use super::derive::Deriver;
-use super::history::{Found, collect};
 use crate::actors::{Delivery, RecordStream};
+use crate::cluster_events::derive::Deriver;
+use crate::cluster_events::history::{Found, collect};
 use crate::events::{Event, Settings};
 use crate::log::EventLog;
 use pgfo_replay::Seq;

@@ -38,7 +38,7 @@ pub fn load<T: DeserializeOwned + Default>(log_dir: &Path, name: &str) -> anyhow
     Ok(T::default())
 }
 
-pub(super) async fn store(log_dir: &Path, name: &str, value: &impl Serialize) -> anyhow::Result<()> {
+pub async fn store(log_dir: &Path, name: &str, value: &impl Serialize) -> anyhow::Result<()> {
     let ([beside, within], bytes) = (places(log_dir, name), serde_json::to_vec_pretty(value)?);
     off_thread(move || {
         let written = match write_whole(&beside, &bytes, 0o600) {
@@ -52,14 +52,14 @@ pub(super) async fn store(log_dir: &Path, name: &str, value: &impl Serialize) ->
 }
 
 /// Runs file operations on another thread, because a disk may hang.
-pub(super) async fn off_thread<T: Send + 'static>(
+pub async fn off_thread<T: Send + 'static>(
     work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
 ) -> anyhow::Result<T> {
     tokio::task::spawn_blocking(work).await?
 }
 
 /// Checks that [`replace`] can change the file, and returns its path for display.
-pub(super) fn writable(path: &Path) -> anyhow::Result<String> {
+pub fn writable(path: &Path) -> anyhow::Result<String> {
     let may_write = |path: &Path| rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok();
     let shown = path.display().to_string();
     anyhow::ensure!(

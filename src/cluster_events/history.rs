@@ -2,9 +2,8 @@
 
 use super::derive::Deriver;
 use crate::analysis::time;
+use crate::api::events::ClusterEvent;
 use crate::config::Config;
-use crate::daemon::api::events::ClusterEvent;
-use crate::daemon::settings;
 use crate::events::{Event, Record};
 use crate::log::{Damage, EventLog, LogReader, ReadError};
 use pgfo_replay::{Seq, WallNanos};
@@ -18,7 +17,7 @@ pub struct Found {
 }
 
 /// Returns the last `count` events of `records` for which `is_wanted` holds.
-pub(super) fn collect(
+pub fn collect(
     records: impl Iterator<Item = Result<Record, Damage>>,
     deriver: &mut Deriver,
     count: usize,
@@ -38,7 +37,7 @@ pub(super) fn collect(
 }
 
 /// Returns the first flushed record that was written at `since` or later, assuming that the clock was not set back.
-pub(super) fn first_since(log: &EventLog<Event>, since: WallNanos) -> Seq {
+pub fn first_since(log: &EventLog<Event>, since: WallNanos) -> Seq {
     let (mut low, mut high) = (1, log.flushed().0 + 1);
     while low < high {
         let middle = low + (high - low) / 2;
@@ -57,5 +56,5 @@ pub(super) fn first_since(log: &EventLog<Event>, since: WallNanos) -> Seq {
 /// Returns an error if there is no log, or if it cannot be copied.
 pub fn of_stopped_daemon(config: &Config, count: usize, since: WallNanos) -> Result<Found, ReadError> {
     let (records, since) = (LogReader::<Event>::open(&config.log.directory)?, time(since));
-    Ok(collect(records, &mut Deriver::new(settings::settings(config)), count, |event| event.time >= since))
+    Ok(collect(records, &mut Deriver::new(config.settings()), count, |event| event.time >= since))
 }

@@ -2,8 +2,8 @@
 //! name the primary, its lease and the connected members.
 
 use crate::analysis::time;
+use crate::api::events::{ClusterEvent, EventKind, RunSeen};
 use crate::core::BootNanos;
-use crate::daemon::api::events::{ClusterEvent, EventKind, RunSeen};
 use crate::events::rejoin::{Method, News, Outcome};
 use crate::events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, GuardReport, Lineage, MemberId, Message,
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Returns an event with the keys that all events have. `winner` is the newest known primary.
-pub(crate) fn new_event(
+pub fn new_event(
     kind: EventKind,
     wall: WallNanos,
     settings: &Settings,
@@ -44,7 +44,7 @@ pub(crate) fn new_event(
 
 /// What the derivation remembers of earlier records, mostly so that a repeated record gives no second event.
 #[derive(Clone, Debug)]
-pub(crate) struct Deriver {
+pub struct Deriver {
     settings: Settings,
     winner: Option<Announcement>,
     /// The primary before `winner`, and the reason for the change.
@@ -73,7 +73,7 @@ pub(crate) struct Deriver {
 
 impl Deriver {
     /// `settings` provide the members' names until a record has others.
-    pub(crate) const fn new(settings: Settings) -> Self {
+    pub const fn new(settings: Settings) -> Self {
         Self {
             settings,
             winner: None,
@@ -95,7 +95,7 @@ impl Deriver {
     }
 
     /// Returns the events of the next record. Most records have none.
-    pub(crate) fn derive(&mut self, record: &Record) -> Vec<ClusterEvent> {
+    pub fn derive(&mut self, record: &Record) -> Vec<ClusterEvent> {
         let event = match &record.event {
             Event::Observed(observation) => self.observed(record, observation),
             Event::Decided(decision) => self.decided(record, decision),

@@ -35,7 +35,7 @@ pub struct Listed {
 
 impl Members {
     /// Adds the members' keys.
-    pub(crate) fn with_keys(mut self, keys: &KeyList) -> Self {
+    pub fn with_keys(mut self, keys: &KeyList) -> Self {
         for listed in &mut self.members {
             listed.key = keys.key_of(&listed.member.name);
             listed.invitation_expires = keys.invitation_of(&listed.member.name);
