@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// A subscriber that has not reported for this long is silent. [`crate::subscription::keep_reporting`] reports twice as often.
+/// A subscriber that has not reported for this long is silent. `subscription::keep_reporting` reports twice as often.
 const SILENT_AFTER: Duration = Duration::from_secs(6);
 /// How long a subscriber may be missing or silent before that is a fault. It may be starting, or this daemon may have been suspended.
 const GRACE: Duration = Duration::from_secs(4);

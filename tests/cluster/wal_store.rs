@@ -4,6 +4,7 @@ use crate::small_disk::SmallDisk;
 use crate::support;
 
 use pgfo::lab::testbed::{Auth, Cluster, Node, StopMode};
+use serde_json::json;
 use std::os::unix::fs::MetadataExt as _;
 use support::{await_primary_above, await_said, finish, within, writing};
 
@@ -23,6 +24,16 @@ fn await_synchronous(cluster: &Cluster, primary: &Node, names: &str) {
         }
     };
     cluster.wait_until(&format!("the synchronous standbys to be {names:?}"), within(15), seen).unwrap();
+}
+
+/// Waits until these members have recorded that the witness alone confirms commits. The primary's setting changes before that.
+fn await_recorded(cluster: &Cluster, nodes: [&Node; 2]) {
+    let recorded = |node: &&Node| match node.status().map_err(|e| e.to_string())?.raw["replication"].take() {
+        seen if seen["settled"] == true && seen["synchronous_standbys"] == json!(["witness1"]) => Ok(()),
+        seen => Err(format!("{}: {seen}", node.name())),
+    };
+    let seen = || nodes.iter().try_for_each(recorded);
+    cluster.wait_until("the synchronous state to name the witness", within(15), seen).unwrap();
 }
 
 fn await_status(cluster: &Cluster, node: &Node, words: &str, is_there: bool) {
@@ -78,10 +89,13 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
     witness.start_daemon().unwrap();
     await_said(&cluster, witness, mark, "the WAL store receives WAL");
     await_synchronous(&cluster, first, "witness1");
-    assert_eq!(
-        first.query_one("SELECT ssl FROM pg_stat_ssl JOIN pg_stat_replication USING (pid)").unwrap(),
-        "t"
-    );
+    let uses_tls = || match first
+        .query_one("SELECT bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_replication USING (pid)")
+    {
+        Ok(all) if all == "t" => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    cluster.wait_until("the WAL store to connect with TLS", within(15), uses_tls).unwrap();
     let term = first.status().unwrap().term.0;
     first.kill_postmaster().unwrap();
     let term = await_primary_above(&cluster, term, false, within(20)).term.0;
@@ -90,6 +104,7 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
     client.wait_acks(50, within(20)).unwrap();
 
     // The primary fails. The standby returns, and fetches two timelines from the witness.
+    await_recorded(&cluster, [witness, first]);
     first.kill_node().unwrap();
     second.start_postgres().unwrap();
     second.start_daemon().unwrap();
@@ -125,6 +140,7 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
     };
     postgres("stop");
     first.kill_daemon().unwrap();
+    support::wait_member(&cluster, (second, "node1"), "unreachable", within(20), |m| m["able"].is_null());
     first.start_daemon().unwrap();
     support::wait_member(&cluster, (second, "node1"), "able to vote", within(20), |m| m["able"] == true);
     witness.kill_daemon().unwrap();
