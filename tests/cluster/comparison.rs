@@ -159,7 +159,12 @@ fn drift_is_reported_at_once_and_blocks_a_switchover_until_it_is_resolved() {
     node2.restart_postgres().unwrap();
     let streams = |member: &Value| member["state"] == "streaming" && member["electable"] == true;
     support::wait_member(&cluster, (node1, "node2"), "node2 to stream", within(30), streams);
-    let (code, text) = run(node1, &["switchover"]);
+    // That status may date from before the restart. node2 refuses until its daemon has reached the new postmaster.
+    let accepted = || match run(node1, &["switchover"]) {
+        (5, text) if text.contains("does not respond as a standby") => Err(text),
+        outcome => Ok(outcome),
+    };
+    let (code, text) = cluster.wait_until("node2 to accept the switchover", within(30), accepted).unwrap();
     assert!(code == 0 && text.contains("the switchover changes track_commit_timestamp"), "{code}: {text}");
     cluster.wait_healthy(within(40)).unwrap();
     for node in cluster.nodes() {
