@@ -13,8 +13,8 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(80);
-/// The limit for an unoptimized build, whose code is several times as large as that of a release.
-const GUARD_RSS_KIB_MAX: u64 = 20 * 1024;
+/// The code of an unoptimized build is several times as large as that of a release.
+const GUARD_RSS_KIB_MAX: u64 = if cfg!(debug_assertions) { 20 * 1024 } else { 12 * 1024 };
 
 #[tokio::test]
 async fn under_write_load_no_write_is_acknowledged_after_the_deadline() {
