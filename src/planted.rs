@@ -152,6 +152,13 @@ ruled! {
     GoneBackCounts, "Q5", "The position of data that may have gone back proves a candidate complete.";
     PauseKeepsSyncState, "Q6", "A pause begins while the synchronous state still relies on the standbys.";
     ReopensInPlace, "Q8", "A primary that has crashed accepts connections again without an election.";
+    UnprovenStandbyListed, "Q10", "Commits wait for a member that is not proven to be on the primary's timeline history.";
+    PrimaryNeverBehind, "Q3", "The former primary's position proves a candidate complete although another copy is ahead of it.";
+    AdoptsWithoutFetching, "Q12", "An adoption that accepts a loss fetches no WAL from the reachable members.";
+    StallEndsWaiting, "Q11", "The primary gives up the second copy at once when all of its synchronous standbys stall.";
+    AwaitsFormerPrimary, "E14", "With quorum commit, a candidate that can be proven complete waits for the former primary.";
+    BacklogIgnored, "E15", "A standby wins although it has much WAL to replay and another standby has none.";
+    InterruptedPromotionDiverges, "E16", "A winner that crashed during its promotion counts as diverged.";
 }
 
 /// Whether this build includes the planted bugs.

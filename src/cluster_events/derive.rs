@@ -402,7 +402,9 @@ const fn fence_word(why: FenceReason) -> &'static str {
     match why {
         FenceReason::LeaseExpired | FenceReason::GuardDecided => "lease-expired",
         FenceReason::PostmasterGone | FenceReason::FoundDown => "postgres-down",
-        FenceReason::HungAndQuorumAgrees | FenceReason::NotServing => "not-serving",
+        FenceReason::HungAndQuorumAgrees | FenceReason::NotServing | FenceReason::ReplicationStalled => {
+            "not-serving"
+        }
         FenceReason::NoLease | FenceReason::DataNotElected => "not-elected",
         FenceReason::PromotionFailed | FenceReason::PromotionUnknown => "promote-failed",
         FenceReason::Superseded { .. } => "superseded",

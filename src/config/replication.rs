@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The name that blocks all commits (Q2), and the names under which PostgreSQL's own programs stream by default.
-const RESERVED_NAMES: [&str; 4] = ["pgfo_awaits_promotion", "walreceiver", "pg_receivewal", "pg_basebackup"];
+const RESERVED_NAMES: [&str; 5] =
+    ["pgfo_awaits_promotion", "pgfo_awaits_standby", "walreceiver", "pg_receivewal", "pg_basebackup"];
 
 /// `[replication]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

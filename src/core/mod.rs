@@ -36,9 +36,9 @@ pub use supervision::{DEADLINE_AGAIN, Remedy, RestartBudget, catch_panics, remed
 pub(crate) use supervision::{freeze_overdue, report_overdue};
 pub use view::instances;
 pub use view::{
-    Adoption, Freeze, Health, Leadership, Lease, Local, LocalData, LocalInstance, MemberView, Membership,
-    Pauses, Peer, PrimaryStatus, Promise, QuorumCommit, RESTART_WAIT, RoleFailures, TAKEOVER_GAP_MAX,
-    Unserved, Vote, Voting, Winners,
+    Adoption, Freeze, Health, Leadership, Lease, Local, LocalData, LocalInstance, LossRisk, MemberView,
+    Membership, Pauses, Peer, PrimaryStatus, Promise, QuorumCommit, RESTART_WAIT, RoleFailures,
+    TAKEOVER_GAP_MAX, Unserved, Vote, Voting, Winners,
 };
 pub use voter::Voter;
 pub use watch::Watch;

@@ -63,6 +63,7 @@ impl Witness {
             extensions: HeartbeatExtensions {
                 location_rank: view.location_rank(),
                 sync: view.sync_standing(),
+                replays_late: view.replays_late(view.me()),
                 ..HeartbeatExtensions::default()
             },
         })))

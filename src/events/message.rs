@@ -72,6 +72,8 @@ crate::extensions! {
         1 => location_rank: u32,
         /// The sender's part in quorum commit.
         2 => sync: SyncStanding,
+        /// Whether the sender's standby has not replayed WAL that it received several seconds ago (E15).
+        4 => replays_late: bool,
     }
 }
 
@@ -210,6 +212,8 @@ crate::extensions! {
         1 => sync_version: SyncVersion,
         /// The operator named the candidate, and accepts the loss of acknowledged commits.
         2 => accepts_data_loss: bool,
+        /// The candidate lacks the newest timeline, and has proven that this timeline has no acknowledged commit (Q13).
+        3 => skips_timeline: bool,
     }
 }
 

@@ -121,6 +121,7 @@ fn of_request(request: &RequestEnvelope) -> Option<Message> {
         OperatorRequest::Stop
         | OperatorRequest::AcknowledgeLosses(_)
         | OperatorRequest::OthersAreGone { .. }
+        | OperatorRequest::ForceWithLoss { .. }
         | OperatorRequest::AdoptWithLoss { .. }
         | OperatorRequest::ExcludeFromSync { .. }
         | OperatorRequest::ReplaceHistory => return None,

@@ -38,6 +38,7 @@ pub enum SyncRule {
     /// The setting names a standby that does not exist, so no commit is acknowledged. Every standby has this setting (Q2).
     Blocked,
     /// `ANY count (standbys)`. The standbys are sorted. The setting is empty if `count` is 0, and `standbys` is then empty too.
+    /// With fewer standbys than `count`, no commit is acknowledged (Q10).
     Any { count: u8, standbys: Vec<MemberId> },
 }
 
@@ -65,6 +66,11 @@ impl SyncRule {
             Self::Any { standbys, .. } => standbys,
             Self::Unmanaged | Self::Blocked => &[],
         }
+    }
+
+    /// Q10: returns whether the rule names too few standbys for any commit to be acknowledged.
+    pub fn lacks_standbys(&self) -> bool {
+        self.standbys().len() < usize::from(self.count())
     }
 
     /// Returns whether every commit that PostgreSQL acknowledges with `setting` also satisfies this rule.
@@ -181,7 +187,7 @@ pub struct SyncOrder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SyncSender {
     pub member: MemberId,
-    /// The position that the receiver has confirmed as flushed.
+    /// The position that the receiver has confirmed as flushed, or as replayed while commits wait for its replay.
     pub flushed: Lsn,
     /// Whether more than one receiver uses the name, so that a confirmation may come from another host.
     pub is_ambiguous: bool,

@@ -77,6 +77,9 @@ pub enum OperatorRequest {
     AdoptWithLoss { member: MemberId, confirmed: bool },
     /// Keep commits from waiting for this member for this long. A length of 0 ends the exclusion (Q7).
     ExcludeFromSync { member: MemberId, lasts: Nanos },
+    /// Like [`Self::OthersAreGone`] if `list` is set, and otherwise like [`Self::ReplaceHistory`]. The operator also accepts the
+    /// loss of acknowledged commits (Q12).
+    ForceWithLoss { list: Option<Arc<MemberList>>, replace_history: bool },
 }
 
 /// The member that performs a command.
@@ -106,6 +109,7 @@ impl OperatorRequest {
             | Self::Resume { confirmed: true }
             | Self::AcknowledgeLosses(_)
             | Self::OthersAreGone { .. }
+            | Self::ForceWithLoss { .. }
             | Self::ReplaceHistory => Addressee::Local,
         }
     }

@@ -25,6 +25,7 @@ const WAKE_INTERVAL_MAX: Duration = Duration::from_millis(250);
 /// The ending of an error for a statement that was not executed at all, for example because a privilege is missing:
 /// PostgreSQL's class 42.
 const NOT_RUN: &str = "(SQLSTATE 42";
+const REPLAYED: &str = "SELECT pg_last_wal_replay_lsn() AS replayed";
 /// A timeline history file grows by one line per promotion. This limit allows a million lines.
 const HISTORY_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
@@ -118,9 +119,9 @@ impl Session {
         &mut self,
         already: bool,
         started: Instant,
-        deadline: Instant,
+        mut deadline: Instant,
     ) -> Outcome<Promoted> {
-        let helped = if already { Helped::default() } else { self.await_promotion(deadline).await? };
+        let helped = if already { Helped::default() } else { self.await_promotion(&mut deadline).await? };
         let took = since(started);
         let row = self.row(WRITES, &[], deadline).await?;
         let file = row.try_get::<_, &str>(0)?;
@@ -143,8 +144,10 @@ impl Session {
         })
     }
 
-    async fn await_promotion(&mut self, deadline: Instant) -> Outcome<Helped> {
-        let ordered = Instant::now();
+    /// E15: the deadline moves while replay advances, because a fence would only make that replay begin again.
+    async fn await_promotion(&mut self, limit: &mut Instant) -> Outcome<Helped> {
+        let (ordered, mut deadline) = (Instant::now(), *limit);
+        let (timeout, mut replayed) = (deadline.saturating_duration_since(ordered), None);
         let (mut woken, mut helped, mut what) =
             (ordered, Helped::default(), "the end of recovery".to_owned());
         let mut interval = WAKE_INTERVAL;
@@ -153,6 +156,11 @@ impl Session {
                 interval = (2 * interval).min(WAKE_INTERVAL_MAX);
                 self.alter(&[], deadline).await?;
                 if ordered.elapsed() >= CONFLICT_GRACE {
+                    let now = sql::lsn(&self.row(REPLAYED, &[], deadline).await?, "replayed")?;
+                    if std::mem::replace(&mut replayed, now).is_some_and(|before| Some(before) < now) {
+                        deadline = Instant::now() + timeout;
+                        *limit = deadline;
+                    }
                     match self.end_conflicts(deadline).await {
                         Ok(pids) => helped.ended.extend(pids),
                         // The promotion request stays in effect, whatever happened to these sessions.

@@ -20,6 +20,7 @@ pub fn no_adoption(settings: &Settings, why: NoAdoption) -> String {
             "too few event logs are registered, and {} is unreachable and may know a newer primary",
             settings.name(unreachable)
         ),
+        NoAdoption::MayLoseCommits => format!("{me} may lack acknowledged commits"),
         NoAdoption::TooEarly => "the previous primary may still hold a valid lease".to_owned(),
         NoAdoption::PostgresNotReady => {
             format!("PostgreSQL on {me} does not answer, or has not finished replaying its WAL")

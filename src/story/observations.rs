@@ -203,6 +203,13 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
         Observation::OperatorRequested(OperatorRequest::OthersAreGone { replace_history, .. }) => {
             super::adoption::requested(scene, true, *replace_history)
         }
+        Observation::OperatorRequested(OperatorRequest::ForceWithLoss { list, replace_history }) => {
+            let asked = super::adoption::requested(scene, list.is_some(), *replace_history);
+            Description {
+                text: format!("{}; the operator accepts the loss of acknowledged commits", asked.text),
+                ..asked
+            }
+        }
         Observation::OperatorRequested(OperatorRequest::ReplaceHistory) => {
             super::adoption::requested(scene, false, true)
         }

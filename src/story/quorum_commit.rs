@@ -22,6 +22,9 @@ pub fn sync_rule(settings: &Settings, rule: &SyncRule) -> String {
         SyncRule::Unmanaged => "pgfo does not manage synchronous_standby_names".to_owned(),
         SyncRule::Blocked => "no commit is acknowledged before a promotion has been announced".to_owned(),
         SyncRule::Any { count: 0, .. } => "a commit waits for no standby".to_owned(),
+        SyncRule::Any { .. } if rule.lacks_standbys() => {
+            "a commit waits until enough standbys are known to be on the primary's timeline".to_owned()
+        }
         SyncRule::Any { count, standbys } if usize::from(*count) == standbys.len() => {
             format!("a commit waits for {}", names(settings, standbys))
         }
@@ -34,12 +37,14 @@ pub fn sync_rule(settings: &Settings, rule: &SyncRule) -> String {
 /// Returns a clause that says where the acknowledged commits are.
 pub fn sync_state(settings: &Settings, state: &SyncState) -> String {
     let primary = settings.name(state.primary);
+    let before_floor = || match &state.floor {
+        Some(floor) => format!("every acknowledged commit lies before {}", position(floor)),
+        None => "no commit has been acknowledged".to_owned(),
+    };
     match &state.rule {
         SyncRule::Unmanaged => "replication is asynchronous".to_owned(),
-        SyncRule::Blocked => match &state.floor {
-            Some(floor) => format!("every acknowledged commit lies before {}", position(floor)),
-            None => "no commit has been acknowledged".to_owned(),
-        },
+        SyncRule::Blocked => before_floor(),
+        SyncRule::Any { .. } if state.rule.lacks_standbys() => before_floor(),
         SyncRule::Any { count: 0, .. } => {
             format!("only {primary} is certain to have every acknowledged commit")
         }

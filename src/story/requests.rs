@@ -73,6 +73,7 @@ pub(super) fn received(scene: &Scene<'_>, from: MemberId, request: &RequestEnvel
         OperatorRequest::Stop
         | OperatorRequest::AcknowledgeLosses(_)
         | OperatorRequest::OthersAreGone { .. }
+        | OperatorRequest::ForceWithLoss { .. }
         | OperatorRequest::ReplaceHistory => description(
             Level::Warning,
             "request ignored",

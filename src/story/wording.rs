@@ -370,6 +370,9 @@ pub fn fence_reason(why: &FenceReason) -> String {
         FenceReason::NotServing => {
             "it is running but not serving clients, and another member can take over".to_owned()
         }
+        FenceReason::ReplicationStalled => {
+            "commits wait, and all synchronous standbys have stalled although they are healthy".to_owned()
+        }
         FenceReason::SwitchedOver => {
             "it was shut down for a switchover; any remaining processes are killed".to_owned()
         }

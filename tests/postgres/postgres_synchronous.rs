@@ -1,7 +1,7 @@
 //! The settings of quorum commit on a real PostgreSQL: what is verified, what is reported, and what is restored.
 
 use crate::support_pg::{Cluster, bin, deadline};
-use pgfo::events::{MemberId, SyncOrder, SyncReport, SyncRule};
+use pgfo::events::{Lsn, MemberId, SyncOrder, SyncReport, SyncRule};
 use pgfo::postgres::{BLOCKED, Connector, Needs, ReadinessChecker, SyncMarker, SyncSession, Synchronized};
 use rustix::process::{Pid, Signal, kill_process};
 use std::time::{Duration, Instant};
@@ -145,6 +145,40 @@ async fn waiting_commits_are_released_at_once_and_only_unique_names_count() {
 
     let ended = apply(&mut standby_sync, &SyncRule::Unmanaged).await;
     assert_eq!((ended.rename_to.as_deref(), &*standby.sql(SETTINGS)), (Some("legacy"), "|on"));
+}
+
+#[tokio::test]
+async fn a_standby_that_does_not_replay_has_not_confirmed_a_commit_that_waits_for_replay() {
+    let cluster = primary();
+    let standby = Cluster::standby_of(&cluster);
+    standby.session().stream_as("node-2", deadline(20_000)).await.unwrap();
+    cluster.wait_for(
+        "SELECT 1 FROM pg_stat_replication WHERE application_name = 'node-2' AND state = 'streaming'",
+    );
+    cluster.set("primary_conninfo", "host=/nonexistent application_name=any");
+    let mut sync = session(&cluster, "node1");
+    apply(&mut sync, &any(1, &[1])).await;
+    cluster.wait_for("SELECT 1 WHERE current_setting('primary_conninfo') = ''");
+
+    standby.sql("SELECT pg_wal_replay_pause()");
+    standby.wait_for("SELECT 1 WHERE pg_get_wal_replay_pause_state() = 'paused'");
+    let lsn = |of: &Cluster, function: &str| of.sql(&format!("SELECT {function}()")).parse::<Lsn>().unwrap();
+    cluster.sql("CREATE TABLE flushed ()");
+    let paused_at = lsn(&standby, "pg_last_wal_replay_lsn");
+    assert!(check(&mut sync).await.senders[0].flushed > paused_at, "no commit waits for replay");
+
+    let client = cluster.connector().open(None, deadline(20_000)).await.unwrap();
+    client.rows("SET synchronous_commit = remote_apply", deadline(20_000)).await.unwrap();
+    let release = async {
+        while check(&mut sync).await.senders[0].flushed > paused_at {}
+        apply(&mut sync, &SyncRule::ALONE).await;
+    };
+    let (committed, ()) = tokio::join!(client.rows("CREATE TABLE applied ()", deadline(60_000)), release);
+    committed.unwrap();
+    assert!(check(&mut sync).await.senders[0].flushed <= paused_at, "the standby stays out until it replays");
+    standby.sql("SELECT pg_wal_replay_resume()");
+    let end = lsn(&cluster, "pg_current_wal_flush_lsn");
+    while check(&mut sync).await.senders[0].flushed < end {}
 }
 
 #[tokio::test]

@@ -34,7 +34,9 @@ impl Tools {
         let (StoredWal { layout, begin, end }, start) = (stored.map_err(failed)?, start?);
         // E3: the core has compared the histories for the position that the store had when it was stopped.
         let is_known = self.winner().is_some_and(|winner| {
-            winner.system_id == layout.system_id && end.lineage.opened <= winner.lineage.opened
+            // An earlier winner may have used the same timeline ID.
+            let is_twin = end.lineage.timeline == winner.lineage.timeline && end.lineage != winner.lineage;
+            winner.system_id == layout.system_id && end.lineage.opened <= winner.lineage.opened && !is_twin
         });
         let is_ancestor = layout.timelines.iter().any(|span| span.timeline == start.timeline);
         if !layout.is_valid() || !is_known || !is_ancestor || end.lsn < until {

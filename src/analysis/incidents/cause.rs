@@ -272,8 +272,14 @@ impl<'a> Case<'a> {
 
     /// Detects that PostgreSQL was fenced because it was not serving clients.
     fn unserved(&self) -> Option<Cause> {
-        let is_for_that = |k: &Kept| k.action.what == What::Fence(Some(FenceReason::NotServing));
-        let fenced = self.own().find(|(_, k)| k.action.what.is_of_fence()).filter(|(_, k)| is_for_that(k))?.0;
+        let (fenced, fence) = self.own().find(|(_, k)| k.action.what.is_of_fence())?;
+        match fence.action.what {
+            What::Fence(Some(FenceReason::NotServing)) => {}
+            What::Fence(Some(FenceReason::ReplicationStalled)) => {
+                return Some(self.new_cause(Why::CouldNotCommit, true, fence.text.clone()));
+            }
+            _ => return None,
+        }
         let seen = self.own().filter(|(at, _)| *at <= fenced).filter_map(|(_, k)| match k.action.what {
             What::Serves(service) => Some((service, k.text.clone())),
             _ => None,

@@ -37,7 +37,8 @@ impl Promoter {
         }
         let over = self.now() >= *ends_at;
         let outcome = self.view.voting.freeze.as_ref().and_then(|f| f.outcome.as_ref());
-        let Some(own) = outcome.and_then(|_| self.view.frozen_position(*term)) else {
+        let promoted = self.view.frozen_at().and_then(|_| self.view.unannounced_promotion());
+        let Some(own) = outcome.and_then(|_| self.view.frozen_position(*term)).or(promoted) else {
             if over || outcome.is_some() {
                 self.abandon(Some(*term), NoElection::NotFrozen, out);
             }
@@ -62,12 +63,21 @@ impl Promoter {
         if waits && !over {
             return;
         }
+        // E16: this member has every acknowledged commit, and its own timeline cannot be continued with any other WAL.
+        if promoted.is_some() {
+            return self.request_votes(*term, CandidacyKind::Failover, Some(own), None, out);
+        }
+        if let Some((to, position)) = self.readier(own, answers) {
+            return out.push(decided(Decision::CandidacyYielded { term: *term, to, position }));
+        }
         if let Some((to, position, electable)) = self.better(own, answers) {
-            if electable && self.gives_way(Some(own), position) {
+            if electable && self.gives_way(Some(own), to, position) {
                 return out.push(decided(Decision::CandidacyYielded { term: *term, to, position }));
             }
-            if !self.candidate.tries.accepts_loss && position.lineage == own.lineage && position.lsn > own.lsn
-            {
+            // Q3: the proof chooses the source, and may not need the WAL of a member that cannot be elected.
+            let is_left_to_proof = !electable && self.proves();
+            let is_ahead = position.lineage == own.lineage && position.lsn > own.lsn;
+            if !self.candidate.tries.accepts_loss && is_ahead && !is_left_to_proof {
                 let until = position.lsn;
                 return out.push(decided(Decision::CatchUpOrdered { term: *term, from: to, until }));
             }
@@ -90,14 +100,41 @@ impl Promoter {
     /// E5: returns whether this member yields to a better placed member that reports being electable. It does not yield
     /// forever, because too few voters may be able to reach that member. However, running against that member must lose no WAL:
     /// either that member has no more WAL, or the extra WAL can be streamed from it first (E7).
-    fn gives_way(&self, own: Option<Position>, theirs: Position) -> bool {
-        let in_vain = self.candidate.tries.yields >= YIELDS_MAX;
+    /// The same condition applies if this member would serve clients sooner (E15).
+    fn gives_way(&self, own: Option<Position>, to: MemberId, theirs: Position) -> bool {
+        let in_vain = self.candidate.tries.yields >= YIELDS_MAX || self.view.is_readier(self.view.me(), to);
         let gives_up_nothing = |own: Position| {
             theirs.lineage == own.lineage && (theirs.lsn <= own.lsn || !self.candidate.tries.accepts_loss)
         };
         // G4: the primary stopped only after all of its direct standbys had all WAL. A cascaded standby lacks at most a
         // little.
         !((in_vain || self.is_successor()) && own.is_some_and(gives_up_nothing))
+    }
+
+    /// Returns whether a proof (Q3) decides which WAL this candidate needs.
+    fn proves(&self) -> bool {
+        self.view.revision >= 10 && self.view.binding_sync_state().is_some()
+    }
+
+    /// E15: returns an electable member that would serve clients sooner than this one, even if it has to fetch WAL from here.
+    fn readier(
+        &self,
+        own: Position,
+        answers: &BTreeMap<MemberId, FreezeAnswer>,
+    ) -> Option<(MemberId, Position)> {
+        if self.is_named() || self.candidate.tries.yields >= YIELDS_MAX {
+            return None;
+        }
+        answers.iter().find_map(|(member, answer)| match answer {
+            FreezeAnswer::Frozen { position: Some(position), electable: Ok(()), .. }
+                if position.lineage == own.lineage
+                    && self.view.is_readier(*member, self.view.me())
+                    && !self.view.is_being_removed(*member) =>
+            {
+                Some((*member, *position))
+            }
+            _ => None,
+        })
     }
 
     /// Returns the best frozen member among those that are electable and precede this member. If there is none, returns the
@@ -143,16 +180,25 @@ impl Promoter {
         let Some(system_id) = self.view.answer().map(|a| a.system_id) else {
             return self.abandon(Some(term), NoElection::NotElectable(Unelectable::PostgresDown), out);
         };
+        let proven =
+            self.view.binding_sync_state().filter(|_| self.proves() && kind == CandidacyKind::Failover);
+        let skips_timeline = match (proven.zip(position), &self.candidate.phase) {
+            (Some((state, own)), Phase::Freezing { answers, .. }) => self.skips_timeline(state, own, answers),
+            _ => false,
+        };
+        let tries = &self.candidate.tries;
         let ask = VoteAsk {
             kind,
             ask: self.ask(term),
             position,
             system_id,
             roster,
-            accepts_loss: self.candidate.tries.accepts_loss || self.candidate.tries.accepts_unknown,
+            // Q3: the WAL that a proven candidate still lacks has no acknowledged commit.
+            accepts_loss: tries.accepts_loss || tries.accepts_unknown || proven.is_some(),
             extensions: VoteExtensions {
                 sync_version: self.view.quorum_commit.version(),
-                accepts_data_loss: self.candidate.tries.accepts_data_loss && kind.is_by_name(),
+                accepts_data_loss: tries.accepts_data_loss && kind.is_by_name(),
+                skips_timeline,
                 ..VoteExtensions::default()
             },
         };
@@ -217,10 +263,12 @@ impl Promoter {
             _ => None,
         });
         if let (Some((to, position, electable)), CandidacyKind::Failover) = (behind, kind) {
-            if electable && self.gives_way(self.view.frozen_position(ask.term), position) {
+            if electable && self.gives_way(self.view.frozen_position(ask.term), to, position) {
                 return out.push(decided(Decision::CandidacyYielded { term: ask.term, to, position }));
             }
-            if !self.candidate.tries.accepts_loss && self.view.data.lineage == Some(position.lineage) {
+            let continues = self.view.data.lineage == Some(position.lineage)
+                && self.view.unannounced_promotion().is_none();
+            if !self.candidate.tries.accepts_loss && continues {
                 let until = position.lsn;
                 return out.push(decided(Decision::CatchUpOrdered { term: ask.term, from: to, until }));
             }

@@ -17,7 +17,7 @@ use super::lease::counts_until;
 use super::promotion::naming_forbidden;
 use crate::core::{BootNanos, MemberView, Nanos};
 use crate::events::{
-    CandidacyKind, Deadline, Decision, FollowOutcome, GuardReport, LeaseAsk, Lineage, MemberId, Message,
+    CandidacyKind, Deadline, Decision, FollowOutcome, GuardReport, LeaseAsk, Lineage, Lsn, MemberId, Message,
     NoElection, Observation, OperatorRequest, Position, PreVoteResponse, ProbeReport, Refusal, Roster, Term,
     Unelectable, Verdict,
 };
@@ -34,6 +34,9 @@ pub(super) const YIELDS_MAX: u8 = 2;
 
 /// A withheld candidacy is reconsidered after this many retry intervals. Waiting loses nothing.
 const WITHHELD_RETRIES: u64 = 5;
+
+/// Q3: a fetch that makes no progress for this long ends, so that it cannot hold up another source or a proven candidate.
+const FETCH_STALL_MAX: Nanos = Nanos::from_millis(8_000);
 
 /// The responses to a pre-vote, with the times at which they arrived.
 pub(super) type Answers = BTreeMap<MemberId, (BootNanos, PreVoteResponse)>;
@@ -82,6 +85,9 @@ pub(super) enum Phase {
     },
     CatchingUp {
         ends_at: BootNanos,
+        /// The received and the replayed position in the last probe, if a fetch without progress ends early.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        reached: Option<(Option<Lsn>, Option<Lsn>)>,
     },
 }
 
@@ -165,8 +171,9 @@ impl Candidate {
                     *armed = true;
                 }
             }
+            Observation::ProbeCompleted { target, .. } if *target == view.me() => self.see_progress(view),
             Observation::DeadlinePassed(Deadline::ElectionDue) => {
-                if matches!(self.phase, Phase::CatchingUp { ends_at } if view.now >= ends_at) {
+                if matches!(self.phase, Phase::CatchingUp { ends_at, .. } if view.now >= ends_at) {
                     self.tries.accepts_loss = true;
                     self.idle_until(view.now);
                 }
@@ -176,6 +183,21 @@ impl Candidate {
                 if matches!(self.phase, Phase::CatchingUp { .. }) {
                     self.idle_until(view.now);
                 }
+            }
+            _ => {}
+        }
+    }
+
+    /// Moves the deadline of a phase whose work is advancing.
+    fn see_progress(&mut self, view: &MemberView) {
+        let positions = view.answer().map(|answer| (answer.received, answer.replayed));
+        match &mut self.phase {
+            // E15: after a fence, the replay of the backlog would only begin again.
+            Phase::Promoting { ordered: true, ends_at, .. } if view.has_just_replayed() => {
+                *ends_at = view.after(view.settings.promote_timeout);
+            }
+            Phase::CatchingUp { ends_at, reached } if reached.is_some() && positions > *reached => {
+                (*ends_at, *reached) = (view.after(FETCH_STALL_MAX), positions);
             }
             _ => {}
         }
@@ -379,7 +401,15 @@ impl Candidate {
                 self.tries.accepts_loss = false;
             }
             Decision::CatchUpOrdered { .. } => {
-                self.phase = Phase::CatchingUp { ends_at: view.after(view.settings.follow_timeout) };
+                // Without a proof, the WAL that is not fetched may be lost, which justifies the full timeout.
+                let is_safe = view.revision >= 10
+                    && view.binding_sync_state().is_some()
+                    && !self.tries.accepts_data_loss;
+                let reached =
+                    view.answer().filter(|_| is_safe).map(|answer| (answer.received, answer.replayed));
+                let timeout = view.settings.follow_timeout;
+                let ends_at = view.after(reached.map_or(timeout, |_| timeout.min(FETCH_STALL_MAX)));
+                self.phase = Phase::CatchingUp { ends_at, reached };
             }
             Decision::ElectionWon { term, kind, .. } => {
                 let ends_at = view.after(view.settings.promote_timeout);

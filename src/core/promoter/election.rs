@@ -187,7 +187,7 @@ impl Promoter {
             Phase::Freezing { ends_at, .. } => out.push((Deadline::FreezeEnds, *ends_at)),
             Phase::AwaitingVotes { ends_at, .. } => out.push((Deadline::CandidacyEnds, *ends_at)),
             Phase::Promoting { .. } => {}
-            Phase::CatchingUp { ends_at } => out.push((Deadline::ElectionDue, *ends_at)),
+            Phase::CatchingUp { ends_at, .. } => out.push((Deadline::ElectionDue, *ends_at)),
         }
     }
 }

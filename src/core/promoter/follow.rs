@@ -113,7 +113,12 @@ impl Follower {
 impl Promoter {
     pub(super) fn decide_follow(&self, observation: &Observation, out: &mut Vec<Event>) {
         match observation {
-            Observation::ProbeCompleted { target, .. } if *target == self.view.me() => self.follow(out),
+            Observation::ProbeCompleted { target, .. } if *target == self.view.me() => {
+                match self.view.lineage_after_undone_promotion() {
+                    Some(unchanged) => out.push(decided(Decision::LineageConfirmed(unchanged))),
+                    None => self.follow(out),
+                }
+            }
             Observation::DeadlinePassed(Deadline::FollowDue) => self.follow(out),
             Observation::FreezeCompleted { term, .. } => {
                 self.confirm_frozen_line(*term, out);

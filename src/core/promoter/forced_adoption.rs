@@ -6,7 +6,7 @@ use super::roster::commit;
 use super::{Promoter, decided, heard};
 use crate::events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, Lineage, MemberId, MemberList, Message,
-    Observation, RequestAnswer, RequestRefusal, Roster, Term,
+    NoAdoption, Observation, RequestAnswer, RequestRefusal, Roster, Term,
 };
 use crate::prelude::*;
 
@@ -40,15 +40,16 @@ impl Promoter {
         &self,
         list: &MemberList,
         replace_history: bool,
+        accepts_loss: bool,
         out: &mut Vec<Event>,
     ) -> RequestAnswer {
         let view = &self.view;
         if view.adoption.sole_survivor {
             return Ok(());
         }
-        if let Err(why) = view.may_continue_alone(replace_history) {
-            out.push(decided(Decision::ForcedAdoptionRefused { why }));
-            return Err(RequestRefusal::ForcedAdoption(why));
+        self.check_forced(view.may_continue_alone(replace_history), true, accepts_loss, out)?;
+        if !replace_history && self.fetch_before_loss(out) {
+            return Err(RequestRefusal::Busy);
         }
         let me = view.me();
         let step = u64::from(SURVIVOR_STEP);
@@ -74,23 +75,42 @@ impl Promoter {
     }
 
     /// O2: runs for election with whatever data this member has.
-    pub(super) fn replace_history(&self, out: &mut Vec<Event>) -> RequestAnswer {
-        let view = &self.view;
-        if let Err(why) = view.may_replace_history() {
-            out.push(decided(Decision::ForcedAdoptionRefused { why }));
-            return Err(RequestRefusal::ForcedAdoption(why));
-        }
-        if view.logs_need_registering() {
-            // Every member is reachable and none runs a primary. Each new log waits until the promises that it may have lost
-            // have expired (M1).
-            let vote_floor = vec![view.term_heard(); view.settings.members.len()];
-            let number = self.highest_roster().saturating_add(1);
-            let list = view.membership.listed.as_ref().map(|listed| listed.list.clone());
-            commit(Roster { number, vote_floor, ..self.first_roster() }, list, out);
+    pub(super) fn replace_history(&self, accepts_loss: bool, out: &mut Vec<Event>) -> RequestAnswer {
+        self.check_forced(self.view.may_replace_history(), false, accepts_loss, out)?;
+        if self.view.logs_need_registering() {
+            self.register_all_logs(out);
         }
         // New logs refuse this first request, but it keeps their members from running for election themselves.
         self.run_for_new_history(out);
         Ok(())
+    }
+
+    /// Refuses a forced adoption that is not `allowed`, or that may lose a commit without the operator's consent (Q12).
+    fn check_forced(
+        &self,
+        allowed: Result<(), NoAdoption>,
+        removes: bool,
+        accepts_loss: bool,
+        out: &mut Vec<Event>,
+    ) -> RequestAnswer {
+        let view = &self.view;
+        let is_risky =
+            view.revision >= 10 && !accepts_loss && view.risk_of_forced_adoption(removes).is_some();
+        let Some(why) = allowed.err().or(is_risky.then_some(NoAdoption::MayLoseCommits)) else {
+            return Ok(());
+        };
+        out.push(decided(Decision::ForcedAdoptionRefused { why }));
+        Err(RequestRefusal::ForcedAdoption(why))
+    }
+
+    /// Registers the present log of every member. All of them must be reachable, and none may run a primary. Each new log waits
+    /// until the promises that it may have lost have expired (M1).
+    pub(super) fn register_all_logs(&self, out: &mut Vec<Event>) {
+        let view = &self.view;
+        let vote_floor = vec![view.term_heard(); view.settings.members.len()];
+        let number = self.highest_roster().saturating_add(1);
+        let list = view.membership.listed.as_ref().map(|listed| listed.list.clone());
+        commit(Roster { number, vote_floor, ..self.first_roster() }, list, out);
     }
 
     /// Returns the highest roster number that this member knows of, and at least that of the first roster.

@@ -140,6 +140,9 @@ impl Promoter {
             Observation::ServiceSeen { .. } if self.view.fails_to_serve() => {
                 self.fence(self.view.announced_term(), FenceReason::NotServing, out);
             }
+            Observation::QuorumCommit(_) if self.view.stalls_replication() => {
+                self.fence(self.view.announced_term(), FenceReason::ReplicationStalled, out);
+            }
             Observation::FenceCompleted(outcome) => {
                 if let (true, Some(term)) = (self.view.is_complete(outcome), self.view.leadership.tenure) {
                     out.push(decided(Decision::LeaseReleased { term, last_number: self.number }));

@@ -253,14 +253,22 @@ impl Promoter {
         placements.iter().find(starts).and_then(|p| Some((p.member, p.position?)))
     }
 
-    /// E5: ranks by lineage and position, then location, priority and name. Only electable members count.
+    /// E5: ranks by lineage and position, then location, priority and name. Only electable members count. E15: within
+    /// one lineage, a member that would serve clients sooner comes first.
     pub(super) fn rank(&self, placements: &[Placement]) -> u8 {
         let me = self.view.me();
         let Some(own) = placements.iter().find(|p| p.member == me) else { return 0 };
+        let is_first = |p: &&Placement| {
+            let is_comparable = p.position.map(|at| at.lineage) == own.position.map(|at| at.lineage);
+            let is_readier = |one, other| is_comparable && self.view.is_readier(one, other);
+            is_readier(p.member, me)
+                || !is_readier(me, p.member)
+                    && precedes(p.member, p.position, p.preference(), me, own.position, own.preference())
+        };
         let ahead = placements
             .iter()
             .filter(|p| p.electable.is_ok() && !self.view.is_being_removed(p.member))
-            .filter(|p| precedes(p.member, p.position, p.preference(), me, own.position, own.preference()))
+            .filter(is_first)
             .count();
         u8::try_from(ahead).unwrap_or(u8::MAX)
     }

@@ -158,7 +158,7 @@ impl Promoter {
                 ends = Some(*ends_at);
                 s.put("phase_term", (term, armed, ordered));
             }
-            Phase::CatchingUp { ends_at } => ends = Some(*ends_at),
+            Phase::CatchingUp { ends_at, .. } => ends = Some(*ends_at),
         }
         s.maybe("phase_ends", ends);
     }

@@ -81,10 +81,18 @@ impl Promoter {
         // The operator's choice decides when the rules can elect no member, for example because the only member with the
         // newest timeline history is lost. A voter that sees the primary, or has a promise to it, still refuses.
         let view = &self.view;
+        let accepts_loss = self.candidate.tries.accepts_data_loss;
+        // E17: new logs know neither where the acknowledged commits are, nor how far their data went.
+        if view.may_register_all_logs() && (accepts_loss || !view.is_quorum_mode()) {
+            self.register_all_logs(out);
+            return Ok(());
+        }
+        if accepts_loss && self.fetch_before_loss(out) {
+            return Err(RequestRefusal::Busy);
+        }
         // Q3: a member that may lack an acknowledged commit needs an ordinary election, which compares the positions.
-        let needs_proof = view.binding_sync_state().is_some()
-            && !view.has_all_commits_as_primary()
-            && !self.candidate.tries.accepts_data_loss;
+        let needs_proof =
+            view.binding_sync_state().is_some() && !view.has_all_commits_as_primary() && !accepts_loss;
         let has_no_election =
             view.is_writable() || view.pauses.paused.is_some() || view.sync_members_needed().is_some();
         if needs_proof && has_no_election {
@@ -228,7 +236,10 @@ impl Promoter {
             Some(same) => (same, None),
             None => {
                 let parent = self.parent_line(term).unwrap_or_else(|| self.unknown_parent(term, *timeline));
-                (Lineage { opened: term, timeline: *timeline }, Some((parent, *switched_at)))
+                // E16: the history left its parent at the earlier promotion, which was never announced.
+                let earlier = self.view.unannounced_proof().filter(|(proven_in, _)| *proven_in < term);
+                let fork = earlier.map_or(*switched_at, |(_, at)| at.lsn);
+                (Lineage { opened: term, timeline: *timeline }, Some((parent, fork)))
             }
         };
         out.push(self.announcement(Announcement {

@@ -1,5 +1,5 @@
 //! M11: points the local standby at its configured upstream while that upstream follows the primary, and otherwise at the
-//! primary. The machine reads only its own state and the view. It is inactive unless an upstream is configured or quorum commit is on.
+//! primary. The machine reads only its own state and the view. It also repoints a standby that has missed a failover.
 
 use crate::core::instances::{has_diverged, postgres_of};
 use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
@@ -58,7 +58,8 @@ impl Repoint {
 
     pub(super) fn apply(&mut self, view: &MemberView, decision: &Decision) {
         if matches!(decision, Decision::FollowOrdered { .. } | Decision::RepointOrdered { .. })
-            && (self.upstream_of(view.me()).is_some() || view.sync_state().is_some() && self.choice.is_some())
+            && (self.upstream_of(view.me()).is_some()
+                || (view.sync_state().is_some() || view.revision >= 10) && self.choice.is_some())
         {
             self.pending_until = Some(view.after(Nanos(2 * view.settings.follow_timeout.0)));
         }
@@ -76,10 +77,15 @@ impl Repoint {
 
     /// Returns the member that the standby should stream from, or `None` if the standby must be left alone.
     fn choose(&self, view: &MemberView) -> Option<MemberId> {
-        // Q1: a standby that missed a failover may stream from the former primary, and its confirmations would not count.
+        // A standby that missed a failover may stream from the former primary. Q1: behind any standby, its confirmations do not count.
         let may_confirm =
             view.sync_state().is_some() && view.votes(view.me()) && !view.settings.extensions.nosync;
-        let strays = may_confirm && view.sender().is_some_and(|sender| Some(sender) != view.primary());
+        let was_primary = |sender: MemberId| {
+            let is_configured = view.revision >= 10 && !self.upstreams.is_empty();
+            is_configured && view.winners.history.iter().any(|winner| winner.primary == sender)
+        };
+        let strays =
+            view.sender().is_some_and(|it| Some(it) != view.primary() && (may_confirm || was_primary(it)));
         let configured = self.upstream_of(view.me()).or_else(|| view.primary().filter(|_| strays))?;
         let winner = view.announced().filter(|winner| winner.primary != view.me())?;
         let calm = view.primary_status.verdict == Verdict::Reachable

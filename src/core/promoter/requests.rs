@@ -57,9 +57,13 @@ impl Promoter {
             OperatorRequest::ChangeMembers(list) => self.change_members(list, out),
             OperatorRequest::Rejoin { request, .. } => self.rejoin_on_request(request, out),
             OperatorRequest::OthersAreGone { list, replace_history } => {
-                self.continue_alone(list, *replace_history, out)
+                self.continue_alone(list, *replace_history, false, out)
             }
-            OperatorRequest::ReplaceHistory => self.replace_history(out),
+            OperatorRequest::ForceWithLoss { list: Some(list), replace_history } => {
+                self.continue_alone(list, *replace_history, true, out)
+            }
+            OperatorRequest::ReplaceHistory => self.replace_history(false, out),
+            OperatorRequest::ForceWithLoss { list: None, .. } => self.replace_history(true, out),
             // The view has folded the acknowledgement. A stop comes from a signal, has no ID, and is decided with the tenure.
             OperatorRequest::AcknowledgeLosses(_) | OperatorRequest::Stop => Ok(()),
         }

@@ -234,6 +234,28 @@ impl MemberView {
         !self.registered() || !self.hears_registered_quorum()
     }
 
+    /// E17: returns whether all members are reachable, and too few of their logs are registered for any election.
+    pub fn lacks_registered_logs(&self) -> bool {
+        let is_idle =
+            |m: MemberId| self.has_left(m) || self.heartbeat(m).is_some_and(|h| h.lease_left.is_none());
+        !self.before_rosters() && !self.hears_registered_quorum() && self.settings.others().all(is_idle)
+    }
+
+    /// E17: returns whether this member may register all logs because the operator has named it. A member that knows a newer
+    /// roster or synchronous state shares it within a heartbeat.
+    pub(in crate::core) fn may_register_all_logs(&self) -> bool {
+        let agrees = |m: MemberId| {
+            self.heartbeat(m).filter(|_| !self.has_left(m)).is_none_or(|h| {
+                h.roster_number == self.membership.roster.number
+                    && h.extensions.sync.version == self.quorum_commit.version()
+            })
+        };
+        self.revision >= 10
+            && self.lacks_registered_logs()
+            && self.may_replace_history().is_ok()
+            && self.settings.others().all(agrees)
+    }
+
     /// Returns whether the survivor can win its own vote now (O1).
     pub(in crate::core) fn survivor_may_run(&self) -> bool {
         let waits = self.silence_left() > Nanos(0) || self.promotion_failed_lately() || self.is_unguarded();

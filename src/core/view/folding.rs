@@ -243,7 +243,7 @@ impl MemberView {
         self.instance.unserved = None;
         self.health.readiness = None;
         self.leadership.cut_off_at = None;
-        self.data.left_at = None;
+        (self.data.left_at, self.data.backlog) = (None, None);
         self.primary_status.primary_samples = None;
         self.restart_switchover(same_boot);
         self.local = Local { last_started: self.local.last_started, ..Local::default() };
@@ -293,6 +293,7 @@ impl MemberView {
             self.instance.start_trouble = None;
             self.instance.answered_at = self.now;
             self.local.last_started = answer.postmaster_started;
+            self.see_replay(&answer);
             if answer.receiver {
                 self.local.receiver_ran_in = Some(answer.postmaster_started);
             } else if answer.in_recovery && answer.received.is_none() {
@@ -427,8 +428,9 @@ impl MemberView {
             }
             // E2: the WAL receiver runs again, so the frozen position no longer counts.
             Decision::CatchUpOrdered { from, .. } => {
-                // Q9: a later timeline from a WAL store is that of the newest winner.
-                self.data.attached = self.settings.is_witness(*from).then(|| self.announced_term());
+                // Q9: a later timeline from a WAL store, or from a standby on the newest timeline, is that of the newest winner.
+                let is_newest = self.settings.is_witness(*from) || self.offers_newest_timeline(*from);
+                self.data.attached = is_newest.then(|| self.announced_term());
                 if let Some(f) = self.voting.freeze.as_mut() {
                     f.outcome = None;
                 }

@@ -117,7 +117,7 @@ impl MemberView {
     }
 
     /// Returns where the WAL of the restarting old primary ends, whichever member that is.
-    pub(super) fn announced_wal_end(&self) -> Option<Lsn> {
+    pub(in crate::core) fn announced_wal_end(&self) -> Option<Lsn> {
         match self.old_primary_heartbeat().map(|h| h.electable) {
             Some(Err(Unelectable::Restarting { wal_end })) => Some(wal_end),
             _ => self.returning_wal_end(),
@@ -127,7 +127,7 @@ impl MemberView {
     /// Returns the old primary and the end of its WAL, if it is restarting and far ahead of `lsn`.
     pub fn restarting_far_ahead(&self, lsn: Lsn) -> Option<(MemberId, Lsn)> {
         let (primary, end) = self.primary().zip(self.announced_wal_end())?;
-        is_far_ahead(end, lsn).then_some((primary, end))
+        (is_far_ahead(end, lsn) && !self.proof_replaces_wait()).then_some((primary, end))
     }
 
     /// Returns the old primary and the end of its WAL, if it is another member, runs as a standby, and is far ahead of `lsn`.
@@ -146,7 +146,12 @@ impl MemberView {
                     | Unelectable::Quarantined)
         );
         let end = standby_lsn(heartbeat, winner.lineage.timeline).filter(|_| usable)?;
-        is_far_ahead(end, lsn).then_some((winner.primary, end))
+        (is_far_ahead(end, lsn) && !self.proof_replaces_wait()).then_some((winner.primary, end))
+    }
+
+    /// Q3: with quorum commit, a candidate waits for the old primary exactly if its proof needs that member.
+    fn proof_replaces_wait(&self) -> bool {
+        self.revision >= 10 && self.binding_sync_state().is_some() && !planted(Plant::AwaitsFormerPrimary)
     }
 
     /// Returns when this old primary was found cleanly stopped, if it has to be started because no standby may take over.

@@ -258,6 +258,23 @@ impl MemberView {
             || ordered.is_some_and(|term| !announced(term))
     }
 
+    /// E16: returns the lineage of the local data if it shows that the last promotion never happened. The fence at the end of the
+    /// tenure has voided the order, and the restarted standby has replayed all of its WAL without reaching a new timeline.
+    pub(in crate::core) fn lineage_after_undone_promotion(&self) -> Option<Lineage> {
+        let (term, lineage) = self.leadership.promotion_ordered.zip(self.data.lineage)?;
+        let answer = self.answer().filter(|a| a.in_recovery && a.waits_for_wal && !a.receiver)?;
+        let is_void = self.leadership.tenure.is_none() && self.voting.released >= term && self.left_history();
+        let is_unchanged = answer.timeline == Some(lineage.timeline)
+            && lineage.opened < term
+            && self.system_id() == Some(answer.system_id)
+            && !self.data.strayed
+            && self.data.foreign_history.is_none()
+            && !self.has_other_data()
+            && !self.is_unidentified();
+        let applies = self.revision >= 10 && !planted(Plant::InterruptedPromotionDiverges);
+        (applies && is_void && is_unchanged && !self.promotion_failed_lately()).then_some(lineage)
+    }
+
     /// Returns how many bytes this member is behind the primary's last reported position.
     pub fn behind_bytes(&self) -> Option<u64> {
         let (term, heard) = self.primary_status.primary_lsn?;

@@ -1,5 +1,6 @@
 //! The part of the view that holds the timeline history and the WAL of the local data directory.
 
+use super::replay::Backlog;
 use crate::core::BootNanos;
 use crate::events::{Lineage, Lsn, Term};
 use crate::prelude::*;
@@ -26,4 +27,6 @@ pub struct LocalData {
     pub left_at: Option<Lsn>,
     /// The latest commit timestamp that an elected primary can have written into the local WAL (R4).
     pub elected_until: Option<WallNanos>,
+    /// The replay of the local standby, while it has received WAL that it has not replayed (E15).
+    pub backlog: Option<Backlog>,
 }

@@ -18,6 +18,9 @@ const UNFLUSHED_MAX: Nanos = Nanos::from_millis(2_000);
 impl MemberView {
     /// R4: decides whether an automatic rejoin may discard this WAL.
     pub fn discard_verdict(&self, found: &Divergence, limit: Limit) -> DiscardVerdict {
+        // The limit on the size protects acknowledged commits. The limit on the time span also reveals writes that did not wait.
+        let is_unacknowledged = self.revision >= 10 && self.is_lossless_fork(found.fork);
+        let limit = if is_unacknowledged { Limit { bytes: u64::MAX, ..limit } } else { limit };
         let protection = self.unelected(found).or_else(|| beyond(found, limit));
         protection.map_or(DiscardVerdict::Allowed, DiscardVerdict::Protected)
     }

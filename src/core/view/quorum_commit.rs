@@ -3,6 +3,8 @@
 
 mod evidence;
 mod projection;
+mod sources;
+mod stall;
 mod standbys;
 
 use super::MemberView;
@@ -16,6 +18,7 @@ use alloc::sync::Arc;
 use evidence::Evidence;
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
+pub use sources::LossRisk;
 use standbys::Standbys;
 
 /// An order whose report has not arrived after this many freeze timeouts counts as failed.
@@ -264,16 +267,21 @@ impl MemberView {
         }
     }
 
-    /// R5: the WAL after the fork of a proven election has no acknowledged commit, so the operator has no loss to acknowledge.
+    /// Returns whether only proven elections (Q3) have forked a timeline at this position. The WAL after such a fork has no
+    /// acknowledged commit.
+    pub fn is_lossless_fork(&self, fork: Lsn) -> bool {
+        let Some(state) = self.sync_state() else { return false };
+        let is_proven = |term: Term| state.lossless_since < term && term <= state.version.term;
+        let mut forks = self.winners.history.iter().filter(|w| w.fork().is_some_and(|(_, at)| at == fork));
+        forks.clone().next().is_some() && forks.all(|winner| is_proven(winner.term))
+    }
+
+    /// R5: the operator has no loss to acknowledge after a proven election.
     fn close_unacknowledged_losses(&mut self) {
-        let Some(state) = self.quorum_commit.state.as_ref().filter(|state| state.policy.is_quorum()) else {
-            return;
-        };
-        let proven = |term: Term| state.lossless_since < term && term <= state.version.term;
-        for loss in self.winners.losses.iter_mut().filter(|loss| !loss.acknowledged) {
-            let mut forks =
-                self.winners.history.iter().filter(|w| w.fork().is_some_and(|(_, at)| at == loss.fork));
-            loss.acknowledged = forks.clone().next().is_some() && forks.all(|winner| proven(winner.term));
+        let mut losses = core::mem::take(&mut self.winners.losses);
+        for loss in losses.iter_mut().filter(|loss| !loss.acknowledged) {
+            loss.acknowledged = self.is_lossless_fork(loss.fork);
         }
+        self.winners.losses = losses;
     }
 }

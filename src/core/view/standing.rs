@@ -165,7 +165,7 @@ impl MemberView {
         if self.data.lineage.is_none() && self.data.foreign_history.is_none() {
             return Err(Unelectable::LineageUnknown);
         }
-        if self.diverged() {
+        if self.diverged() && self.unannounced_promotion().is_none() {
             return Err(Unelectable::Diverged);
         }
         if self.promotion_failed_lately() {

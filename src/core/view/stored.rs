@@ -3,6 +3,7 @@
 
 use super::earlier_position::PrimarySamples;
 use super::former_primary::Outage;
+use super::replay::Backlog;
 use super::{
     Adoption, BegunSwitchover, Freeze, Health, Leadership, Lease, Local, LocalData, LocalInstance,
     MemberView, Membership, Pauses, Peer, PrimaryStatus, Promise, QuorumCommit, RefusedSwitchover,
@@ -121,6 +122,8 @@ pub(super) struct Stored {
     planned_at: BootNanos,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     elected_until: Option<WallNanos>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    backlog: Option<Backlog>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     losses: Vec<LostCommits>,
     #[serde(default, skip_serializing_if = "Adoption::is_default")]
@@ -213,6 +216,7 @@ impl From<MemberView> for Stored {
             foreign_history,
             left_at,
             elected_until,
+            backlog,
         } = data;
         Self {
             settings,
@@ -281,6 +285,7 @@ impl From<MemberView> for Stored {
             planned_pause,
             planned_at,
             elected_until,
+            backlog,
             losses,
             adoption,
             quorum_commit,
@@ -377,6 +382,7 @@ impl From<Stored> for MemberView {
                 foreign_history: s.foreign_history,
                 left_at: s.left_at,
                 elected_until: s.elected_until,
+                backlog: s.backlog,
             },
         }
     }

@@ -162,6 +162,7 @@ impl Voter {
         }
         let Some(position) = ask.position else { return Ballot::Refuse(Refusal::Unsettled) };
         if let Some(known) = self.newest_lineage().filter(|known| position.lineage < *known)
+            && !(ask.extensions.skips_timeline && view.binding_sync_state().is_some() && view.revision >= 10)
             && !planted(Plant::TimelineIgnored)
         {
             return Ballot::Refuse(Refusal::LineageOlder { known });

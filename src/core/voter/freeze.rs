@@ -49,15 +49,17 @@ impl Voter {
     /// only as long as the stream may, and only while the source is alive.
     pub(super) fn goes_on_streaming(&self, candidate: MemberId) -> Option<Refusal> {
         let view = &self.view;
-        let lives =
-            |source: &MemberId| view.heartbeat(*source).and_then(|h| h.postgres).is_some_and(|p| p.alive);
+        let is_store = |source: MemberId| view.revision >= 10 && view.settings.is_witness(source);
+        let lives = |source: &MemberId| {
+            view.heartbeat(*source).is_some_and(|h| is_store(*source) || h.postgres.is_some_and(|p| p.alive))
+        };
         self.caught_up_from.filter(|source| self.catching_up && lives(source))?;
         let (me, own) = (view.me(), view.rough_position()?);
         let heard = view.peer(candidate)?.heartbeat.as_ref()?;
         let postgres = heard.postgres.filter(|p| p.timeline == Some(own.lineage.timeline))?;
         let theirs = postgres.received.max(postgres.replayed).map(|lsn| Position { lsn, ..own });
         let first = precedes(me, Some(own), view.preference(), candidate, theirs, heard.preference());
-        first.then_some(Refusal::CatchingUp)
+        (first || view.is_readier(me, candidate)).then_some(Refusal::CatchingUp)
     }
 
     pub(super) fn freeze_for(

@@ -62,6 +62,11 @@ impl Voter {
         let freeze =
             view.voting.freeze.as_ref().filter(|freeze| freeze.term == term && freeze.candidate != view.me());
         if let Some(freeze) = freeze.filter(|_| view.sync_state().is_some()) {
+            // Q5: a store whose position proves nothing may still have WAL that the candidate lacks.
+            let stored = view.quorum_commit.store.as_ref().and_then(|store| store.range).map(|(_, end)| end);
+            if view.revision >= 10 && stored.is_some() && view.sync_position(term).is_none() {
+                out.push(self.report(freeze.candidate, freeze.nonce, term, stored));
+            }
             out.push(self.sync_position_for(freeze.candidate, term, freeze.nonce));
         }
     }

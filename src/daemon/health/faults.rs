@@ -39,7 +39,9 @@ pub(crate) fn faults(
     let may_elect =
         primary.is_none() && !is_apart && view.announced().is_some() && view.pauses.paused.is_none();
     let stuck = may_elect.then(|| failover_obstacle(view, members, beside)).flatten();
-    let needed = may_elect.then(|| member_needed(view, beside.sync.refused.as_deref())).flatten();
+    let needed = (may_elect && !view.lacks_registered_logs())
+        .then(|| member_needed(view, beside.sync.refused.as_deref()))
+        .flatten();
     match (view.announced(), primary) {
         // An unidentified primary is not adopted. That fault is already reported above.
         (None, _) if !all_shown => {}
@@ -147,6 +149,18 @@ fn describe_unidentified(view: &MemberView, member: MemberId) -> Option<String> 
 
 /// Describes what prevents the automatic election of a new primary, if anything does.
 fn failover_obstacle(view: &MemberView, members: &[Member], beside: &Beside) -> Option<String> {
+    if view.lacks_registered_logs() {
+        let placed = view.settings.ids().filter_map(|member| {
+            let postgres = postgres_of(view, member).filter(|it| it.alive)?;
+            Some((postgres.timeline, postgres.received.max(postgres.replayed), member))
+        });
+        let best = placed.max().map_or("NAME", |(.., member)| view.settings.name(member));
+        let flag = if view.is_quorum_mode() { " --accept-data-loss" } else { "" };
+        return Some(format!(
+            "no standby can take over: most event logs were lost or restored from snapshots, and their members cannot \
+             vote; start PostgreSQL on all members, and run `pgfo adopt {best}{flag}` for the one with the most WAL"
+        ));
+    }
     let quorum = view.quorum();
     let able = members.iter().filter(|m| m.votes && m.able == Some(true)).count();
     if able < quorum.needed() {

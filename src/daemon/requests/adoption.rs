@@ -14,7 +14,7 @@ use crate::daemon::certificate::Peers;
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::health::other_data::{has_other_data, other_data_refusal};
 use crate::daemon::member_list::{known, unknown};
-use crate::events::{MemberId, OperatorRequest, Refusal, Unelectable, Verdict};
+use crate::events::{Lsn, MemberId, OperatorRequest, PostgresState, Refusal, Unelectable, Verdict};
 use crate::runbook::Heading;
 use crate::story::grouped;
 
@@ -83,7 +83,7 @@ pub(super) async fn adopt(
             format!("run `pgfo status` on {name} for the cause and the remedy"),
         ));
     }
-    let is_quorum_mode = view.sync_state().is_some();
+    let is_quorum_mode = view.sync_state().is_some() || view.is_quorum_mode() && view.lacks_registered_logs();
     let overrides = is_quorum_mode && asked.accepts_data_loss;
     if is_quorum_mode && !overrides {
         adoption_loss::require_lossless(member, calls).await?;
@@ -131,7 +131,15 @@ pub(super) fn adopted(asked: &Adoption, view: &MemberView) -> Option<Primary> {
 /// Returns how many bytes a member is behind the furthest known WAL position, and a warning that states this.
 pub(crate) fn missing_wal(view: &MemberView, member: MemberId) -> Option<(u64, String)> {
     let own = postgres_of(view, member).filter(|p| p.system_id == view.system_id())?;
-    let lsn = own.received.max(own.replayed)?;
+    let own_end = own.received.max(own.replayed)?;
+    // Q12: with quorum commit, the member first fetches what the running standbys and the WAL stores have.
+    let fetched = view.settings.ids().filter(|_| view.sync_state().is_some()).filter_map(|m| {
+        let runs = |p: &PostgresState| p.in_recovery == Some(true) && p.timeline == own.timeline;
+        let of_standby = postgres_of(view, m).filter(runs).and_then(|p| p.received.max(p.replayed));
+        let of_store = || view.sync_standing_of(m)?.stored.filter(|(begin, _)| *begin <= own_end);
+        of_standby.or_else(|| Some(of_store()?.1))
+    });
+    let lsn = fetched.fold(own_end, Lsn::max);
     let last_reported = |m: MemberId| match m == view.me() {
         true => view.postgres_state(),
         false => view.peer(m)?.heartbeat.as_ref()?.postgres,
@@ -147,9 +155,10 @@ pub(crate) fn missing_wal(view: &MemberView, member: MemberId) -> Option<(u64, S
         of_members.chain(of_stores).chain(of_primary.map(|((_, lsn), a)| (lsn, a.primary))).max()?;
     let bytes = Some(furthest.bytes_since(lsn)).filter(|bytes| *bytes > 0)?;
     let (name, holder) = (view.settings.name(member), view.settings.name(holder));
+    let after = if lsn > own_end { " once it has fetched what the reachable members have" } else { "" };
     let text = format!(
-        "{name} is {} bytes of WAL behind: its WAL ends at {lsn}, and {holder} had reached {furthest}. The transactions in \
-         between will be lost.",
+        "{name} is {} bytes of WAL behind: its WAL ends at {lsn}{after}, and {holder} had reached {furthest}. The transactions \
+         in between will be lost.",
         grouped(bytes)
     );
     Some((bytes, text))

@@ -1,14 +1,13 @@
-//! Q3: determines whether `pgfo adopt` may lose an acknowledged commit, and then refuses it unless the operator accepts the loss. The
-//! core enforces this for an ordinary adoption, but treats a forced adoption as an override, so only this module checks that one.
+//! Explains to the operator why `pgfo adopt` may lose an acknowledged commit, and names the remedy. The core refuses such an adoption
+//! unless the operator accepts the loss (Q3, Q12).
 
 use super::feed::{RequestFeed, Unproven};
 use crate::actors::postgres_of;
 use crate::api::adoption::CheckLossless;
 use crate::api::call::CallError;
 use crate::control::ControlError;
-use crate::core::MemberView;
+use crate::core::{LossRisk, MemberView};
 use crate::daemon::calls::Calls;
-use crate::daemon::health::other_data::has_other_data;
 use crate::events::{MemberId, Unelectable};
 use crate::story::{listed, sync_state, unelectable};
 use std::time::Duration;
@@ -34,6 +33,18 @@ pub(crate) fn serve(calls: &Calls, view: watch::Receiver<MemberView>, feed: Requ
 }
 
 fn check_own(view: &MemberView, unproven: Option<&Unproven>) -> Result<(), ControlError> {
+    if view.lacks_registered_logs() {
+        let me = view.settings.name(view.me());
+        return Err(ControlError::new(
+            CODE,
+            format!(
+                "{me} may lack acknowledged commits: most event logs were lost or restored, so no election can prove it complete"
+            ),
+            format!(
+                "run `pgfo adopt {me} --accept-data-loss`, which first fetches the WAL that the other members have"
+            ),
+        ));
+    }
     let is_needed = !view.has_all_commits_as_primary() && view.leadership.tenure.is_none();
     let Some(state) = view.binding_sync_state().filter(|_| is_needed) else { return Ok(()) };
     let me = view.settings.name(view.me());
@@ -88,38 +99,23 @@ fn check_own(view: &MemberView, unproven: Option<&Unproven>) -> Result<(), Contr
     }
 }
 
-/// Returns whether the cluster uses quorum commit. After the loss of all event logs, only the configuration shows that.
-pub(super) fn is_quorum_mode(view: &MemberView) -> bool {
-    view.sync_state().is_some()
-        || view.quorum_commit.state.is_none() && view.settings.extensions.sync_policy.is_quorum()
-}
-
-/// Returns why a forced adoption of this member may lose an acknowledged commit. `removes` says that it asks no other member.
+/// Describes why a forced adoption of this member may lose an acknowledged commit. `removes` says that it asks no other member.
 pub(super) fn risk_of_forced(view: &MemberView, removes: bool) -> Option<String> {
-    if !is_quorum_mode(view) {
-        return None;
-    }
     let me = view.settings.name(view.me());
-    if has_other_data(view, view.me()) {
-        return Some(
+    Some(match view.risk_of_forced_adoption(removes)? {
+        LossRisk::OtherData => {
             "its data was restored, upgraded or replaced, so pgfo cannot compare it with the cluster's"
-                .to_owned(),
-        );
-    }
-    let Some(state) = view.binding_sync_state() else {
-        return Some("its event log does not say where the acknowledged commits are".to_owned());
-    };
-    let known = sync_state(&view.settings, state);
-    if !view.has_all_commits_as_primary() {
-        return Some(match state.primary == view.me() {
-            true => "its data or event log was replaced".to_owned(),
-            false => {
-                format!("{known}, as far as {me} knows, and this adoption does not compare the members' WAL")
-            }
-        });
-    }
-    (removes && view.is_quorum(|member| member != view.me())).then(|| {
-        format!("the other members may have elected another primary after their last contact with {me}")
+                .to_owned()
+        }
+        LossRisk::NoState => "its event log does not say where the acknowledged commits are".to_owned(),
+        LossRisk::GoneBack => "its data or event log was replaced, or another member has more WAL".to_owned(),
+        LossRisk::NotPrimary => {
+            let known = sync_state(&view.settings, view.binding_sync_state()?);
+            format!("{known}, as far as {me} knows, and this adoption does not compare the members' WAL")
+        }
+        LossRisk::OthersMayHaveElected => {
+            format!("the other members may have elected another primary after their last contact with {me}")
+        }
     })
 }
 
@@ -140,7 +136,7 @@ pub(super) fn override_warning(view: &MemberView, member: MemberId) -> Option<St
     let has_gone_back = view.sync_standing_of(member).is_some_and(|standing| standing.obstacle.is_some());
     let (name, known) = (view.settings.name(member), sync_state(&view.settings, state));
     (state.primary != member || has_gone_back).then(|| {
-        format!("Acknowledged commits may be lost: {known}, and {name} fetches no WAL before its promotion.")
+        format!("Acknowledged commits may be lost: {known}, and {name} can fetch WAL only from running standbys and WAL stores before its promotion.")
     })
 }
 

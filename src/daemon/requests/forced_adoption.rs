@@ -93,12 +93,13 @@ pub(super) async fn force(
         return Err(adoption_loss::forced_refusal(view, risk));
     }
     let plan = plan(view, removes, &own, risk.as_deref());
-    let mut requests = vec![match removes {
-        true => OperatorRequest::OthersAreGone {
-            list: Arc::new(view.list_request(in_force(view, config), config.membership_digest())),
-            replace_history: asked.replace_history,
-        },
-        false => OperatorRequest::ReplaceHistory,
+    let list =
+        removes.then(|| Arc::new(view.list_request(in_force(view, config), config.membership_digest())));
+    let replace_history = asked.replace_history;
+    let mut requests = vec![match list {
+        list if asked.accepts_data_loss => OperatorRequest::ForceWithLoss { list, replace_history },
+        Some(list) => OperatorRequest::OthersAreGone { list, replace_history },
+        None => OperatorRequest::ReplaceHistory,
     }];
     // Resume only after the request above, which keeps the other members from running for election when the pause ends.
     requests.extend(silent_pause.map(|_| OperatorRequest::Resume { confirmed: true }));
@@ -162,7 +163,7 @@ fn plan(view: &MemberView, removes: bool, own: &BeforeAdoption, risk: Option<&st
             listed(&outdated)
         ));
     }
-    if adoption_loss::is_quorum_mode(view) {
+    if view.is_quorum_mode() {
         let waits = adoption_loss::strict_warning(view, 0).filter(|_| !removes);
         warnings.push(
             waits.unwrap_or_else(|| "Commits will have only one copy until a standby follows.".to_owned()),
@@ -208,6 +209,9 @@ fn refusal(view: &MemberView, why: NoAdoption) -> ControlError {
                 .to_owned(),
         ),
         NoAdoption::Duplicate => ("duplicate", "run the command on the original host".to_owned()),
+        NoAdoption::MayLoseCommits => {
+            ("may-lose-commits", "add --accept-data-loss to give up those commits".to_owned())
+        }
         NoAdoption::TooEarly => ("too-early", "wait a few seconds".to_owned()),
         NoAdoption::PostgresNotReady => (
             "postgres-not-ready",

@@ -31,6 +31,8 @@ pub enum NoAdoption {
     DataChanged,
     /// Another process runs under this member's name (I5).
     Duplicate,
+    /// The member may lack acknowledged commits, and the operator has not accepted their loss (Q12).
+    MayLoseCommits,
 }
 
 /// How the data of a paused primary differs from the data that was elected (O3).

@@ -33,6 +33,8 @@ pub enum FenceReason {
     SwitchedOver,
     /// The instance accepts writes with data that the cluster did not elect, or has replaced (O1, O3).
     DataNotElected,
+    /// Commits wait under the strict policy, and all synchronous standbys have stalled although they are healthy (Q11).
+    ReplicationStalled,
 }
 
 /// How a fence ended.

@@ -1,6 +1,7 @@
 //! Changes and checks the settings of quorum commit on the local PostgreSQL (Q4, Q8). This module never chooses a rule, and never
 //! reports a value as verified that was not seen to be in use.
 
+mod apply;
 mod marker;
 mod status;
 mod value;
@@ -13,8 +14,10 @@ use super::link::Connector;
 use super::outcome::{OperationError, Outcome};
 use super::service::COMMIT;
 use super::session::{POLL_INTERVAL, Session, alter_reset, alter_set, pause};
-use crate::events::{SyncOrder, SyncReport, SyncRule};
+use crate::events::{MemberId, SyncOrder, SyncReport, SyncRule};
+use apply::ApplyWatch;
 use status::Status;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -55,13 +58,20 @@ pub struct SyncSession {
     marker: Option<SyncMarker>,
     /// The checkpointer that is known to let commits wait. A change between two non-empty values does not concern it.
     waits_under: Option<i32>,
+    applying: ApplyWatch,
+    /// The `primary_conninfo` that was last removed from the primary. A value on the command line stays.
+    cleared: Option<ClearedUpstream>,
 }
+
+/// The hash of a `primary_conninfo`, which may contain a password.
+type ClearedUpstream = u64;
 
 impl SyncSession {
     /// Returns a session that is not open yet, for the member called `name`.
     pub fn new(connector: Connector, data_dir: &Path, name: &str) -> Self {
         let session = Session::new(connector, data_dir);
-        Self { session, name: name.to_owned(), is_prepared: false, marker: None, waits_under: None }
+        let (name, applying) = (name.to_owned(), ApplyWatch::default());
+        Self { session, name, is_prepared: false, marker: None, waits_under: None, applying, cleared: None }
     }
 
     /// Performs an order. `members` has the names of all members in the order of their numbers.
@@ -101,7 +111,8 @@ impl SyncSession {
             Some(rule) => (status, verified) = self.change(rule, status, members, deadline).await?,
             None => {}
         }
-        let report = SyncReport {
+        self.clear_upstream(&status, deadline).await?;
+        let mut report = SyncReport {
             postmaster_started: status.postmaster_started,
             in_recovery: status.in_recovery,
             setting: self.rule(&status, members),
@@ -112,6 +123,8 @@ impl SyncSession {
             fsync: status.fsync,
             delayed: status.delayed,
         };
+        let replayed = |member: MemberId| status.replayed_by(members.get(usize::from(member.0))?);
+        self.applying.adjust(&mut report, status.waiter.as_deref(), replayed);
         if self.marker.is_some() {
             name = Some(self.name.clone());
         } else if verified {
@@ -122,6 +135,18 @@ impl SyncSession {
         }
         let differs = |name: &String| status.streams_as().is_some_and(|now| !now.eq_ignore_ascii_case(name));
         Ok(Synchronized { report, rename_to: name.filter(differs) })
+    }
+
+    /// Q10: empties a primary's `primary_conninfo`. With such a leftover, its diverged data would connect to its successor at its
+    /// next start, under whichever name that value has.
+    async fn clear_upstream(&mut self, status: &Status, deadline: Instant) -> Outcome<()> {
+        let is_left = self.marker.is_some() && !status.in_recovery && !status.primary_conninfo.is_empty();
+        let left = is_left
+            .then(|| BuildHasherDefault::<DefaultHasher>::default().hash_one(&status.primary_conninfo));
+        if std::mem::replace(&mut self.cleared, left) != left && is_left {
+            self.session.alter(&[alter_set("primary_conninfo", "")], deadline).await?;
+        }
+        Ok(())
     }
 
     async fn prepare(&mut self, deadline: Instant) -> Outcome<()> {

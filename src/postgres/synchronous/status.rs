@@ -11,7 +11,7 @@ use tokio_postgres::Row;
 
 /// Returns one row for each WAL sender, and at least one. A lightweight lock is named `SyncRep` too.
 const STATUS: &str = "\
-WITH a AS MATERIALIZED (SELECT pid, datid, application_name, backend_type, wait_event_type, wait_event \
+WITH a AS MATERIALIZED (SELECT pid, datid, application_name, backend_type, wait_event_type, wait_event, backend_xid, xact_start \
  FROM pg_stat_get_activity(NULL)) \
 SELECT pg_is_in_recovery() AS in_recovery, \
  (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint AS started, \
@@ -21,8 +21,10 @@ SELECT pg_is_in_recovery() AS in_recovery, \
  current_setting('cluster_name') AS cluster_name, current_setting('primary_conninfo') AS primary_conninfo, \
  CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn() END AS wal_end, \
  (SELECT count(*) FROM a WHERE wait_event_type = 'IPC' AND wait_event = 'SyncRep') AS waiting, \
+ (SELECT min(coalesce(backend_xid::text, xact_start::text)) FROM a \
+  WHERE wait_event_type = 'IPC' AND wait_event = 'SyncRep') AS waiter, \
  c.pid AS checkpointer, c.wait_event AS checkpointer_wait, s.pid, r.application_name, r.datid IS NULL AS is_physical, \
- r.wait_event, s.state, s.sent_lsn, s.flush_lsn, s.sync_priority \
+ r.wait_event, s.state, s.sent_lsn, s.flush_lsn, s.replay_lsn, s.sync_priority \
 FROM (SELECT) one LEFT JOIN a c ON c.backend_type = 'checkpointer' \
  LEFT JOIN (pg_stat_get_wal_senders() s JOIN a r ON r.pid = s.pid) ON true";
 
@@ -41,6 +43,7 @@ pub(super) struct WalSender {
     state: String,
     pub(super) sent: Option<Lsn>,
     pub(super) flushed: Option<Lsn>,
+    replayed: Option<Lsn>,
     /// Whether the sender takes itself for a synchronous standby's, and can therefore release commits.
     pub(super) has_priority: bool,
 }
@@ -58,6 +61,8 @@ pub(super) struct Status {
     pub(super) delayed: bool,
     pub(super) wal_end: Lsn,
     pub(super) waiting: u32,
+    /// Identifies one of the commits that wait.
+    pub(super) waiter: Option<String>,
     pub(super) checkpointer: Option<Process>,
     pub(super) senders: Vec<WalSender>,
 }
@@ -80,6 +85,7 @@ impl Status {
             delayed: row.try_get("delayed")?,
             wal_end: sql::lsn(row, "wal_end")?.unwrap_or_default(),
             waiting: u32::try_from(row.try_get::<_, i64>("waiting")?).unwrap_or(u32::MAX),
+            waiter: row.try_get("waiter")?,
             checkpointer: process(row, "checkpointer", "checkpointer_wait")?,
             senders: rows.iter().filter_map(|row| sender(row).transpose()).collect::<Outcome<_>>()?,
         })
@@ -96,6 +102,11 @@ impl Status {
             .then(|| receiver_name(&self.primary_conninfo, &self.naming.cluster_name))
     }
 
+    /// Returns the position that the receiver with this name has replayed.
+    pub(super) fn replayed_by(&self, name: &str) -> Option<Lsn> {
+        self.senders.iter().find(|sender| sender.name.eq_ignore_ascii_case(name))?.replayed
+    }
+
     /// Returns what the receivers that use the members' names have confirmed.
     pub(super) fn confirmations(&self, members: &[String]) -> Vec<SyncSender> {
         let mut by_member: BTreeMap<MemberId, Vec<&WalSender>> = BTreeMap::new();
@@ -107,7 +118,8 @@ impl Status {
         let confirmation = |(member, senders): (MemberId, Vec<&WalSender>)| match senders.as_slice() {
             // A receiver that is still connecting has confirmed nothing.
             [only] if only.is_physical && only.state != "backup" => {
-                only.flushed.map(|flushed| SyncSender { member, flushed, is_ambiguous: false })
+                // Q10: a receiver first reports the end of its own WAL, which may lie on another timeline.
+                only.flushed.min(only.sent).map(|flushed| SyncSender { member, flushed, is_ambiguous: false })
             }
             _ => Some(SyncSender { member, flushed: Lsn::default(), is_ambiguous: true }),
         };
@@ -130,6 +142,7 @@ fn sender(row: &Row) -> Outcome<Option<WalSender>> {
         state: text("state")?,
         sent: sql::lsn(row, "sent_lsn")?,
         flushed: sql::lsn(row, "flush_lsn")?,
+        replayed: sql::lsn(row, "replay_lsn")?,
         has_priority: row.try_get::<_, Option<i32>>("sync_priority")?.is_some_and(|priority| priority > 0),
     }))
 }

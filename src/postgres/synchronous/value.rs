@@ -6,6 +6,9 @@ use crate::postgres::readiness::synchronous_words;
 /// The value on every standby in quorum mode. No standby has this name, so no commit is acknowledged (Q2).
 pub const BLOCKED: &str = "ANY 1 (pgfo_awaits_promotion)";
 
+/// The name in a primary's list while no standby may be listed. No standby has this name either (Q10).
+const NO_STANDBY: &str = "pgfo_awaits_standby";
+
 /// Returns the value for `rule`, or `None` if the rule has no value or names an unknown member. `members` has the names in the
 /// order of the members' numbers.
 pub(super) fn value_of(rule: &SyncRule, members: &[String]) -> Option<String> {
@@ -13,6 +16,9 @@ pub(super) fn value_of(rule: &SyncRule, members: &[String]) -> Option<String> {
         SyncRule::Unmanaged => None,
         SyncRule::Blocked => Some(BLOCKED.to_owned()),
         SyncRule::Any { count: 0, .. } => Some(String::new()),
+        SyncRule::Any { count, standbys } if standbys.is_empty() => {
+            Some(format!("ANY {count} ({NO_STANDBY})"))
+        }
         SyncRule::Any { count, standbys } => {
             let name = |member: &MemberId| members.get(usize::from(member.0)).map(|name| quoted(name));
             let names: Vec<String> = standbys.iter().map(name).collect::<Option<_>>()?;
@@ -26,7 +32,8 @@ pub(super) fn rule_of(value: &str, members: &[String]) -> SyncRule {
     let any = || {
         let words = synchronous_words(value);
         let [_, count, _, names @ .., _] = words.as_slice() else { return None };
-        let standbys = names.iter().map(|name| member_named(name, members)).collect::<Option<_>>()?;
+        let names = names.iter().filter(|name| *name != NO_STANDBY);
+        let standbys = names.map(|name| member_named(name, members)).collect::<Option<_>>()?;
         Some(SyncRule::any(count.parse().ok()?, standbys))
     };
     let rule = match value {
@@ -65,6 +72,8 @@ mod tests {
             (SyncRule::ALONE, ""),
             (SyncRule::Blocked, BLOCKED),
             (any(1, &[0]), "ANY 1 (node1)"),
+            (any(1, &[]), "ANY 1 (pgfo_awaits_standby)"),
+            (any(2, &[0]), "ANY 2 (node1)"),
             (any(2, &[1, 2, 3, 4]), r#"ANY 2 ("db-2.example", "first", "4th", "Five")"#),
         ] {
             assert_eq!(value_of(&rule, &members).as_deref(), Some(value));

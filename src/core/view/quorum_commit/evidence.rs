@@ -3,8 +3,8 @@
 
 use crate::core::{BootNanos, MemberView, Plant, planted};
 use crate::events::{
-    Answer, BootId, Decision, Event, Heartbeat, Lsn, MemberId, Message, Observation, Position, ProbeReport,
-    SyncDecision, SyncMessage, SyncObservation, SyncRule, SyncState, Term,
+    Announcement, Answer, BootId, Decision, Event, Heartbeat, Lsn, MemberId, Message, Observation, Position,
+    ProbeReport, SyncDecision, SyncMessage, SyncObservation, SyncRule, SyncState, Term,
 };
 use crate::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,12 @@ pub struct Evidence {
     pub unsynced_in: Option<BootId>,
     /// The end of the stopped former primary's WAL, as read for the current freeze.
     pub wal_end: Option<Lsn>,
+    /// The source of the fetch in progress, and the end of the local WAL at its beginning.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fetching: Option<(MemberId, Lsn)>,
+    /// The same for the last fetch from each member that has ended since the last announcement (Q12).
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tried: Vec<(MemberId, Lsn)>,
 }
 
 /// The progress of data that may have gone back.
@@ -37,6 +43,15 @@ pub struct GoneBack {
     pub since: BootNanos,
     /// The primary's position at a later time. The data counts again once it has reached this position.
     pub until: Option<Position>,
+}
+
+impl Evidence {
+    fn end_fetch(&mut self) {
+        if let Some((from, at)) = self.fetching.take() {
+            self.tried.retain(|(by, _)| *by != from);
+            self.tried.push((from, at));
+        }
+    }
 }
 
 impl SyncState {
@@ -78,7 +93,56 @@ impl MemberView {
     pub fn has_all_commits_as_primary(&self) -> bool {
         let known = self.quorum_commit.evidence.high_water.map(|position| position.lsn);
         let is_intact = !self.may_have_gone_back() && self.answer().and_then(Answer::lsn) >= known;
-        is_intact && self.sync_state().is_some_and(|state| state.primary == self.me())
+        let is_behind = self.revision >= 10
+            && self.members_ahead().next().is_some()
+            && !planted(Plant::PrimaryNeverBehind);
+        is_intact && !is_behind && self.sync_state().is_some_and(|state| state.primary == self.me())
+    }
+
+    /// Q3: returns whether `copy` shows that the state's primary, which reports `end`, has lost WAL. PostgreSQL sends only WAL
+    /// that it has flushed, so no other member is ahead of a primary on that primary's own timeline.
+    pub fn disproves_primary(&self, state: &SyncState, end: Position, copy: Position) -> bool {
+        let wrote =
+            self.winners.history.iter().any(|w| w.primary == state.primary && w.lineage == end.lineage);
+        self.revision >= 10
+            && wrote
+            && copy.lineage == end.lineage
+            && copy > end
+            && !planted(Plant::PrimaryNeverBehind)
+    }
+
+    /// Q10: returns whether a member froze for this primary's election at a position that the new timeline includes.
+    pub(super) fn was_before_fork(&self, member: MemberId) -> bool {
+        let proven = self.quorum_commit.evidence.proven.filter(|(term, _)| *term == self.announced_term());
+        proven.is_some_and(|(term, fork)| {
+            self.reported_sync_position(member, term)
+                .is_some_and(|at| at.lineage == fork.lineage && at <= fork)
+        })
+    }
+
+    /// E16: returns the position with which this member won a proven election since the last announcement.
+    pub(in crate::core) fn unannounced_proof(&self) -> Option<(Term, Position)> {
+        let state =
+            self.binding_sync_state().filter(|state| state.primary == self.me() && self.revision >= 10)?;
+        self.quorum_commit.evidence.proven.filter(|(term, at)| {
+            *term > self.announced_term().max(state.lossless_since)
+                && *term <= state.version.term
+                && self.data.lineage == Some(at.lineage)
+        })
+    }
+
+    /// E16: returns where this member was promoted, if it crashed before it could announce that promotion. It then has every
+    /// acknowledged commit, and no member can have followed it.
+    pub fn unannounced_promotion(&self) -> Option<Position> {
+        let (term, fork) = self.unannounced_proof()?;
+        let answer = self.answer().filter(|answer| answer.in_recovery && answer.waits_for_wal)?;
+        let is_own = self.leadership.promotion_ordered >= Some(term)
+            && answer.timeline > Some(fork.lineage.timeline)
+            && !self.data.strayed
+            && self.data.foreign_history.is_none()
+            && !self.has_other_data();
+        let is_complete = self.has_all_commits_as_primary() && answer.lsn() >= Some(fork.lsn);
+        (is_own && is_complete && !planted(Plant::InterruptedPromotionDiverges)).then_some(fork)
     }
 
     /// Returns the position that a member reported for this member's candidacy in `term`.
@@ -117,7 +181,29 @@ impl MemberView {
         }
     }
 
+    /// Q12: records the beginning of a fetch. A primary that has to fetch WAL of its own timeline has lost that WAL (Q5).
+    fn begin_fetch(&mut self, from: MemberId) {
+        self.quorum_commit.evidence.fetching = self.standby_lsn().map(|own| (from, own));
+        let wrote =
+            self.announced().is_some_and(|w| w.primary == self.me() && self.data.lineage == Some(w.lineage));
+        if wrote && !planted(Plant::PrimaryNeverBehind) {
+            self.go_back();
+        }
+    }
+
     fn conclude_evidence(&mut self, decision: &Decision) {
+        match decision {
+            Decision::CatchUpOrdered { from, .. } if self.revision >= 10 => self.begin_fetch(*from),
+            // This member has stopped waiting for the fetch. Another candidate's interruption says nothing about the source.
+            Decision::FreezePromised { candidate, .. } if *candidate == self.me() => {
+                self.quorum_commit.evidence.end_fetch();
+            }
+            Decision::FreezePromised { .. } => self.quorum_commit.evidence.fetching = None,
+            Decision::PrimaryAnnounced(_) | Decision::AnnouncementAdopted(_) => {
+                self.quorum_commit.evidence.tried.clear();
+            }
+            _ => {}
+        }
         let evidence = &mut self.quorum_commit.evidence;
         match decision {
             Decision::CandidacyOpened { term, .. } => {
@@ -156,6 +242,7 @@ impl MemberView {
                 }
             }
             Observation::WalEndRead { end } => evidence.wal_end = *end,
+            Observation::CatchUpCompleted { .. } => evidence.end_fetch(),
             Observation::PostmasterSeen { .. } => evidence.wal_end = None,
             Observation::QuorumCommit(SyncObservation::Checked { outcome: Ok(report), .. }) => {
                 evidence.unsynced_in = (!report.fsync).then_some(boot);
@@ -174,7 +261,7 @@ impl MemberView {
                 }
             }
             Observation::MessageReceived { from, message, .. } => match message {
-                Message::Heartbeat(heartbeat) => self.see_replayed(heartbeat),
+                Message::Heartbeat(heartbeat) => self.see_replayed(*from, heartbeat),
                 Message::QuorumCommit(SyncMessage::PositionReported { term, nonce, position })
                     if *term == evidence.term && *nonce == self.process.nonce =>
                 {
@@ -221,8 +308,9 @@ impl MemberView {
         }
     }
 
-    /// The primary's own position may be unflushed or lie within a record. What a standby has replayed is complete on both disks.
-    fn see_replayed(&mut self, heartbeat: &Heartbeat) {
+    /// The primary's own position may be unflushed or lie within a record. What a standby has replayed, or a WAL store
+    /// has confirmed, is complete on both disks.
+    fn see_replayed(&mut self, from: MemberId, heartbeat: &Heartbeat) {
         let Some(own) = self.rough_position().filter(|_| self.is_writable() && self.lease_is_valid()) else {
             return;
         };
@@ -230,7 +318,13 @@ impl MemberView {
             heartbeat.electable.is_ok() && heartbeat.announced.is_some_and(|a| a.lineage == own.lineage);
         let standby =
             heartbeat.postgres.filter(|p| follows && p.streaming && p.timeline == Some(own.lineage.timeline));
-        let replayed = standby.and_then(|p| p.replayed).filter(|lsn| *lsn <= own.lsn);
+        let confirmed = self.quorum_commit.standbys.progress.get(&from).and_then(|progress| progress.flushed);
+        let is_counted =
+            self.revision >= 10 && self.is_synchronous(from) && !planted(Plant::PrimaryNeverBehind);
+        let is_on_timeline = confirmed > self.announced().and_then(Announcement::fork).map(|(_, at)| at);
+        let stored =
+            heartbeat.extensions.sync.stored.map(|(_, end)| end).filter(|_| is_counted && is_on_timeline);
+        let replayed = standby.and_then(|p| p.replayed).or(stored).filter(|lsn| *lsn <= own.lsn);
         let evidence = &mut self.quorum_commit.evidence;
         evidence.high_water = evidence.high_water.max(replayed.map(|lsn| Position { lsn, ..own }));
     }

@@ -2,8 +2,8 @@
 //! the flush position that PostgreSQL reports, so a standby whose daemon is stopped still counts.
 
 use crate::core::view::instances::divergence_of;
-use crate::core::{BootNanos, MemberView, Nanos};
-use crate::events::{Lsn, MemberId, SyncObstacle, SyncReport, SyncRule, SyncStanding, SyncState};
+use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
+use crate::events::{Heartbeat, Lsn, MemberId, SyncObstacle, SyncReport, SyncRule, SyncStanding, SyncState};
 use crate::prelude::*;
 use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
@@ -93,6 +93,8 @@ impl MemberView {
         let report = own.setting.report.as_ref();
         let reasons = [
             (!self.settings.has_postgres() && !self.settings.keeps_wal(), SyncObstacle::KeepsNoWal),
+            // Q10: no other obstacle may hide this one.
+            (self.revision >= 10 && self.diverged(), SyncObstacle::Diverged),
             (self.settings.extensions.nosync, SyncObstacle::OptedOut),
             (report.is_some_and(|report| !report.fsync), SyncObstacle::FsyncOff),
             (report.is_some_and(|report| report.delayed && report.in_recovery), SyncObstacle::Delayed),
@@ -170,15 +172,43 @@ impl MemberView {
         self.settings.votes(member) && obstacle != Some(SyncObstacle::KeepsNoWal)
     }
 
+    /// Returns whether work is planned on a member, or the member is being removed.
+    pub(super) fn is_leaving_sync(&self, member: MemberId) -> bool {
+        let excluded = self.quorum_commit.standbys.excluded.get(&member);
+        excluded.is_some_and(|until| self.now < *until) || self.is_being_removed(member)
+    }
+
+    /// Q10: returns whether a member's data is proven to be on this primary's timeline history. PostgreSQL takes the first position
+    /// that a listed receiver reports for a confirmation, even if that position lies on another timeline.
+    fn is_on_own_history(&self, member: MemberId) -> bool {
+        // A WAL store drops the WAL past the fork before it connects.
+        if self.settings.is_witness(member) || self.revision < 10 || planted(Plant::UnprovenStandbyListed) {
+            return true;
+        }
+        let (standbys, heartbeat) = (&self.quorum_commit.standbys, self.heartbeat(member));
+        let progress = standbys.progress.get(&member).copied().unwrap_or_default();
+        // Data can be replaced only while its standby is disconnected.
+        let has_stayed = self.listed_rule().is_some_and(|rule| rule.standbys().contains(&member))
+            && (progress.flushed.is_some() || !progress.has_failed);
+        let streams = |heartbeat: &Heartbeat| {
+            let own = self.announced().map(|winner| winner.lineage);
+            let timeline =
+                heartbeat.postgres.filter(|postgres| postgres.streaming).and_then(|it| it.timeline);
+            heartbeat.announced.map(|winner| winner.lineage) == own
+                && timeline == own.map(|line| line.timeline)
+        };
+        let was_compared = self.now < standbys.follow_until && self.was_before_fork(member);
+        heartbeat.is_none_or(|heartbeat| heartbeat.extensions.sync.obstacle != Some(SyncObstacle::Diverged))
+            && (has_stayed || was_compared || heartbeat.is_some_and(streams))
+    }
+
     /// Returns whether commits should wait for this member. `is_named` says whether they do so now.
     fn should_confirm(&self, member: MemberId, is_named: bool) -> bool {
-        let standbys = &self.quorum_commit.standbys;
-        let progress = standbys.progress.get(&member).copied().unwrap_or_default();
-        let is_excluded = standbys.excluded.get(&member).is_some_and(|until| self.now < *until);
+        let progress = self.quorum_commit.standbys.progress.get(&member).copied().unwrap_or_default();
         if !self.may_be_synchronous(member)
-            || is_excluded
-            || self.is_being_removed(member)
+            || self.is_leaving_sync(member)
             || progress.has_failed
+            || !self.is_on_own_history(member)
         {
             return false;
         }
@@ -214,10 +244,15 @@ impl MemberView {
         if state.policy.strict { state.reached.min(state.policy.standbys).min(possible) } else { 0 }
     }
 
+    /// Returns the setting that the primary has, or is about to have.
+    pub(super) fn listed_rule(&self) -> Option<&SyncRule> {
+        let setting = &self.quorum_commit.setting;
+        setting.ordered.as_ref().or(setting.report.as_ref().map(|report| &report.setting))
+    }
+
     /// Returns the members that the primary's setting names, or is about to name.
     fn named_standbys(&self, state: &SyncState) -> Vec<MemberId> {
-        let setting = &self.quorum_commit.setting;
-        match setting.ordered.as_ref().or(setting.report.as_ref().map(|report| &report.setting)) {
+        match self.listed_rule() {
             Some(SyncRule::Any { standbys, .. }) => standbys.clone(),
             _ if state.rule.count() > 0 => state.rule.standbys().to_vec(),
             Some(SyncRule::Blocked) if state.rule == SyncRule::Blocked || state.policy.strict => {
@@ -238,24 +273,32 @@ impl MemberView {
         if !state.policy.is_quorum() {
             return SyncRule::Unmanaged;
         }
+        if let Some(kept) = self.rule_kept_for_stall(state) {
+            return kept.clone();
+        }
         let mut standbys = self.confirming_standbys(state);
         let count_min = self.sync_count_min(state);
         // A name that is added makes an election need one more position, so the present names are preferred.
-        // A member that declines is the last resort, because commits would otherwise have fewer copies than the policy allows.
+        // A member that declines is the last resort, because commits could otherwise never have the copies that the policy requires.
         let (named, all) = (self.named_standbys(state), self.settings.others().collect::<Vec<_>>());
         let willing =
             |members: &[MemberId]| members.iter().copied().filter(|m| !self.declines_sync(*m)).collect();
-        for spare in [willing(&named), willing(&all), all] {
+        let is_willing =
+            |member: &&MemberId| self.may_be_synchronous(**member) && !self.declines_sync(**member);
+        let needs_unwilling = all.iter().filter(is_willing).count() < usize::from(count_min);
+        for spare in [willing(&named), willing(&all), if needs_unwilling { all } else { Vec::new() }] {
             if standbys.len() < usize::from(count_min) {
                 let missing: Vec<MemberId> = spare
                     .into_iter()
-                    .filter(|m| self.may_be_synchronous(*m) && !standbys.contains(m))
+                    .filter(|m| {
+                        self.may_be_synchronous(*m) && self.is_on_own_history(*m) && !standbys.contains(m)
+                    })
                     .collect();
                 standbys.extend(missing);
             }
         }
         let count = u8::try_from(standbys.len()).unwrap_or(u8::MAX).min(state.policy.standbys);
         let confirming = u8::try_from(self.confirming_standbys(state).len()).unwrap_or(u8::MAX);
-        SyncRule::any(count.min(confirming.max(count_min)), standbys)
+        SyncRule::any(count.min(confirming).max(count_min), standbys)
     }
 }

@@ -94,8 +94,10 @@ fn is_settled(view: &MemberView, primary: Option<MemberId>) -> bool {
     let Some(state) = &view.quorum_commit.state else { return true };
     let fits = |member: MemberId| {
         view.sync_standing_of(member).is_none_or(|it| {
+            // Q10: the state keeps the standbys that have left a strict primary's list.
+            let is_final = |rule: &SyncRule| *rule == state.rule || rule.lacks_standbys();
             let has_rule =
-                Some(member) != primary || is_paused(view) || it.applied.as_ref() == Some(&state.rule);
+                Some(member) != primary || is_paused(view) || it.applied.as_ref().is_some_and(is_final);
             it.version == state.version && has_rule && !has_wrong_setting(view, member, it.applied.as_ref())
         })
     };
@@ -119,15 +121,10 @@ pub(crate) fn report(
         let (begin_lsn, end_lsn) = (begin.to_string(), end.to_string());
         Some(WalStoreSeen { member: name(&member), begin_lsn, end_lsn, bytes: end.bytes_since(begin) })
     };
-    let (state, winners) = (seen.state, || view.winners.history.iter());
-    let is_proven = |term| state.lossless_since < term && term <= state.version.term;
-    let forks = winners().rev().filter_map(|winner| Some(winner.fork()?.1)).take(FORKS_MAX);
-    let mut lossless_forks: Vec<String> = forks
-        .filter(|at| {
-            winners().filter(|w| w.fork().is_some_and(|(_, own)| own == *at)).all(|w| is_proven(w.term))
-        })
-        .map(|at| at.to_string())
-        .collect();
+    let state = seen.state;
+    let forks = view.winners.history.iter().rev().filter_map(|winner| Some(winner.fork()?.1)).take(FORKS_MAX);
+    let mut lossless_forks: Vec<String> =
+        forks.filter(|at| view.is_lossless_fork(*at)).map(|at| at.to_string()).collect();
     lossless_forks.dedup();
     Replication {
         commits: seen.figures(),

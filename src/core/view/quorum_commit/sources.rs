@@ -1,0 +1,105 @@
+//! Q12: the members that have more WAL than this one according to their heartbeats, and what an adoption without a proof may lose.
+
+use crate::core::MemberView;
+use crate::events::{Heartbeat, Lsn, MemberId, SyncObstacle, Timeline, Unelectable};
+
+/// Why a forced adoption may lose an acknowledged commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LossRisk {
+    /// The local data was restored, upgraded or replaced.
+    OtherData,
+    /// The event log does not say where the acknowledged commits are.
+    NoState,
+    /// This member recorded the newest state, but its data may have gone back since.
+    GoneBack,
+    /// Another member recorded the newest state.
+    NotPrimary,
+    /// The members that are declared gone are a quorum, and may have elected another primary.
+    OthersMayHaveElected,
+}
+
+impl MemberView {
+    /// Returns whether the cluster uses quorum commit. After the loss of all event logs, only the configuration shows that.
+    pub fn is_quorum_mode(&self) -> bool {
+        self.sync_state().is_some()
+            || self.quorum_commit.state.is_none() && self.settings.extensions.sync_policy.is_quorum()
+    }
+
+    /// Returns why a forced adoption of this member may lose an acknowledged commit. `removes` says that it asks no other member.
+    pub fn risk_of_forced_adoption(&self, removes: bool) -> Option<LossRisk> {
+        let is_other_data =
+            matches!(self.electable(), Err(Unelectable::DataChanged | Unelectable::FormerData));
+        match self.binding_sync_state() {
+            _ if !self.is_quorum_mode() => None,
+            _ if is_other_data => Some(LossRisk::OtherData),
+            None => Some(LossRisk::NoState),
+            Some(state) if state.primary != self.me() => Some(LossRisk::NotPrimary),
+            Some(_) if !self.has_all_commits_as_primary() => Some(LossRisk::GoneBack),
+            Some(_) => (removes && self.is_quorum(|member| member != self.me()))
+                .then_some(LossRisk::OthersMayHaveElected),
+        }
+    }
+
+    /// Returns the end of the local standby's WAL.
+    pub(super) fn standby_lsn(&self) -> Option<Lsn> {
+        let probed = self.answer().filter(|answer| answer.in_recovery)?.lsn();
+        probed.max(self.frozen_at().and_then(|frozen| frozen.lsn))
+    }
+
+    /// Returns whether a member's standby is on the newest winner's timeline, and the local data can continue on that timeline.
+    pub(in crate::core) fn offers_newest_timeline(&self, member: MemberId) -> bool {
+        let newest =
+            self.announced().map(|winner| winner.lineage).filter(|line| self.data.lineage != Some(*line));
+        let offered = self.heartbeat(member).and_then(|heartbeat| self.standby_wal(heartbeat));
+        self.revision >= 10
+            && self.past_fork_bytes() == Some(0)
+            && newest.zip(offered).is_some_and(|(line, (timeline, _))| line.timeline == timeline)
+    }
+
+    /// Returns the timeline and the end of a member's WAL, if its standby runs with data of the cluster's history.
+    fn standby_wal(&self, heartbeat: &Heartbeat) -> Option<(Timeline, Lsn)> {
+        use Unelectable::{DataChanged, Diverged, FormerData, LineageUnknown, PostgresNotShown};
+        let is_foreign = heartbeat.extensions.sync.obstacle == Some(SyncObstacle::Diverged)
+            || matches!(
+                heartbeat.electable,
+                Err(DataChanged | Diverged | FormerData | LineageUnknown | PostgresNotShown)
+            );
+        let postgres =
+            heartbeat.postgres.filter(|p| p.in_recovery == Some(true) && p.system_id == self.system_id())?;
+        // E3: a heartbeat has only the timeline ID, which two winners may have used.
+        let mut lineages =
+            self.winners.history.iter().map(|w| w.lineage).filter(|l| Some(l.timeline) == postgres.timeline);
+        let is_ambiguous = lineages.next().is_some_and(|first| lineages.any(|line| line != first));
+        postgres
+            .timeline
+            .zip(postgres.received.max(postgres.replayed))
+            .filter(|_| !is_foreign && !is_ambiguous)
+    }
+
+    /// Returns the reachable members whose WAL continues the local standby's, each with the end of that WAL.
+    pub fn members_ahead(&self) -> impl Iterator<Item = (MemberId, Lsn)> {
+        let own = self.rough_position().zip(self.standby_lsn()).filter(|_| self.past_fork_bytes() == Some(0));
+        self.settings.others().filter(|member| !self.has_left(*member)).filter_map(move |member| {
+            let ((position, own_end), heartbeat) = own.zip(self.heartbeat(member))?;
+            let end = match heartbeat.extensions.sync.stored {
+                Some((_, end)) => end,
+                None => {
+                    let (timeline, end) = self.standby_wal(heartbeat)?;
+                    (timeline == position.lineage.timeline || self.offers_newest_timeline(member))
+                        .then_some(end)?
+                }
+            };
+            (end > own_end).then_some((member, end))
+        })
+    }
+
+    /// Returns the member from which an adoption fetches next. A member is tried again only if the local WAL has grown since.
+    pub(in crate::core) fn next_wal_source(&self) -> Option<(MemberId, Lsn)> {
+        let (tried, own) = (&self.quorum_commit.evidence.tried, self.standby_lsn()?);
+        let is_fresh =
+            |(member, _): &(MemberId, Lsn)| !tried.iter().any(|(by, at)| by == member && *at >= own);
+        // WAL past the fork of the newest timeline would keep this member from fetching that timeline.
+        let is_newest = |member| self.settings.is_witness(member) || self.offers_newest_timeline(member);
+        self.members_ahead().filter(is_fresh).max_by_key(|(member, end)| (is_newest(*member), *end))
+    }
+}

@@ -1,0 +1,67 @@
+//! Q11: if all synchronous standbys stall at once although they are healthy, the primary is the likely cause. It then keeps the
+//! second copy for a while, because no standby could take over from a primary that dies after it has given that copy up.
+
+use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
+use crate::events::{Lsn, MemberId, SyncObstacle, SyncRule, SyncState};
+use crate::prelude::*;
+
+/// The unit of the waits in this module is one lease, and at least this long.
+const UNIT_MIN: Nanos = Nanos::from_millis(3_000);
+/// Under the strict policy, the primary is fenced after a stall of this many units.
+const FENCE_UNITS: u64 = 3;
+
+/// A stall of all synchronous standbys.
+struct Stall {
+    /// The number of stalled members that are healthy. Two members rarely stall at once for reasons of their own.
+    healthy: u64,
+    lasted_units: u64,
+}
+
+impl MemberView {
+    fn stall(&self, state: &SyncState) -> Option<Stall> {
+        let listed =
+            self.listed_rule().filter(|_| self.revision >= 10 && !planted(Plant::StallEndsWaiting))?;
+        let stuck_since = |member: &MemberId| {
+            let progress = self.quorum_commit.standbys.progress.get(member)?;
+            let is_connected = progress.flushed > Some(Lsn(0));
+            progress.stuck_since.filter(|_| is_connected && self.is_healthy_standby(*member))
+        };
+        let stalls: Vec<BootNanos> = listed.standbys().iter().filter_map(stuck_since).collect();
+        let since = stalls.iter().max().filter(|_| self.confirming_standbys(state).is_empty())?;
+        let unit = self.settings.lease_duration.max(UNIT_MIN);
+        Some(Stall { healthy: stalls.len() as u64, lasted_units: self.now.nanos_since(*since) / unit.0 })
+    }
+
+    /// Returns whether a member's daemon has just responded, and knows no reason why the member should not confirm commits.
+    fn is_healthy_standby(&self, member: MemberId) -> bool {
+        // A lost host's last heartbeat counts as recent for longer than its loss may hold up commits.
+        let interval = self.settings.heartbeat_interval.0;
+        let responds = self
+            .peer(member)
+            .is_some_and(|peer| self.now.nanos_since(peer.heard_at) <= interval + interval / 2);
+        self.heartbeat(member).filter(|_| responds && !self.is_leaving_sync(member)).is_some_and(
+            |heartbeat| {
+                matches!(heartbeat.extensions.sync.obstacle, None | Some(SyncObstacle::MayHaveGoneBack))
+                    && heartbeat.postgres.is_none_or(|postgres| postgres.alive)
+                    && !heartbeat.extensions.replays_late
+            },
+        )
+    }
+
+    /// Returns the present setting while the primary keeps it for a stall: one unit for one member, and two units for more.
+    pub fn rule_kept_for_stall(&self, state: &SyncState) -> Option<&SyncRule> {
+        let stall = self.stall(state).filter(|_| self.sync_count_min(state) == 0)?;
+        self.listed_rule().filter(|_| stall.lasted_units < stall.healthy.min(2))
+    }
+
+    /// Returns whether only an election can release the waiting commits, and another member could win it.
+    pub(in crate::core) fn stalls_replication(&self) -> bool {
+        let Some(state) = self.sync_state().filter(|state| state.primary == self.me()) else { return false };
+        self.sync_count_min(state) > 0
+            && self.quorum_commit.setting.report.as_ref().is_some_and(|report| report.waiting > 0)
+            && self.stall(state).is_some_and(|stall| stall.healthy >= 2 && stall.lasted_units >= FENCE_UNITS)
+            && self.leadership.tenure == Some(self.announced_term())
+            && !self.is_pausing()
+            && self.can_be_replaced()
+    }
+}
