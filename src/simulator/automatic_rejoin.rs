@@ -91,7 +91,7 @@ impl World {
         self.rejoin(id, run);
         if self.node(id).postgres.as_ref().is_some_and(|p| (p.branch, p.lsn) != (branch, end)) {
             let bytes = end.bytes_since(found.fork);
-            self.fact(Fact::DiscardedAutomatically { member: id, branch, bytes });
+            self.fact(Fact::DiscardedAutomatically { member: id, branch, fork: found.fork, bytes });
         }
     }
 

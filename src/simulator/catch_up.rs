@@ -63,8 +63,10 @@ impl World {
         let answers = witness.daemon.is_some() && now >= witness.daemon_frozen_until();
         let place = self.fetchable(id, from).filter(|_| answers && self.network.both_ways(id, from));
         self.at_postgres(id, |p| {
-            let replays =
-                p.process == Process::Up && p.in_recovery && now >= p.frozen.until.max(p.full_until);
+            let replays = p.process == Process::Up
+                && p.in_recovery
+                && now >= p.frozen.until.max(p.full_until)
+                && p.slow_replay.is_none();
             if let Some((branch, lsn)) = place.filter(|_| replays) {
                 (p.branch, p.lsn, p.torn) = (branch, lsn, 0);
             }

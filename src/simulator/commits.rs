@@ -19,7 +19,10 @@ const CONFIRM_AGAIN: Nanos = Nanos::from_millis(100);
 pub struct Sender {
     pub member: MemberId,
     pub stream: Run,
+    /// The position up to which the receiver has this primary's WAL.
     pub flushed: Lsn,
+    /// The position that the receiver has reported, which is all that PostgreSQL goes by.
+    pub claimed: Lsn,
     pub heard_at: SimNanos,
 }
 
@@ -34,6 +37,10 @@ pub struct Commits {
     pub waits: bool,
     pub checkpointer_stopped_until: SimNanos,
     pub senders: Vec<Sender>,
+    /// No commit up to this position waits. The position never decreases while the instance runs.
+    released_until: Lsn,
+    /// The same position, if it was reached through a receiver that reported WAL of another timeline.
+    falsely_until: Lsn,
     /// The commits that wait for a confirmation, with the times at which they began to wait.
     pub waiting: VecDeque<(Lsn, SimNanos)>,
     /// The time of the last acknowledgement.
@@ -48,6 +55,8 @@ impl Default for Commits {
             waits: false,
             checkpointer_stopped_until: SimNanos(0),
             senders: Vec::new(),
+            released_until: Lsn(0),
+            falsely_until: Lsn(0),
             waiting: VecDeque::new(),
             acknowledged_at: SimNanos(0),
         }
@@ -60,15 +69,23 @@ impl Commits {
         self.setting == SyncRule::Blocked || self.setting.count() > 0
     }
 
+    /// Returns the position that enough listed receivers have reached.
+    fn reached(&self, position: impl Fn(&Sender) -> Lsn) -> Lsn {
+        let named =
+            || self.senders.iter().filter(|s| self.setting.standbys().contains(&s.member)).map(&position);
+        let suffices =
+            |lsn: &Lsn| named().filter(|at| at >= lsn).count() >= usize::from(self.setting.count());
+        named().filter(suffices).max().unwrap_or_default()
+    }
+
     /// Returns the position up to which commits are acknowledged.
-    fn released(&self) -> Lsn {
-        if !self.waits {
-            return Lsn(u64::MAX);
+    fn release(&mut self) -> Lsn {
+        let claimed = self.reached(|sender| sender.claimed);
+        if claimed > self.released_until.max(self.reached(|sender| sender.flushed)) {
+            self.falsely_until = claimed;
         }
-        let named = || self.senders.iter().filter(|s| self.setting.standbys().contains(&s.member));
-        let needed = usize::from(self.setting.count());
-        let suffices = |lsn: &Lsn| named().filter(|s| s.flushed >= *lsn).count() >= needed;
-        named().map(|s| s.flushed).filter(suffices).max().unwrap_or_default()
+        self.released_until = self.released_until.max(claimed);
+        if self.waits { self.released_until } else { Lsn(u64::MAX) }
     }
 }
 
@@ -92,7 +109,7 @@ impl World {
     pub(super) fn release_commits(&mut self, id: MemberId) {
         let now = self.now();
         let Some(p) = self.node_mut(id).postgres.as_mut() else { return };
-        let released = p.commits.released();
+        let released = p.commits.release();
         let count = p.commits.waiting.partition_point(|(lsn, _)| *lsn <= released);
         let Some(last) = count.checked_sub(1) else { return };
         let (lsn, waited) = (p.commits.waiting[last].0, now.since(p.commits.waiting[0].1));
@@ -100,7 +117,8 @@ impl World {
         p.commits.acknowledged_at = now;
         let confirmations = if p.commits.waits { p.commits.setting.count() } else { 0 };
         let commit = Commit { member: id, branch: p.branch, lsn, by_hand: p.commits.is_emptied };
-        self.fact(Fact::Acknowledged { commit, confirmations, waited });
+        let is_false = p.commits.waits && lsn <= p.commits.falsely_until;
+        self.fact(Fact::Acknowledged { commit, confirmations, waited, is_false });
     }
 
     /// Handles an instance that begins to accept connections. A primary shows all of its commits from now on, including those
@@ -109,6 +127,7 @@ impl World {
         let tracks = self.tracks_commits;
         let Some(p) = self.node_mut(id).postgres.as_mut().filter(|_| tracks) else { return };
         p.commits.senders.clear();
+        (p.commits.released_until, p.commits.falsely_until) = (Lsn(0), Lsn(0));
         p.commits.waiting.clear();
         let commit = Commit { member: id, branch: p.branch, lsn: p.lsn, by_hand: p.commits.is_emptied };
         if p.is_writable() {
@@ -117,12 +136,19 @@ impl World {
     }
 
     /// Sends a receiver's flush position to its source.
-    pub(super) fn confirm(&mut self, from: MemberId, source: MemberId, stream: Run, flushed: Lsn) {
+    pub(super) fn confirm(
+        &mut self,
+        from: MemberId,
+        source: MemberId,
+        stream: Run,
+        flushed: Lsn,
+        claimed: Lsn,
+    ) {
         let primary = self.node(source).postgres.as_ref().filter(|p| self.tracks_commits && p.is_writable());
         let Some(run) = primary.map(|p| p.run) else { return };
         let number = self.network.number(from, source);
         let latency = self.network.latency(self.now(), from, source, number);
-        let sender = Sender { member: from, stream, flushed, heard_at: self.now() };
+        let sender = Sender { member: from, stream, flushed, claimed, heard_at: self.now() };
         self.queue.after(latency, Event::Confirmed(source, run, Box::new(sender)));
     }
 

@@ -75,6 +75,7 @@ pub enum Fact {
     DiscardedAutomatically {
         member: MemberId,
         branch: BranchId,
+        fork: Lsn,
         bytes: u64,
     },
     /// A durable effect was performed before its record was flushed.
@@ -103,6 +104,8 @@ pub enum Fact {
         commit: Commit,
         confirmations: u8,
         waited: Nanos,
+        /// Whether a confirmation came from data that has diverged.
+        is_false: bool,
     },
     /// A primary began to accept connections, so clients can read all of its commits.
     Shown(Commit),
@@ -118,6 +121,8 @@ pub enum Fact {
     Healed,
     /// All faults ended long enough ago that the cluster must have recovered. This fact is reported every second.
     Settled,
+    /// Another second has passed in a scenario with quorum commit.
+    Tick,
     /// The run is over.
     Ended,
 }
@@ -131,6 +136,7 @@ pub enum Hearing {
     Grant,
     Commit,
     Settled,
+    Tick,
     Ended,
     Rest,
 }
@@ -138,7 +144,7 @@ pub enum Hearing {
 impl Hearing {
     /// All kinds.
     pub const ALL: &'static [Self] =
-        &[Self::Renewal, Self::Grant, Self::Commit, Self::Settled, Self::Ended, Self::Rest];
+        &[Self::Renewal, Self::Grant, Self::Commit, Self::Settled, Self::Tick, Self::Ended, Self::Rest];
 }
 
 impl Fact {
@@ -148,6 +154,7 @@ impl Fact {
             Self::Sent { message: Message::LeaseGranted(_), .. } => Hearing::Grant,
             Self::Acknowledged { .. } | Self::Shown(_) => Hearing::Commit,
             Self::Settled => Hearing::Settled,
+            Self::Tick => Hearing::Tick,
             Self::Ended => Hearing::Ended,
             _ => Hearing::Rest,
         }

@@ -322,6 +322,12 @@ faults! {
     LoseWalStore { member: MemberId },
     /// The disk of a witness's WAL store is full.
     WalStoreFull { member: MemberId, for_ms: u64 } = Harmless,
+    /// The first primary has a `primary_conninfo` that names `member`, which takes effect when it starts as a standby.
+    LeftoverUpstream { member: MemberId } = OfPostgres Harmless,
+    /// With quorum commit, the primary dies, and comes back with data that ends `bytes` earlier.
+    RestorePrimary { bytes: u64 },
+    /// A standby keeps receiving WAL, but replays almost none of it. Its promotion waits for that replay.
+    SlowReplay { member: MemberId, for_ms: u64 } = OfPostgres,
 }
 
 /// A fault and its start time.

@@ -183,8 +183,15 @@ impl World {
             Fault::OthersAreGone { member } => {
                 if let Some(view) = self.node(member).view().filter(|_| !self.is_primary_left(Some(member))) {
                     let list = Arc::new(member_request(view, member, false));
-                    self.asked(member, OperatorRequest::OthersAreGone { list, replace_history: false });
+                    let request = match self.tracks_commits {
+                        true => OperatorRequest::ForceWithLoss { list: Some(list), replace_history: false },
+                        false => OperatorRequest::OthersAreGone { list, replace_history: false },
+                    };
+                    self.asked(member, request);
                 }
+            }
+            Fault::ReplaceHistory { member } if self.tracks_commits => {
+                self.asked(member, OperatorRequest::ForceWithLoss { list: None, replace_history: true });
             }
             Fault::ReplaceHistory { member } => self.asked(member, OperatorRequest::ReplaceHistory),
             Fault::AdoptVouched { at, member } => {

@@ -4,6 +4,7 @@
 use super::fault::Fault;
 use super::scenario::{Scenario, Timings};
 use super::time::SimNanos;
+use crate::core::Nanos;
 
 /// The time from a host's boot, or from the end of all faults, until a PostgreSQL instance that was down has replayed its WAL.
 /// This is the maximum that [`super::postgres_events`] and [`super::faults`] draw.
@@ -12,6 +13,9 @@ const STARTS_MS: u64 = 7_000;
 const CANDIDACIES: u64 = 3;
 /// The time after which a member stops waiting for a lost report from its own actors.
 const REPORT_LOST_MS: u64 = 60_000;
+/// The bound in `docs/guarantees.md` is the longer of these two times.
+const RESUMES_MS: u64 = 30_000;
+const RESUMES_LEASES: u64 = 5;
 
 /// Returns the time from which V1 and V2 must hold, whatever faults happened before.
 pub(super) fn settles_at(s: &Scenario) -> SimNanos {
@@ -25,6 +29,11 @@ pub(super) fn settles_at(s: &Scenario) -> SimNanos {
     let awaits_ms = longest_lease_ms(s);
     let bound_ms = restart_ms + silent_ms(s) + awaits_ms + elects_ms + lost_report_ms(s);
     SimNanos::from_millis(left_alone_from_ms(s) + bound_ms)
+}
+
+/// Returns how long writes may stop while a majority and a complete copy are reachable (V7).
+pub(super) fn resumes_within(s: &Scenario) -> Nanos {
+    Nanos::from_millis(RESUMES_MS.max(RESUMES_LEASES * longest_lease_ms(s)) + lost_report_ms(s))
 }
 
 /// Returns how long a voter may be unable to vote. A restarted voter waits for the longest promise that it ever gave (L4). A

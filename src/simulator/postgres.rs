@@ -203,6 +203,8 @@ pub struct Postgres {
     pub stopped_cleanly: Option<Run>,
     /// The instance receives no WAL until this time.
     pub lags_until: SimNanos,
+    /// The position that a slow replay has reached, and the time at which that replay catches up.
+    pub slow_replay: Option<(Lsn, SimNanos)>,
     /// Backends that outlived their postmaster may write until this time (D3).
     pub orphans_until: SimNanos,
     /// Whether the data is corrupt because the instance streamed from another history with the same timeline number.
@@ -245,6 +247,7 @@ impl Postgres {
         (self.process, self.run, self.receiver) = (Process::Down, next, None);
         (self.orphans_until, self.frozen) = (SimNanos(0), Frozen::default());
         self.commits.waiting.clear();
+        self.slow_replay = None;
     }
 
     /// Returns whether the instance has any processes.
@@ -267,6 +270,7 @@ impl Postgres {
         let streaming = self.receiver.is_some();
         // While replay is in progress, only part of the local WAL is visible (E4).
         let seen = if self.replayed { self.lsn } else { Lsn(self.lsn.0.saturating_sub(0x10_0000)) };
+        let seen = self.slow_replay.map_or(seen, |(reached, _)| reached.min(seen));
         // The querying actor ignores an incomplete record.
         let end = if planted(Plant::TornRecordCounts) { Lsn(self.lsn.0 + self.torn) } else { self.lsn };
         Answer {
@@ -277,7 +281,7 @@ impl Postgres {
             replayed: self.in_recovery.then_some(seen),
             streaming,
             receiver: streaming,
-            waits_for_wal: self.in_recovery && self.replayed,
+            waits_for_wal: self.in_recovery && self.replayed && seen == self.lsn,
             postmaster_started: self.started,
         }
     }

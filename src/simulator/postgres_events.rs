@@ -16,6 +16,8 @@ use pgfo_replay::BootNanos;
 /// A larger bulk write in a scenario file is limited to this size, so that positions cannot overflow.
 const BULK_BYTES_MAX: u64 = 1 << 40;
 
+const SEGMENT_BYTES: u64 = 16 << 20;
+
 impl World {
     // ---- guard ------------------------------------------------------------------------------
 
@@ -268,6 +270,11 @@ impl World {
     }
 
     pub(super) fn postgres_promoted(&mut self, id: MemberId, run: Run) {
+        let backlog =
+            self.node(id).postgres.as_ref().and_then(|p| p.slow_replay.filter(|(at, _)| *at < p.lsn));
+        if let Some((_, until)) = backlog.filter(|(_, until)| self.now() < *until) {
+            return self.queue.at(until, Event::PostgresPromoted(id, run));
+        }
         if self.dies_of_full_disk(id, run) {
             return;
         }
@@ -286,7 +293,7 @@ impl World {
         p.signal = false;
         p.receiver = None;
         p.held = false;
-        p.upstream = None;
+        (p.upstream, p.slow_replay) = (None, None);
         let (timeline, system_id) = (self.histories.get(p.branch).timeline, p.system_id());
         self.promotions += 1;
         self.fact(Fact::Promoted { member: id, at });
@@ -342,11 +349,18 @@ impl World {
         self.confirm_flushed(id);
     }
 
-    /// Reports a standby's flush position to its upstream. Only a primary acknowledges commits because of it.
+    /// Reports a standby's flush position to its upstream. Only a primary acknowledges commits because of it. A receiver
+    /// begins at the start of its last segment. If the fork lies in that segment, a standby past the fork is accepted, and reports
+    /// its position on the old timeline.
     fn confirm_flushed(&mut self, id: MemberId) {
         let Some(p) = &self.node(id).postgres else { return };
-        if let Some(r) = p.receiver.filter(|r| !r.loops) {
-            self.confirm(id, r.source, r.run, p.lsn);
+        let Some((r, source)) = p.receiver.and_then(|r| Some((r, self.node(r.source).postgres.as_ref()?)))
+        else {
+            return;
+        };
+        let fork = self.fork_between(p.branch, p.lsn, source.branch);
+        if !r.loops || p.branch != source.branch && p.lsn.0 / SEGMENT_BYTES <= fork.0 / SEGMENT_BYTES {
+            self.confirm(id, r.source, r.run, if r.loops { fork } else { p.lsn }, p.lsn);
         }
     }
 
@@ -438,6 +452,7 @@ impl World {
     /// Lets the clients write to every PostgreSQL instance that accepts writes.
     pub(super) fn write(&mut self) {
         let number = self.fresh();
+        self.replay_slowly();
         for id in self.scenario.ids() {
             if !self.node(id).writes(self.now()) {
                 continue;

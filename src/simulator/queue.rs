@@ -196,6 +196,8 @@ pub enum Event {
     /// The operator rebuilds a standby from the primary, with a new log.
     Rebuild(MemberId),
     Write,
+    /// The operator's command at the first member asks again for the adoption of the second one, at most this many more times.
+    AdoptAgain(MemberId, MemberId, u8),
     /// The next heartbeat of the clone with this index is due.
     CloneBeats(usize),
     FaultBegins(usize),

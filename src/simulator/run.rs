@@ -137,12 +137,16 @@ fn play_settling(mut world: World, story: bool, settles_at: SimNanos) -> (Outcom
     let mut facts = Vec::new();
     let mut marks = Marks::default();
     let mut events = 0;
-    let mut inspect_process = settles_at;
+    let (mut inspect_process, mut tick_at) = (settles_at, SimNanos(0));
     while broken.is_none() && world.step(end) {
         events += 1;
         if world.now() >= inspect_process {
             inspect_process = world.now().plus(CHECK_INTERVAL);
             broken = judges.check_fact(&world, &Fact::Settled);
+        }
+        if world.tracks_commits && world.now() >= tick_at {
+            tick_at = world.now().plus(CHECK_INTERVAL);
+            world.facts.push(Fact::Tick);
         }
         if world.facts.is_empty() {
             continue;

@@ -8,6 +8,8 @@ use super::scenario::{Replication, Scenario, Timings};
 
 /// Lower seeds stay asynchronous, because the documentation uses them as examples.
 const FIRST_SEED: u64 = 100;
+/// A host that stays away returns this long after the other faults would have ended.
+const ABSENCE_MS: u64 = 60_000;
 
 pub(super) fn with_quorum_commit((mut scenario, stage): (Scenario, Stage)) -> Scenario {
     let stage = &stage;
@@ -45,8 +47,37 @@ pub(super) fn with_quorum_commit((mut scenario, stage): (Scenario, Stage)) -> Sc
             scenario.faults.extend((at_ms < scenario.heal_at_ms).then_some(TimedFault { at_ms, fault }));
         }
     }
+    add_harsher_faults(&mut scenario, stage);
     scenario.faults.sort_by_key(|timed| timed.at_ms);
     scenario
+}
+
+/// Adds diverged and restored data, slow replay, and hosts that stay away for longer than writes may stop (V7).
+fn add_harsher_faults(scenario: &mut Scenario, stage: &Stage) {
+    let dice = &mut Dice::new(stage.seed ^ 0x0051_AB5E, Domain::Fault);
+    let mut add =
+        |dice: &mut Dice, fault| scenario.faults.push(TimedFault { at_ms: stage.at_ms(dice), fault });
+    let (member, for_ms) = (dice.pick(&stage.data), dice.length_ms());
+    match dice.next().below(8) {
+        0 => {
+            let bytes = dice.pick(&[20_000, 500_000, 4_000_000]);
+            add(dice, Fault::RestorePrimary { bytes });
+        }
+        1 => add(dice, Fault::SlowReplay { member, for_ms }),
+        _ => {}
+    }
+    let stays_away = dice.one_in(3);
+    if stays_away {
+        let member = if dice.one_in(2) { scenario.primary } else { dice.pick(&stage.all) };
+        add(dice, Fault::KillHost { member, for_ms: scenario.heal_at_ms + ABSENCE_MS });
+        scenario.heal_at_ms += ABSENCE_MS;
+        scenario.end_at_ms += ABSENCE_MS;
+    }
+    if dice.one_in(3) {
+        scenario
+            .faults
+            .push(TimedFault { at_ms: 0, fault: Fault::LeftoverUpstream { member: dice.pick(&stage.data) } });
+    }
 }
 
 /// Returns the timings of `timing.preset = "fast"`.

@@ -1,20 +1,24 @@
 //! Injects the faults and the operator's commands that concern quorum commit.
 
 use super::fact::Fact;
-use super::fault::Fault;
+use super::fault::{Fault, TimedFault};
 use super::faults::RESTART;
-use super::postgres::{Postgres, Process};
+use super::node::Node;
+use super::postgres::{BranchId, Postgres, Process};
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::Nanos;
+use crate::core::{MemberView, Nanos};
 use crate::events::{Event, Lsn, MemberId, Observation, OperatorRequest, ProbeReport, SyncPolicy, SyncRule};
+
+/// How often `pgfo adopt` repeats its request.
+const ADOPTION_REPEATS: u8 = 15;
 
 impl World {
     pub(super) fn begin_sync_fault(&mut self, until: SimNanos, fault: &Fault) {
         match *fault {
             Fault::SetReplication { standbys, strict } => self.set_replication(standbys, strict),
             Fault::AdoptWithLoss { at, member } if !self.would_spoil(member) => {
-                self.asked(at, OperatorRequest::AdoptWithLoss { member, confirmed: false });
+                self.adopt_with_loss(at, member, ADOPTION_REPEATS);
             }
             Fault::ExcludeFromSync { at, member, .. } => {
                 self.asked(at, OperatorRequest::ExcludeFromSync { member, lasts: until.since(self.now()) });
@@ -38,8 +42,69 @@ impl World {
             Fault::WalStoreFull { member, .. } => {
                 self.node_mut(member).store.iter_mut().for_each(|store| store.full_until = until);
             }
+            Fault::LeftoverUpstream { member } if member != self.scenario.primary => {
+                let is_first = |p: &Postgres| p.branch == BranchId(0) && p.upstream.is_none() && !p.held;
+                self.at_postgres(self.scenario.primary, |p| {
+                    p.upstream = p.upstream.or(is_first(p).then_some(member))
+                });
+            }
+            Fault::RestorePrimary { bytes } => self.restore_primary(bytes),
+            Fault::SlowReplay { member, .. } => self.at_postgres(member, |p| {
+                p.slow_replay = (p.process == Process::Up && p.in_recovery).then_some((p.lsn, until));
+            }),
             _ => {}
         }
+    }
+
+    /// Requests the adoption, and repeats the request while the member fetches WAL, as `pgfo adopt` does.
+    pub(super) fn adopt_with_loss(&mut self, at: MemberId, member: MemberId, repeats: u8) {
+        self.asked(at, OperatorRequest::AdoptWithLoss { member, confirmed: false });
+        let waits = |view: &MemberView| view.members_ahead().next().is_some() || view.lacks_registered_logs();
+        let is_under_way = repeats < ADOPTION_REPEATS || self.node(member).view().is_some_and(waits);
+        if let Some(repeats) =
+            repeats.checked_sub(1).filter(|_| is_under_way && !self.healed && self.writers().is_empty())
+        {
+            self.queue.after(Nanos::from_millis(1_000), super::queue::Event::AdoptAgain(at, member, repeats));
+        }
+    }
+
+    /// Advances each slow replay by one small record, and ends it when its time is up.
+    pub(super) fn replay_slowly(&mut self) {
+        let now = self.now();
+        for p in self.nodes.iter_mut().filter_map(|node| node.postgres.as_mut()) {
+            let lasts = p.slow_replay.filter(|(_, until)| now < *until);
+            p.slow_replay = lasts.map(|(reached, until)| (Lsn(reached.0 + 8).min(p.lsn), until));
+        }
+    }
+
+    /// Kills the primary, and sets its data back by `bytes`. Its event log stays.
+    fn restore_primary(&mut self, bytes: u64) {
+        let leads = |id: &MemberId| {
+            let view =
+                self.node(*id).view().filter(|view| view.primary() == Some(*id) && view.lease_is_valid());
+            view.is_some_and(|view| view.sync_state().is_some() && !view.is_pausing())
+        };
+        let Some(id) = self.writers().into_iter().find(leads) else { return };
+        let Some((view, p)) = self.node(id).view().zip(self.node(id).postgres.as_ref()) else { return };
+        let first = self.histories.get(p.branch).parent.map_or(Lsn(0), |(_, at)| at);
+        let (run, branch, had, lsn) = (p.run, p.branch, p.lsn, Lsn(p.lsn.0.saturating_sub(bytes)).max(first));
+        let is_recorded = view.quorum_commit.evidence.high_water.is_some_and(|known| known.lsn > lsn);
+        // Q3: a WAL store that is ahead reveals the restore too, unless another fault keeps it out of the election.
+        let spares_stores = |timed: &TimedFault| match timed.fault {
+            Fault::KillHost { member, .. } => self.node(member).store.is_none(),
+            ref other => matches!(other, Fault::RestorePrimary { .. }),
+        };
+        let is_ahead = |node: &Node| {
+            node.store.as_ref().and_then(|store| store.wal).is_some_and(|wal| wal.end.lsn > lsn)
+        };
+        let is_noticeable =
+            is_recorded || self.scenario.faults.iter().all(spares_stores) && self.nodes.iter().any(is_ahead);
+        let log = &mut self.node_mut(id).log;
+        log.flushed = log.records.len();
+        self.postgres_killed(id, run);
+        self.at_postgres(id, |p| (p.lsn, p.signal) = (lsn, true));
+        self.fact(Fact::BackupRestored { branch, lsn, had, is_noticeable });
+        self.queue_start(id, self.now().plus(Nanos::from_millis(1_000)));
     }
 
     /// Changes the policy on every member whose daemon runs, as `pgfo replication` does.

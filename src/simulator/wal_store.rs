@@ -150,7 +150,7 @@ impl World {
             store.wal = Some(Stored { begin, branch, end: Position { lineage: winner.lineage, lsn } });
             store.receiver = Some(Receiver { on_its_way: None, ..r });
         }
-        self.confirm(id, r.source, stream, lsn);
+        self.confirm(id, r.source, stream, lsn, lsn);
         if self.source_of_store(id).is_some_and(|(_, p)| p.lsn > lsn) {
             self.stream_to_store(id);
         }

@@ -462,6 +462,23 @@ fn cases() -> Vec<Case> {
         case(Plant::GoneBackCounts, 0, &["Q3"], kept("358_old_backup_on_the_only_standby")),
         case(Plant::PauseKeepsSyncState, 0, &["Q3"], kept("359_setting_emptied_while_the_daemon_is_stopped")),
         case(Plant::ReopensInPlace, 0, &["Q8"], kept("360_backend_crashes_while_commits_wait")),
+        case(
+            Plant::UnprovenStandbyListed,
+            0,
+            &["Q10"],
+            kept("364_diverged_former_primary_connects_to_its_successor"),
+        ),
+        case(Plant::PrimaryNeverBehind, 0, &["Q3"], kept("365_backup_restored_on_the_primary")),
+        case(Plant::AwaitsFormerPrimary, 0, &["V7"], kept("366_stale_standby_beside_a_complete_wal_store")),
+        case(Plant::BacklogIgnored, 0, &["V7"], kept("367_best_standby_has_much_to_replay")),
+        case(
+            Plant::InterruptedPromotionDiverges,
+            0,
+            &["V7"],
+            kept("368_winner_loses_power_before_it_leaves_recovery"),
+        ),
+        case(Plant::StallEndsWaiting, 0, &["Q11"], kept("370_replication_stalls_before_the_primary_dies")),
+        case(Plant::AdoptsWithoutFetching, 0, &["Q12"], kept("371_loss_is_accepted_beside_a_full_wal_store")),
         // That a standby is dead meanwhile is no excuse.
         case(Plant::DeadlineActsEarly, 0, &["H4", "H1"], {
             let stray = (20_000, Fault::StrayDeadlines { member: A, for_ms: 40_000 });

@@ -2,9 +2,10 @@
 
 use crate::simulate_support;
 
-use pgfo::events::{Decision, MemberId, NoElection, SyncDecision, SyncOrder, SyncRule};
+use pgfo::events::{Decision, FenceReason, MemberId, NoElection, SyncDecision, SyncOrder, SyncRule};
 use pgfo::simulator::{
-    Fault, HostEvent, Outcome, Replication, Scenario, ScenarioMember, TranscriptEvent, World, run_with_story,
+    Fault, HostEvent, Outcome, PromotionFault, Replication, Scenario, ScenarioMember, TranscriptEvent, World,
+    run_with_story,
 };
 use simulate_support::*;
 use std::collections::BTreeSet;
@@ -196,4 +197,92 @@ fn a_dead_postmaster_is_replaced_well_within_a_second() {
         let s = quorum(members, AVAILABLE, vec![(20_000, Fault::KillPostgres { member: A })]);
         play(&s, |o, _| once_within(o, &when!(o, HostEvent::Promoted), 20_000.0, 900.0));
     }
+}
+
+/// Q3: the primary's own log does not reveal a restore to within its last heartbeat, but the witness is ahead of it.
+#[test]
+fn a_primary_that_lost_the_end_of_its_wal_fetches_it_from_the_witness() {
+    for bytes in [1, 200_000] {
+        let faults = vec![lost(B, 15_000), (25_100, Fault::RestorePrimary { bytes })];
+        play(&quorum(with_store(1 << 30), STRICT, faults), |o, w| {
+            some!(o, A, Decision::CatchUpOrdered { from: C, .. });
+            assert_eq!(primary(w), Some((A, 1, true)));
+        });
+    }
+}
+
+/// Q11: the lease is 5 s. A stall of one standby is waited out for one lease, and a stall of two standbys for two.
+#[test]
+fn a_primary_that_dies_after_a_stall_is_replaced_unless_the_stall_outlasted_the_wait() {
+    let cases = [
+        (with_witness(), 4_500, true),
+        (with_witness(), 8_000, false),
+        (three(), 9_500, true),
+        (three(), 13_000, false),
+    ];
+    for (members, stall_ms, is_replaced) in cases {
+        let stalls = |member| (20_000, Fault::LagStandby { member, for_ms: stall_ms + 500 });
+        let mut faults = vec![stalls(B), lost(A, 20_000 + stall_ms)];
+        faults.extend((!members[2].witness).then(|| stalls(C)));
+        faults.sort_by_key(|(at_ms, _)| *at_ms);
+        play(&quorum(members, AVAILABLE, faults), |_, w| {
+            assert_eq!(primary(w).is_some(), is_replaced, "{stall_ms}")
+        });
+    }
+}
+
+#[test]
+fn a_strict_primary_is_fenced_only_if_several_healthy_standbys_stall() {
+    let stalls = |member| (20_000, Fault::LagStandby { member, for_ms: 19_000 });
+    play(&quorum(three(), STRICT, vec![stalls(B), stalls(C)]), |o, w| {
+        some!(o, A, Decision::FenceOrdered { why: FenceReason::ReplicationStalled, .. });
+        assert!(matches!(primary(w), Some((_, 1, true))));
+    });
+    play(&quorum(with_witness(), STRICT, vec![stalls(B)]), |o, w| {
+        never!(o, Decision::FenceOrdered { .. });
+        assert_eq!(primary(w), Some((A, 1, true)));
+    });
+}
+
+/// E15: the only standby needs longer for its backlog than `failover.promote_timeout`.
+#[test]
+fn a_promotion_whose_replay_advances_is_not_fenced() {
+    let faults = vec![(15_000, Fault::SlowReplay { member: B, for_ms: 30_000 }), lost(A, 20_000)];
+    let mut s = quorum(with_witness(), AVAILABLE, faults);
+    s.timings.promote_ms = 5_000;
+    play(&s, |o, w| {
+        never!(o, B, Decision::FenceOrdered { .. });
+        assert_eq!(primary(w), Some((B, 0, true)));
+    });
+}
+
+/// Q13: the former primary wins again, and is lost before any standby has followed it to its new timeline.
+#[test]
+fn a_timeline_without_an_acknowledged_commit_does_not_block_the_election() {
+    let stalls = |member| (20_000, Fault::LagStandby { member, for_ms: 7_500 });
+    let crash = (20_500, Fault::KillPostgres { member: A });
+    let vetoes = |member| (20_000, Fault::Promotion { member, fault: PromotionFault::Vetoed, for_ms: 4_000 });
+    let faults = vec![stalls(B), stalls(C), vetoes(B), vetoes(C), crash, lost(A, 27_000)];
+    let s = Scenario {
+        postgres_restart_ms: Some(500),
+        heal_at_ms: 70_000,
+        end_at_ms: 70_000,
+        ..quorum(three(), STRICT, faults)
+    };
+    play(&s, |o, w| {
+        some!(o, A, HostEvent::Promoted);
+        assert!(matches!(primary(w), Some((B | C, 1, true))), "{:?}", primary(w));
+    });
+}
+
+/// E17: two of three logs are lost, so no election is possible until the operator names a member.
+#[test]
+fn an_adoption_registers_the_logs_if_too_few_are_left() {
+    let lose = |member| (20_000, Fault::LoseLog { member });
+    let mut s = quorum(three(), AVAILABLE, vec![lose(A), lose(B)]);
+    s.postgres_restart_ms = Some(500);
+    s.faults.extend(scenario(vec![], vec![(30_000, Fault::Adopt { at: C, member: C })]).faults);
+    play(&s, |_, w| assert_eq!(primary(w), None));
+    s.faults.extend(scenario(vec![], vec![(32_000, Fault::AdoptWithLoss { at: C, member: C })]).faults);
+    play(&s, |_, w| assert!(matches!(primary(w), Some((_, _, true))), "{:?}", primary(w)));
 }

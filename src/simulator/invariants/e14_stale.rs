@@ -60,6 +60,8 @@ fn judge(world: &World, winner: MemberId) -> Result<(), String> {
     let Some(old) = node.view().and_then(|view| view.primary()).map(|m| world.node(m)) else { return Ok(()) };
     let Some((won, had)) = node.postgres.as_ref().zip(old.postgres.as_ref()) else { return Ok(()) };
     let intact = old.view().is_some_and(|view| view.registered() && !view.diverged());
+    // Q3: with quorum commit, the proof decides which WAL the winner needs.
+    let intact = intact && node.view().is_none_or(|view| view.binding_sync_state().is_none());
     let lacks = had.lsn.bytes_since(won.lsn);
     if intact && had.branch == won.branch && lacks > TAKEOVER_GAP_MAX {
         return Err(format!("m{} won although it lacks {lacks} bytes of the WAL of m{}", winner.0, old.id.0));

@@ -2,7 +2,7 @@
 //!
 //! Only granted renewals count. A primary requests them after its announcement is flushed and sent; before that, the voters
 //! cannot know the history. Grants of a member that has since lost its log do not count (M1). Neither does a history that the
-//! operator abandoned by naming a primary (E10).
+//! operator abandoned by naming a primary (E10), or one that a proven candidate skips, for which Q3 and Q8 apply instead (Q13).
 
 use super::{ALL, Fact, Invariant, World};
 use crate::core::Quorum;
@@ -41,6 +41,9 @@ pub(super) fn invariant() -> Invariant {
                 // E10: the operator's choice replaces the comparison, including the comparison with earlier primaries.
                 if kind.is_by_name() {
                     primaries.clear();
+                } else if *kind == CandidacyKind::Failover && is_proven(world, *member, *term) {
+                    let tip = world.node(*member).postgres.as_ref().map(|p| p.branch).unwrap_or_default();
+                    primaries.retain(|_, a| world.histories.shared(a.branch, tip).is_some());
                 } else if *kind == CandidacyKind::Failover {
                     return judge(&primaries, world, *member, *term);
                 }
@@ -70,6 +73,11 @@ pub(super) fn invariant() -> Invariant {
         }
         Ok(())
     })
+}
+
+fn is_proven(world: &World, winner: MemberId, term: Term) -> bool {
+    let proven = world.node(winner).view().and_then(|view| view.quorum_commit.evidence.proven);
+    proven.is_some_and(|(proven_in, _)| proven_in == term)
 }
 
 fn judge(primaries: &Primaries, world: &World, winner: MemberId, term: Term) -> Result<(), String> {

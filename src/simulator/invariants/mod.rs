@@ -33,6 +33,9 @@ mod needed;
 mod o1_survivor;
 mod o2_former_data;
 mod o3_changed_data;
+mod q10_on_history;
+mod q11_stall;
+mod q12_fetched;
 mod q2_new_log;
 mod q3_acknowledged;
 mod q7_strict;
@@ -58,6 +61,7 @@ mod v3_standbys;
 mod v4_refused;
 mod v5_copies;
 mod v6_resumes;
+mod v7_writes_resume;
 
 use super::fact::{Fact, Hearing};
 use super::fault::Fault;
@@ -206,6 +210,9 @@ pub(super) fn registry() -> Vec<Invariant> {
         q3_acknowledged::invariant(),
         q7_strict::invariant(),
         q8_read::invariant(),
+        q10_on_history::invariant(),
+        q11_stall::invariant(),
+        q12_fetched::invariant(),
         r1_rejoin::invariant(),
         r2_one_rejoin::invariant(),
         r4_discard::invariant(),
@@ -226,6 +233,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         v4_refused::invariant(),
         v5_copies::invariant(),
         v6_resumes::invariant(),
+        v7_writes_resume::invariant(),
         l13_routing::invariant(),
         s11_audit::invariant(),
     ]

@@ -2,22 +2,48 @@
 
 use super::{World, has_left};
 use crate::core::MemberView;
-use crate::events::{MemberId, Position};
+use crate::events::{MemberId, Position, SyncState};
+use crate::simulator::node::Node;
 
 /// Returns whether the candidate can obtain the WAL and the positions that the newest synchronous state requires.
 pub(super) fn can_be_proven(world: &World, candidate: &MemberView) -> bool {
     let views = world.nodes.iter().filter_map(|node| node.view());
     let newest = views.max_by_key(|view| (view.quorum_commit.version(), view.announced_term()));
     let Some(state) = newest.and_then(MemberView::binding_sync_state) else { return true };
-    let Some(own) = candidate.rough_position() else { return false };
+    let own = candidate.rough_position();
+    own.and_then(|own| reach(world, state, candidate.me(), own)).is_some()
+        || candidate.unannounced_promotion().is_some()
+}
+
+/// Returns the position that a candidate at `own` reaches by fetching, if the members' positions then prove it complete.
+pub(super) fn reach(
+    world: &World,
+    state: &SyncState,
+    candidate: MemberId,
+    own: Position,
+) -> Option<Position> {
     let is_obtainable = |member: MemberId, theirs: Position| match world.node(member).store {
-        Some(_) => world.fetchable(candidate.me(), member).is_some(),
+        Some(_) => world.fetchable(candidate, member).is_some(),
         None => theirs.lineage == own.lineage,
     };
-    let covered =
-        |member| position(world, member).filter(|theirs| *theirs <= own || is_obtainable(member, *theirs));
+    let is_disproved = |end: Position| {
+        let of_store = |node: &Node| Some(node.store.as_ref()?.wal?.end);
+        let mut copies =
+            world.nodes.iter().filter_map(|node| of_store(node).or_else(|| node.view()?.rough_position()));
+        copies.any(|copy| copy.lineage == end.lineage && copy > end)
+    };
+    let covered = |member| {
+        let theirs = if member == candidate {
+            position(world, member).and(Some(own))
+        } else {
+            position(world, member)
+        };
+        theirs.filter(|at| {
+            (*at <= own || is_obtainable(member, *at)) && (member != state.primary || !is_disproved(*at))
+        })
+    };
     let reach = world.scenario.ids().filter_map(covered).fold(own, Position::max);
-    state.is_satisfied(Some(reach), |member| covered(member).is_some())
+    state.is_satisfied(Some(reach), |member| covered(member).is_some()).then_some(reach)
 }
 
 /// Returns a member's position, unless that proves nothing.

@@ -24,7 +24,17 @@ pub(super) fn invariant() -> Invariant {
                 for voter in voters.iter().filter(|v| *v != member) {
                     let counts = votes.get(&(*voter, *term)).copied().unwrap_or(false);
                     let Some(p) = world.node(*voter).postgres.as_ref().filter(|_| counts) else { continue };
-                    let opened = |b| announced.get(&b).copied().unwrap_or_default();
+                    // E16: the winner's own promotion that was never announced counts as the timeline that it left.
+                    let left = |b| {
+                        world
+                            .histories
+                            .get(b)
+                            .parent
+                            .map(|(parent, _)| parent)
+                            .filter(|_| world.tracks_commits)
+                    };
+                    let lines = |b| std::iter::successors(Some(b), |b| left(*b));
+                    let opened = |b| lines(b).find_map(|b| announced.get(&b).copied()).unwrap_or_default();
                     if opened(p.branch) > opened(winner.branch) {
                         return Err(format!("voter m{} is on a newer history than the winner", voter.0));
                     }

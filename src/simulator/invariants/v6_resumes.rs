@@ -1,16 +1,18 @@
 //! V6: under the available policy, commits resume within the lease when one standby is lost. Only the first fault of a run is
-//! checked, and only until the second one begins.
+//! checked, and only until the second one begins. A standby that stalls while its daemon responds is waited for one lease longer, and
+//! at least 3 s (Q11).
 
 use super::{Fact, Fault, Hearing, Invariant};
-use crate::core::Quorum;
+use crate::core::{Nanos, Quorum};
 
 pub(super) fn invariant() -> Invariant {
-    let (mut faults, mut applies) = (0, false);
+    let (mut faults, mut applies, mut stalls) = (0, false, false);
     let says = "under the available policy, commits resume within the lease when one standby is lost";
     Invariant::new("V6", &[Hearing::Commit, Hearing::Rest], says, move |world, fact| {
         match fact {
             Fact::FaultBegan(timed) => {
-                faults += 1;
+                faults += u32::from(!matches!(timed.fault, Fault::LeftoverUpstream { .. }));
+                stalls = matches!(timed.fault, Fault::FreezePostgres { .. } | Fault::LagStandby { .. });
                 let is_loss = matches!(
                     timed.fault,
                     Fault::KillHost { .. }
@@ -33,10 +35,11 @@ pub(super) fn invariant() -> Invariant {
                     && Quorum::of(&primary.settings).voters > 2
                     && !world.scenario.replication.strict;
             }
-            Fact::Acknowledged { commit, waited, .. }
-                if applies && *waited > world.node(commit.member).settings.lease_duration =>
-            {
-                return Err(format!("a commit on m{} waited for {waited}", commit.member.0));
+            Fact::Acknowledged { commit, waited, .. } if applies => {
+                let lease = world.node(commit.member).settings.lease_duration;
+                if waited.0 > lease.0 + if stalls { lease.max(Nanos::from_millis(3_000)).0 } else { 0 } {
+                    return Err(format!("a commit on m{} waited for {waited}", commit.member.0));
+                }
             }
             _ => {}
         }
