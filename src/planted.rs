@@ -98,6 +98,9 @@ ruled! {
     UnknownIsFailure, "E8", "A promotion with an unknown outcome is treated as one that did not happen.";
     PromotesWhoeverRuns, "E8", "The order to promote goes to whichever postmaster is running when it arrives.";
     SuccessorPassedOver, "G4", "The other members run for election immediately, regardless of the successor that the primary named.";
+    UnreachablePrimaryStays, "G6", "A primary keeps its role although the interface of its virtual address is down.";
+    FlapSwitchesOver, "G6", "A primary switches over as soon as the interface of its virtual address is down.";
+    SwitchesToUnreachable, "G6", "A primary that clients cannot reach switches over to a standby that they cannot reach either.";
     NoIncumbent, "E9", "A lease holder that learns of a higher voted term does not run for election above that term.";
     UnseenIsGone, "E10", "A PostgreSQL instance that its daemon has not checked yet counts as not running.";
     PromotesFromLog, "E11", "A restarted winner promotes based on its log, without fresh grants.";

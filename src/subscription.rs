@@ -5,6 +5,7 @@ use crate::api::member_state::KnownMember;
 use crate::api::routing::Routing;
 use crate::control::{AsyncRequest, ClientError, ReplyPart, Request, Subscriber, SubscriberProblem};
 use crate::core::routing::{PrimaryCheck, PrimaryLease};
+use crate::events::ClientAccess;
 use crate::guard::procs::{self, Watched};
 use crate::guard::protocol::Postmaster;
 use crate::host::last_role;
@@ -170,27 +171,33 @@ pub async fn report(
     control: &Path,
     subscriber: Subscriber,
     problems: Vec<SubscriberProblem>,
+    access: ClientAccess,
 ) -> Result<(), ClientError> {
-    AsyncRequest::call(control, &Request::SubscriberReport { subscriber, problems }).await.map(drop)
+    AsyncRequest::call(control, &Request::SubscriberReport { subscriber, problems, access }).await.map(drop)
 }
 
-/// Reports `problems` whenever they change, to every new daemon, and regularly as a sign of life. Every subscriber has to run this.
+/// Reports `problems` and `access` whenever they change, to every new daemon, and regularly as a sign of life. Every subscriber has to
+/// run this.
 pub async fn keep_reporting(
     control: &Path,
     subscriber: Subscriber,
     mut role: watch::Receiver<LocalRole>,
     mut problems: watch::Receiver<Vec<SubscriberProblem>>,
+    mut access: watch::Receiver<ClientAccess>,
 ) -> Infallible {
     let mut unseen = Unseen::default();
     while role.wait_for(LocalRole::is_connected).await.is_ok() {
         let mut current = problems.borrow_and_update().clone();
         let postmaster = role.borrow().unseen_postmaster();
         current.extend(unseen.problem(subscriber, postmaster, Instant::now()));
+        let is_accepted = role.borrow().routing().is_some_and(|it| it.accepts_access);
+        let known = Some(*access.borrow_and_update()).filter(|_| is_accepted).unwrap_or_default();
         // The daemon reports a subscriber whose reports do not arrive, and `follow` logs why the daemon is unreachable.
-        let sent = tokio::time::timeout(REPORT_INTERVAL, report(control, subscriber, current)).await;
+        let sent = tokio::time::timeout(REPORT_INTERVAL, report(control, subscriber, current, known)).await;
         let pause = if matches!(sent, Ok(Ok(()))) { REPORT_INTERVAL } else { REPORT_INTERVAL / 6 };
         tokio::select! {
             Ok(()) = problems.changed() => {}
+            Ok(()) = access.changed() => {}
             _ = async { role.wait_for(|role| !role.is_connected).await.is_ok() } => {}
             () = tokio::time::sleep(pause) => {}
         }

@@ -15,7 +15,9 @@ use super::prober::ProbeTargets;
 use super::sequencer::{GetView, Sequencer};
 use crate::core::MemberView;
 use crate::core::instances::postgres_of;
-use crate::events::{MemberId, Observation, ProbeReport, Readiness, ReadinessFinding, SyncRule, Verdict};
+use crate::events::{
+    MemberId, Observation, ProbeReport, ReachCheck, Readiness, ReadinessFinding, SyncRule, Verdict,
+};
 use crate::postgres::{
     self, ConnInfo, Connector, InstanceReadiness, Naming, Needs, Quorum, ReadinessChecker, Refused,
 };
@@ -71,6 +73,7 @@ pub async fn run_readiness_checks(
 ) {
     let mut reported: Option<Readiness> = None;
     let mut seen = Readiness::default();
+    let mut missed = Vec::new();
     let mut everything = true;
     loop {
         let mut ahead = Ahead::new(config.borrow_and_update().clone(), instance_of.clone());
@@ -79,6 +82,10 @@ pub async fn run_readiness_checks(
             let Ok(view) = sequencer.send(GetView).await else { return };
             if is_calm(&view) {
                 seen = ahead.round(&view, everything).await;
+                if missed != ahead.others.missed() {
+                    missed = ahead.others.missed();
+                    observer.report(Observation::ReachChecked(ReachCheck::Missed(missed.clone()))).await;
+                }
             }
             let found = own.borrow_and_update().iter().chain(&seen.found).cloned().collect();
             let readiness = Readiness::new(seen.loaded, &seen.streams_as, found);

@@ -7,7 +7,7 @@
 
 use crate::control::command::{Adoption, Command};
 use crate::events::loss::{Divergence, Limit};
-use crate::events::{ListedMember, RequestId, rejoin};
+use crate::events::{ClientAccess, ListedMember, RequestId, rejoin};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -96,7 +96,13 @@ pub enum Request {
     /// Returns this member's recent events as items. With `follow`, later events follow and the reply never ends.
     Events { count: u32, since_ms: Option<u64>, follow: bool },
     /// Reports the problems that a subscriber has now. The report replaces its previous one.
-    SubscriberReport { subscriber: Subscriber, problems: Vec<SubscriberProblem> },
+    SubscriberReport {
+        subscriber: Subscriber,
+        problems: Vec<SubscriberProblem>,
+        /// Only `pgfo vip` sends this field, and only to a daemon that has asked for it.
+        #[serde(default, skip_serializing_if = "ClientAccess::is_unknown")]
+        access: ClientAccess,
+    },
 }
 
 /// A process that routes clients, and therefore subscribes to this member's role.

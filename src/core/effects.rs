@@ -181,6 +181,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::ReceiverSeen { .. }
         | Observation::HistoryChecked(_)
         | Observation::ServiceSeen { .. }
+        | Observation::ReachChecked(_)
         | Observation::ReadinessChecked(_)
         | Observation::PostgresIdentified { .. }
         | Observation::PostmasterUnit { .. }
@@ -301,6 +302,7 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::ConfirmationForwarded { .. }
         | Decision::ReadinessSent { .. }
         | Decision::SwitchoverForwarded { .. }
+        | Decision::SwitchoverNeeded { .. }
         | Decision::SwitchoverRefused { .. }
         | Decision::SwitchoverGivenUp { .. }
         | Decision::PauseForwarded { .. }
@@ -596,6 +598,7 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
                 | CandidacyKind::NewHistory,
             ..
         }
+        | Decision::SwitchoverNeeded { .. }
         | Decision::SwitchoverRefused { to: None, .. } => {}
     }
 }

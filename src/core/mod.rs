@@ -35,6 +35,7 @@ pub use states::States;
 pub use supervision::{DEADLINE_AGAIN, Remedy, RestartBudget, catch_panics, remedy};
 pub(crate) use supervision::{freeze_overdue, report_overdue};
 pub use view::instances;
+pub use view::reach::{KeepsRole, LocalReach};
 pub use view::{
     Adoption, Freeze, Health, Leadership, Lease, Local, LocalData, LocalInstance, LossRisk, MemberView,
     Membership, Pauses, Peer, PrimaryStatus, Promise, QuorumCommit, RESTART_WAIT, RoleFailures,

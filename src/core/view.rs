@@ -23,6 +23,7 @@ mod preference;
 mod primary_status;
 mod projection;
 mod quorum_commit;
+pub(super) mod reach;
 mod replay;
 mod requests;
 mod serving;
@@ -50,6 +51,7 @@ pub use pauses::Pauses;
 use pgfo_replay::{Seq, WallNanos};
 pub use primary_status::PrimaryStatus;
 pub use quorum_commit::{LossRisk, QuorumCommit};
+use reach::LocalReach;
 use serde::{Deserialize, Serialize};
 pub use serving::Unserved;
 pub(crate) use switchover::{BegunSwitchover, RefusedSwitchover, Stop};
@@ -141,6 +143,7 @@ pub struct MemberView {
     pub instance: LocalInstance,
     pub data: LocalData,
     pub quorum_commit: QuorumCommit,
+    pub reach: LocalReach,
 }
 
 impl MemberView {
@@ -167,6 +170,7 @@ impl MemberView {
             instance: LocalInstance::default(),
             data: LocalData::default(),
             quorum_commit: QuorumCommit::default(),
+            reach: LocalReach::default(),
         }
     }
 

@@ -64,6 +64,7 @@ impl Witness {
                 location_rank: view.location_rank(),
                 sync: view.sync_standing(),
                 replays_late: view.replays_late(view.me()),
+                reach: view.own_reach(),
                 ..HeartbeatExtensions::default()
             },
         })))
@@ -245,6 +246,11 @@ impl Machine for Witness {
             Event::Observed(Observation::DivergenceMeasured { .. }) => self.share_losses(None, out),
             // Other members wait for this information to reach a quorum.
             Event::Decided(Decision::VerdictChanged { .. } | Decision::PrimaryAnnounced(_)) => {
+                out.push(self.heartbeat());
+            }
+            // E5, G6: the other members rank this member by its last heartbeat, and report the reason for its switchover.
+            Event::Observed(Observation::ReachChecked(_))
+            | Event::Decided(Decision::SwitchoverNeeded { .. }) => {
                 out.push(self.heartbeat());
             }
             Event::Observed(Observation::RestartNoticed(notice)) => {

@@ -9,6 +9,7 @@ use crate::core::routing::Route;
 use crate::core::{BootNanos, MemberView};
 use crate::daemon::health::vip::should_be_held_by_other;
 use crate::daemon::member_state::StateReader;
+use crate::events::ClientAccess;
 use crate::guard::procs;
 use crate::guard::protocol::{Postmaster, ProcessId};
 use crate::postgres;
@@ -29,6 +30,7 @@ pub(crate) struct SubscriberState {
     /// The number of subscriptions. One whose process has exited counts until the next item cannot be sent.
     pub(crate) subscriptions: usize,
     pub(crate) problems: Vec<SubscriberProblem>,
+    pub(crate) access: ClientAccess,
     /// When the subscriber last reported its problems.
     pub(crate) reported_at: Option<Instant>,
 }
@@ -59,11 +61,16 @@ impl Publisher {
         self.subscribers.send_modify(|all| all.entry(subscriber).or_default().subscriptions -= 1);
     }
 
-    /// Replaces the problems of a subscriber.
-    pub(crate) fn report(&self, subscriber: Subscriber, problems: Vec<SubscriberProblem>) {
+    /// Replaces the report of a subscriber.
+    pub(crate) fn report(
+        &self,
+        subscriber: Subscriber,
+        problems: Vec<SubscriberProblem>,
+        access: ClientAccess,
+    ) {
         self.subscribers.send_modify(|all| {
             let state = all.entry(subscriber).or_default();
-            (state.problems, state.reported_at) = (problems, Some(Instant::now()));
+            (state.problems, state.access, state.reported_at) = (problems, access, Some(Instant::now()));
         });
     }
 
@@ -97,6 +104,7 @@ impl Publisher {
                     reloads: *reloads.borrow(),
                     vip: vip.clone(),
                     expects_vip_answer: shares_vip && should_be_held_by_other(&view),
+                    accepts_access: subscriber == Subscriber::Vip,
                     member: reader.as_mut().map(|reader| reader.read(&view)),
                 };
                 (routing, view.settings.heartbeat_interval)

@@ -5,7 +5,7 @@ use crate::actors::TaskFindings;
 use crate::config::Config;
 use crate::control::{Subscriber, SubscriberProblem};
 use crate::daemon::routing::SubscriberState;
-use crate::events::ReadinessFinding;
+use crate::events::{ClientAccess, ReadinessFinding};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -29,12 +29,13 @@ pub(crate) struct Expected {
 }
 
 impl Expected {
-    /// Keeps the findings about the subscriber up to date for as long as the daemon runs.
+    /// Keeps the findings about the subscriber up to date for as long as the daemon runs. Each update also calls `on_access`.
     pub(crate) async fn watch(
         self,
         mut config: watch::Receiver<Config>,
         subscribers: watch::Sender<BTreeMap<Subscriber, SubscriberState>>,
         findings: TaskFindings,
+        on_access: impl Fn(ClientAccess),
     ) {
         let mut states = subscribers.subscribe();
         let mut absent_since = None;
@@ -49,6 +50,11 @@ impl Expected {
                 }
             };
             if let Some(problems) = problems {
+                on_access(match (is_configured, absent_since) {
+                    (false, _) => ClientAccess::Unknown,
+                    (true, None) => state.access,
+                    (true, Some(_)) => ClientAccess::NotReady,
+                });
                 let finding = |SubscriberProblem { what, remedy }| ReadinessFinding {
                     hint: false,
                     check: self.check.to_owned(),
@@ -108,7 +114,8 @@ mod tests {
         assert_eq!(at(&absent, GRACE), Some(vec![problem("missing")]));
 
         let reported_at = Some(start + GRACE);
-        let present = SubscriberState { subscriptions: 1, problems: vec![problem("own")], reported_at };
+        let present =
+            SubscriberState { subscriptions: 1, problems: vec![problem("own")], reported_at, ..absent };
         assert_eq!(at(&present, GRACE), Some(vec![problem("own")]));
         assert_eq!(at(&present, GRACE + SILENT_AFTER), None);
         assert_eq!(at(&present, GRACE * 2 + SILENT_AFTER), Some(vec![problem("silent")]));

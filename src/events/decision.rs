@@ -560,6 +560,12 @@ pub enum Decision {
         answer: RequestAnswer,
     },
     QuorumCommit(super::SyncDecision),
+    /// Clients cannot reach this primary, but they can reach `to` (G6). The order for the switchover follows.
+    SwitchoverNeeded {
+        to: MemberId,
+        /// For how long the interface of the virtual address has been down.
+        down_for: Nanos,
+    },
 }
 
 impl Decision {

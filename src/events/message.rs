@@ -7,6 +7,7 @@ use super::facts::{
 };
 use super::loss::LostCommits;
 use super::quorum_commit::{SyncMessage, SyncStanding, SyncVersion};
+use super::reach::Reach;
 use super::readiness::Readiness;
 use super::rejoin;
 use super::request::{RequestAnswer, RequestEnvelope, RequestId};
@@ -72,6 +73,8 @@ crate::extensions! {
         1 => location_rank: u32,
         /// The sender's part in quorum commit.
         2 => sync: SyncStanding,
+        /// Whether clients and the other members can reach the sender (E5, G6).
+        3 => reach: Reach,
         /// Whether the sender's standby has not replayed WAL that it received several seconds ago (E15).
         4 => replays_late: bool,
     }

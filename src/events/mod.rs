@@ -13,6 +13,7 @@ mod older;
 mod older_encodings;
 mod preference;
 mod quorum_commit;
+mod reach;
 mod readiness;
 pub mod rejoin;
 mod request;
@@ -34,6 +35,7 @@ pub use quorum_commit::{
     SyncDecision, SyncMessage, SyncObservation, SyncObstacle, SyncOrder, SyncPolicy, SyncProof, SyncReport,
     SyncRule, SyncSender, SyncStanding, SyncState, SyncVersion, WalStoreReport,
 };
+pub use reach::{ClientAccess, Reach, ReachCheck};
 pub use readiness::{Readiness, ReadinessFinding, printable};
 pub use request::{Addressee, OperatorRequest, RequestAnswer, RequestEnvelope, RequestId, RequestRefusal};
 pub use settings::{Fencing, MemberSettings, Settings, SettingsExtensions};

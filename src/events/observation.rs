@@ -305,4 +305,6 @@ pub enum Observation {
     /// A command in `[hooks]` ended. No decision depends on it.
     HookCompleted(Arc<super::HookRun>),
     QuorumCommit(super::SyncObservation),
+    /// Whether clients can reach this member, or whether this member can reach the others (E5, G6).
+    ReachChecked(super::ReachCheck),
 }

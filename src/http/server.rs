@@ -6,6 +6,7 @@ use super::settings::Settings;
 use super::source::Source;
 use crate::config::Config;
 use crate::control::Subscriber;
+use crate::events::ClientAccess;
 use crate::exit::Exit;
 use crate::host::http_lock::HttpLock;
 use crate::journal::{self, Priority};
@@ -120,10 +121,12 @@ async fn serve(
             reload.notify_one();
         }
     };
+    // Only `pgfo vip` knows whether clients can reach this member.
+    let (_, no_access) = watch::channel(ClientAccess::Unknown);
     Ok(tokio::select! {
         () = serving => "http.listen is no longer set",
         reason = until_orphaned(source, detached) => reason,
-        never = subscription::keep_reporting(&control, Subscriber::Http, source.role.subscribe(), problems.subscribe()) => match never {},
+        never = subscription::keep_reporting(&control, Subscriber::Http, source.role.subscribe(), problems.subscribe(), no_access) => match never {},
         never = follow_reloads(source.role.subscribe(), &reload) => match never {},
         () = signalled => "it no longer receives signals",
         _ = terminate.recv() => "it received SIGTERM",

@@ -105,6 +105,10 @@ impl World {
                     self.queue.at(until, Event::FaultEnds(i));
                 }
             }
+            Fault::ClientLinkDown { member, .. } => {
+                self.report_client_link(member);
+                self.queue.at(until, Event::FaultEnds(i));
+            }
             Fault::Reject { member, how, .. } => self.node_mut(member).rejects = Some((how, until)),
             Fault::CoarseTimers { member, grain_ms, .. } => {
                 self.node_mut(member).grain = (Nanos::from_millis(grain_ms), until);

@@ -328,6 +328,8 @@ faults! {
     RestorePrimary { bytes: u64 },
     /// A standby keeps receiving WAL, but replays almost none of it. Its promotion waits for that replay.
     SlowReplay { member: MemberId, for_ms: u64 } = OfPostgres,
+    /// The interface of the member's virtual address is down. The members can still reach each other.
+    ClientLinkDown { member: MemberId, for_ms: u64 } = OfPostgres FeltByOthers,
 }
 
 /// A fault and its start time.

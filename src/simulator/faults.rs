@@ -244,6 +244,7 @@ impl World {
                     self.queue_start(member, self.now().plus(Nanos::from_millis(1_000)));
                 }
             }
+            Fault::ClientLinkDown { member, .. } => self.report_client_link(member),
             Fault::RestoreSnapshot { .. } => self.restore_snapshot(i),
             Fault::Flap { one, other, every_ms, .. } => self.flap(i, one, other, every_ms),
             Fault::OtherSystem { member, .. } => self.at_postgres(member, |p| p.of_other_system = false),

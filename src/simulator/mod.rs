@@ -3,6 +3,7 @@
 
 mod automatic_rejoin;
 mod catch_up;
+mod client_link;
 mod clones;
 mod commits;
 mod course;

@@ -414,6 +414,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Descrip
         Decision::PauseDeclaredOver(pause) => pause::declared_over(scene, me, pause.primary),
         Decision::SwitchoverForwarded { primary, to, .. } => switchover::forwarded(scene, *primary, *to),
         Decision::SwitchoverRefused { why, .. } => switchover::refused(scene, me, why),
+        Decision::SwitchoverNeeded { to, down_for } => super::reach::switchover_needed(scene, *to, *down_for),
         Decision::SwitchoverOrdered { switchover, drain } => switchover::ordered(scene, switchover, *drain),
         Decision::SwitchoverConfirmed(switchover) => switchover::confirmed(scene, switchover),
         Decision::SwitchoverNoticeSent { to, switchover } => {

@@ -14,6 +14,7 @@ mod observations;
 mod pause;
 mod poolers;
 mod quorum_commit;
+mod reach;
 mod rejoin;
 mod requests;
 mod restart;
@@ -196,6 +197,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::LogStalled { .. }
         | Observation::LogRecovered
         | Observation::UpstreamRecorded { .. }
+        | Observation::ReachChecked(_)
         | Observation::ReadinessChecked(_)
         | Observation::SettingsChanged { .. } => None,
     }
@@ -341,6 +343,7 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::ForcedAdoptionRefused { .. }
         | Decision::HistoryRequested
         | Decision::ReadinessSent { .. }
+        | Decision::SwitchoverNeeded { .. }
         | Decision::RosterShared { .. }
         | Decision::RosterNumberTaken { .. }
         | Decision::QuorumCommit(_)

@@ -237,6 +237,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
             description(Level::Info, "restart requested", text)
         }
         Observation::RestartNoticed(notice) => super::restart::noticed(scene, me, notice),
+        Observation::ReachChecked(check) => super::reach::checked(scene, check),
         Observation::SwitchoverPrepared => switchover::prepared(scene),
         Observation::OperatorRequested(OperatorRequest::Rejoin { member, request }) => {
             rejoin::asked(scene, *member, request)

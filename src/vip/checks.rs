@@ -8,6 +8,7 @@ use crate::api::vip::{UNANSWERED, VipSettings};
 use crate::config::Vip;
 use crate::control::SubscriberProblem;
 use crate::core::Nanos;
+use crate::events::ClientAccess;
 use crate::journal::Priority;
 use crate::os::boot_now;
 use crate::subscription::LocalRole;
@@ -40,8 +41,41 @@ pub(super) struct Checks<'a> {
 }
 
 impl Checks<'_> {
-    /// Keeps `reported` up to date.
-    pub(super) async fn run(&self, reported: &watch::Sender<Vec<SubscriberProblem>>) -> Infallible {
+    /// Keeps `reported` and `access` up to date.
+    pub(super) async fn run(
+        &self,
+        reported: &watch::Sender<Vec<SubscriberProblem>>,
+        access: &watch::Sender<ClientAccess>,
+    ) -> Infallible {
+        let (checked, mut changes) = watch::channel(ClientAccess::Unknown);
+        let mut observed = self.observed.clone();
+        // G6: the daemon measures how long the interface is down, so a change must not wait for the next round of checks.
+        let following_link = async {
+            loop {
+                let is_down =
+                    observed.borrow_and_update().as_ref().is_ok_and(|it| !it.is_connected(self.vip));
+                let rest = *changes.borrow_and_update();
+                let new = if is_down { ClientAccess::InterfaceDown } else { rest };
+                access.send_if_modified(|old| std::mem::replace(old, new) != new);
+                tokio::select! {
+                    Ok(()) = observed.changed() => {}
+                    // `checked` outlives this loop, so the channel stays open.
+                    _ = changes.changed() => {}
+                }
+            }
+        };
+        tokio::select! {
+            never = following_link => never,
+            never = self.check(reported, &checked) => never,
+        }
+    }
+
+    async fn check(
+        &self,
+        reported: &watch::Sender<Vec<SubscriberProblem>>,
+        access: &watch::Sender<ClientAccess>,
+    ) -> Infallible {
+        let mut is_unanswered = false;
         let (mut answers, mut silences, mut unwatched, mut checked) = (0, 0, 0, None);
         loop {
             let role = self.role.borrow().clone();
@@ -60,6 +94,7 @@ impl Checks<'_> {
             if !(is_settled && checked.as_ref().is_some_and(is_recent)) {
                 let mut problems = state.2.clone();
                 problems.extend(self.listening_problem(&role));
+                let is_ready = problems.is_empty();
                 // Only the primary knows that every answer is a foreign one.
                 let foreign = if state.0 { self.foreign_holder().await } else { None };
                 answers = if foreign.is_some() { answers + 1 } else { 0 };
@@ -67,6 +102,14 @@ impl Checks<'_> {
                 let silence = if expects_answer { self.silent_primary().await } else { None };
                 silences = if silence.is_some() { silences + 1 } else { 0 };
                 problems.extend(silence.filter(|_| silences >= ABSENCES_REPORTED));
+                // The result stands while no answer is expected, because that is when the next primary is chosen.
+                is_unanswered =
+                    if expects_answer { silences >= ABSENCES_REPORTED } else { is_unanswered && !state.0 };
+                access.send_replace(match (is_ready, is_unanswered) {
+                    (false, _) => ClientAccess::NotReady,
+                    (true, true) => ClientAccess::Unanswered,
+                    (true, false) => ClientAccess::Ready,
+                });
                 reported.send_if_modified(|before| {
                     for new in problems.iter().filter(|it| !before.contains(it)) {
                         log(Priority::Warning, &format!("{}; {}", new.what, new.remedy));

@@ -117,6 +117,11 @@ impl Interfaces {
         })
     }
 
+    /// Returns whether the interface for the virtual address exists, has a carrier, and is configured for the subnet.
+    pub(super) fn is_connected(&self, vip: &Vip) -> bool {
+        self.chosen(vip).is_ok_and(|it| it.is_up() && it.own_address(vip.address).is_some())
+    }
+
     /// Returns what keeps the interfaces from serving the virtual address.
     pub(super) fn problems(&self, vip: &Vip) -> Vec<SubscriberProblem> {
         let ip = vip.address.ip;
@@ -171,6 +176,7 @@ mod tests {
         {
             assert_eq!(host.chosen(&vip(address, None)).unwrap().name, name);
             assert_eq!(host.problems(&vip(address, None)), []);
+            assert!(host.is_connected(&vip(address, None)));
         }
         for (address, interface, what) in [
             ("10.3.0.100/24", None, "no network interface"),
@@ -184,6 +190,11 @@ mod tests {
         ] {
             let found = host.problems(&vip(address, interface));
             assert!(found.len() == 1 && found[0].what.contains(what), "{address}: {found:?}");
+        }
+        for (address, interface) in
+            [("10.3.0.100/24", None), ("10.0.0.100/24", Some("eth0")), ("10.1.0.100/24", None)]
+        {
+            assert!(!host.is_connected(&vip(address, interface)), "{address}");
         }
         assert!(host.hold("10.0.0.100".parse().unwrap()) && !host.hold("10.0.0.1".parse().unwrap()));
     }

@@ -17,6 +17,7 @@ mod readable;
 use crate::api::vip::VipSettings;
 use crate::config::{Config, Vip};
 use crate::control::{CONTROL_SOCKET, Subscriber, SubscriberProblem};
+use crate::events::ClientAccess;
 use crate::journal::Priority;
 use crate::subscription::{self, LocalRole};
 use anyhow::Context as _;
@@ -43,17 +44,22 @@ pub fn run(config: Config, path: &Path) -> anyhow::Result<()> {
     let run_dir = config.node.run_directory.clone();
     let control = run_dir.join(CONTROL_SOCKET);
     let role = watch::Sender::new(LocalRole::left_by_daemon(&run_dir));
-    let problems = watch::Sender::default();
+    let (problems, access) = (watch::Sender::default(), watch::Sender::default());
     let runtime = runtime()?;
     let result = runtime.block_on(async {
         let (mut terminate, mut interrupt) =
             (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-        let reporting =
-            subscription::keep_reporting(&control, Subscriber::Vip, role.subscribe(), problems.subscribe());
+        let reporting = subscription::keep_reporting(
+            &control,
+            Subscriber::Vip,
+            role.subscribe(),
+            problems.subscribe(),
+            access.subscribe(),
+        );
         tokio::select! {
             never = subscription::follow(&control, Subscriber::Vip, &role) => match never {},
             never = reporting => match never {},
-            served = serve(config, &path, &role, &problems) => served,
+            served = serve(config, &path, &role, &problems, &access) => served,
             _ = terminate.recv() => Ok(()),
             _ = interrupt.recv() => Ok(()),
         }
@@ -69,6 +75,7 @@ async fn serve(
     path: &Path,
     role: &watch::Sender<LocalRole>,
     problems: &watch::Sender<Vec<SubscriberProblem>>,
+    access: &watch::Sender<ClientAccess>,
 ) -> anyhow::Result<()> {
     let monitor = Monitor::open()?;
     while let Some((vip, settings)) = config.active_vip().cloned().zip(VipSettings::of(&config)) {
@@ -89,7 +96,7 @@ async fn serve(
         config = tokio::select! {
             never = monitor.run(vip.address.ip, &observed) => match never {},
             never = holder.run() => match never {},
-            never = checks.run(problems) => match never {},
+            never = checks.run(problems, access) => match never {},
             reloaded = reloaded(path, &settings, role.subscribe()) => reloaded?,
         };
         // With another interface, the address stays on the old one until its lifetime ends, and no connection breaks.

@@ -1,20 +1,26 @@
-//! The virtual address with IPv6, in network namespaces. The tests on hosts cover IPv4 and systemd.
+//! The virtual address in network namespaces. The tests on hosts cover systemd.
 
-use pgfo::lab::testbed::vip::{CLIENT, VIP_V6, VipNetwork};
-use pgfo::lab::testbed::{Cluster, Deadline, SHARED_PORT, application, networks_possible, takeover};
+use pgfo::analysis::incidents::{Page, Why, gather, incidents};
+use pgfo::lab::testbed::vip::{CLIENT, VIP_V4, VIP_V6, VipNetwork};
+use pgfo::lab::testbed::{Cluster, Deadline, SHARED_PORT, Session, application, networks_possible, takeover};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 const ADDRESS: &str = "fd77::200";
 
+fn has_networks() -> bool {
+    let is_possible = networks_possible();
+    assert!(
+        is_possible || std::env::var_os("PGFO_WITHOUT_NETWORKS").is_some(),
+        "run as root, or set PGFO_WITHOUT_NETWORKS=1"
+    );
+    is_possible
+}
+
 #[test]
 fn an_ipv6_address_moves_at_once_and_its_former_holder_refuses_clients() {
-    if !networks_possible() {
-        assert!(
-            std::env::var_os("PGFO_WITHOUT_NETWORKS").is_some(),
-            "run as root, or set PGFO_WITHOUT_NETWORKS=1"
-        );
+    if !has_networks() {
         return;
     }
     let cluster = Cluster::builder().pgfo(env!("CARGO_BIN_EXE_pgfo")).vip(VIP_V6).build().unwrap();
@@ -74,4 +80,57 @@ fn an_ipv6_address_moves_at_once_and_its_former_holder_refuses_clients() {
     let attempt =
         network.on_client(|| Ok(TcpStream::connect_timeout(&server, Duration::from_secs(3)))).unwrap();
     assert_eq!(attempt.unwrap_err().kind(), ErrorKind::ConnectionRefused);
+}
+
+/// G6. The members' own network works throughout.
+#[test]
+fn a_primary_whose_interface_fails_switches_over_to_a_standby_that_clients_can_reach() {
+    if !has_networks() {
+        return;
+    }
+    let cluster = Cluster::builder().pgfo(env!("CARGO_BIN_EXE_pgfo")).vip(VIP_V4).build().unwrap();
+    let network = VipNetwork::start(&cluster).unwrap();
+    let ip = |host: &str, arguments: &str| network.ip(host, arguments).unwrap();
+    let soon = || Deadline::secs(90);
+    let observer = cluster.node("node2");
+    let config = observer.config_file().display().to_string();
+    let wait_status = |words: &str| {
+        let reported = || {
+            let status =
+                observer.pgfo(&["status", "--json", "--config", &config], Duration::from_secs(20)).unwrap();
+            let status = String::from_utf8_lossy(&status.stdout).into_owned();
+            if status.contains(words) { Ok(()) } else { Err(status) }
+        };
+        cluster.wait_until(words, soon(), reported).unwrap();
+    };
+    let wait_served_by = |name: &str| {
+        let (conninfo, within) = (application::conninfo("10.77.0.200", SHARED_PORT), Duration::from_secs(2));
+        let sql = "SELECT current_setting('cluster_name') WHERE NOT pg_is_in_recovery()";
+        let served =
+            || match network.on_client(|| Session::open("client", &conninfo, within)?.query(sql, within)) {
+                Ok(rows) if rows == [[Some(name.to_owned())]] => Ok(()),
+                other => Err(format!("{other:?}\n{}", network.output())),
+            };
+        cluster.wait_until(&format!("{name} to serve the client"), soon(), served).unwrap();
+    };
+    cluster.wait_healthy(soon()).unwrap();
+    wait_served_by("node1");
+
+    // The preferred standby has no carrier, and the primary's link is down.
+    ip(CLIENT, "link set node2 down");
+    ip("node1", &format!("link set {CLIENT} down"));
+    wait_served_by("node3");
+    wait_status("node1 switched over, because the interface of its virtual address is down");
+
+    // The new primary's interface disappears. Clients can reach no member until a standby's link is up again.
+    ip("node3", &format!("link delete {CLIENT}"));
+    wait_status("it does not switch over, because no standby can serve the address either");
+    ip("node1", &format!("link set {CLIENT} up"));
+    wait_served_by("node1");
+
+    // The log of an uninvolved member is enough to name the cause.
+    let logs = gather(&[observer.event_log()]).unwrap();
+    let cause = Page::of(&logs, &incidents(&logs)[0], 1).cause.unwrap();
+    assert_eq!(cause.kind, Why::InterfaceDown, "{}", cause.words);
+    cluster.replay_all().unwrap();
 }

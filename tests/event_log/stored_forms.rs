@@ -3,7 +3,9 @@
 use crate::replay_support::{Cluster, NODE2, args, promoted, replay_json, write_all};
 use bincode::Options as _;
 use pgfo::core::Nanos;
-use pgfo::events::{Actor, HookEnd, HookRun, Lsn, Observation};
+use pgfo::events::{
+    Actor, ClientAccess, HeartbeatExtensions, HookEnd, HookRun, Lsn, MemberId, Observation, Reach, ReachCheck,
+};
 use pgfo::exit::Exit;
 use pgfo::postgres::ArchiveGap;
 use pgfo::rejoin::DivergenceMark;
@@ -34,6 +36,26 @@ fn the_state_and_the_request_of_an_adoption_keep_their_form() {
     let sent = r#"{"request":"adoption","name":"a","vouched":false,"others_gone":true,"replace_history":false,"dry_run":true}"#;
     let request: pgfo::control::Request = serde_json::from_str(sent).unwrap();
     assert_eq!(serde_json::to_string(&request).unwrap(), sent);
+}
+
+#[test]
+fn the_reports_of_reachability_keep_their_form() {
+    let reach =
+        Reach { clients: ClientAccess::Ready, missed: vec![MemberId(2)], is_missed: false, gives_way: true };
+    let extensions = HeartbeatExtensions { reach, ..HeartbeatExtensions::default() };
+    assert_eq!(bincode::options().serialize(&extensions).unwrap(), [1, 3, 5, 4, 1, 2, 0, 1]);
+    assert_eq!(
+        bincode::options().deserialize::<HeartbeatExtensions>(&[1, 3, 5, 4, 1, 2, 0, 1]).unwrap(),
+        extensions
+    );
+    let checks = [ReachCheck::Clients(ClientAccess::InterfaceDown), ReachCheck::Missed(vec![MemberId(2)])];
+    assert_eq!(bincode::options().serialize(&checks).unwrap(), [0, 1, 1, 1, 2]);
+    // Release 0.3 neither sends nor accepts `access`.
+    for access in ["", r#","access":"interface-down""#] {
+        let sent = format!(r#"{{"request":"subscriber-report","subscriber":"vip","problems":[]{access}}}"#);
+        let request: pgfo::control::Request = serde_json::from_str(&sent).unwrap();
+        assert_eq!(serde_json::to_string(&request).unwrap(), sent);
+    }
 }
 
 #[test]

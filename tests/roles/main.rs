@@ -32,6 +32,7 @@ mod core_quorum_setting;
 mod core_quorum_standbys;
 mod core_quorum_types;
 mod core_quorum_voter;
+mod core_reach;
 mod core_reasons;
 mod core_rejoin;
 mod core_repoint;

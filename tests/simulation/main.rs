@@ -8,6 +8,7 @@ mod scenario_check;
 mod scenario_docs;
 mod simulate_choice;
 mod simulate_cli;
+mod simulate_client_link;
 mod simulate_copies;
 mod simulate_courses;
 mod simulate_faults;

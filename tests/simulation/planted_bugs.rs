@@ -410,6 +410,9 @@ fn cases() -> Vec<Case> {
             scenario(three(), vec![(20_000, fault)])
         }),
         case(Plant::SuccessorPassedOver, 2, &["G4"], kept("184_successor_ranked_below_another")),
+        case(Plant::UnreachablePrimaryStays, 0, &["G6"], kept("900_clients_reach_only_one_standby")),
+        case(Plant::FlapSwitchesOver, 0, &["G6"], kept("901_client_link_flaps")),
+        case(Plant::SwitchesToUnreachable, 0, &["G6"], kept("902_client_switch_restarts")),
         case(Plant::RestartProlongsPause, 0, &["M8"], kept("311_restarted_primary_does_not_start")),
         case(Plant::RemovedIsElected, 0, &["M9"], kept("312_primary_lost_during_a_removal")),
         case(Plant::OlderListAdopted, 0, &["M6"], kept("313_log_rolled_back_between_two_member_lists")),

@@ -27,6 +27,10 @@ pub const WRONG_INSTANCE: &str = "wrong-instance";
 /// The name of the check that finds no connection to another member's running PostgreSQL.
 const UNREACHED: &str = "unreached";
 
+/// The checks that find no usable connection to another member's PostgreSQL.
+const NO_CONNECTION: [&str; 5] =
+    [UNREACHED, WRONG_INSTANCE, "other-cluster", "login-elsewhere", "replication"];
+
 /// How long a standby's port must refuse connections while its daemon gets answers. Unlike a timeout, load does not cause that.
 const CLOSED_FOR: Duration = Duration::from_secs(5);
 
@@ -155,6 +159,12 @@ impl Others {
     /// Whether a closed port was seen a moment ago, and has to be confirmed.
     pub(super) fn any_suspect(&self) -> bool {
         self.tried.values().any(|t| t.is_suspect && t.at.elapsed() < SOON)
+    }
+
+    /// Returns the members that this member could not monitor or follow, according to the last checks.
+    pub(super) fn missed(&self) -> Vec<MemberId> {
+        let is_missed = |one: &ReadinessFinding| !one.hint && NO_CONNECTION.contains(&one.check.as_str());
+        self.tried.iter().filter(|(_, tried)| tried.found.iter().any(is_missed)).map(|(m, _)| *m).collect()
     }
 
     /// Checks the members that are due, and returns the current findings for all members.

@@ -28,6 +28,8 @@ pub enum Why {
     Operator,
     /// The primary did not fail: it switched over on request.
     Switchover,
+    /// The primary switched over by itself, because the interface of its virtual address was down.
+    InterfaceDown,
     /// PostgreSQL was killed or crashed.
     Killed,
     /// PostgreSQL was shut down cleanly.
@@ -89,7 +91,12 @@ impl Why {
     pub(super) const fn is_gradual(self) -> bool {
         matches!(
             self,
-            Self::Switchover | Self::Stopped | Self::Hung | Self::NotServing | Self::CouldNotCommit
+            Self::Switchover
+                | Self::InterfaceDown
+                | Self::Stopped
+                | Self::Hung
+                | Self::NotServing
+                | Self::CouldNotCommit
         )
     }
 }
@@ -133,6 +140,15 @@ impl<'a> Case<'a> {
     fn switchover_cause(&self) -> Option<Cause> {
         let (_, to) = switchover_ordered(self.logs, self.incident)?;
         let to = self.settings.name(to);
+        if tied(self.logs, self.incident.tied)
+            .any(|log| log.unreachable_terms.contains(&self.incident.about.1))
+        {
+            let words = format!(
+                "{} switched over to {to}, because the interface of its virtual address was down and clients could not reach it",
+                self.name()
+            );
+            return Some(self.new_cause(Why::InterfaceDown, true, words));
+        }
         let words = format!("{} switched over to {to} at the operator's request", self.name());
         Some(self.new_cause(Why::Switchover, true, words))
     }

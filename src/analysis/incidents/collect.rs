@@ -79,6 +79,12 @@ impl Gathering {
     fn note_eligibility(&mut self, record: &Record, who: MemberId, h: &Heartbeat) {
         let eligibility = ReportedEligibility { seq: record.seq, able: h.able, electable: h.electable };
         self.found.eligibilities.insert(who, eligibility);
+        let Some(own) = h.announced.filter(|winner| winner.primary == who) else { return };
+        if h.extensions.reach.gives_way {
+            self.found.unreachable_terms.insert(own.term);
+        } else if h.lease_left.is_some() {
+            self.found.unreachable_terms.remove(&own.term);
+        }
     }
 
     fn see(&mut self, record: &Record) {

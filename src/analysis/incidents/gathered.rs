@@ -11,7 +11,7 @@ use crate::events::{
     Record, Settings, SyncProof, SyncState, Term, Unelectable,
 };
 use pgfo_replay::{Seq, WallNanos};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A record that is relevant to a failover.
@@ -142,6 +142,8 @@ pub struct Gathered {
     pub sync: Vec<SyncNote>,
     /// The records that ordered a restart of the local PostgreSQL instance.
     pub restarts: Vec<Seq>,
+    /// The terms whose primary last announced that it was switching over because clients could not reach it (G6).
+    pub unreachable_terms: BTreeSet<Term>,
     /// Each member's last report of whether it can vote and be promoted, including this member's.
     pub eligibilities: BTreeMap<MemberId, ReportedEligibility>,
     /// The latest primary that this member knew at the point where its log was truncated. Earlier records are no longer in the

@@ -1,4 +1,4 @@
-//! Switchover (G1 to G5): the primary names its successor and has its PostgreSQL instance stopped cleanly. The rest is an
+//! Switchover (G1 to G6): the primary names its successor and has its PostgreSQL instance stopped cleanly. The rest is an
 //! ordinary election, except that the successor runs first.
 
 use super::{Promoter, decided};
@@ -31,6 +31,7 @@ impl Promoter {
                 }
             }
             Observation::SwitchoverPrepared if self.is_under_way() => self.confirm_switchover(out),
+            Observation::HeartbeatDue { .. } => self.switch_over_if_unreachable(out),
             Observation::PeerConnected { member, .. } => {
                 if let Some(switchover) = self.view.switchover_in_progress() {
                     out.push(decided(Decision::SwitchoverNoticeSent { to: *member, switchover }));
@@ -48,10 +49,29 @@ impl Promoter {
         }
     }
 
+    /// G6: clients cannot finish their transactions through an interface that is down, so the switchover does not wait for them.
+    fn switch_over_if_unreachable(&self, out: &mut Vec<Event>) {
+        let view = &self.view;
+        if let Some(down_for) = view.unreachable_for()
+            && view.successor().is_none()
+            && self.can_switch_over().is_ok()
+            && let Ok(to) = view.reachable_successor()
+            && !planted(Plant::UnreachablePrimaryStays)
+        {
+            let switchover = Switchover { term: view.announced_term(), to, length_max: SWITCHOVER_MAX };
+            out.push(decided(Decision::SwitchoverNeeded { to, down_for }));
+            out.push(decided(Decision::SwitchoverOrdered { switchover, drain: Nanos(0) }));
+        }
+    }
+
     /// G1: checks again, because much may have changed since the request.
     fn confirm_switchover(&self, out: &mut Vec<Event>) {
         let (view, term) = (&self.view, self.view.announced_term());
         let Some(to) = view.leadership.begun_switchover.as_ref().map(|g| g.to) else { return };
+        if let Some(why) = view.needless_switchover(to) {
+            return out
+                .push(decided(Decision::SwitchoverGivenUp { term, why: WentOn::Failed(why.to_owned()) }));
+        }
         out.push(decided(match self.can_switch_over().and_then(|()| view.can_take_over(to, true)) {
             Ok(()) => Decision::SwitchoverConfirmed(Switchover { term, to, length_max: STOP_MAX }),
             Err(why) => Decision::SwitchoverGivenUp { term, why: WentOn::Forbidden(why) },

@@ -41,6 +41,7 @@ impl MemberView {
             Event::Observed(o) => self.observe(o),
             Event::Decided(d) => self.conclude(d),
         }
+        self.fold_reach(&record.event);
         self.track_outage(&record.event);
         self.fold_quorum_commit(record);
     }

@@ -40,6 +40,9 @@ impl Hash for MemberView {
             .hash(state);
         (&self.membership.listed, &self.membership.listed_agreed, self.membership.kept_edition).hash(state);
         self.adoption.hash(state);
+        if !self.reach.is_default() {
+            self.reach.hash(state);
+        }
         if self.quorum_commit.state.is_some() {
             self.quorum_commit.hash(state);
         }

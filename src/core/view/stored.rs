@@ -3,6 +3,7 @@
 
 use super::earlier_position::PrimarySamples;
 use super::former_primary::Outage;
+use super::reach::LocalReach;
 use super::replay::Backlog;
 use super::{
     Adoption, BegunSwitchover, Freeze, Health, Leadership, Lease, Local, LocalData, LocalInstance,
@@ -130,6 +131,8 @@ pub(super) struct Stored {
     adoption: Adoption,
     #[serde(default, skip_serializing_if = "QuorumCommit::is_default")]
     quorum_commit: QuorumCommit,
+    #[serde(default, skip_serializing_if = "LocalReach::is_default")]
+    reach: LocalReach,
 }
 
 impl From<MemberView> for Stored {
@@ -155,6 +158,7 @@ impl From<MemberView> for Stored {
             pauses,
             instance,
             data,
+            reach,
         } = view;
         let Health {
             log_stalled,
@@ -289,6 +293,7 @@ impl From<MemberView> for Stored {
             losses,
             adoption,
             quorum_commit,
+            reach,
         }
     }
 }
@@ -306,6 +311,7 @@ impl From<Stored> for MemberView {
             peers: s.peers,
             adoption: s.adoption,
             quorum_commit: s.quorum_commit,
+            reach: s.reach,
             health: Health {
                 log_stalled: s.log_stalled,
                 quarantined: s.quarantined,

@@ -162,7 +162,7 @@ impl MemberView {
         best.ok_or(NoSwitchover::NoOtherStandby)
     }
 
-    fn preference_of(&self, member: MemberId) -> Preference {
+    pub(super) fn preference_of(&self, member: MemberId) -> Preference {
         if member == self.me() {
             return self.preference();
         }

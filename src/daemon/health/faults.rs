@@ -72,6 +72,7 @@ pub(crate) fn faults(
     found.extend(needed);
     found.extend(stuck.map(|why| HealthFault::new(Heading::NoFailover, why)));
     found.extend(unserved(view).map(|why| HealthFault::new(Heading::PrimaryNotServing, why)));
+    found.extend(super::vip::faults(view, primary));
     let of_sync = primary.filter(|_| !is_apart).map(|it| with_primary(view, it, &beside.sync.excluded));
     let (waits, of_sync): (Vec<HealthFault>, Vec<HealthFault>) =
         of_sync.into_iter().flatten().partition(|fault| fault.heading() == Some(Heading::CommitsWait));

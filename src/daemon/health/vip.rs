@@ -1,10 +1,13 @@
 //! The checks of the virtual address that need facts about other members. `pgfo vip` checks everything else.
 
+use crate::api::status::HealthFault;
 use crate::api::vip::UNANSWERED;
 use crate::config::Config;
-use crate::core::MemberView;
-use crate::events::{ReadinessFinding, Verdict};
+use crate::core::{KeepsRole, MemberView};
+use crate::events::{ClientAccess, MemberId, ReadinessFinding, Verdict};
+use crate::runbook::Heading;
 use crate::set_up::network::server_of;
+use crate::story::no_switchover;
 
 /// The name of the checks of the virtual address.
 pub(crate) const CHECK: &str = "vip";
@@ -21,6 +24,60 @@ pub(crate) fn should_be_held_by_other(view: &MemberView) -> bool {
 /// Returns whether a standby's finding may be the primary's fault. If two members are on different segments, either can be the wrong one.
 pub(crate) fn may_blame_primary(finding: &ReadinessFinding) -> bool {
     finding.what.starts_with(UNANSWERED)
+}
+
+/// G6: reports a primary that clients cannot reach, and a former primary that has switched over for that reason.
+pub(super) fn faults(view: &MemberView, primary: Option<MemberId>) -> Vec<HealthFault> {
+    let fault = |member: MemberId| {
+        let reach = view.reach_of(member).filter(|it| it.clients == ClientAccess::InterfaceDown)?;
+        let name = view.settings.name(member);
+        if primary == Some(member) {
+            let what = format!(
+                "clients cannot reach the primary {name}, because the interface of its virtual address is down; {}",
+                outlook(view)
+            );
+            return Some(HealthFault::new(Heading::PrimaryNotServing, what));
+        }
+        let what = format!(
+            "{name} switched over, because the interface of its virtual address is down; repair that link, which `ip link` shows there"
+        );
+        reach.gives_way.then(|| HealthFault::new(Heading::VipFails, what).about(name))
+    };
+    let is_current = |m: &MemberId| !view.has_left(*m) && (*m == view.me() || view.heartbeat(*m).is_some());
+    view.settings.ids().filter(is_current).filter_map(fault).collect()
+}
+
+/// Returns what happens to a primary that clients cannot reach.
+fn outlook(view: &MemberView) -> String {
+    let name = |member| view.settings.name(member);
+    if let Some(to) = view.successor() {
+        return format!("it is switching over to {}", name(to));
+    }
+    let (why, remedy) = match view.reachable_successor() {
+        Ok(_) if !view.is_quorum(|m| view.is_able(m)) => {
+            ("too few members can vote".to_owned(), "correct the faults of the voters")
+        }
+        Ok(to) => {
+            let (to, settles) = (name(to), view.link_settles());
+            return format!(
+                "it switches over to {to} once the link has been down for {settles}, and repeats an attempt that fails"
+            );
+        }
+        Err(KeepsRole::Paused) => ("the cluster is paused".to_owned(), "run `pgfo resume`"),
+        Err(KeepsRole::Manual) => ("failover is not automatic".to_owned(), "run `pgfo switchover`"),
+        Err(KeepsRole::NoneReachable) => (
+            "no standby can serve the address either".to_owned(),
+            "connect clients to the primary's own address",
+        ),
+        Err(KeepsRole::Missed(member)) => (
+            format!("the other members cannot connect to PostgreSQL on {}", name(member)),
+            "correct those connections",
+        ),
+        Err(KeepsRole::Forbidden(why)) => {
+            (no_switchover(&view.settings, &why), "name a successor with `pgfo switchover --to`")
+        }
+    };
+    format!("it does not switch over, because {why}; repair the link, or {remedy}")
 }
 
 /// Returns a finding if a failover would change the port at which clients reach PostgreSQL through the virtual address.

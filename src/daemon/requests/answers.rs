@@ -198,8 +198,8 @@ pub(crate) async fn answer(
                 let around = around.clone();
                 actix::spawn(async move { around.publisher.serve(subscriber, &reply).await });
             }
-            Request::SubscriberReport { subscriber, problems } => {
-                around.publisher.report(subscriber, problems);
+            Request::SubscriberReport { subscriber, problems, access } => {
+                around.publisher.report(subscriber, problems, access);
                 end(reply, Ok(Value::Null));
             }
             Request::Monitoring => {

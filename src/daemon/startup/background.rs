@@ -144,7 +144,8 @@ pub(super) fn keep_http_server(parts: &Parts) {
 
 /// Reports the problems of the process that holds the virtual address.
 pub(super) fn watch_vip(parts: &Parts) {
-    let watching = vip::watch(parts.publisher.clone(), parts.task_findings.clone(), parts.logger.clone());
+    let (findings, observer) = (parts.task_findings.clone(), parts.observer(Actor::Daemon));
+    let watching = vip::watch(parts.publisher.clone(), findings, observer, parts.logger.clone());
     spawn_vital("virtual address monitor", &parts.logger, watching);
 }
 

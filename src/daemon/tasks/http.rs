@@ -51,7 +51,8 @@ impl HttpKeeper {
         let is_packaged = systemd::runs_this_process() && self.path == Path::new(PACKAGED_CONFIG);
         let trigger = std::env::var_os(TRIGGER_VARIABLE).filter(|_| is_packaged).map(PathBuf::from);
         let (config, subscribers) = (self.config.clone(), self.publisher.subscribers.clone());
-        let watching = self.expected(trigger.is_some()).watch(config, subscribers, self.findings.clone());
+        let watching =
+            self.expected(trigger.is_some()).watch(config, subscribers, self.findings.clone(), drop);
         let starting = async {
             if trigger.is_none() {
                 self.keep_running().await;

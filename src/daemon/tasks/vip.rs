@@ -1,19 +1,21 @@
-//! Starts `pgfo-vip.service` when a reload adds `[vip]`, and reports the problems of its process. The daemon cannot start that
-//! process itself, because it lacks the capabilities.
+//! Starts `pgfo-vip.service` when a reload adds `[vip]`, reports the problems of its process, and records whether clients can reach
+//! this member (G6). The daemon cannot start that process itself, because it lacks the capabilities.
 
-use crate::actors::TaskFindings;
+use crate::actors::{Observer, TaskFindings};
 use crate::config::Config;
 use crate::control::{Subscriber, SubscriberProblem};
 use crate::daemon::health::vip::{CHECK, port_finding};
 use crate::daemon::routing::Publisher;
 use crate::daemon::subscribers::Expected;
+use crate::events::{ClientAccess, Observation, ReachCheck};
 use crate::set_up::systemd;
 use slog::{Logger, warn};
+use tokio::sync::watch;
 
 /// `pgfo.service` sets this variable to a file. `pgfo-vip.path` starts the unit whenever that file is written.
 const TRIGGER_VARIABLE: &str = "PGFO_VIP_TRIGGER";
 
-pub(crate) async fn watch(publisher: Publisher, findings: TaskFindings, logger: Logger) {
+pub(crate) async fn watch(publisher: Publisher, findings: TaskFindings, observer: Observer, logger: Logger) {
     let trigger = std::env::var_os(TRIGGER_VARIABLE).filter(|_| systemd::runs_this_process());
     let problem = |state: &str| SubscriberProblem {
         what: format!("`pgfo vip` {state}, so this member cannot hold the virtual address"),
@@ -47,6 +49,15 @@ pub(crate) async fn watch(publisher: Publisher, findings: TaskFindings, logger: 
             }
         }
     };
-    let watching = expected.watch(publisher.config.clone(), publisher.subscribers.clone(), findings.clone());
-    tokio::join!(watching, following_reloads);
+    let (access, mut changes) = watch::channel(ClientAccess::Unknown);
+    let on_access = |new| _ = access.send_if_modified(|old| std::mem::replace(old, new) != new);
+    let recording = async {
+        while changes.changed().await.is_ok() {
+            let check = ReachCheck::Clients(*changes.borrow_and_update());
+            observer.report(Observation::ReachChecked(check)).await;
+        }
+    };
+    let watching =
+        expected.watch(publisher.config.clone(), publisher.subscribers.clone(), findings.clone(), on_access);
+    tokio::join!(watching, recording, following_reloads);
 }

@@ -10,6 +10,7 @@ mod e2_frozen;
 mod e3_spoilt;
 mod e5_awaited;
 mod g4_successor;
+mod g6_reachable;
 mod h1_false_failover;
 mod h2_one_per_cause;
 mod h3_ping_pong;
@@ -206,6 +207,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         e12_started::invariant(),
         e14_stale::invariant(),
         g4_successor::invariant(),
+        g6_reachable::invariant(),
         q2_new_log::invariant(),
         q3_acknowledged::invariant(),
         q7_strict::invariant(),

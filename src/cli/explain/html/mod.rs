@@ -116,10 +116,11 @@ pub(super) fn write(path: &Path, document: &str) -> anyhow::Result<()> {
 
 fn title(page: &Page) -> String {
     let old = page.primary.as_deref().unwrap_or("the primary");
-    let is_planned = page.cause.as_ref().is_some_and(|cause| cause.kind == Why::Switchover);
+    let is_switchover =
+        page.cause.as_ref().is_some_and(|cause| matches!(cause.kind, Why::Switchover | Why::InterfaceDown));
     match (page.kind, page.winner.as_deref()) {
         (_, Some(new)) if new == old => format!("{old} was re-elected"),
-        (_, Some(new)) if is_planned => format!("Switchover from {old} to {new}"),
+        (_, Some(new)) if is_switchover => format!("Switchover from {old} to {new}"),
         (_, Some(new)) => format!("Failover from {old} to {new}"),
         (Kind::NoNewPrimary, _) => format!("No member took over from {old}"),
         (Kind::LogsEnd, _) => "The outcome is not known".to_owned(),
@@ -238,6 +239,7 @@ const fn cause_label(why: Why) -> &'static str {
     match why {
         Why::Operator => "Operator's choice",
         Why::Switchover => "Planned switchover",
+        Why::InterfaceDown => "Interface down",
         Why::Killed => "PostgreSQL crashed or was killed",
         Why::Stopped => "PostgreSQL was shut down",
         Why::Ended => "PostgreSQL exited",
