@@ -3,6 +3,7 @@
 
 use crate::support;
 
+use pgfo::events::{Decision, MemberId};
 use pgfo::lab::testbed::{Cluster, Deadline, Node, Signal};
 use serde_json::Value;
 use support::{finish, healthy, signal, within};
@@ -156,5 +157,8 @@ fn what_would_fail_is_reported_beforehand_and_no_more_once_it_is_fixed() {
         });
         gone.unwrap_or_else(|e| panic!("{e}"));
     }
-    finish(cluster);
+    finish(&cluster);
+    // The election learns from the heartbeats that node2 could not have followed node3.
+    let misses_node3 = |decision: &Decision| matches!(decision, Decision::HeartbeatSent(sent) if sent.extensions.reach.missed == [MemberId(2)]);
+    assert!(support::history::decisions(&cluster, "node2").iter().any(misses_node3));
 }

@@ -132,5 +132,5 @@ fn a_primary_whose_interface_fails_switches_over_to_a_standby_that_clients_can_r
     let logs = gather(&[observer.event_log()]).unwrap();
     let cause = Page::of(&logs, &incidents(&logs)[0], 1).cause.unwrap();
     assert_eq!(cause.kind, Why::InterfaceDown, "{}", cause.words);
-    cluster.replay_all().unwrap();
+    crate::support::finish(&cluster);
 }
