@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
@@ -34,18 +35,25 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 const DRAIN_BYTES_MAX: u64 = 16 * 1024;
 
+/// An order to listen on another address, and the receiver of its outcome.
+pub(crate) type Move = (SocketAddr, oneshot::Sender<io::Result<()>>);
+
 /// Runs until it is dropped or the hub is gone.
 pub(crate) async fn listen<M: DeserializeOwned + Send + 'static>(
     context: Arc<Context<M>>,
     listener: TcpListener,
+    mut moves: mpsc::Receiver<Move>,
 ) {
+    let mut listener = Some(listener);
     let mut handshakes: JoinSet<Option<Session>> = JoinSet::new();
     let mut sessions: JoinSet<()> = JoinSet::new();
     let mut unauthenticated: VecDeque<(AbortHandle, SocketAddr)> = VecDeque::new();
     loop {
         tokio::select! {
             () = context.hub.closed() => return,
-            accepted = listener.accept() => match accepted {
+            // The caller may have stopped waiting.
+            Some((address, reply)) = moves.recv() => drop(reply.send(rebind(&mut listener, address).await)),
+            Some(accepted) = async { Some(listener.as_ref()?.accept().await) } => match accepted {
                 Ok((stream, remote)) => {
                     make_room(&context, &mut unauthenticated);
                     let handshake = welcome(Arc::clone(&context), stream, remote);
@@ -63,6 +71,22 @@ pub(crate) async fn listen<M: DeserializeOwned + Send + 'static>(
             Some(_ended) = sessions.join_next() => {}
         }
     }
+}
+
+/// Replaces the listening socket, and keeps the previous address if that fails. Open connections are not affected.
+async fn rebind(listener: &mut Option<TcpListener>, address: SocketAddr) -> io::Result<()> {
+    let previous = listener.as_ref().map(TcpListener::local_addr).transpose()?;
+    if previous == Some(address) {
+        return Ok(());
+    }
+    // A wildcard address conflicts with every other address that has its port.
+    let conflicting = previous.filter(|previous| previous.port() == address.port());
+    drop(listener.take_if(|_| conflicting.is_some()));
+    let bound = TcpListener::bind(address).await.map(|bound| *listener = Some(bound));
+    if let Some(previous) = conflicting.filter(|_| bound.is_err()) {
+        *listener = Some(TcpListener::bind(previous).await?);
+    }
+    bound
 }
 
 fn make_room<M>(context: &Context<M>, unauthenticated: &mut VecDeque<(AbortHandle, SocketAddr)>) {
@@ -100,7 +124,8 @@ async fn shake<M>(
     remote: SocketAddr,
 ) -> Result<Session, RefusedReason> {
     let io_error = |e: &io::Error| RefusedReason::from(HandshakeError::Frame(FrameError::io(e)));
-    let local = &context.local;
+    let directory = context.shared.directory();
+    let local = &directory.local;
     tune(&stream, context.timing.idle_timeout).map_err(|e| io_error(&e))?;
     let (mut stream, identity): (BoxedDuplex, _) = match context.shared.tls() {
         None if !is_loopback(remote.ip()) => return Err(RefusedReason::NotLoopback),
@@ -119,7 +144,7 @@ async fn shake<M>(
     };
     let (member, hello) = handshake::greet(&mut stream, local, &identity).await?;
     let remote = remote.ip().to_canonical();
-    let verdict = gate::admit(context, member, &hello, remote).await;
+    let verdict = gate::admit(context, &directory, member, &hello, remote).await;
     let may_replace = handshake::conclude(&mut stream, verdict).await?;
     Ok(Session { stream, member, hello, public_key: identity.key(), remote, may_replace })
 }

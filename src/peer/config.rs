@@ -49,7 +49,7 @@ impl Default for LinkTiming {
     }
 }
 
-/// Configuration of a link. A changed membership needs a new link.
+/// Configuration of a link. Its members and its listening address can change while it runs.
 #[derive(Clone, Debug)]
 pub struct LinkConfig {
     /// The hello that this member sends. `hello.member` must be the name of `me`.
@@ -120,9 +120,13 @@ impl LinkConfig {
         if timing.contains(&Duration::ZERO) {
             return Err(ConfigError::Timing);
         }
-        self.members.iter().try_for_each(|m| self.validate_address(m))?;
-        if self.security == Security::PlainLoopback && !is_loopback(self.listen.ip()) {
-            let address = self.listen.to_string();
+        self.members.iter().filter(|m| !m.removed).try_for_each(|m| self.validate_address(m))?;
+        self.validate_listen(self.listen)
+    }
+
+    pub(super) fn validate_listen(&self, listen: SocketAddr) -> Result<(), ConfigError> {
+        if self.security == Security::PlainLoopback && !is_loopback(listen.ip()) {
+            let address = listen.to_string();
             return Err(ConfigError::NotLoopback { what: "the listening address".to_owned(), address });
         }
         Ok(())

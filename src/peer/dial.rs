@@ -1,11 +1,12 @@
-//! Maintains one outgoing connection to one peer: resolve the name, connect, perform the handshake, run the session, wait, and
+//! Maintains one outgoing connection to each peer: resolve the name, connect, perform the handshake, run the session, wait, and
 //! repeat.
 
 use crate::core::admission::AtAddress;
 use crate::events::MemberId;
 use crate::names;
 use crate::peer::backoff::{Backoff, PAUSE_MAX};
-use crate::peer::config::{LinkTiming, PeerMember, is_loopback};
+use crate::peer::config::{LinkTiming, is_loopback};
+use crate::peer::directory::Directory;
 use crate::peer::event::RefusedReason;
 use crate::peer::frame::FrameError;
 use crate::peer::handshake::{self, HandshakeError, Hello, Identity, Local, Refusal};
@@ -22,12 +23,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The state shared by all tasks of a link.
 pub(crate) struct Context<M> {
-    pub(crate) local: Local,
-    pub(crate) members: Vec<PeerMember>,
     pub(crate) timing: LinkTiming,
     pub(crate) shared: Arc<HubShared>,
     pub(crate) hub: mpsc::Sender<HubMessage<M>>,
@@ -49,25 +49,56 @@ enum DialError {
     Refused(SocketAddr, RefusedReason),
 }
 
+/// Dials every other member, including those that are added later. Runs until it is dropped.
+pub(crate) async fn keep_all_connected<M: DeserializeOwned + Send + 'static>(context: Arc<Context<M>>) {
+    let (mut changes, mut diallers, mut count) = (context.shared.directory.subscribe(), JoinSet::new(), 0);
+    loop {
+        let directory = Arc::clone(&changes.borrow_and_update());
+        let added = (0..=u8::MAX).map(MemberId).take(directory.members.len()).skip(count);
+        for peer in added.filter(|peer| *peer != directory.local.me) {
+            diallers.spawn(keep_connected(Arc::clone(&context), peer));
+        }
+        count = count.max(directory.members.len());
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
 /// Runs until it is dropped or the hub is gone.
-pub(crate) async fn keep_connected<M: DeserializeOwned + Send + 'static>(
-    context: Arc<Context<M>>,
-    peer: MemberId,
-) {
+async fn keep_connected<M: DeserializeOwned + Send + 'static>(context: Arc<Context<M>>, peer: MemberId) {
     let mut backoff = Backoff::new();
     while !context.hub.is_closed() {
-        match dial(&context, peer).await {
-            Ok(session) => {
-                let began = Instant::now();
-                context.run(session, Direction::Dialled).await;
-                // A connection that is repeatedly closed at once must not reset the backoff.
-                if began.elapsed() >= PAUSE_MAX {
-                    backoff.reset();
-                }
-            }
-            Err(e) => report(&context, peer, e).await,
+        let directory = context.shared.directory();
+        let member = directory.member(peer);
+        let changed = || async {
+            let mut changes = context.shared.directory.subscribe();
+            // The context holds the sender, so the channel stays open.
+            drop(changes.wait_for(|now| now.member(peer) != member).await);
+        };
+        if member.is_none_or(|member| member.removed) {
+            changed().await;
+            backoff.reset();
+            continue;
         }
-        sleep(backoff.pause()).await;
+        tokio::select! {
+            dialled = dial(&context, &directory, peer) => match dialled {
+                Ok(session) => {
+                    let began = Instant::now();
+                    context.run(session, Direction::Dialled).await;
+                    // A connection that is repeatedly closed at once must not reset the backoff.
+                    if began.elapsed() >= PAUSE_MAX {
+                        backoff.reset();
+                    }
+                }
+                Err(e) => report(&context, peer, e).await,
+            },
+            () = changed() => {}
+        }
+        tokio::select! {
+            () = sleep(backoff.pause()) => {}
+            () = changed() => backoff.reset(),
+        }
     }
 }
 
@@ -89,7 +120,7 @@ async fn report<M>(context: &Context<M>, peer: MemberId, error: DialError) {
     if let DialError::Refused(_, RefusedReason::ByPeer(refusal)) = &error
         && let Refusal::Key { key, objection: KeyObjection::Retired, .. } = refusal
     {
-        context.shared.keys.change(|list| list.retire(&context.local.hello.member, *key));
+        context.shared.keys.change(|list| list.retire(&context.shared.directory().local.hello.member, *key));
     }
     if let DialError::Refused(remote, reason) = error {
         // The hub is gone only when the link stops, and then there is no receiver for the event.
@@ -97,9 +128,9 @@ async fn report<M>(context: &Context<M>, peer: MemberId, error: DialError) {
     }
 }
 
-async fn dial<M>(context: &Context<M>, peer: MemberId) -> Result<Session, DialError> {
+async fn dial<M>(context: &Context<M>, directory: &Directory, peer: MemberId) -> Result<Session, DialError> {
     let timing = context.timing;
-    let address = &context.members[usize::from(peer.0)].address;
+    let address = &directory.members[usize::from(peer.0)].address;
     let mut failure = format!("{address} does not resolve to any IP address");
     let material = context.shared.tls();
     for remote in addresses(address, timing).await.map_err(DialError::Unreachable)? {
@@ -110,7 +141,7 @@ async fn dial<M>(context: &Context<M>, peer: MemberId) -> Result<Session, DialEr
             Err(_) => failure = format!("{remote}: no response within {:?}", timing.connect_timeout),
             Ok(Err(e)) => failure = format!("{remote}: {e}"),
             Ok(Ok(stream)) => {
-                let session = shake(context, peer, stream, remote, material.as_ref());
+                let session = shake(&directory.local, timing, peer, stream, remote, material.as_ref());
                 return match timeout(timing.handshake_timeout, session).await {
                     Ok(session) => session.map_err(|reason| DialError::Refused(remote, reason)),
                     Err(_) => {
@@ -128,13 +159,15 @@ async fn dial<M>(context: &Context<M>, peer: MemberId) -> Result<Session, DialEr
 /// IP address. The check finishes in time for the handshake that is waiting for it.
 pub(crate) async fn check_address<M>(
     context: &Context<M>,
+    directory: &Directory,
     peer: MemberId,
 ) -> (AtAddress, Option<(Hello, IpAddr)>) {
     let timing = context.timing;
     let deadline = Instant::now() + timing.handshake_timeout * 3 / 4;
     let material = context.shared.tls();
     // The dialler reports a name that cannot be resolved.
-    let remotes = addresses(&context.members[usize::from(peer.0)].address, timing).await.unwrap_or_default();
+    let remotes =
+        addresses(&directory.members[usize::from(peer.0)].address, timing).await.unwrap_or_default();
     let mut found = AtAddress::Unreachable;
     for remote in remotes.into_iter().filter(|remote| material.is_some() || is_loopback(remote.ip())) {
         let connect_by = deadline.min(Instant::now() + timing.connect_timeout);
@@ -147,8 +180,9 @@ pub(crate) async fn check_address<M>(
             Ok(Err(_)) | Err(_) => continue,
         };
         let identified = async {
-            let (mut stream, identity) = secure(context, peer, stream, material.as_ref()).await?;
-            Ok::<_, RefusedReason>(handshake::identify(&mut stream, &context.local, &identity, peer).await?)
+            let (mut stream, identity) =
+                secure(&directory.local, timing, peer, stream, material.as_ref()).await?;
+            Ok::<_, RefusedReason>(handshake::identify(&mut stream, &directory.local, &identity, peer).await?)
         };
         return match timeout_at(deadline, identified).await {
             Ok(Ok(hello)) => (AtAddress::Process(hello.process), Some((hello, remote.ip().to_canonical()))),
@@ -159,15 +193,16 @@ pub(crate) async fn check_address<M>(
     (found, None)
 }
 
-async fn shake<M>(
-    context: &Context<M>,
+async fn shake(
+    local: &Local,
+    timing: LinkTiming,
     peer: MemberId,
     stream: TcpStream,
     remote: SocketAddr,
     material: Option<&tls::TlsMaterial>,
 ) -> Result<Session, RefusedReason> {
-    let (mut stream, identity) = secure(context, peer, stream, material).await?;
-    let (member, hello) = handshake::dial(&mut stream, &context.local, &identity, peer).await?;
+    let (mut stream, identity) = secure(local, timing, peer, stream, material).await?;
+    let (member, hello) = handshake::dial(&mut stream, local, &identity, peer).await?;
     Ok(Session {
         stream,
         member,
@@ -179,15 +214,15 @@ async fn shake<M>(
 }
 
 /// Starts TLS on a new connection to `peer`, if TLS is configured.
-async fn secure<M>(
-    context: &Context<M>,
+async fn secure(
+    local: &Local,
+    timing: LinkTiming,
     peer: MemberId,
     stream: TcpStream,
     material: Option<&tls::TlsMaterial>,
 ) -> Result<(BoxedDuplex, Identity), RefusedReason> {
     let io_error = |e: &io::Error| RefusedReason::from(HandshakeError::Frame(FrameError::io(e)));
-    let local = &context.local;
-    tune(&stream, context.timing.idle_timeout).map_err(|e| io_error(&e))?;
+    tune(&stream, timing.idle_timeout).map_err(|e| io_error(&e))?;
     let secured: (BoxedDuplex, _) = match material {
         None => (Box::new(stream), Identity::Claimed),
         Some(material) => {

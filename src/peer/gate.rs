@@ -4,6 +4,7 @@ use crate::core::admission::{Admission, Claim, Objection};
 use crate::events::MemberId;
 use crate::peer::claimant::{Claimant, FORGOTTEN_AFTER};
 use crate::peer::dial::{self, Context};
+use crate::peer::directory::Directory;
 use crate::peer::handshake::{Hello, Refusal};
 use crate::peer::hub::PeerState;
 use std::net::IpAddr;
@@ -15,6 +16,7 @@ const CLAIMANTS_MAX: usize = 8;
 /// Decides whether the process that connected from `source` is `member` (I5). Returns whether its session may replace others.
 pub(crate) async fn admit<M>(
     context: &Context<M>,
+    directory: &Directory,
     member: MemberId,
     hello: &Hello,
     source: IpAddr,
@@ -25,7 +27,7 @@ pub(crate) async fn admit<M>(
     let admission = match at_once {
         Some(admission) => admission,
         None => {
-            let (found, answer) = dial::check_address(context, member).await;
+            let (found, answer) = dial::check_address(context, directory, member).await;
             let admission = context.shared.peers()[index].known().judge(&claim, found);
             // On a slow network this handshake may time out. The next one then needs no check.
             if let Some((hello, reached)) = answer {
@@ -39,7 +41,7 @@ pub(crate) async fn admit<M>(
     if let Admission::Refuse(objection) = admission {
         let lasted = note_refusal(peer, source, objection, idle);
         if objection.lapses_after().is_none_or(|timeouts| lasted <= idle * timeouts) {
-            let (name, address) = (hello.member.clone(), context.members[index].address.clone());
+            let (name, address) = (hello.member.clone(), directory.members[index].address.clone());
             return Err(match objection {
                 Objection::OtherProcess => Refusal::Duplicate { name, address },
                 // A dead connection would have timed out by now.

@@ -59,6 +59,8 @@ pgfo_core::extensions! {
         2 => shadow: bool,
         /// The digests of the members that the sender knows.
         3 => members: Option<KnownMembers>,
+        /// Whether the daemon applies a new member list without a restart.
+        4 => changes_members_live: bool,
     }
 }
 

@@ -5,6 +5,8 @@
 use crate::core::admission::{Known, Origin};
 use crate::events::MemberId;
 use crate::peer::claimant::Claimant;
+use crate::peer::config::LinkConfig;
+use crate::peer::directory::Directory;
 use crate::peer::event::{DisconnectReason, PeerEvent};
 use crate::peer::handshake::{Hello, Refusal};
 use crate::peer::hub_message::{Direction, HubMessage, SessionKey};
@@ -15,7 +17,7 @@ use crate::peer::tls::TlsMaterial;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 
 pub(crate) struct Slot {
     number: u64,
@@ -75,6 +77,8 @@ impl PeerState {
 
 /// State that handles and tasks share. Locks are held for a few instructions, never across a wait.
 pub(crate) struct HubShared {
+    pub(crate) directory: watch::Sender<Arc<Directory>>,
+    /// Never shrinks, so that the number of a member from an earlier directory stays a valid index.
     peers: Mutex<Vec<PeerState>>,
     tls: Mutex<Option<TlsMaterial>>,
     pub(crate) keys: Arc<Keys>,
@@ -85,16 +89,55 @@ pub(crate) struct HubShared {
 }
 
 impl HubShared {
-    pub(crate) fn new(members: usize, tls: Option<TlsMaterial>, keys: Arc<Keys>) -> Self {
-        let peers = (0..members).map(|_| PeerState::default()).collect();
-        Self {
-            peers: Mutex::new(peers),
+    pub(crate) fn new(config: &LinkConfig, tls: Option<TlsMaterial>) -> Self {
+        let keys = Arc::new(Keys::new(config.keys.clone()));
+        let shared = Self {
+            directory: watch::Sender::new(Arc::new(Directory::new(config, Arc::clone(&keys)))),
+            peers: Mutex::default(),
             tls: Mutex::new(tls),
             keys,
             connected: Notify::new(),
             origins_changed: Notify::new(),
             origins_error: Mutex::new(None),
+        };
+        shared.change_members(config);
+        shared
+    }
+
+    pub(crate) fn directory(&self) -> Arc<Directory> {
+        Arc::clone(&self.directory.borrow())
+    }
+
+    /// Takes over the members and the hello of `config`. The sessions of unchanged members continue. So do those of a removed
+    /// member, whose vote counts until its removal is settled (M6).
+    pub(crate) fn change_members(&self, config: &LinkConfig) {
+        let (old, new) = (self.directory(), Directory::new(config, Arc::clone(&self.keys)));
+        self.keys.set_removed(new.members.iter().filter(|m| m.removed).map(|m| m.name.clone()).collect());
+        let returns =
+            |id| old.member(id).is_some_and(|m| m.removed) && new.member(id).is_some_and(|m| !m.removed);
+        let mut peers = self.peers();
+        let count = peers.len().max(new.members.len());
+        peers.resize_with(count, PeerState::default);
+        for (id, peer) in (0..=u8::MAX).map(MemberId).zip(peers.iter_mut()) {
+            let Some(before) = old.member(id) else { continue };
+            let now = new.member(id).filter(|now| now.name == before.name);
+            if now.is_none_or(|now| now.address != before.address) {
+                // The connection in the other direction carries the messages until the new address answers.
+                peer.slots[Direction::Dialled as usize].iter_mut().for_each(Slot::close);
+                (peer.origin, peer.last_error) = (None, None);
+                peer.claimants.clear();
+            }
+            // K1: a member that is added again has to be admitted as a member, and not as a removed one.
+            if now.is_none() || returns(id) || returns(config.me) {
+                peer.slots.iter_mut().flatten().for_each(Slot::close);
+            }
+            // A removed member is not dialled, so its last refusal would never be withdrawn.
+            if now.is_none_or(|now| now.removed) {
+                peer.refuses_own_key = None;
+            }
         }
+        drop(peers);
+        self.directory.send_replace(Arc::new(new));
     }
 
     pub(crate) fn peers(&self) -> MutexGuard<'_, Vec<PeerState>> {
@@ -164,6 +207,10 @@ fn step<M>(
 ) -> [Option<PeerEvent<M>>; 2] {
     match message {
         HubMessage::Up { key, hello, public_key, sender, remote, may_replace } => {
+            // The member list may have changed during the handshake.
+            if shared.directory().member(key.member).is_none_or(|member| member.name != hello.member) {
+                return [None, None];
+            }
             // Another session came up since this one was admitted. Dropping the sender closes this one.
             if !may_replace
                 && shared.with_peer(key.member, |peer| peer.conflicts_with(key, &hello)) == Some(true)

@@ -14,14 +14,19 @@ pub fn unix_now() -> i64 {
 pub(crate) struct Keys {
     pub(crate) list: watch::Sender<KeyList>,
     /// The names of the removed members.
-    removed: Vec<String>,
+    removed: watch::Sender<Vec<String>>,
     changing: Mutex<()>,
 }
 
 impl Keys {
-    pub(crate) fn new(mut list: KeyList, removed: Vec<String>) -> Self {
-        removed.iter().for_each(|name| list.vacate(name, unix_now()));
-        Self { list: watch::Sender::new(list), removed, changing: Mutex::default() }
+    pub(crate) fn new(list: KeyList) -> Self {
+        Self { list: watch::Sender::new(list), ..Self::default() }
+    }
+
+    /// Replaces the names of the removed members, and vacates their entries.
+    pub(crate) fn set_removed(&self, removed: Vec<String>) {
+        self.change(|list| removed.iter().for_each(|name| list.vacate(name, unix_now())));
+        self.removed.send_replace(removed);
     }
 
     pub(crate) fn judge(&self, name: &str, seen: Presented) -> Result<(), KeyObjection> {
@@ -56,6 +61,6 @@ impl Keys {
     }
 
     pub(crate) fn is_removed(&self, name: &str) -> bool {
-        self.removed.iter().any(|removed| removed == name)
+        self.removed.borrow().iter().any(|removed| removed == name)
     }
 }

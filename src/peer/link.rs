@@ -10,11 +10,10 @@ use crate::peer::claimant::Duplicate;
 use crate::peer::config::{ConfigError, LinkConfig, Security};
 use crate::peer::dial::{self, Context};
 use crate::peer::event::PeerEvent;
-use crate::peer::handshake::{Hello, Local, Refusal};
+use crate::peer::handshake::{Hello, Refusal};
 use crate::peer::hub::{self, HubShared, Slot};
 use crate::peer::hub_message::Direction;
 use crate::peer::key_list::{Fingerprint, KeyList, Presented};
-use crate::peer::keys::Keys;
 use crate::peer::tls::{TlsFileError, TlsMaterial};
 use crate::peer::{accept, origins, session};
 use serde::Serialize;
@@ -26,7 +25,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 /// The capacity of the owner's event queue. When it is full, nothing more is read from the sockets, so a slow owner delays its
@@ -82,15 +81,11 @@ impl PeerLink {
         let listen_error = |cause| StartError::Listen { address, cause };
         listener.set_nonblocking(true).map_err(listen_error)?;
         let listener = TcpListener::from_std(listener).map_err(listen_error)?;
-        let removed = config.members.iter().filter(|m| m.removed).map(|m| m.name.clone()).collect();
-        let keys = Arc::new(Keys::new(config.keys.clone(), removed));
-        let shared = Arc::new(HubShared::new(config.members.len(), material, Arc::clone(&keys)));
+        let shared = Arc::new(HubShared::new(&config, material));
         let (hub, inbox) = mpsc::channel(HUB_MESSAGES_MAX);
         let (events_in, events_out) = mpsc::channel(EVENTS_MAX);
-        let names = config.members.iter().map(|m| m.name.clone()).collect();
+        let (moves, ordered_moves) = mpsc::channel(1);
         let context = Arc::new(Context {
-            local: Local { hello: config.hello.clone(), me: config.me, names, keys },
-            members: config.members.clone(),
             timing: config.timing,
             shared: Arc::clone(&shared),
             hub,
@@ -98,20 +93,14 @@ impl PeerLink {
         });
         let mut tasks = Vec::new();
         if let Some(file) = &config.origins {
-            origins::load(file, &config.members, &shared);
-            tasks.push(tokio::spawn(origins::keep(
-                file.clone(),
-                config.members.clone(),
-                Arc::clone(&shared),
-            )));
+            origins::load(file, &shared);
+            tasks.push(tokio::spawn(origins::keep(file.clone(), Arc::clone(&shared))));
         }
-        tasks.push(tokio::spawn(accept::listen(Arc::clone(&context), listener)));
-        let wanted = |id: &MemberId| *id != config.me && !config.members[usize::from(id.0)].removed;
-        let ids = (0..=u8::MAX).map(MemberId).take(config.members.len()).filter(wanted);
-        tasks.extend(ids.map(|id| tokio::spawn(dial::keep_connected(Arc::clone(&context), id))));
+        tasks.push(tokio::spawn(accept::listen(Arc::clone(&context), listener, ordered_moves)));
+        tasks.push(tokio::spawn(dial::keep_all_connected(context)));
         let hub_shared = Arc::clone(&shared);
         tasks.push(tokio::spawn(async move { hub::run(&hub_shared, inbox, events_in).await }));
-        let owner = Owner { shared, tasks: Mutex::new(tasks), config };
+        let owner = Owner { shared, tasks: Mutex::new(tasks), moves, config };
         owner.adopt_own_key();
         Ok((PeerHandle { owner: Arc::new(owner), messages: PhantomData }, events_out))
     }
@@ -137,6 +126,8 @@ fn load(config: &LinkConfig) -> Result<Option<TlsMaterial>, TlsFileError> {
 struct Owner {
     shared: Arc<HubShared>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
+    moves: mpsc::Sender<accept::Move>,
+    /// The configuration at the start. The current members are in `shared`.
     config: LinkConfig,
 }
 
@@ -245,6 +236,24 @@ impl<M: Serialize> PeerHandle<M> {
 }
 
 impl<M> PeerHandle<M> {
+    /// Takes over the members and the hello of `config`, which must be a configuration of the same member. The connections to
+    /// unchanged members are not interrupted.
+    pub fn change_members(&self, config: &LinkConfig) {
+        self.owner.shared.change_members(config);
+    }
+
+    /// Listens on `address` from now on. Open connections continue. After an error, the link listens where it did before.
+    pub async fn listen_on(&self, address: SocketAddr) -> Result<(), StartError> {
+        self.owner.config.validate_listen(address)?;
+        let (reply, outcome) = oneshot::channel();
+        let moving = async {
+            self.owner.moves.send((address, reply)).await.ok()?;
+            outcome.await.ok()
+        };
+        let outcome = moving.await.unwrap_or_else(|| Err(std::io::Error::other("the link has stopped")));
+        outcome.map_err(|cause| StartError::Listen { address, cause })
+    }
+
     /// Queues a part of a call for `to`, whose release must support calls. Never waits.
     pub fn send_call(&self, to: MemberId, call: &CallFrame) -> SendOutcome {
         let Ok(frame) = session::encode_call(call) else { return SendOutcome::NotEncodable };
@@ -272,8 +281,8 @@ impl<M> PeerHandle<M> {
         stream: tokio::net::TcpStream,
         member: &str,
     ) -> Result<Option<Hello>, String> {
-        let material = self.owner.shared.tls();
-        super::trial::hello_of(stream, member, &self.owner.config.hello, material.as_ref()).await
+        let (material, directory) = (self.owner.shared.tls(), self.owner.shared.directory());
+        super::trial::hello_of(stream, member, &directory.local.hello, material.as_ref()).await
     }
 
     /// Returns the capabilities of the process that is connected as `member`; without a connection, those of this release.
@@ -297,8 +306,8 @@ impl<M> PeerHandle<M> {
 
     /// Returns the processes that use another member's name and are being refused (I5).
     pub fn duplicates(&self) -> Vec<Duplicate> {
-        let peers = self.owner.shared.peers();
-        let members = peers.iter().zip(&self.owner.config.members).filter(|(_, member)| !member.removed);
+        let (directory, peers) = (self.owner.shared.directory(), self.owner.shared.peers());
+        let members = peers.iter().zip(&directory.members).filter(|(_, member)| !member.removed);
         let claimants = members.flat_map(|(peer, member)| peer.claimants.iter().map(move |c| (c, member)));
         claimants.filter_map(|(claimant, member)| claimant.duplicate(&member.name, &member.address)).collect()
     }
@@ -356,9 +365,8 @@ impl<M> PeerHandle<M> {
 
     /// Closes every connection that was made with another key than the listed one, and those of removed members.
     pub fn close_outdated(&self) {
-        let is_removed = |name: &str| self.owner.config.members.iter().any(|m| m.removed && m.name == name);
         self.close_unless(|list, hello, key| {
-            list.key_of(&hello.member) == Some(key) && !is_removed(&hello.member)
+            list.key_of(&hello.member) == Some(key) && !self.owner.shared.keys.is_removed(&hello.member)
         });
     }
 
@@ -376,8 +384,8 @@ impl<M> PeerHandle<M> {
     /// Returns whether each connected member is connected in both directions, so that closing one connection does not disconnect it.
     pub fn has_both_directions(&self) -> bool {
         let is_open = |slot: &Option<Slot>| slot.as_ref().is_some_and(|slot| !slot.sender.is_closed());
-        let peers = self.owner.shared.peers();
-        let members = peers.iter().zip(&self.owner.config.members);
+        let (directory, peers) = (self.owner.shared.directory(), self.owner.shared.peers());
+        let members = peers.iter().zip(&directory.members);
         members
             .filter(|(peer, member)| peer.hello.is_some() && !member.removed)
             .all(|(peer, _)| peer.slots.iter().all(is_open))

@@ -7,6 +7,7 @@ mod call_frame;
 mod claimant;
 mod config;
 mod dial;
+mod directory;
 mod event;
 pub mod frame;
 mod gate;

@@ -21,10 +21,11 @@ fn key(member: &PeerMember) -> String {
 }
 
 /// Reads `file` into `shared`. If the file is unreadable, the link starts without it and reports the error.
-pub(crate) fn load(file: &Path, members: &[PeerMember], shared: &HubShared) {
+pub(crate) fn load(file: &Path, shared: &HubShared) {
     match read(file) {
         Ok(stored) => {
-            for (peer, member) in shared.peers().iter_mut().zip(members) {
+            let directory = shared.directory();
+            for (peer, member) in shared.peers().iter_mut().zip(&directory.members) {
                 peer.origin = stored.get(&key(member)).copied();
             }
         }
@@ -42,10 +43,10 @@ fn read(file: &Path) -> io::Result<Stored> {
 }
 
 /// Writes `file` after each change, until the task is dropped. No connection waits for the disk.
-pub(crate) async fn keep(file: PathBuf, members: Vec<PeerMember>, shared: Arc<HubShared>) {
+pub(crate) async fn keep(file: PathBuf, shared: Arc<HubShared>) {
     loop {
         shared.origins_changed.notified().await;
-        while let Err(error) = write(file.clone(), snapshot(&members, &shared)).await {
+        while let Err(error) = write(file.clone(), snapshot(&shared)).await {
             shared.set_origins_error(Some(format!("{} could not be written: {error}", file.display())));
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
@@ -53,9 +54,13 @@ pub(crate) async fn keep(file: PathBuf, members: Vec<PeerMember>, shared: Arc<Hu
     }
 }
 
-fn snapshot(members: &[PeerMember], shared: &HubShared) -> Stored {
-    let peers = shared.peers();
-    peers.iter().zip(members).filter_map(|(peer, member)| Some((key(member), peer.origin?))).collect()
+fn snapshot(shared: &HubShared) -> Stored {
+    let (directory, peers) = (shared.directory(), shared.peers());
+    peers
+        .iter()
+        .zip(&directory.members)
+        .filter_map(|(peer, member)| Some((key(member), peer.origin?)))
+        .collect()
 }
 
 async fn write(file: PathBuf, stored: Stored) -> io::Result<()> {

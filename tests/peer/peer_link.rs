@@ -97,6 +97,44 @@ async fn a_restarted_member_is_found_again_on_its_old_port() {
 }
 
 #[tokio::test]
+async fn members_change_while_the_other_connections_stay() {
+    let mut town = Town::new();
+    let mut all = town.config(A, Security::PlainLoopback);
+    let mut two = all.clone();
+    two.members.truncate(2);
+    let (mut a, mut b) = (town.start(two.clone()), town.plain(B));
+    a.connected(B).await;
+    b.connected(A).await;
+    // C does not know where A is, so only A can make that connection.
+    let mut config = town.config(C, Security::PlainLoopback);
+    config.members[0].address = "127.0.0.1:1".to_owned();
+    let c = town.start(config);
+    let new_address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    c.handle.listen_on(new_address).await.unwrap();
+    // A failed move leaves the link where it was, also if it had to give up its port for the attempt.
+    let taken = std::net::TcpListener::bind(("127.0.0.2", new_address.port())).unwrap();
+    assert!(c.handle.listen_on(taken.local_addr().unwrap()).await.is_err());
+    assert!(matches!(c.handle.listen_on(town.addresses[1]).await, Err(StartError::Listen { .. })));
+
+    let mut change = async |config: &pgfo::peer::LinkConfig, connects: bool| {
+        a.handle.change_members(config);
+        let seen = a.wait(|event| match event {
+            PeerEvent::Connected { member, .. } => Some((member, true)),
+            PeerEvent::Disconnected { member, .. } => Some((member, false)),
+            _ => None,
+        });
+        assert_eq!(seen.await, (C, connects));
+    };
+    all.members[2].address = new_address.to_string();
+    change(&all, true).await;
+    // The addition is discarded, and made again.
+    change(&two, false).await;
+    change(&all, true).await;
+    assert_eq!(a.handle.send(B, &text("still there")), SendOutcome::Queued);
+    assert_eq!(b.received(A).await, text("still there"));
+}
+
+#[tokio::test]
 async fn a_link_that_has_no_listener_or_holder_is_closed() {
     let mut town = Town::new();
     let (mut a, mut b, mut c) = (town.plain(A), town.plain(B), town.plain(C));
