@@ -3,7 +3,9 @@
 //! A reload is all or nothing: if one key needs a restart, the whole reload is refused.
 
 use super::effective::{Applies, Entry, entries};
+use super::membership::Membership;
 use super::schema::Config;
+use crate::events::MemberList;
 use crate::runbook::Heading;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,6 +35,21 @@ impl Config {
         let new =
             self.with_overrides(self.overrides.merged(running.overrides)).keeping_default_lease(running);
         if running.shadow { new.into_shadow() } else { new }
+    }
+
+    /// Returns this configuration with the members of `list`, or with those of the file if `list` is `None`. No file is read.
+    ///
+    /// # Errors
+    /// Returns a message if this member cannot use the list.
+    pub fn with_members(&self, list: Option<&MemberList>) -> Result<Self, String> {
+        let configured = Membership::new(self.file.members.clone(), &self.node.name);
+        let membership = match list {
+            Some(list) => Membership::of_list(list.clone(), &configured)?.instead_of(&configured),
+            None => configured,
+        };
+        let mut config = Self { membership, ..self.clone() };
+        config.failover.priority = config.this_member().priority.unwrap_or(self.file.priority);
+        Ok(config)
     }
 }
 

@@ -179,25 +179,19 @@ fn in_force(
         _ => Ok(found),
     });
     let listed = listed.map_err(|e| e.to_string());
-    let membership = listed.and_then(|list| match list {
-        Some(list) => Membership::of_list(list, &config.membership).map(Some),
-        None => Ok(None),
-    });
-    match membership {
+    match listed.and_then(|list| list.map(|list| config.with_members(Some(&list))).transpose()) {
         Ok(None) => {}
-        Ok(Some(membership)) => {
+        Ok(Some(listed)) => {
+            config = listed;
             // Drop the warnings about the `[[member]]` sections, because those sections no longer apply.
             warnings.retain(|warning| !warning.0.key.starts_with("member["));
-            let membership = membership.instead_of(&config.membership);
-            if !membership.contradictions().is_empty() {
-                let what = membership.contradictions().join(", ");
+            if !config.membership.contradictions().is_empty() {
+                let what = config.membership.contradictions().join(", ");
                 let problem =
                     format!("the members were changed with commands, which override this file: {what}");
                 let fault = ConfigFault::new(problem, "change members with `pgfo member`, not in this file");
                 warnings.push(Warning(about_file(path, "member", fault)));
             }
-            config.membership = membership;
-            config.failover.priority = config.this_member().priority.unwrap_or(config.failover.priority);
         }
         Err(why) => {
             let remedy = "run this command as the daemon's user; if the member list file is damaged, copy it from another member";

@@ -2,6 +2,7 @@
 //! configuration file, so each member stores them next to its event log. They take precedence over the file.
 
 use super::listed::{read_near_log, store_near_log};
+use super::membership::Member;
 use super::replication::Replication;
 use super::words::Preset;
 use serde::{Deserialize, Serialize};
@@ -54,11 +55,13 @@ impl Overrides {
     }
 }
 
-/// What the file says about the settings that an override or a preset can replace.
+/// What the file says about the settings that an override, a preset or the member list can replace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileChoices {
     pub replication: Replication,
     pub preset: Preset,
+    pub(super) members: Vec<Member>,
+    pub(super) priority: u32,
     /// Those of the keys that the file sets.
     keys: Vec<&'static str>,
 }
@@ -79,7 +82,7 @@ impl FileChoices {
             })
         };
         let keys = timing_keys.chain(REPLICATION_KEYS).chain(["timing.preset", "rejoin.mode"]);
-        Self { replication, preset, keys: keys.filter(is_set).collect() }
+        Self { replication, preset, keys: keys.filter(is_set).collect(), ..Self::default() }
     }
 
     /// Returns whether the file sets `key`, which must be a timing key, a key of `[replication]` or `rejoin.mode`.

@@ -33,6 +33,7 @@ pub(super) fn resolve(
     let mut findings = findings.into_inner();
     validate::validate(&config, &members, &mut findings);
     let warnings = findings.finish()?;
+    (config.file.members, config.file.priority) = (members.clone(), config.failover.priority);
     config.membership = Membership::new(members, &config.node.name);
     Ok((config, warnings))
 }

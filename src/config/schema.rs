@@ -69,7 +69,7 @@ pub struct Config {
     pub shadow: bool,
     /// The values that commands have set for the cluster. `replication` and `timing` already reflect them.
     pub overrides: Overrides,
-    /// What the file says about the settings that an override or a preset can replace.
+    /// What the file says about the settings that an override, a preset or the member list can replace.
     pub file: FileChoices,
 }
 

@@ -339,3 +339,21 @@ fn suggestions_are_near_or_none() {
     assert_eq!(closest("Lag-Max", ["lag_max", "mode"]), Some("lag_max"));
     assert_eq!(closest("witness", ["node1", "node2"]), None);
 }
+
+#[test]
+fn a_later_member_list_falls_back_to_the_file_and_not_to_the_previous_list() {
+    let file = Config::parse(Path::new("pgfo.toml"), EVERY_KEY).unwrap().0;
+    let members: Vec<_> = file.membership.members().iter().map(pgfo::config::Member::listed).collect();
+    let (origin, first) = (file.membership_digest(), file.settings().members);
+    let same = pgfo::events::MemberList { edition: 2, origin, first, members, voters_before: Vec::new() };
+    let mut other = same.clone();
+    let own = &mut other.members[usize::from(file.me().0)];
+    (own.priority, own.conninfo) = (Some(file.failover.priority + 1), Some("host=elsewhere".to_owned()));
+
+    let changed = file.with_members(Some(&other)).unwrap();
+    assert_eq!(changed.failover.priority, file.failover.priority + 1);
+    let back = changed.with_members(Some(&same)).unwrap();
+    assert_eq!(back.failover.priority, file.failover.priority);
+    assert_eq!(back.membership.members(), file.membership.members());
+    assert_eq!(changed.with_members(None).unwrap(), file);
+}
