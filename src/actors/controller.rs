@@ -67,7 +67,7 @@ pub struct Perform(pub Effect);
 #[rtype(result = "()")]
 pub struct GuardReached(pub GuardClient, pub GuardEvents);
 
-/// New commands and timeouts after a configuration reload.
+/// New commands, timeouts and members after a configuration reload or a change of the member list.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Reconfigure(pub ControllerConfig);
@@ -94,6 +94,8 @@ pub struct ControllerShared {
 /// The actor that operates the local PostgreSQL instance.
 pub struct PostgresController {
     tools: Tools,
+    /// Passes each new configuration to the housekeeping, which has its own copy of the tools.
+    reconfigured: watch::Sender<ControllerConfig>,
     guard: Option<GuardClient>,
     /// Counts the connections to guards. Events from an older connection are ignored.
     connection: Rc<Cell<u64>>,
@@ -153,6 +155,7 @@ impl PostgresController {
                 None
             });
             Self {
+                reconfigured: watch::Sender::new(config.clone()),
                 tools: Tools {
                     records: Rc::new(WholeRecords::new(config.data_dir.clone(), logger.clone())),
                     config,
@@ -363,8 +366,7 @@ impl Actor for PostgresController {
         ctx.set_mailbox_capacity(64);
         // The session is opened in advance, so that a failover needs no new connection. In shadow mode nothing is cleaned up.
         if self.shadow.is_none() {
-            let tools = self.tools.clone();
-            actix::spawn(async move { tools.keep_session_open().await });
+            actix::spawn(self.tools.clone().keep_session_open(self.reconfigured.subscribe()));
         }
     }
 }
@@ -376,6 +378,7 @@ impl Handler<Reconfigure> for PostgresController {
         if config.promote_command != self.tools.config.promote_command {
             self.tools.notes.borrow_mut().remove("promote_command");
         }
+        self.reconfigured.send_replace(config.clone());
         self.tools.config = config;
     }
 }

@@ -55,7 +55,7 @@ pub use periodic::sleep_about;
 pub use pooler_drivers::{PoolerDrivers, PoolersSeen};
 pub use poolers::{POOLER_AHEAD, POOLER_FILE_REMEDY, Poolers, could_lead};
 pub use postmaster::watch_postmaster;
-pub use prober::{HeartbeatProber, Massage, ProbeTargets, Retime, WatchPrimary};
+pub use prober::{ChangeTargets, HeartbeatProber, Massage, ProbeTargets, Retime, WatchPrimary};
 pub use readiness::{
     COMMITS_WAIT, InstanceOf, LOCAL_UNREACHED, LOWER_SETTING, ReadinessConfig, WRONG_INSTANCE,
     WRONG_UPSTREAM, misses_postgres_of, run_readiness_checks,

@@ -36,12 +36,11 @@ pub async fn listen_to_peers(
     mut events: mpsc::Receiver<PeerEvent<Envelope>>,
     observer: Observer,
     logger: Logger,
-    names: Vec<String>,
     view: watch::Receiver<MemberView>,
     (check_now, connected): (Arc<Notify>, Arc<Notify>),
     on_call: impl Fn(MemberId, CallFrame),
 ) {
-    let name = |m: MemberId| names.get(usize::from(m.0)).cloned().unwrap_or_default();
+    let name = |m: MemberId| view.borrow().settings.name(m).to_owned();
     while let Some(event) = events.recv().await {
         match event {
             PeerEvent::Connected { member, hello } => {

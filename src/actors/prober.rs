@@ -57,6 +57,11 @@ pub struct WatchPrimary(pub Announcement);
 #[rtype(result = "()")]
 pub struct Retime(pub ProbeTargets);
 
+/// The connectors after a change of the member list. The sessions to unchanged members stay open.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct ChangeTargets(pub BTreeMap<MemberId, Connector>);
+
 /// A heartbeat is due, so the probes should run.
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -307,6 +312,17 @@ impl Handler<Retime> for HeartbeatProber {
         self.service = service_of(&targets, &self.observer, &self.logger);
         self.targets = targets;
         self.kept.clear();
+    }
+}
+
+impl Handler<ChangeTargets> for HeartbeatProber {
+    type Result = ();
+
+    fn handle(&mut self, ChangeTargets(new): ChangeTargets, _: &mut Context<Self>) {
+        let old = &self.targets.connectors;
+        self.kept
+            .retain(|id, _| old.get(id).map(Connector::conninfo) == new.get(id).map(Connector::conninfo));
+        self.targets.connectors = new;
     }
 }
 

@@ -134,8 +134,7 @@ fn keep_extending(config: Config, name: String) -> (Sender<()>, JoinHandle<()>) 
     (running, extender)
 }
 
-/// A daemon restarts for a membership change, so this request may be lost. The next extension then replaces it, or the exclusion
-/// expires.
+/// This request is lost if the daemon restarts. The next extension then replaces it, or the exclusion expires.
 fn extend(config: &Config, name: &str, lasts: Nanos) {
     let _may_be_lost =
         send(config, Command::ExtendExclusion { name: name.to_owned(), lasts_ms: lasts.as_millis() });

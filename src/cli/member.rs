@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 /// The default port on which members listen.
 pub(crate) const PORT: u16 = 7654;
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
-/// A daemon that is not part of the quorum may restart this much later than the others.
+/// A daemon that is not part of the quorum may apply a change this much later than the others.
 const QUIET_FOR: Duration = Duration::from_millis(400);
 
 /// Arguments of `pgfo member`.
@@ -151,7 +151,7 @@ fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
         exclusion.end_when_noticed();
     }
     await_votes(config, timeout);
-    // The outcome of a change has no keys, and may predate the reconnections. The daemon may still be restarting.
+    // The outcome of a change has no keys, and may predate the reconnections. A daemon of an earlier release may be restarting.
     let with_keys = self::members(config).unwrap_or(members);
     let with_key = |listed: Listed| match with_keys.find(&listed.member.name) {
         Some(known) => Listed {
@@ -198,7 +198,7 @@ pub(crate) fn change(
     Ok(now)
 }
 
-/// Waits until the daemons that were connected before a change are connected again, because a change may restart them all.
+/// Waits until the daemons that were connected before a change are connected again, because earlier releases restart for it.
 fn await_reconnected(config: &Config, before: &Members, now: &Members) {
     let links = |members: &Members| -> Vec<_> {
         members

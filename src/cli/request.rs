@@ -41,7 +41,8 @@ pub(super) fn submit<R: DeserializeOwned>(
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         ask(config, &Request::Submit { command: command.clone(), timeout_ms })
     };
-    // This adoption restarts the daemon, possibly before it replies. A repetition joins the adoption that is under way.
+    // A daemon of an earlier release restarts for this adoption, possibly before it replies. A repetition joins the adoption
+    // that is under way.
     let restarts = matches!(&command, Command::Adopt(asked) if asked.others_gone);
     let answer = if restarts { across_restart(timeout, send) } else { send(timeout) };
     let (receipt, awaits) = match answer {
@@ -119,7 +120,7 @@ impl Submission<'_> {
         }
     }
 
-    /// The daemon restarts itself during some commands. Its next process knows the request too.
+    /// If the daemon restarts during the command, its next process knows the request too.
     fn by_id(
         &self,
         id: RequestId,

@@ -1,5 +1,5 @@
 //! Persists the member list that is in effect in the event log (M6). The list is stored in a file for the next daemon process
-//! and for other commands. The daemon restarts to connect to new members.
+//! and for other commands.
 
 use crate::config::{Config, Membership, copy_members, keep_members, read_members};
 use crate::control::ControlError;
@@ -10,80 +10,52 @@ use crate::text::closest;
 use anyhow::Context as _;
 use slog::{Logger, warn};
 
-/// What a changed member list requires of a running daemon.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
-    Nothing,
-    /// Only votes, priorities or locations changed. They are reloaded like other settings.
-    OfSettings,
-    /// Members or their addresses changed. Peer links and probes have to be created again.
-    OfLinks,
-}
-
 /// Returns the summary of the member list that this member sends to the others.
 pub(crate) fn known(membership: &Membership) -> KnownMembers {
     let (now, first) = (membership.digest_without_locations(), membership.digest_of_first());
     KnownMembers::new(now, first, membership.list().is_some())
 }
 
-/// Returns whether the daemon has to restart because the members file differed from the list in the event log. The file is
-/// corrected before this function returns. A log without a roster has no list yet, and uses the list of the file.
-pub(crate) fn settle(config: &Config, view: &MemberView) -> anyhow::Result<bool> {
-    let in_force = view.membership.listed.as_ref().map(|listed| &listed.list);
+/// Returns the configuration with the list of the event log, if the members file differs from that. A log without a roster has no
+/// list yet, and uses the list of the file.
+pub(crate) fn corrected(config: &Config, view: &MemberView) -> anyhow::Result<Option<Config>> {
+    let in_force = in_log(view);
     // M10: an old copy of the log may have been restored. Without the file, this member could not reach the members that have
     // the newer list.
-    if config.membership.list().map_or(view.membership.roster.number == 0, |list| view.is_older_than(list)) {
-        return Ok(false);
+    if config.membership.list().map_or(view.membership.roster.number == 0, |list| view.is_older_than(list))
+        || config.membership.is_by(in_force)
+    {
+        return Ok(None);
     }
     anyhow::ensure!(
-        !config.shadow || config.membership.is_by(in_force),
+        !config.shadow,
         "the member list has changed since this shadow daemon last ran: move its log directory {} away",
         config.log.directory.display()
     );
-    Ok(adopt(config, in_force)? != Change::Nothing)
+    config.with_members(in_force).map(Some).map_err(anyhow::Error::msg)
 }
 
-/// Stores the list that took effect with a roster, and returns what it changes. If `list` is `None`, the members in the
-/// configuration apply, and a change that was lost together with its proposer is also discarded here.
-pub(crate) fn adopt(config: &Config, list: Option<&MemberList>) -> anyhow::Result<Change> {
-    if config.membership.is_by(list) {
-        return Ok(Change::Nothing);
+/// Returns the list that is in effect in the event log.
+pub(crate) fn in_log(view: &MemberView) -> Option<&MemberList> {
+    view.membership.listed.as_ref().map(|listed| &listed.list)
+}
+
+/// Stores the list of `config` where commands and the next process read it, and stores a spare copy next to PostgreSQL's data.
+/// Without a list, both files are removed. This call blocks.
+pub(crate) fn store(config: &Config, logger: &Logger) -> anyhow::Result<()> {
+    let (list, log) = (config.membership.list().map(|list| &**list), &config.log.directory);
+    // A damaged file is replaced.
+    if !read_members(log).is_ok_and(|stored| stored.as_ref() == list) {
+        keep_members(log, list).with_context(|| format!("could not store it in {}", log.display()))?;
     }
-    keep_members(&config.log.directory, list)
-        .with_context(|| format!("could not store the member list in {}", config.log.directory.display()))?;
-    let Some(list) = list else {
-        // Otherwise the next process would treat the copy as the list in effect.
-        if let Some(postgres) = config.postgres.as_ref().filter(|_| !config.shadow) {
-            copy_members(&postgres.data_directory, None)
-                .context("could not remove the copy of the member list")?;
+    let Some(postgres) = config.postgres.as_ref().filter(|_| !config.shadow) else { return Ok(()) };
+    match copy_members(&postgres.data_directory, list) {
+        Err(why) if list.is_some() => {
+            warn!(logger, "could not store a copy of the member list next to PostgreSQL's data: {}", why);
+            Ok(())
         }
-        return Ok(Change::OfLinks);
-    };
-    let members = Membership::of_list(list.clone(), &config.membership).map_err(anyhow::Error::msg)?;
-    let reached = |membership: &Membership| {
-        let members = membership.members().iter();
-        members
-            .map(|m| (m.name.clone(), m.address.clone(), m.conninfo.clone(), m.removed))
-            .collect::<Vec<_>>()
-    };
-    Ok(if reached(&members) == reached(&config.membership) { Change::OfSettings } else { Change::OfLinks })
-}
-
-/// Stores the list in effect where commands and the next process read it, and stores a spare copy next to PostgreSQL's data.
-/// Failures are only logged, because a full disk must not stop the daemon.
-pub(crate) fn keep(config: &Config, logger: &Logger) {
-    let Some(list) = config.membership.list() else { return };
-    let log = &config.log.directory;
-    let beside_log = || match read_members(log)? {
-        None => keep_members(log, Some(list)).map(drop),
-        Some(_) => Ok(()),
-    };
-    if let Err(e) = beside_log() {
-        warn!(logger, "could not store the member list in the log directory: {}", e);
-    }
-    let Some(postgres) = config.postgres.as_ref().filter(|_| !config.shadow) else { return };
-    if let Err(e) = copy_members(&postgres.data_directory, Some(list)) {
-        warn!(logger, "could not store a copy of the member list next to PostgreSQL's data: {}", e);
+        // Commands would treat a copy that is left as the list in effect.
+        copied => copied.context("could not remove the copy of the previous list"),
     }
 }
 

@@ -35,10 +35,10 @@ mod wal_store;
 use crate::config::{Config, Warning};
 use crate::exit::Exit;
 use crate::journal::{self, Priority};
-use crate::os::{go_to_root_directory, reexec};
+use crate::os::go_to_root_directory;
 use anyhow::Context as _;
 use slog::{o, warn};
-use startup::{Ended, assemble, preflight};
+use startup::{assemble, preflight};
 use std::path::Path;
 
 /// Checks the configuration against this host without starting anything, and returns the warnings.
@@ -93,12 +93,7 @@ pub fn run(config: Config, file: &Path, mut warnings: Vec<Warning>) -> anyhow::R
         Err(cancelled) => Err(cancelled.into()),
     });
     let why = match served {
-        Ok(Ended::With(exit)) => return Ok(exit),
-        // M6: the restart keeps the process, and therefore the lease. The guard enforces the lease meanwhile.
-        Ok(Ended::ToRestart) => {
-            drop(system);
-            anyhow::Error::from(reexec()).context("could not restart the daemon with the new member list")
-        }
+        Ok(exit) => return Ok(exit),
         Err(why) => why,
     };
     // The configuration was validated, so a failure here may be temporary, such as a port that is still in use. The text log

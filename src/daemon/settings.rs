@@ -7,7 +7,7 @@ use crate::events::MemberId;
 use crate::host::local_postgres::control;
 use crate::host::start_guard;
 use crate::pooler::{CONSOLE, Pooler};
-use crate::postgres::{ConnInfo, ConnInfoError, Connector, Environment};
+use crate::postgres::{ConnInfo, ConnInfoError, Connector, Environment, Host};
 use crate::rejoin::slot_name;
 use crate::retention::{IncidentLimits, Limits};
 use anyhow::Context as _;
@@ -60,9 +60,22 @@ pub(crate) fn targets(config: &Config) -> anyhow::Result<ProbeTargets> {
                 connectors.insert(id, local);
             }
         } else if let Some(text) = &member.conninfo {
-            let connector =
-                connector(text.expose()).with_context(|| format!("conninfo of {}", member.name))?;
-            connectors.insert(id, connector);
+            match connector(text.expose()) {
+                // The files that it names may have been deleted after the removal.
+                Err(_) if member.removed => {}
+                made => {
+                    _ = connectors.insert(id, made.with_context(|| format!("conninfo of {}", member.name))?)
+                }
+            }
+        }
+    }
+    // The server of a removed member may have joined again under another name, and must be recognized by that name.
+    for (id, _) in config.membership.iter().filter(|(id, m)| m.removed && *id != config.me()) {
+        let Some(former) = connectors.remove(&id) else { continue };
+        let is_reused =
+            |host: &Host| connectors.values().any(|it| it.conninfo().has_server(&host.name, host.port));
+        if !former.conninfo().hosts().iter().any(is_reused) {
+            connectors.insert(id, former);
         }
     }
     Ok(ProbeTargets {

@@ -23,12 +23,28 @@ const ANSWER_MAX: Duration = Duration::from_secs(4);
 /// How long a future address is offered.
 const OFFERED_FOR: Duration = Duration::from_secs(15);
 
+/// The task that listens on a future address of this member.
+#[derive(Clone, Default)]
+pub(super) struct OfferedAddress(Rc<Cell<Option<JoinHandle<()>>>>);
+
+impl OfferedAddress {
+    /// Closes the socket, if there is one.
+    pub(super) async fn withdraw(&self) {
+        if let Some(task) = self.0.take() {
+            task.abort();
+            // The socket is closed once its task has ended.
+            let _aborted = task.await;
+        }
+    }
+}
+
 /// Registers the handlers.
 pub(super) fn serve(
     calls: &Calls,
     view: watch::Receiver<MemberView>,
     config: watch::Receiver<Config>,
     peers: Peers,
+    offered: OfferedAddress,
 ) {
     calls.serve(move |_, OwnInstance {}| {
         let view = view.borrow();
@@ -43,9 +59,9 @@ pub(super) fn serve(
             Err(why) => Err(why.to_string()),
         })
     });
-    let (current, offered) = (config.clone(), Rc::new(Cell::new(None)));
+    let current = config.clone();
     calls.serve(move |_, OfferAddress { address }| {
-        let (config, offered) = (current.borrow().clone(), Rc::clone(&offered));
+        let (config, offered) = (current.borrow().clone(), offered.clone());
         async move { Ok(offer(&address, config, &offered).await) }
     });
     calls.serve(move |_, call: TryAddress| {
@@ -63,12 +79,8 @@ pub(super) fn instance_of(calls: Calls) -> InstanceOf {
 }
 
 /// Listens where this daemon would listen if `address` were its address, and returns the token that it sends there.
-async fn offer(address: &str, config: Config, offered: &Cell<Option<JoinHandle<()>>>) -> Option<u64> {
-    if let Some(earlier) = offered.take() {
-        earlier.abort();
-        // The earlier socket is closed once its task has ended.
-        let _aborted = earlier.await;
-    }
+async fn offer(address: &str, config: Config, offered: &OfferedAddress) -> Option<u64> {
+    offered.withdraw().await;
     let address = PeerAddress::parse(address).ok()?;
     let future = tokio::task::spawn_blocking(move || listen::listening_as(&config, &address)).await.ok()?;
     // If the port is in use, the trial shows whether this daemon is the one that uses it.
@@ -80,7 +92,7 @@ async fn offer(address: &str, config: Config, offered: &Cell<Option<JoinHandle<(
             let _sent = stream.write_u64(token).await;
         }
     };
-    offered.set(Some(actix::spawn(async { _ = timeout(OFFERED_FOR, answering).await })));
+    offered.0.set(Some(actix::spawn(async { _ = timeout(OFFERED_FOR, answering).await })));
     Some(token)
 }
 

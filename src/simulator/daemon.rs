@@ -253,7 +253,7 @@ impl World {
     }
 
     /// Updates the members file, so that the next process starts with the current members even if its log is lost (M6). If the
-    /// file lists the members of a change that was lost, the file is removed and the daemon restarts.
+    /// file lists the members of a change that was lost, the file is removed. The daemon keeps running in both cases.
     fn change_members(&mut self, id: MemberId, listed: Option<&ListedRoster>) {
         let node = self.node_mut(id);
         if let Some(listed) = listed {
@@ -261,8 +261,6 @@ impl World {
             node.kept = Some(listed.list.clone());
         } else if let Some(lost) = node.kept.take() {
             node.settings.members = lost.first;
-            self.for_daemon(id, Nanos(0), Happening::DaemonStops);
-            self.queue.after(Nanos::from_millis(50), Event::StartDaemon(id));
         }
     }
 

@@ -94,13 +94,12 @@ fn no_check_fails_while_the_daemon_stops_crashes_or_is_upgraded() {
         upgraded.unwrap();
         healthy();
 
-        // The daemons restart themselves after a change of the member list.
+        // The checks also pass during a change of the member list.
         let mark = primary.log_mark();
         let conninfo = format!("conninfo={} connect_timeout=9", standby.conninfo().unwrap());
         let (code, said) = run(primary, &["member", "set", "node2", &conninfo]);
         assert_eq!(code, 0, "{said}");
-        support::await_said(&cluster, primary, mark, "restarting the daemon");
-        support::await_said(&cluster, primary, mark, "\"running\"");
+        support::await_said(&cluster, primary, mark, "applied the new member list");
         healthy();
         drop(stopper);
         poller.join().unwrap()

@@ -1,8 +1,9 @@
-//! `pgfo member`: the members change while the cluster runs and clients write, and the primary keeps its lease.
+//! `pgfo member`: the members change while the cluster runs and clients write, the primary keeps its lease, and no daemon restarts.
 
 use crate::support::{self, await_primary_above, within};
-use pgfo::lab::testbed::{Deadline, Node};
+use pgfo::lab::testbed::{Cluster, Deadline, LogMark, Node};
 use serde_json::Value;
+use std::net::{TcpListener, TcpStream};
 
 fn run(node: &Node, arguments: &[&str]) -> (i32, String) {
     let config = node.config_file().to_string_lossy().into_owned();
@@ -20,6 +21,39 @@ fn refused(node: &Node, arguments: &[&str], says: &str) {
     assert!(code == 5 && text.contains(says), "{arguments:?}: {code}: {text}");
 }
 
+/// Asserts that the daemon has not started again since `mark`, has stayed connected to the members in `peers`, and has not fenced.
+fn undisturbed(cluster: &Cluster, node: &Node, mark: LogMark, peers: &[&str]) {
+    let disturbance = cluster.wait_log(node, mark, "a disturbance", Deadline::secs(0), |line| {
+        let says = |words: &str| line.to_string().contains(words);
+        says("recovered from the log")
+            || says("fences its PostgreSQL")
+            || says("lost the connection to a peer") && peers.iter().any(|peer| line["peer"] == *peer)
+    });
+    assert!(disturbance.is_err(), "{}: {disturbance:?}", node.name());
+}
+
+fn await_status(cluster: &Cluster, node: &Node, code: i32, words: &str) {
+    let shown = cluster.wait_until(words, within(30), || match run(node, &["status"]) {
+        (exit, text)
+            if exit == code && text.split_whitespace().collect::<Vec<_>>().join(" ").contains(words) =>
+        {
+            Ok(())
+        }
+        (exit, text) => Err(format!("{exit}: {text}")),
+    });
+    shown.unwrap();
+}
+
+fn give_vote(cluster: &Cluster, at: &Node, member: &str) {
+    let votes = cluster.wait_until(&format!("{member} to have joined"), within(40), || {
+        match run(at, &["member", "set", member, "votes=true"]) {
+            (0, _) => Ok(()),
+            (code, text) => Err(format!("{code}: {text}")),
+        }
+    });
+    votes.unwrap();
+}
+
 #[test]
 fn members_leave_and_come_back_and_the_lease_is_valid() {
     let cluster = support::healthy(support::quick_cluster().data(3).witness(1));
@@ -27,7 +61,7 @@ fn members_leave_and_come_back_and_the_lease_is_valid() {
     let [one, two, three] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
     let witness = cluster.nodes().iter().find(|n| n.is_witness()).unwrap();
     let before = one.status().unwrap();
-    let mark = one.log_mark();
+    let marks = [one, two, three, witness].map(|node| (node, node.log_mark()));
 
     refused(two, &["member", "remove", "node1"], "node1 is the primary");
     let (code, text) = run(two, &["member", "set", "nodr3", "votes=false"]);
@@ -67,14 +101,9 @@ fn members_leave_and_come_back_and_the_lease_is_valid() {
         &["member", "add", "node4", "--address", address, "--conninfo", "host=a password=b"],
         "contains a password",
     );
+    refused(two, &["member", "add", "node4", "--witness", "--address", "node4.invalid"], "have no [tls]");
     done(two, &["member", "add", "node3", "--address", address, "--conninfo", conninfo]);
-    let votes = cluster.wait_until("node3 to have joined again", within(40), || {
-        match run(two, &["member", "set", "node3", "votes=true"]) {
-            (0, _) => Ok(()),
-            (code, text) => Err(format!("{code}: {text}")),
-        }
-    });
-    votes.unwrap();
+    give_vote(&cluster, two, "node3");
     done(two, &["member", "remove", witness.name()]);
     cluster
         .wait_until("three voters", within(40), || {
@@ -88,16 +117,71 @@ fn members_leave_and_come_back_and_the_lease_is_valid() {
     let after = one.status().unwrap();
     assert_eq!((&after.primary, after.term), (&before.primary, before.term));
     client.wait_acks(20, within(20)).unwrap();
-    let fenced = cluster.wait_log(one, mark, "fence", Deadline::secs(0), |line| {
-        line.to_string().contains("fences its PostgreSQL")
-    });
-    assert!(fenced.is_err(), "{fenced:?}");
+    for (node, mark) in marks {
+        // A member that is added again makes new connections.
+        let peers: &[&str] = if node.name() == "node3" { &[] } else { &["node1", "node2"] };
+        undisturbed(&cluster, node, mark, peers);
+    }
 
     // The member that was added again can vote, and this failover needs its vote.
     one.kill_node().unwrap();
     let status = await_primary_above(&cluster, before.term.0, false, within(40));
     assert_ne!(status.primary.as_deref(), Some("node1"));
     client.wait_acks(20, within(20)).unwrap();
+}
+
+#[test]
+fn running_daemons_move_to_new_addresses_and_follow_a_new_member() {
+    let cluster = support::healthy(support::quick_cluster().data(3).toml("[replication]\nmode = \"quorum\""));
+    cluster.wait_quorum(2, within(40)).unwrap();
+    let client = support::writing(&cluster);
+    let [one, two, three] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+    let marks = [one, two].map(|node| (node, node.log_mark()));
+
+    // An unfinished edit of the configuration file does not block the change.
+    let original = std::fs::read_to_string(one.config_file()).unwrap();
+    std::fs::write(one.config_file(), format!("{original}\nunfinished")).unwrap();
+    let free = format!("127.0.0.1:{}", cluster.sandbox().port().unwrap());
+    done(two, &["member", "set", "node1", &format!("address={free}")]);
+    support::await_said(&cluster, one, marks[0].1, "applied the new member list");
+    std::fs::write(one.config_file(), original).unwrap();
+    assert_eq!(one.status().unwrap().raw["listens"], free.as_str());
+    assert!(TcpStream::connect(("127.0.0.1", one.daemon_port())).is_err());
+
+    // A daemon whose new port is taken keeps running, reports that, and listens there once the port is free.
+    let taken = format!("127.0.0.1:{}", cluster.sandbox().port().unwrap());
+    let occupant = TcpListener::bind(&taken).unwrap();
+    done(one, &["member", "set", "node2", &format!("address={taken}"), "--allow-unreachable"]);
+    await_status(&cluster, one, 1, &format!("not fully applied: cannot listen on {taken}"));
+    drop(occupant);
+    await_status(&cluster, one, 0, "healthy");
+
+    // The host of node3 joins under a name that no daemon knew at its start.
+    done(one, &["member", "remove", "node3"]);
+    three.stop_daemon().unwrap();
+    let log_directory = |node: &Node| node.event_log().parent().unwrap().to_owned();
+    support::remove_entries(&log_directory(three));
+    let renamed = std::fs::read_to_string(three.config_file()).unwrap().replace("\"node3\"", "\"node4\"");
+    std::fs::write(three.config_file(), renamed).unwrap();
+    let (address, conninfo) = (format!("127.0.0.1:{}", three.daemon_port()), three.conninfo().unwrap());
+    done(one, &["member", "add", "node4", "--address", &address, "--conninfo", &conninfo]);
+    let members_file = |node| pgfo::config::members_file(&log_directory(node));
+    std::fs::write(members_file(three), std::fs::read(members_file(one)).unwrap()).unwrap();
+    three.start_daemon().unwrap();
+    give_vote(&cluster, two, "node4");
+    cluster.wait_quorum(2, within(40)).unwrap();
+    assert!(one.query_one("SHOW synchronous_standby_names").unwrap().contains("node4"));
+    client.wait_acks(20, within(20)).unwrap();
+    for (node, mark) in marks {
+        undisturbed(&cluster, node, mark, &["node1", "node2"]);
+    }
+
+    // The other members probe the new primary and stream from it.
+    done(two, &["switchover", "--to", "node4"]);
+    assert_eq!(cluster.wait_quorum(2, within(40)).unwrap().primary.as_deref(), Some("node4"));
+    client.wait_acks(20, within(20)).unwrap();
+    support::await_said(&cluster, two, marks[1].1, "the WAL receiver of node2 streams from node4");
+    assert_eq!(client.lost(three).unwrap(), []);
 }
 
 /// Configuration files are maintained by hand, so one file may use different locations and addresses. The member with that file
@@ -114,7 +198,6 @@ fn who_was_away_learns_the_members_whatever_its_file_says_of_places() {
     std::fs::write(away.config_file(), other).unwrap();
 
     let listed = |node| serde_json::from_str::<Value>(&done(node, &["member", "list", "--json"])).unwrap();
-    // This change makes the other members reconnect.
     let conninfo =
         format!("conninfo={} connect_timeout=7", listed(primary)["members"][0]["conninfo"].as_str().unwrap());
     done(primary, &["member", "set", "node1", &conninfo]);

@@ -197,7 +197,7 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     invite(&hosts, "node3", "");
     await_healthy(&hosts, "all joined");
     hosts.run("node3", "test -e /var/lib/postgresql/15/main/mine");
-    // The daemons restart for a new member list, and the cluster stays healthy.
+    // The cluster stays healthy while the member list changes.
     hosts.run("node1", "pgfo invite node4 --address 10.0.0.4 --skip-network-test > /dev/null && pgfo status");
     hosts.run("node1", "pgfo member remove node4 && pgfo status");
 

@@ -2,11 +2,13 @@
 //! open, saves the upstream settings, and removes leftover recovery targets and replication slots. It must never change
 //! anything that a running recovery depends on.
 
+use super::config::ControllerConfig;
 use super::operations::{QUERY_TIMEOUT, Tools};
 use crate::actors::complaint::Complaint;
 use crate::postgres::{OperationError, Outcome, Session, UpstreamSettings};
 use slog::warn;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The interval for checking the settings. They change only with the configuration or a restore.
@@ -15,7 +17,7 @@ const TIDY_INTERVAL: Duration = Duration::from_secs(60);
 impl Tools {
     /// Keeps one connection to the local PostgreSQL instance open and warm, and saves in advance the settings that a freeze
     /// would have to save. A failover has no time for either.
-    pub(super) async fn keep_session_open(&self) {
+    pub(super) async fn keep_session_open(mut self, mut config: watch::Receiver<ControllerConfig>) {
         let stuck = Complaint::new(self.logger.clone());
         loop {
             let mut session = self.session.lock().await;
@@ -33,11 +35,15 @@ impl Tools {
             {
                 warn!(self.logger, "could not save the upstream settings in advance; they will have to be saved during a failover"; "why" => why);
             }
-            self.tidy_until_it_ends(&stuck).await;
+            self.tidy_until_it_ends(&stuck, &mut config).await;
         }
     }
 
-    async fn tidy_until_it_ends(&self, stuck: &Complaint) {
+    async fn tidy_until_it_ends(
+        &mut self,
+        stuck: &Complaint,
+        config: &mut watch::Receiver<ControllerConfig>,
+    ) {
         loop {
             let mut session = self.session.lock().await;
             self.clear_targets(&mut session, false).await;
@@ -50,9 +56,11 @@ impl Tools {
             self.open_archive(&mut session).await;
             let ended = session.ended();
             drop(session);
+            self.config = config.borrow_and_update().clone();
             self.drop_left_slots().await;
-            if tokio::time::timeout(TIDY_INTERVAL, ended).await.is_ok() {
-                return;
+            tokio::select! {
+                ended = tokio::time::timeout(TIDY_INTERVAL, ended) => if ended.is_ok() { return },
+                Ok(()) = config.changed() => {}
             }
         }
     }

@@ -141,7 +141,7 @@ pub(super) fn in_progress(
     let announced = notices.notices.iter().filter(|notice| !view.has_left(notice.member));
     work.extend(announced.flat_map(|notice| of_notice(notice, view, beside, is_paused)));
     let name = |member: MemberId| view.settings.name(member);
-    for (member, rejoin) in &beside.rejoins.under_way {
+    for (member, rejoin) in beside.rejoins.under_way.iter().filter(|(member, _)| !view.has_left(**member)) {
         let what = format!("{} is rejoining ({})", name(*member), story::rejoin_step(rejoin.step));
         let is_overdue = beside.rejoins.stuck.contains(member);
         work.push(Work { is_overdue, ..Work::new(WorkKind::Rejoin, what, Some(*member), REJOINING) });

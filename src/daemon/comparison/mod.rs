@@ -199,7 +199,7 @@ impl Comparer {
             Err(CallError::Refused(why)) => (why.code == TEMPORARY, why.message),
             Err(why) => (true, why.to_string()),
         };
-        // The daemons restart together after a membership change, and then know nothing about each other.
+        // Daemons that have started together know nothing about each other.
         let is_bridged = known.description.is_some() || self.0.started.elapsed() < GRACE;
         if is_temporary
             && is_bridged

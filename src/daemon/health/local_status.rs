@@ -10,11 +10,11 @@ use crate::events::{MemberId, ReadinessFinding, Refusal};
 use crate::postgres::Obstacle;
 use crate::rejoin::RejoinState;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
-/// How long after a change of the member list the last daemon may restart.
+/// How long after a change of the member list a daemon of an earlier release may restart.
 const RESTARTS_WITHIN: Duration = Duration::from_secs(10);
-use std::rc::Rc;
 
 /// The information that the status adds to the view.
 #[derive(Debug, Default)]
@@ -58,8 +58,8 @@ pub(crate) struct Beside {
 }
 
 impl Beside {
-    /// Returns whether a member only waits out the lease (L4) after the restart that a new member list requires. That is no
-    /// fault: it ends by itself, and a failover has to wait for the same lease.
+    /// Returns whether a member only waits out the lease (L4) after a change of the member list, because its log was
+    /// registered or its earlier release restarted the daemon. That is no fault: it ends by itself, and a failover has to wait for the same lease.
     pub(crate) fn is_settling(&self, view: &MemberView, member: MemberId) -> bool {
         let ability =
             if member == view.me() { Some(view.ability()) } else { view.heartbeat(member).map(|h| h.able) };

@@ -2,16 +2,14 @@
 //! replay because a setting is too low. The roles do not know about this, so each standby is queried when the status is refreshed. The
 //! queries must never delay the status for long.
 
-use crate::actors::postgres_of;
-use crate::config::Config;
+use crate::actors::{ReadinessConfig, postgres_of};
 use crate::core::MemberView;
-use crate::daemon::settings;
 use crate::events::MemberId;
 use crate::postgres::{Connector, Obstacle, obstacle_of};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Timeout of one round of queries. A responsive standby answers within milliseconds.
@@ -20,12 +18,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The most recent results from the standbys.
-#[derive(Debug)]
 pub(crate) struct Obstacles {
-    connectors: BTreeMap<MemberId, Connector>,
-    /// The local data directory and PostgreSQL's bin directory. Both are empty on a witness, which therefore cannot detect a
-    /// setting that is too low.
-    local: (PathBuf, PathBuf),
+    config: watch::Receiver<ReadinessConfig>,
     seen: RefCell<Seen>,
 }
 
@@ -37,15 +31,13 @@ struct Seen {
 
 impl Obstacles {
     /// Prepares the queries with the connection strings in the configuration.
-    pub(crate) fn new(config: &Config) -> anyhow::Result<Self> {
-        let local = config.postgres.as_ref().map(|p| (p.data_directory.clone(), p.bin_directory.clone()));
-        let connectors = settings::targets(config)?.connectors;
-        Ok(Self { connectors, local: local.unwrap_or_default(), seen: RefCell::default() })
+    pub(crate) fn new(config: watch::Receiver<ReadinessConfig>) -> Self {
+        Self { config, seen: RefCell::default() }
     }
 
     /// Returns the connector for each member's PostgreSQL.
-    pub(crate) const fn connectors(&self) -> &BTreeMap<MemberId, Connector> {
-        &self.connectors
+    pub(crate) fn connectors(&self) -> BTreeMap<MemberId, Connector> {
+        self.config.borrow().targets.connectors.clone()
     }
 
     /// Returns the obstacle of each standby that has one. A standby that does not answer has no entry.
@@ -56,12 +48,15 @@ impl Obstacles {
         let deadline = Instant::now() + QUERY_TIMEOUT;
         let is_standby =
             |m: &MemberId| postgres_of(view, *m).is_some_and(|p| p.alive && p.in_recovery == Some(true));
-        let standbys = self.connectors.iter().filter(|(m, _)| is_standby(m));
+        let standbys = self.connectors().into_iter().filter(|(m, _)| is_standby(m));
+        // The directories are empty on a witness, which therefore cannot detect a setting that is too low.
+        let local =
+            self.config.borrow().operator.as_ref().map(|it| (it.data_dir.clone(), it.bin_dir.clone()));
         // The queries run concurrently, so that a hung standby does not use up the time of the others.
         let asked = standbys.map(|(member, connector)| {
-            let (connector, (data_dir, bin_dir)) = (connector.clone(), self.local.clone());
+            let (data_dir, bin_dir) = local.clone().unwrap_or_default();
             let check = async move { obstacle_of(connector, &data_dir, &bin_dir, deadline).await };
-            (*member, actix::spawn(check))
+            (member, actix::spawn(check))
         });
         let asked: Vec<_> = asked.collect();
         let mut found = BTreeMap::new();

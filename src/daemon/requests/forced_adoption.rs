@@ -38,7 +38,7 @@ fn is_alone(view: &MemberView) -> bool {
     view.settings.others().all(|m| view.has_left(m))
 }
 
-/// Returns whether this process uses the member list that is in force. Otherwise it is about to restart.
+/// Returns whether this process uses the member list that is in force. Otherwise it is about to apply that list.
 fn members_apply(view: &MemberView, config: &Config) -> bool {
     config.membership.is_by(view.membership.listed.as_ref().map(|listed| &listed.list))
 }

@@ -9,6 +9,7 @@ use crate::control::ControlError;
 use crate::core::{MemberView, Quorum};
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::member_list::unknown;
+use crate::daemon::settings::connector;
 use crate::events::{Capability, ListedMember, MemberId, MemberList, OperatorRequest};
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ pub(crate) fn members(view: &MemberView, config: &Config) -> Members {
     let pending = pending(view, config);
     Members {
         edition: list.map_or(0, |list| list.edition),
-        // This process may be about to restart in order to connect to the new members.
+        // The daemon applies a list shortly after the roles have adopted it.
         settled: view.listed_before().is_empty()
             && pending.is_none()
             && view.is_quorum(is_up_to_date)
@@ -103,8 +104,7 @@ pub(super) fn withdrawal_step(
     Step::done(Done::Members(now))
 }
 
-/// Returns the members in the order of their numbers. The list in the event log is newer than the configuration that this
-/// process started with.
+/// Returns the members in the order of their numbers. The list in the event log may be newer than the configuration.
 pub(crate) fn in_force(view: &MemberView, config: &Config) -> Vec<ListedMember> {
     let configured = || config.membership.members().iter().map(Member::listed).collect();
     view.membership.listed.as_ref().map_or_else(configured, |listed| listed.list.members.clone())
@@ -128,6 +128,7 @@ pub(super) fn change(
     let mut members = in_force(view, config);
     let before = members.iter().position(|m| m.name == wanted.name);
     usable(&wanted, &members).map_err(|(problem, remedy)| ControlError::new("no-member", problem, remedy))?;
+    usable_here(&wanted, before.map(|place| &members[place]), config)?;
     if before.is_none() && (config.replication.is_quorum() || view.sync_state().is_some()) {
         crate::config::check_synchronous_name(&wanted.name)
             .map_err(|fault| ControlError::new("no-member", fault.problem, fault.remedy))?;
@@ -215,6 +216,28 @@ fn usable(wanted: &ListedMember, members: &[ListedMember]) -> Result<(), (String
         }
     }
     Ok(())
+}
+
+/// Refuses a new address or conninfo with which this daemon would not start again.
+fn usable_here(
+    wanted: &ListedMember,
+    before: Option<&ListedMember>,
+    config: &Config,
+) -> Result<(), ControlError> {
+    if wanted.removed {
+        return Ok(());
+    }
+    if config.tls.is_none() && PeerAddress::parse(&wanted.address).is_ok_and(|address| !address.is_loopback())
+    {
+        let problem = format!("{} is not a loopback address, and the members have no [tls]", wanted.address);
+        let remedy = "create certificates with `pgfo cert`, and add [tls] on all members first";
+        return Err(ControlError::new("no-member", problem, remedy));
+    }
+    let is_new = before.is_none_or(|before| before.removed || before.conninfo != wanted.conninfo);
+    match wanted.conninfo.as_deref().filter(|_| is_new).map(connector) {
+        Some(Err(why)) => Err(ControlError::new("no-member", format!("conninfo: {why}"), why.remedy())),
+        Some(Ok(_)) | None => Ok(()),
+    }
 }
 
 /// Checks that the cluster can commit the change now and would still work afterwards.

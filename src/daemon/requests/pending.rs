@@ -1,5 +1,5 @@
-//! Keeps the requests that have no outcome yet in the run directory. The daemon restarts itself during some commands, and its
-//! next process then awaits their outcomes.
+//! Keeps the requests that have no outcome yet in the run directory. If the daemon is restarted during a command, its next
+//! process awaits the outcome.
 
 use super::goal::{Delivery, Goal};
 use crate::control::Command;

@@ -1,16 +1,16 @@
 //! The life of the daemon: it recovers from the event log, starts its parts, runs until it is stopped, and shuts down cleanly.
 
+use super::background;
 use super::parts::Parts;
 use super::recovery::recover;
 use super::signals::Running;
-use super::{Ended, background};
 use crate::actors::{GetLog, spawn_vital};
 use crate::config::Config;
 use crate::control::{CONTROL_SOCKET, ControlServer};
 use crate::daemon::event_feed::serve::EventServer;
 use crate::daemon::handle::Daemon;
 use crate::daemon::health::obstacles::Obstacles;
-use crate::daemon::listen::Listening;
+use crate::daemon::listen::{self, Listening};
 use crate::daemon::logging::LogFlusher;
 use crate::daemon::requests::answers;
 use crate::daemon::requests::commands::Commands;
@@ -18,6 +18,7 @@ use crate::daemon::requests::registry::Requests;
 use crate::daemon::settings;
 use crate::daemon::status::{LastRefresh, Status};
 use crate::events::{Actor, Event};
+use crate::exit::Exit;
 use crate::host::last_role;
 use crate::log::EventLog;
 use crate::names;
@@ -35,20 +36,24 @@ const ADDRESSES_NAME: &str = "addresses";
 
 /// Runs the member until it stops.
 pub(crate) async fn serve(
-    config: Config,
+    mut config: Config,
     path: PathBuf,
-    listening: Listening,
+    mut listening: Listening,
     logger: Logger,
     text: LogFlusher,
-) -> anyhow::Result<Ended> {
-    let recovery = match recover(&config, &logger)? {
+) -> anyhow::Result<Exit> {
+    let address = config.this_member().address.clone();
+    let recovery = match recover(&mut config, &logger)? {
         ControlFlow::Continue(recovery) => recovery,
-        ControlFlow::Break(ended) => return Ok(ended),
+        ControlFlow::Break(exit) => return Ok(exit),
     };
+    if config.this_member().address != address {
+        listening = listen::listening(&config);
+    }
     last_role::remove(&config.node.run_directory).context("could not remove the previous daemon's role")?;
     cache_addresses(&config, logger.clone());
     let keeper = start_keeper(&config, recovery.log.clone(), logger.clone())?;
-    let (parts, mut inputs) = Parts::start(&config, path, &listening, recovery, &logger).await?;
+    let (parts, mut inputs) = Parts::start(&config, path, listening, recovery, &logger).await?;
 
     super::handlers::register(&parts);
     make_run_directory(&config.node.run_directory)?;
@@ -56,7 +61,7 @@ pub(crate) async fn serve(
     background::observe(&parts, &config, inputs.events);
     background::keep_wal(&parts, &config, inputs.wal_store_orders);
     let control_path = config.node.run_directory.join(CONTROL_SOCKET);
-    let api = new_api(&parts, &config, listening)?;
+    let api = new_api(&parts)?;
     crate::daemon::check_socket::start(&config, api.clone(), &logger).await;
     background::run_hooks(&parts, &config, api.clone());
     let _control = serve_control_socket(&parts, &config, api, &control_path)?;
@@ -72,19 +77,18 @@ pub(crate) async fn serve(
     actix::spawn(background::release_unused_memory(logger.clone()));
 
     let running = Running { parts: &parts, config: &config, keeper: &keeper, text: &text };
-    let ended = running
+    let exit = running
         .until_stop_signal(&mut inputs.orders, &mut inputs.reloads, &mut inputs.offers, &logger)
         .await?;
     stop_keeper(&parts, keeper).await?;
     // Handlers hold the event log, which flushes its last records only when it is dropped.
     parts.calls.close();
-    // A restart in the same process is over before a subscriber could use the file.
-    if let Some(role) = parts.publisher.last_role().filter(|_| !matches!(ended, Ended::ToRestart))
+    if let Some(role) = parts.publisher.last_role()
         && let Err(why) = last_role::save(&config.node.run_directory, role)
     {
         warn!(logger, "could not save the role for an HTTP server that starts before the next daemon"; "why" => %why);
     }
-    Ok(ended)
+    Ok(exit)
 }
 
 /// Keeps the IP addresses of the members' host names in the log directory, for use during a DNS outage.
@@ -106,7 +110,7 @@ fn start_keeper(config: &Config, log: Arc<EventLog<Event>>, logger: Logger) -> a
 }
 
 /// Creates the handle that all adapters share.
-fn new_api(parts: &Parts, config: &Config, listening: Listening) -> anyhow::Result<Daemon> {
+fn new_api(parts: &Parts) -> anyhow::Result<Daemon> {
     let status = Status {
         view: parts.view.clone(),
         config: parts.configured.subscribe(),
@@ -114,11 +118,11 @@ fn new_api(parts: &Parts, config: &Config, listening: Listening) -> anyhow::Resu
         poolers: parts.poolers_seen.subscribe(),
         pooler_drivers: parts.poolers.clone(),
         peers: parts.peers.clone(),
-        listening,
+        listening: parts.listening.subscribe(),
         notes: parts.notes.clone(),
         rejoins: parts.rejoins.clone(),
         start_checks: parts.start_checks.clone(),
-        obstacles: Obstacles::new(config)?,
+        obstacles: Obstacles::new(parts.readiness.subscribe()),
         comparer: parts.comparer.clone(),
         check_now: parts.check_now.clone(),
         last_refresh: LastRefresh::default(),

@@ -69,7 +69,6 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     spawn_vital("clock", logger, sources.clock.run(ticking.clone()));
     let beating = beat(parts.interval.subscribe(), parts.log.clone(), ticking, parts.prober.clone());
     spawn_vital("heartbeat", logger, beating);
-    let names = config.membership.members().iter().map(|m| m.name.clone()).collect();
     let heard = parts.observer(Actor::PeerLink);
     let (calls, view) = (parts.calls.clone(), parts.view.clone());
     let on_call = move |member, frame| calls.receive(member, view.borrow().has_left(member), frame);
@@ -77,7 +76,6 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
         sources.peers,
         heard,
         logger.clone(),
-        names,
         parts.view.clone(),
         (parts.check_now.clone(), parts.spread_overrides.clone()),
         on_call,

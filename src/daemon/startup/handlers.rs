@@ -29,6 +29,7 @@ pub(super) fn register(parts: &Parts) {
         parts.view.clone(),
         parts.configured.subscribe(),
         parts.peers.clone(),
+        parts.offered_address.clone(),
     );
     crate::daemon::requests::switchover_facts::serve(&parts.calls, parts.configured.subscribe());
     crate::daemon::requests::adoption_loss::serve(

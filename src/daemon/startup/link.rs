@@ -38,6 +38,7 @@ pub(crate) fn link_config(config: &Config, process: &ProcessIdentity, listen: So
                 capabilities: Capabilities::CURRENT,
                 shadow: config.shadow,
                 members: Some(member_list::known(&config.membership)),
+                changes_members_live: true,
                 ..HelloExtensions::default()
             },
         },

@@ -5,8 +5,8 @@ use super::recovery::Recovery;
 use crate::actors::{
     Clock, ControllerConfig, ControllerShared, DaemonOrder, DurableRecords, EffectDispatcher, Envelope,
     GuardSeen, HeartbeatProber, Held, IdentityWatch, Notes, Observer, Poolers, PoolersSeen,
-    PostgresController, ProbeTargets, ReadinessConfig, ReceiverWatch, RoleShell, Sequencer, SequencerConfig,
-    TaskFindings,
+    PostgresController, ProbeTargets, ReadinessConfig, ReceiverWatch, Reconfigure, RoleShell, Sequencer,
+    SequencerConfig, TaskFindings,
 };
 use crate::api::reload::ReloadRequest;
 use crate::config::Config;
@@ -26,8 +26,9 @@ use crate::daemon::requests::feed::RequestFeed;
 use crate::daemon::routing::Publisher;
 use crate::daemon::settings;
 use crate::daemon::tasks::start_checks::StartChecks;
+use crate::daemon::trial::OfferedAddress;
 use crate::events::rejoin::RejoinRequest;
-use crate::events::{Actor, Announcement, Event, Term};
+use crate::events::{Actor, Announcement, Event, Observation, Term};
 use crate::log::{EventLog, LogCondition};
 use crate::peer::{LinkConfig, PeerEvent, PeerLink};
 use crate::pooler::Pooler;
@@ -59,6 +60,8 @@ pub(super) struct Parts {
     /// The controller of the local PostgreSQL instance; `None` on a witness.
     pub(super) operator: Option<Addr<PostgresController>>,
     pub(super) peers: Peers,
+    pub(super) listening: watch::Sender<Listening>,
+    pub(super) offered_address: OfferedAddress,
     pub(super) calls: Calls,
     pub(super) credentials: Rc<Credentials>,
     pub(super) comparer: Comparer,
@@ -81,7 +84,7 @@ pub(super) struct Parts {
     pub(super) spread_overrides: Arc<Notify>,
     /// Why the last reload was refused, if it was.
     pub(super) refused_reload: watch::Sender<Option<String>>,
-    /// The current configuration. A reload replaces it and the settings below.
+    /// The current configuration. A reload or a new member list replaces it and the settings below.
     pub(super) configured: watch::Sender<Config>,
     pub(super) interval: watch::Sender<Nanos>,
     pub(super) reserve: watch::Sender<Nanos>,
@@ -124,7 +127,7 @@ impl Parts {
     pub(super) async fn start(
         config: &Config,
         path: PathBuf,
-        listening: &Listening,
+        listening: Listening,
         recovery: Recovery,
         logger: &Logger,
     ) -> anyhow::Result<(Self, Inputs)> {
@@ -257,6 +260,8 @@ impl Parts {
             calls,
             credentials,
             peers,
+            listening: watch::Sender::new(listening),
+            offered_address: OfferedAddress::default(),
             guard,
             notes,
             poolers,
@@ -297,6 +302,22 @@ impl Parts {
     /// Returns an observer that reports under the name `actor`.
     pub(super) fn observer(&self, actor: Actor) -> Observer {
         Observer::new(actor, self.sequencer.clone().recipient())
+    }
+
+    /// Gives the controller its new settings. A witness has neither. Returns false if the controller has stopped.
+    pub(super) async fn reconfigure_controller(&self, config: Option<ControllerConfig>) -> bool {
+        match (&self.operator, config) {
+            (Some(actor), Some(config)) => actor.send(Reconfigure(config)).await.is_ok(),
+            _ => true,
+        }
+    }
+
+    /// Gives the roles the settings of `config`.
+    pub(super) async fn record_settings(&self, config: &Config) {
+        let (settings, configuration_digest) = (Box::new(config.settings()), settings::digest(config));
+        self.observer(Actor::Daemon)
+            .report(Observation::SettingsChanged { settings, configuration_digest })
+            .await;
     }
 }
 

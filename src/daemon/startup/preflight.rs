@@ -146,7 +146,7 @@ fn left_behind(config: &Config, check: &mut HostCheck) {
 /// Checks that each connection string yields a connector, in the same way as in the daemon.
 fn connections(config: &Config, major: Option<u32>, check: &mut HostCheck) {
     let own = config.postgres.iter().map(|p| ("postgres.conninfo".to_owned(), p.conninfo.expose()));
-    let members = config.membership.members().iter();
+    let members = config.membership.members().iter().filter(|m| !m.removed);
     let members =
         members.filter_map(|m| Some((format!("member.{}.conninfo", m.name), m.conninfo.as_ref()?.expose())));
     let mut servers: BTreeMap<String, String> = BTreeMap::new();

@@ -1,6 +1,5 @@
 //! Opens the event log, restores the state of the roles from it, and checks that the member may run with that state.
 
-use super::Ended;
 use crate::config::Config;
 use crate::core::{CORE_REVISION, States};
 use crate::daemon::health::renumbered::{removed_primary, renumbered};
@@ -31,30 +30,36 @@ pub(super) struct Recovery {
 }
 
 /// Restores every role and the sequencer's view with a single fold from the newest checkpoint. Returns `Break` if the daemon
-/// has to exit or restart instead.
-pub(super) fn recover(config: &Config, logger: &Logger) -> anyhow::Result<ControlFlow<Ended, Recovery>> {
-    let core_settings = config.settings();
-    let (opened, recovered) = match open_log(&config.log.directory, LogOptions::default(), &core_settings) {
+/// has to exit instead. The members of `config` are replaced if the log has others.
+pub(super) fn recover(config: &mut Config, logger: &Logger) -> anyhow::Result<ControlFlow<Exit, Recovery>> {
+    let (opened, recovered) = match open_log(&config.log.directory, LogOptions::default(), &config.settings())
+    {
         Ok(opened) => opened,
         Err(why) => {
             crit!(logger, "{}", why);
-            return Ok(ControlFlow::Break(Ended::With(Exit::Unreadable)));
+            return Ok(ControlFlow::Break(Exit::Unreadable));
         }
     };
     // M6, M10: if the member list file is newer than the event log, the roles are informed.
     let newer_list =
         config.membership.list().filter(|list| recovered.states.view.is_older_than(list)).cloned();
-    if member_list::settle(config, &recovered.states.view)? {
+    let corrected = member_list::corrected(config, &recovered.states.view)?;
+    let must_store = corrected.is_some() || config.membership.list().is_some();
+    if let Some(corrected) = corrected {
         info!(
             logger,
-            "the member list in the event log differs from the members file; restarting with the list from the log"
+            "the member list in the event log differs from the members file; using the list from the log"
         );
-        return Ok(ControlFlow::Break(Ended::ToRestart));
+        *config = corrected;
     }
-    member_list::keep(config, logger);
+    // A full disk must not stop the daemon.
+    if must_store && let Err(why) = member_list::store(config, logger) {
+        warn!(logger, "commands may read an outdated member list: {:#}", why);
+    }
+    let core_settings = config.settings();
     if let Some(why) = renumbered(&recovered.states, &core_settings) {
         crit!(logger, "{}", why);
-        return Ok(ControlFlow::Break(Ended::With(Exit::Usage)));
+        return Ok(ControlFlow::Break(Exit::Usage));
     }
     if let Some(why) = removed_primary(&recovered.states.view, &core_settings) {
         warn!(logger, "{}", why);

@@ -11,7 +11,7 @@ use crate::daemon::tasks::guard::set_reserve;
 use crate::events::{Actor, Observation};
 use tokio::time::{sleep, timeout};
 
-/// The number of heartbeats that all members wait before they restart, during which the primary extends its lease.
+/// The number of heartbeats that daemons of earlier releases wait before they restart, during which the primary extends its lease.
 const HEARTBEATS_BEFORE_RESTART: u32 = 3;
 
 /// Gives the guard the new reserve, and obtains a longer lease while the heartbeats still have their old interval.
@@ -39,8 +39,8 @@ pub(super) async fn prepare(parts: &Parts, old: &Config, new: &Config) -> anyhow
     Ok(())
 }
 
-/// All daemons restart together after a change of the members, which may take longer than the lease of the preset `fast`. The
-/// primary therefore obtains the default lease once. The next process requests its configured lease again.
+/// Daemons of earlier releases restart after a change of the members, which may take longer than the lease of the preset `fast`.
+/// The primary therefore obtains the default lease once. The caller records the configured settings again afterwards.
 pub(super) async fn outlast_restart(parts: &Parts, config: &Config) {
     let longer = Preset::Default.value("lease.duration").filter(|lease| *lease > config.lease.duration);
     if let Some(lease) = longer.filter(|_| config.timing.preset == Preset::Fast) {

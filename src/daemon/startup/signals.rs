@@ -1,11 +1,11 @@
-//! The daemon's main loop. It reloads the configuration on SIGHUP or a request, and stops or restarts the daemon on a signal or
-//! an order.
+//! The daemon's main loop. It reloads the configuration on SIGHUP or a request, applies a new member list, and stops the
+//! daemon on a signal or an order.
 
-use super::Ended;
+use super::members::MemberChanges;
 use super::parts::Parts;
 use super::retiming;
 use super::shutdown::ask_to_end;
-use crate::actors::{DaemonOrder, Reconfigure, Retime, end_at_once};
+use crate::actors::{DaemonOrder, Retime, end_at_once};
 use crate::api::assessment::WorkKind;
 use crate::api::reload::{REFUSED_RELOAD, ReloadRequest, Reloaded, moved_checks_warning, refusal_remedy};
 use crate::config::{Config, Overrides, reload_changes};
@@ -13,16 +13,14 @@ use crate::control::ControlError;
 use crate::core::MemberView;
 use crate::daemon::assessment::notices::{announce, leave_note};
 use crate::daemon::logging::LogFlusher;
-use crate::daemon::member_list::Change;
 use crate::daemon::overrides::Offered;
-use crate::daemon::{certificate, member_list, settings};
-use crate::events::{Actor, Observation};
+use crate::daemon::{certificate, settings};
 use crate::exit::Exit;
 use crate::host::http_files;
 use crate::log::HEAD_NAME;
 use crate::retention::Keeper;
 use anyhow::Context as _;
-use slog::{Logger, crit, error, info, warn};
+use slog::{Logger, crit, info, warn};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
@@ -46,32 +44,25 @@ pub(super) struct Running<'a> {
 }
 
 impl Running<'_> {
-    /// Handles signals and orders until the daemon has to stop or restart.
+    /// Handles signals and orders until the daemon has to stop.
     pub(super) async fn until_stop_signal(
         &self,
         orders: &mut mpsc::Receiver<DaemonOrder>,
         reloads: &mut mpsc::Receiver<ReloadRequest>,
         offers: &mut mpsc::Receiver<Offered>,
         logger: &Logger,
-    ) -> anyhow::Result<Ended> {
+    ) -> anyhow::Result<Exit> {
         let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT")?;
         let mut hang_up = signal(SignalKind::hangup()).context("SIGHUP")?;
         let mut reported: Option<Instant> = None;
         let mut config = self.config.clone();
-        // Set while a restart for a changed member list waits for a valid configuration.
-        let mut waits = false;
+        let mut members = MemberChanges::new(self.parts, &config);
         loop {
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
                 request = async { tokio::select! { _ = hang_up.recv() => None, Some(it) = reloads.recv() => Some(it) } } => {
-                    if waits && Config::load(&self.parts.path).is_ok() {
-                        let changes = vec!["the member list: the daemon restarts to apply it".to_owned()];
-                        // The client may have stopped waiting.
-                        _ = request.map(|request| request.send(Ok(Reloaded { changes, warnings: Vec::new() })));
-                        return Ok(Ended::ToRestart);
-                    }
                     let result = self.reload_all(&mut config, logger).await;
                     if let Some(request) = request {
                         let records = self.parts.request_feed.records.subscribe();
@@ -82,6 +73,10 @@ impl Running<'_> {
                 Some((offered, reply)) = offers.recv() => {
                     // The caller may have stopped waiting.
                     _ = reply.send(self.adopt_overrides(&mut config, offered, logger).await);
+                    continue;
+                }
+                () = members.retry_is_due() => {
+                    members.apply(&mut config).await?;
                     continue;
                 }
                 order = orders.recv() => match order {
@@ -95,36 +90,10 @@ impl Running<'_> {
                         crit!(logger, "the event log was rolled back: restarting so that the other members can register it again");
                         std::fs::remove_file(&head)
                             .with_context(|| format!("could not remove the event log's head file {}", head.display()))?;
-                        return Ok(Ended::With(Exit::Internal));
+                        return Ok(Exit::Internal);
                     }
                     Some(DaemonOrder::ChangeMembers(listed)) => {
-                        match member_list::adopt(&config, listed.as_ref().map(|listed| &listed.list))? {
-                            Change::Nothing => {}
-                            Change::OfSettings => {
-                                match self.reload(&config, logger).await {
-                                    Ok((new, _)) if new == config => {}
-                                    Ok((new, _)) => {
-                                        self.parts.configured.send_replace(new.clone());
-                                        config = new;
-                                        member_list::keep(&config, logger);
-                                    }
-                                    Err(why) => _ = self.parts.refused_reload.send_replace(Some(why)),
-                                }
-                            }
-                            Change::OfLinks if Config::load(&self.parts.path).is_ok() => {
-                                info!(logger, "the member list changed: restarting the daemon to connect to the members");
-                                leave_note(&config.node.run_directory, WorkKind::MembershipChange, logger);
-                                retiming::outlast_restart(self.parts, &config).await;
-                                return Ok(Ended::ToRestart);
-                            }
-                            // A restarted daemon would exit immediately, and PostgreSQL would be fenced when the lease
-                            // expires.
-                            Change::OfLinks => {
-                                error!(logger, "the member list changed, but the daemon cannot restart because the configuration is \
-                                     invalid; fix the configuration and reload pgfo");
-                                waits = true;
-                            }
-                        }
+                        members.adopt(listed.map(|listed| listed.list.clone()), &mut config).await?;
                         continue;
                     }
                     Some(DaemonOrder::StayRunning) => {
@@ -139,7 +108,7 @@ impl Running<'_> {
             if reported.replace(Instant::now()).is_some_and(|before| before.elapsed() < SECOND_SIGNAL_WITHIN)
             {
                 warn!(logger, "received a second shutdown request: exiting immediately");
-                return Ok(Ended::With(Exit::Forced));
+                return Ok(Exit::Forced);
             }
             info!(logger, "received a shutdown request");
             let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
@@ -158,7 +127,7 @@ impl Running<'_> {
             });
         }
         info!(logger, "shutting down cleanly");
-        Ok(Ended::With(Exit::Ok))
+        Ok(Exit::Ok)
     }
 
     /// Reloads the certificates and the configuration. A refusal stays in the status until a reload succeeds.
@@ -259,7 +228,11 @@ impl Running<'_> {
         for warning in &warnings {
             warn!(logger, "{}", warning);
         }
-        let new = new.replacing(old);
+        let mut new = new.replacing(old);
+        // The list in effect stays so, even if its file is outdated or lost.
+        if let Some(list) = old.membership.list() {
+            new = new.with_members(Some(list)).map_err(|why| refuse(&why))?;
+        }
         let changes = reload_changes(old, &new).map_err(|refused| refuse(&refused))?;
         if new.http != old.http {
             http_files::check(&new, &self.parts.path).map_err(|errors| refuse(&errors))?;
@@ -299,19 +272,10 @@ impl Running<'_> {
         self.keeper.set_limits(settings::limits(new));
         self.parts.interval.send_replace(new.heartbeat.interval);
         let retimed = self.parts.prober.send(Retime(targets)).await.is_ok();
-        let reconfigured = match (&self.parts.operator, operator) {
-            (Some(actor), Some(operator)) => actor.send(Reconfigure(operator)).await.is_ok(),
-            _ => true,
-        };
-        if !(retimed && reconfigured) {
+        if !(retimed && self.parts.reconfigure_controller(operator).await) {
             end_at_once(logger, "an actor has stopped", &"it did not accept the new configuration");
         }
-        let settings = Box::new(new.settings());
-        let configuration_digest = settings::digest(new);
-        self.parts
-            .observer(Actor::Daemon)
-            .report(Observation::SettingsChanged { settings, configuration_digest })
-            .await;
+        self.parts.record_settings(new).await;
         Ok(())
     }
 }

@@ -45,9 +45,10 @@ pub(super) async fn run(
     data_dir: Option<PathBuf>,
     log_dir: PathBuf,
 ) -> Checked {
+    let connectors = obstacles.connectors();
     let (obstacles, ahead) = tokio::join!(
         timeout(QUERIES_TIMEOUT, obstacles.check(view)),
-        timeout(QUERIES_TIMEOUT, ahead::standbys(view, obstacles.connectors())),
+        timeout(QUERIES_TIMEOUT, ahead::standbys(view, &connectors)),
     );
     // The disks are read last, so that a slow query does not make their results out of date.
     let stopped = data_dir.filter(|_| view.local.runs == Some(false));

@@ -267,6 +267,8 @@ impl MemberSlots {
     async fn read_names(&self, state: &mut State) {
         let due: Vec<_> = {
             let (config, view) = (self.config.borrow(), self.view.borrow());
+            // A member that is added again is asked again.
+            state.read_at.retain(|id, _| data_members(&config).any(|(member, _)| member == *id));
             let due = |(id, member): (MemberId, &Member)| {
                 let loaded = view.readiness_of(id).map(|readiness| readiness.loaded);
                 let is_due = state.read_at.get(&id).is_none_or(|(read, retry_at)| {

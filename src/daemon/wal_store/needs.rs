@@ -18,8 +18,11 @@ impl Needs {
     pub(super) fn update(&mut self, view: &MemberView, winner: &Announcement, layout: &WalLayout) {
         let has_data = |member: MemberId| !view.settings.is_witness(member) && !view.has_left(member);
         self.last.retain(|member, _| has_data(*member));
+        self.highest.retain(|member, _| has_data(*member));
         for member in view.settings.others().filter(|member| has_data(*member)) {
-            let state = view.peer(member).and_then(|peer| peer.heartbeat.as_ref()?.postgres);
+            // The last heartbeat of a member that was removed and added again may be that of its former host.
+            let peer = view.peer(member).filter(|peer| peer.connected || !view.is_awaited(member));
+            let state = peer.and_then(|peer| peer.heartbeat.as_ref()?.postgres);
             let known = self.last.entry(member).or_default();
             let is_primary = member == winner.primary;
             *known = state.and_then(|state| position(&state, is_primary, layout)).or(*known);
