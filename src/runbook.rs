@@ -48,6 +48,7 @@ headings! {
     OtherHistory = "other-history", "A member has restored, upgraded or outdated data";
     NotStreaming = "not-streaming", "A standby does not stream";
     StandbysBehind = "standbys-behind", "All standbys are far behind";
+    ReplayBacklog = "replay-backlog", "A standby has much WAL to replay";
     PrimaryOutOfReach = "primary-out-of-reach", "Only one member cannot reach the primary";
     UnelectedPrimary = "unelected-primary", "A primary was promoted without an election";
     DuplicateMember = "duplicate-member", "Two processes use one member's name";

@@ -4,6 +4,7 @@
 mod answer;
 mod appender;
 mod clock;
+mod commit_watch;
 mod complaint;
 mod complete_records;
 mod controller;
@@ -29,7 +30,6 @@ mod removed;
 mod role_shell;
 mod sequencer;
 mod service;
-mod stop_progress;
 mod storage;
 mod task_findings;
 mod unidentified;
@@ -37,6 +37,7 @@ mod watchdog;
 
 pub use crate::core::instances::postgres_of;
 pub use clock::{Clock, ClockHandle, beat};
+pub use commit_watch::{AskCommitsWaiting, CommitWatch, CommitsWaiting};
 pub use controller::archive_access::AdjustArchiveAccess;
 pub use controller::config::{ControllerConfig, Starter};
 pub use controller::identity::IdentityWatch;

@@ -1,6 +1,7 @@
 //! The HeartbeatProber probes the local PostgreSQL instance and the primary at every heartbeat, and performs heart massages
 //! over new connections. It reports the results without judging them.
 
+use super::commit_watch::CommitWatch;
 use super::complaint::Complaint;
 use super::controller::identity::IdentityWatch;
 use super::observer::Observer;
@@ -95,6 +96,7 @@ pub struct HeartbeatProber {
     service: Option<Rc<ServiceWatch>>,
     /// `None` if there is no local PostgreSQL instance.
     identities: Option<Rc<IdentityWatch>>,
+    commits: CommitWatch,
     logger: Logger,
     /// For each member, why it could not be probed.
     complaints: BTreeMap<MemberId, Rc<Complaint>>,
@@ -109,6 +111,7 @@ impl HeartbeatProber {
         observer: Observer,
         receivers: Option<Rc<ReceiverWatch>>,
         identities: Option<Rc<IdentityWatch>>,
+        commits: CommitWatch,
         logger: Logger,
     ) -> Addr<Self> {
         Supervisor::start(move |_| Self {
@@ -122,6 +125,7 @@ impl HeartbeatProber {
             reported_sender: Rc::default(),
             receivers,
             identities,
+            commits,
             logger,
             complaints: BTreeMap::new(),
         })
@@ -147,9 +151,13 @@ impl HeartbeatProber {
         let Some(connector) = self.targets.connectors.get(&target).cloned() else { return };
         let renew_after = self.targets.renew_after;
         let asked = connector.clone();
-        let kept = self.kept.entry(target).or_insert_with(|| Target {
-            prober: Arc::new(Mutex::new(Prober::new(connector, renew_after))),
-            distrusted: false,
+        let own = target == self.targets.me;
+        let kept = self.kept.entry(target).or_insert_with(|| {
+            let prober = Prober::new(connector, renew_after);
+            Target {
+                prober: Arc::new(Mutex::new(if own { prober.needed() } else { prober })),
+                distrusted: false,
+            }
         });
         let fresh = kept.distrusted;
         let prober = kept.prober.clone();
@@ -157,7 +165,8 @@ impl HeartbeatProber {
         let observer = self.observer.clone();
         let complaint = self.complaint(target);
         let me = ctx.address();
-        let own = target == self.targets.me;
+        let commits =
+            (self.watch.primary() == Some(target)).then(|| (self.commits.clone(), self.targets.interval));
         let local = own.then(|| (self.targets.clone(), self.reported_sender.clone()));
         let receivers = self.receivers.clone().filter(|_| own);
         let service = self.service.clone().filter(|_| own);
@@ -204,6 +213,11 @@ impl HeartbeatProber {
             // The receiver's exit must be reported after this probe's view of it.
             if let (Some(receivers), Some(pid)) = (receivers, receiver_of(&probe.outcome)) {
                 receivers.found(pid);
+            }
+            if let (Some((commits, interval)), ProbeOutcome::Answered(answer)) = (commits, &probe.outcome)
+                && !answer.in_recovery
+            {
+                commits.check(target, answer, &held, interval).await;
             }
         });
     }

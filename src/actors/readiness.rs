@@ -251,7 +251,7 @@ impl Ahead {
         self.refused = None;
         // An existing session does not show whether a new login would succeed.
         if everything || self.own.as_ref().is_none_or(|(_, at)| at.elapsed() >= ROUND) {
-            local.close();
+            local.renew();
         }
         // While there are no findings, PostgreSQL is only asked whether anything may have changed.
         if let Some((before, at)) = &self.own

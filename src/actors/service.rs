@@ -4,11 +4,12 @@
 
 use super::complaint::Complaint;
 use super::observer::Observer;
-use super::stop_progress::{Pace, Stopping};
 use super::storage::StorageWatch;
 use crate::core::Nanos;
 use crate::events::{Observation, Service, SignOfLife};
-use crate::postgres::{Connector, LinkError, Probe, ProbeOutcome, Prober, Proven, SqlState, recovery_work};
+use crate::postgres::{
+    Connector, LinkError, Pace, Probe, ProbeOutcome, Prober, Proven, SqlState, Stopping, recovery_work,
+};
 use slog::Logger;
 use std::cell::Cell;
 use std::fs::OpenOptions;
@@ -115,7 +116,9 @@ impl ServiceWatch {
             ProbeOutcome::Answered(answer) => {
                 self.standby.set(answer.in_recovery);
                 self.shut_down.set(None);
-                probe.latency > SLOW || self.last_reported.get().is_some_and(|s| s != Service::Given)
+                probe.is_full
+                    || probe.latency > SLOW
+                    || self.last_reported.get().is_some_and(|s| s != Service::Given)
             }
             ProbeOutcome::TooManyClients
             | ProbeOutcome::StartingUp

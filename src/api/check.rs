@@ -2,8 +2,9 @@
 
 use super::assessment::Assessment;
 use super::replication::Commits;
-use super::status::{State, StatusReport};
+use super::status::{FailoverTime, State, StatusReport};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The directory in which the daemons of a host publish their check sockets, each as `CLUSTER.sock`.
 pub const CHECK_DIRECTORY: &str = "/run/pgfo-check";
@@ -23,6 +24,11 @@ pub struct CheckReport {
     pub standbys_electable: usize,
     #[serde(default)]
     pub replication: Commits,
+    #[serde(default)]
+    pub failover_time: Option<FailoverTime>,
+    /// The standbys that have WAL to replay, with its size in bytes.
+    #[serde(default)]
+    pub replay_backlogs: BTreeMap<String, u64>,
     #[serde(flatten)]
     pub assessment: Assessment,
 }
@@ -40,6 +46,10 @@ impl CheckReport {
             standbys_streaming: members().filter(|m| m.state == State::Streaming).count(),
             standbys_electable: members().filter(|m| m.electable == Some(true)).count(),
             replication: status.replication.commits,
+            failover_time: status.failover_time.clone(),
+            replay_backlogs: members()
+                .filter_map(|m| Some((m.name.clone(), m.replay_backlog_bytes.filter(|bytes| *bytes > 0)?)))
+                .collect(),
             assessment,
         }
     }

@@ -1,4 +1,4 @@
-//! The state of quorum commit in `pgfo status --json`. With asynchronous replication, every key has its default value.
+//! The state of quorum commit in `pgfo status --json`. With asynchronous replication, only the keys about waiting commits are set.
 
 use serde::{Deserialize, Serialize};
 
@@ -39,7 +39,7 @@ pub struct Commits {
     /// The number of members that have flushed a commit when it is acknowledged, including the primary. `None` with asynchronous
     /// replication, and while a promotion is in progress.
     pub copies: Option<u8>,
-    /// Whether too few standbys confirm, so that no commit completes.
+    /// Whether too few standbys confirm, or a commit was seen to wait for another reason.
     pub commits_wait: bool,
     /// The sessions that waited for a confirmation at the primary's last check. Under load, some always do.
     pub waiting_sessions: u32,

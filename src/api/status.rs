@@ -12,6 +12,8 @@ use std::fmt;
 /// The hint while voters wait out the lease after a change of the member list.
 pub const SETTLING: &str =
     "the member list has just changed: the restarted daemons can vote again within one lease duration";
+/// A standby with more WAL than this to replay ranks after the others in an election.
+pub const REPLAY_BACKLOG_LARGE: u64 = 16 << 20;
 
 macro_rules! words {
     ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)* }) => {
@@ -125,6 +127,9 @@ pub struct StatusReport {
     /// What a failover would lose now, unless the lag is only momentary.
     #[serde(default)]
     pub failover_loss: Option<FailoverLoss>,
+    /// How long a failover would take now, if one is possible.
+    #[serde(default)]
+    pub failover_time: Option<FailoverTime>,
     #[serde(rename = "foreseen")]
     pub findings: Vec<MemberFinding>,
     pub paused: Option<String>,
@@ -204,6 +209,30 @@ impl FailoverLoss {
     pub fn fault(&self) -> Option<HealthFault> {
         self.is_fault().then(|| HealthFault::new(Heading::StandbysBehind, self.sentence()))
     }
+}
+
+/// How long writes would stop if the primary's host failed now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailoverTime {
+    pub successor: String,
+    /// The WAL that the successor has received and not replayed.
+    pub replay_backlog_bytes: u64,
+    /// The lease and the time for that replay. `None` if the backlog is large and its replay has shown no speed.
+    pub expected_ms: Option<u64>,
+}
+
+impl FailoverTime {
+    pub fn sentence(&self) -> String {
+        let time =
+            self.expected_ms.map_or_else(|| "unknown".to_owned(), |ms| format!("about {}", seconds(ms)));
+        let (successor, backlog) = (&self.successor, bytes(self.replay_backlog_bytes));
+        format!("expected failover time: {time}; {successor} has a replay backlog of {backlog}")
+    }
+}
+
+/// Formats an estimate for display.
+pub fn seconds(ms: u64) -> String {
+    format!("{} s", ms.div_ceil(1_000))
 }
 
 /// Formats an amount of WAL for display.
@@ -320,6 +349,9 @@ pub struct Member {
     /// By how much a standby is ahead of the primary on the same timeline; `lag_bytes` is absent then.
     #[serde(default)]
     pub ahead_bytes: Option<u64>,
+    /// The WAL that a standby has received and not replayed. `lag_bytes` does not include it.
+    #[serde(default)]
+    pub replay_backlog_bytes: Option<u64>,
     pub priority: Option<u32>,
     pub verdict: Option<SeesPrimary>,
     pub term: Option<u64>,

@@ -6,7 +6,7 @@ use super::{Target, guard, load, pipe};
 use crate::config::Postgres;
 use crate::exit::Exit;
 use crate::host::local_postgres::control;
-use crate::postgres::{CommandEnd, CommandReport, START_LOG, StartOptions, StopMode};
+use crate::postgres::{CommandEnd, CommandReport, START_LOG, StartOptions};
 use anyhow::Context as _;
 use std::io::Write as _;
 use std::path::Path;
@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 /// How long a start may take: crash recovery takes minutes.
 const START_MAX: Duration = Duration::from_secs(600);
-/// How long a stop or a reload may take.
-const STOP_MAX: Duration = Duration::from_secs(120);
+/// How long a reload may take.
+const RELOAD_MAX: Duration = Duration::from_secs(120);
 
 /// The action to perform.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,8 +81,8 @@ pub fn run(args: &PostgresArgs) -> anyhow::Result<Exit> {
     let report = runtime.block_on(async {
         match args.what {
             What::Start => control.start(Instant::now() + START_MAX).await,
-            What::Stop => control.stop(StopMode::Fast, Instant::now() + STOP_MAX).await,
-            What::Reload => control.reload(Instant::now() + STOP_MAX).await,
+            What::Stop => control.shut_down(|step| anstream::eprintln!("warning: {step}")).await,
+            What::Reload => control.reload(Instant::now() + RELOAD_MAX).await,
         }
     })?;
     if let Some(exclusion) = exclusion {
@@ -106,7 +106,7 @@ fn hint_at_unit(runtime: &tokio::runtime::Runtime, postgres: &Postgres) {
         return;
     }
     let check =
-        StartOptions::find(&postgres.bin_directory, &postgres.data_directory, Instant::now() + STOP_MAX);
+        StartOptions::find(&postgres.bin_directory, &postgres.data_directory, Instant::now() + RELOAD_MAX);
     if let Some(unit) = runtime.block_on(check).ok().and_then(|options| options.debian_unit()) {
         anstream::eprintln!(
             "pgfo: PostgreSQL was started with pg_ctl, so its unit {unit} does not manage it; set start_command = \

@@ -20,7 +20,7 @@ use crate::events::rejoin::{Method, News, Outcome, Plan, RunId, Step};
 use crate::exit::{Exit, Refusal};
 use crate::host::local_postgres::{control, job};
 use crate::host::start_guard;
-use crate::postgres::{CommandEnd, Postmaster, PostmasterError, StopMode, scan, unit_of};
+use crate::postgres::{CommandEnd, Postmaster, PostmasterError, scan, unit_of};
 use crate::rejoin::{self, Done, Job, Lock, RejoinError, RejoinState};
 use anyhow::Context as _;
 use output::ProgressPrinter;
@@ -31,8 +31,6 @@ use std::os::unix::process::CommandExt as _;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Timeout for a clean shutdown.
-const STOP_MAX: Duration = Duration::from_secs(600);
 /// Timeout for a start, which first replays the WAL that the new primary has written since the fork.
 const START_MAX: Duration = Duration::from_secs(600);
 /// A service manager restarts a stopped service within seconds.
@@ -399,8 +397,7 @@ fn stop(job: &Job, postgres: &Postgres, printer: &mut ProgressPrinter) -> Result
     }
     printer.report(&News::Step(Step::Stop));
     let control = control(postgres)?;
-    let report = runtime()?
-        .block_on(async { control.stop(StopMode::Fast, tokio::time::Instant::now() + STOP_MAX).await });
+    let report = runtime()?.block_on(control.shut_down(|step| printer.report(&News::Note(step))));
     let report = report.context("could not stop PostgreSQL")?;
     match runs(job)? {
         false => Ok(()),

@@ -155,7 +155,7 @@ async fn local_value(config: &Config, sql: &'static str) -> anyhow::Result<Optio
     let connector = tokio::task::spawn_blocking(move || settings::local(&config)).await??;
     let Some(connector) = connector else { return Ok(None) };
     let deadline = Instant::now() + QUERY_TIMEOUT;
-    let link = connector.open(Some(QUERY_TIMEOUT), deadline).await?;
+    let link = connector.open_needed(Some(QUERY_TIMEOUT), deadline).await?;
     let rows = link.rows(sql, deadline).await?;
     let value = rows.into_iter().flatten().next().context("the query returned no row")?;
     Ok(value.filter(|value| !value.trim().is_empty()))

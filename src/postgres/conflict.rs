@@ -32,6 +32,6 @@ impl Session {
         if process::signal_member(self.data_dir(), pid, Signal::TERM).is_ok() {
             return Ok(());
         }
-        self.row("SELECT pg_terminate_backend($1)", &[&pid], deadline).await.map(drop)
+        self.row("SELECT pg_terminate_backend($1::bigint::int)", &[&i64::from(pid)], deadline).await.map(drop)
     }
 }

@@ -1,8 +1,10 @@
 //! One connection to one PostgreSQL instance, with a deadline on every step. This module must never wait without a deadline,
 //! and must never report more about a failure than it observed.
 
+mod relay;
 mod replication;
 
+pub use relay::Relay;
 pub use replication::{ReplicationLink, ServerIdentity, WalBatch};
 
 use super::answer::{ProbeOutcome, SqlState, Step};
@@ -33,6 +35,14 @@ const KEEPALIVE: Duration = Duration::from_secs(2);
 const KEEPALIVE_COUNT: u32 = 3;
 /// Of the settings that each session is opened with, the one that PostgreSQL introduced last.
 const NEWEST_OPTION: &str = "idle_session_timeout";
+/// The options that switch off the server's timeouts. Those are meant for its clients: pgfo's requests have their own deadlines, and
+/// must not be cancelled halfway. `transaction_timeout` is missing, because a server before version 17 would refuse the login.
+pub const NO_TIMEOUT_OPTIONS: &str = "-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0";
+/// Switches off all timeouts of any version in a session that was opened without those options. It returns no row.
+pub const NO_TIMEOUTS: &str = "SELECT n FROM pg_catalog.unnest(ARRAY['statement_timeout', 'lock_timeout', \
+ 'idle_in_transaction_session_timeout', 'idle_session_timeout', 'transaction_timeout']) n WHERE CASE WHEN \
+ pg_catalog.current_setting(n, true) IS NOT NULL THEN pg_catalog.set_config(n, '0', false) IS NULL END";
+const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
 
 /// A connection failure: the outcome for the protocol, and the message for the operator.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -214,7 +224,8 @@ impl Connector {
                 self.conninfo.connect_timeout().map_or(deadline, |t| deadline.min(Instant::now() + t));
             for &mode in self.modes(host) {
                 match self.open_host(host, mode, statement_timeout, limit).await {
-                    Ok(link) => return Ok(link),
+                    Ok(link) if self.plain => return Ok(link),
+                    Ok(link) => return link.lift_transaction_timeout(deadline).await.map(|()| link),
                     Err(error) => {
                         let go_on = error.wants_other_tls;
                         last.follow(error);
@@ -269,22 +280,27 @@ impl Connector {
         Err(last)
     }
 
+    /// Returns the settings that a session is opened with. Of two values for one setting, the later one counts.
+    fn options(&self, timeout: Option<Duration>) -> String {
+        let own = self.conninfo.get("options").unwrap_or_default();
+        let timeout = timeout.map_or(0, |t| t.as_millis().max(1));
+        // Only the built-in functions must be used, whatever else the database contains.
+        format!("{own} -c search_path=pg_catalog {NO_TIMEOUT_OPTIONS} -c statement_timeout={timeout}")
+    }
+
+    fn application_name(&self) -> &str {
+        let info = &self.conninfo;
+        info.get("application_name").or_else(|| info.get("fallback_application_name")).unwrap_or("pgfo")
+    }
+
     fn config(&self, host: &Host, mode: WireSslMode, timeout: Option<Duration>) -> Config {
         let info = &self.conninfo;
-        let mut options = info.get("options").map(|o| format!("{o} ")).unwrap_or_default();
-        // Only the built-in functions must be used, whatever else the database contains.
-        options.push_str("-c search_path=pg_catalog");
-        // The server's own timeouts are meant for its clients. pgfo's requests have their own deadlines and must not be
-        // cancelled halfway.
-        let timeout = timeout.map_or(0, |t| t.as_millis().max(1));
-        options.push_str(&format!(" -c statement_timeout={timeout} -c lock_timeout=0 -c {NEWEST_OPTION}=0"));
-        let name = info.get("application_name").or_else(|| info.get("fallback_application_name"));
         let mut config = Config::new();
         config.user(info.user()).dbname(info.dbname()).ssl_mode(mode);
         if !self.plain {
-            config.options(options);
+            config.options(self.options(timeout));
         }
-        config.application_name(name.unwrap_or("pgfo"));
+        config.application_name(self.application_name());
         config.channel_binding(match info.get("channel_binding") {
             Some("disable") => ChannelBinding::Disable,
             Some("require") => ChannelBinding::Require,
@@ -375,6 +391,10 @@ pub struct Link {
     driver: JoinHandle<()>,
     end: watch::Receiver<Option<LinkError>>,
     pub(super) opened: Instant,
+    /// The major version of the server.
+    major: Option<u32>,
+    /// Present if the session runs through a WAL sender.
+    relay: Option<Relay>,
 }
 
 impl Drop for Link {
@@ -390,6 +410,8 @@ impl Link {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
+        let version = connection.parameter("server_version").unwrap_or_default();
+        let major = version.split(|c: char| !c.is_ascii_digit()).next().and_then(|major| major.parse().ok());
         let (sender, end) = watch::channel(None);
         let driver = tokio::spawn(async move {
             let reason = match connection.await {
@@ -398,7 +420,19 @@ impl Link {
             };
             sender.send_replace(Some(reason));
         });
-        Self { client, driver, end, opened: Instant::now() }
+        Self { client, driver, end, opened: Instant::now(), major, relay: None }
+    }
+
+    async fn lift_transaction_timeout(&self, deadline: Instant) -> Result<(), LinkError> {
+        if self.major < Some(TRANSACTION_TIMEOUT_SINCE) {
+            return Ok(());
+        }
+        self.within(self.client.batch_execute("SET transaction_timeout = 0"), deadline).await
+    }
+
+    /// Returns whether the session occupies a WAL sender instead of an ordinary connection.
+    pub const fn is_relayed(&self) -> bool {
+        self.relay.is_some()
     }
 
     /// Waits until the connection is lost, and returns the reason. An idle client detects a killed postmaster this way within

@@ -3,8 +3,11 @@
 
 use super::command::{CommandReport, run_command};
 use super::expand::{ExpandError, expand};
+use super::process::Postmaster;
+use super::shutdown::{SHUTDOWN_MAX, Shutdown, ShutdownLimits};
 use super::start_options::{NoConfigFile, StartOptions};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// How to stop a PostgreSQL instance.
@@ -31,6 +34,9 @@ pub const START_LOG: &str = "pgfo-start.log";
 
 /// Set to 1 in the environment of a start command. A postmaster that has it was started after the decision of `pgfo guard` (L11).
 pub const STARTED_BY_PGFO: &str = "PGFO_STARTED";
+
+/// The time that a stop command gets beyond the limits of the shutdown itself.
+const COMMAND_MAX: Duration = Duration::from_secs(120);
 
 impl Default for PgCtlCommands {
     fn default() -> Self {
@@ -86,6 +92,27 @@ impl PgCtl {
     /// Stops PostgreSQL.
     pub async fn stop(&self, mode: StopMode, deadline: Instant) -> Result<CommandReport, ControlError> {
         self.run(&self.commands.stop, mode, deadline).await
+    }
+
+    /// Stops PostgreSQL with a fast shutdown, and forces that if it exceeds its limits. `warn` receives each forced step.
+    pub async fn shut_down(&self, mut warn: impl FnMut(String)) -> Result<CommandReport, ControlError> {
+        // If no postmaster can be opened, the command reports why, or has privileges that this process lacks.
+        let postmaster = Postmaster::open(&self.data_dir).ok();
+        let enforcing = async {
+            if let Some(postmaster) = &postmaster {
+                let ended = match Shutdown::take_over(&self.data_dir, postmaster, ShutdownLimits::STOP).await
+                {
+                    Ok(shutdown) => shutdown.complete(&mut warn).await,
+                    Err(why) => Err(why),
+                };
+                ended.unwrap_or_else(|why| warn(format!("could not watch the shutdown: {why}")));
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            report = self.stop(StopMode::Fast, Instant::now() + SHUTDOWN_MAX + COMMAND_MAX) => report,
+            never = enforcing => never,
+        }
     }
 
     /// Reloads PostgreSQL's configuration.

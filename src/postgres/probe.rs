@@ -23,6 +23,8 @@ pub struct Probe {
     pub latency: Nanos,
     /// Whether the probe used a new connection. A persistent connection does not detect a frozen postmaster.
     pub fresh: bool,
+    /// Whether the answer came although clients hold all ordinary connections.
+    pub is_full: bool,
     /// The error message for the operator. It contains no password.
     pub detail: Option<String>,
 }
@@ -32,6 +34,7 @@ pub struct Probe {
 pub struct Prober {
     connector: Connector,
     renew_after: Duration,
+    is_needed: bool,
     link: Option<Link>,
     statement: Option<Statement>,
 }
@@ -39,7 +42,12 @@ pub struct Prober {
 impl Prober {
     /// Returns a prober that renews its connection once it is `renew_after` old.
     pub const fn new(connector: Connector, renew_after: Duration) -> Self {
-        Self { connector, renew_after, link: None, statement: None }
+        Self { connector, renew_after, is_needed: false, link: None, statement: None }
+    }
+
+    /// Returns the prober for a daemon's own instance. If it has no connection and gets no ordinary one, it uses a WAL sender.
+    pub fn needed(self) -> Self {
+        Self { is_needed: true, ..self }
     }
 
     /// Probes once. Uses a new connection if `fresh` is set, if there is no connection, or if the persistent one is due for
@@ -54,8 +62,10 @@ impl Prober {
             self.probe_kept(deadline).await
         };
         let blind = result.as_ref().is_err_and(|e| e.outcome == ProbeOutcome::NotAsked);
+        // This refusal shows that the postmaster works, which is all that a new connection would add.
+        let is_full = result.as_ref().is_err_and(|e| e.outcome == ProbeOutcome::TooManyClients);
         // I3: if no new connection can be made, a connection that is merely due for renewal can still be used.
-        if blind && !fresh && self.link.is_some() {
+        if blind && !fresh && self.link.is_some() || is_full && self.link().is_some() {
             reconnects = false;
             result = self.probe_kept(deadline).await;
         }
@@ -65,8 +75,10 @@ impl Prober {
         }
         let latency = Nanos(u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX));
         match result {
-            Ok(outcome) => Probe { outcome, latency, fresh: reconnects, detail: None },
-            Err(e) => Probe { outcome: e.outcome, latency, fresh: reconnects, detail: Some(e.detail) },
+            Ok(outcome) => Probe { outcome, latency, fresh: reconnects, is_full, detail: None },
+            Err(e) => {
+                Probe { outcome: e.outcome, latency, fresh: reconnects, is_full, detail: Some(e.detail) }
+            }
         }
     }
 
@@ -89,7 +101,10 @@ impl Prober {
     }
 
     async fn probe_on_new_connection(&mut self, deadline: Instant) -> Result<ProbeOutcome, LinkError> {
-        let link = self.connector.open(Some(STATEMENT_TIMEOUT), deadline).await?;
+        let link = match self.is_needed && self.link().is_none() {
+            true => self.connector.open_needed(Some(STATEMENT_TIMEOUT), deadline).await?,
+            false => self.connector.open(Some(STATEMENT_TIMEOUT), deadline).await?,
+        };
         let ask = async || link.within(link.client.query_typed(sql::PROBE, &[]), deadline).await;
         let rows = match ask().await {
             Err(e) if e.sqlstate() == Some(RECOVERY_ENDED) => ask().await,

@@ -5,8 +5,6 @@
 use super::link::{Link, LinkError};
 use super::probe::Prober;
 use super::process::{Postmaster, ScanError, children, scan, signal_member};
-use crate::guard::procs::live_stat;
-use crate::guard::protocol::ProcessId;
 use rustix::process::Signal;
 use std::io;
 use std::path::Path;
@@ -86,21 +84,8 @@ pub fn recovery_work(data_dir: &Path) -> Result<u64, ScanError> {
     Ok(at_it.map(|p| p.pid).map(|pid| done_by(pid).unwrap_or(0)).sum())
 }
 
-/// Returns whether a process that a fast shutdown waits for is computing or waiting for the disk: the checkpointer, or a backend
-/// that removes its temporary files. WAL senders and the archiver are judged by their progress instead.
-pub fn is_shutdown_busy(postmaster: &Postmaster) -> io::Result<bool> {
-    for pid in children(postmaster.pid())? {
-        if !is_titled(pid, &["walsender", "archiver"])
-            && live_stat(ProcessId(pid))?.is_some_and(|stat| stat.is_busy())
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
 /// Signals the children of a postmaster whose title contains `title`, and returns how many there were.
-pub fn signal_children(
+pub(super) fn signal_children(
     data_dir: &Path,
     postmaster: &Postmaster,
     title: &str,
@@ -114,7 +99,7 @@ pub fn signal_children(
 }
 
 /// PostgreSQL gives each process a title, regardless of `update_process_title`. A process that has exited has no title.
-fn is_titled(pid: i32, titles: &[&str]) -> bool {
+pub(super) fn is_titled(pid: i32, titles: &[&str]) -> bool {
     let title = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let title = String::from_utf8_lossy(&title);
     titles.iter().any(|t| title.contains(t))
@@ -126,7 +111,11 @@ fn done_by(pid: i32) -> Option<u64> {
     let io = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
     let bytes = io.lines().filter(|l| l.starts_with("rchar:") || l.starts_with("wchar:"));
     let bytes = bytes.filter_map(|l| l.split_once(' ')?.1.parse::<u64>().ok()).sum::<u64>();
+    Some(bytes + cpu_ticks(pid)?)
+}
+
+pub(super) fn cpu_ticks(pid: i32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
-    Some(bytes + ticks.filter_map(|t| t.parse::<u64>().ok()).sum::<u64>())
+    Some(ticks.filter_map(|t| t.parse::<u64>().ok()).sum())
 }

@@ -22,6 +22,9 @@ use tokio_postgres::{Row, Statement};
 /// operation takes, and long compared with the quarter of a millisecond that a check costs.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
+/// A session that runs through a WAL sender tries again after this time to get an ordinary connection.
+const RELAYED_MAX: Duration = Duration::from_secs(60);
+
 const RELOAD: &str = "SELECT pg_reload_conf()";
 
 /// The state that the control operations poll, in one round trip. The settings are the backend's own view. The WAL receiver is
@@ -135,12 +138,13 @@ impl Session {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.link.as_ref().is_some_and(|link| !link.is_closed())
+        let is_due = |link: &Link| link.is_relayed() && link.opened.elapsed() >= RELAYED_MAX;
+        self.link.as_ref().is_some_and(|link| !link.is_closed() && !is_due(link))
     }
 
     async fn connect(&mut self, deadline: Instant) -> Result<(), LinkError> {
         self.close();
-        self.link = Some(self.connector.open(None, deadline).await?);
+        self.link = Some(self.connector.open_needed(None, deadline).await?);
         Ok(())
     }
 
@@ -190,7 +194,7 @@ impl Session {
     /// Runs `CHECKPOINT` on a separate connection, so that this session stays free.
     pub async fn checkpoint(&self, deadline: Instant) -> Outcome<Nanos> {
         let started = Instant::now();
-        let link = self.connector.open(None, deadline).await;
+        let link = self.connector.open_needed(None, deadline).await;
         let link = link.map_err(|e| OperationError::before_sending(&e))?;
         let result = link.within(link.client.simple_query("CHECKPOINT"), deadline).await;
         result.map(|_| since(started)).map_err(|e| after_sending(&e, "CHECKPOINT"))

@@ -75,7 +75,7 @@ impl<'a> SettingEditor<'a> {
         data_dir: &'a Path,
         deadline: Instant,
     ) -> Result<Self, EditError> {
-        let link = connector.open(None, deadline).await.map_err(EditError::Unreachable)?;
+        let link = connector.open_needed(None, deadline).await.map_err(EditError::Unreachable)?;
         Ok(Self { connector, data_dir, link, deadline })
     }
 
@@ -152,7 +152,7 @@ impl<'a> SettingEditor<'a> {
                 sleep(RELOAD_POLL_INTERVAL).await;
             }
             // Some settings, such as log_connections, apply only to new sessions.
-            self.link = self.connector.open(None, self.deadline).await?;
+            self.link = self.connector.open_needed(None, self.deadline).await?;
             let mut reports = Vec::new();
             for change in changes {
                 reports.push(self.report(change, &self.facts(change).await?).await?);

@@ -35,14 +35,14 @@ const FAILOVER: &str = "SELECT s.slot_name::text FROM pg_replication_slots s, to
 impl Connector {
     /// Returns this server's failover slots, which a standby may synchronize.
     pub async fn failover_slots(&self, deadline: Instant) -> Outcome<Vec<String>> {
-        let link = self.open(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
+        let link = self.open_needed(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
         names(&ask(&link, FAILOVER, &[], deadline).await?)
     }
 
     /// Makes sure that this server has the physical replication slot `name` for the standby `member`, and returns whether the
     /// slot had to be created.
     pub async fn provide_slot(&self, name: &str, member: &str, deadline: Instant) -> Outcome<bool> {
-        let link = self.open(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
+        let link = self.open_needed(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
         if let Some(slot) = ask(&link, STATE_QUERY, &[&name], deadline).await?.first() {
             let user = slot.try_get::<_, Option<String>>(1)?;
             // Another standby can have the same default name, and `member` would wait for its slot forever.
@@ -68,7 +68,7 @@ impl Connector {
 
     /// Drops the physical replication slot `name` on this server, after the WAL sender that used it has exited.
     pub async fn drop_slot(&self, name: &str, deadline: Instant) -> Outcome<()> {
-        let link = self.open(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
+        let link = self.open_needed(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
         while !ask(&link, IN_USE, &[&name], deadline).await?.is_empty() {
             pause(deadline, POLL_INTERVAL, "the replication slot to be free").await?;
         }

@@ -63,7 +63,7 @@ pub async fn unlogged(
 }
 
 async fn rows(at: &Connector, query: &str, deadline: Instant) -> Result<Vec<Vec<Option<String>>>, String> {
-    let link = at.open(None, deadline).await.map_err(|why| why.to_string())?;
+    let link = at.open_needed(None, deadline).await.map_err(|why| why.to_string())?;
     link.rows(query, deadline).await.map_err(|why| why.to_string())
 }
 

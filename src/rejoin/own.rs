@@ -12,7 +12,8 @@ use std::path::Path;
 const RUNNING: &str = "SELECT pg_is_in_recovery(), \
     greatest(c.timeline_id, m.min_recovery_end_timeline, w.received_tli), \
     greatest(pg_last_wal_replay_lsn(), pg_last_wal_receive_lsn()), coalesce(w.status, '') = 'streaming', \
-    (SELECT string_agg(coalesce(nullif(application_name, ''), usename), ', ') FROM pg_stat_replication), \
+    (SELECT string_agg(coalesce(nullif(application_name, ''), usename), ', ') FROM pg_stat_replication \
+     WHERE pid <> pg_backend_pid()), \
     pg_last_wal_replay_lsn() \
     FROM pg_control_checkpoint() c CROSS JOIN pg_control_recovery() m LEFT JOIN pg_stat_wal_receiver w ON true";
 

@@ -87,16 +87,15 @@ fn rewind(
     more: &[&str],
     said: &mut dyn FnMut(&[u8]),
 ) -> CommandReport {
-    let (source, password) = source(job);
+    let relay = tools.relay_if_full(&job.primary_connector);
+    let (source, password) =
+        relay.as_ref().map_or_else(|| source(job), |(relayed, _)| (relayed.clone(), None));
     let (source, target) =
         (format!("--source-server={source}"), format!("--target-pgdata={}", data.display()));
     let mut arguments = vec![source.as_str(), &target];
     arguments.extend(more);
-    // The planner overestimates pg_rewind's queries, and compiling them takes the primary longer than running them.
-    let options = format!("-c jit=off {}", std::env::var("PGOPTIONS").unwrap_or_default());
-    let mut env = vec![("PGOPTIONS", options.as_str())];
-    env.extend(password.as_deref().map(|password| ("PGPASSWORD", password)));
-    tools.run("pg_rewind", &arguments, &env, &mut |_| {}, said)
+    let env = password.as_deref().map(|password| ("PGPASSWORD", password));
+    tools.run("pg_rewind", &arguments, env.as_slice(), &mut |_| {}, said)
 }
 
 /// Returns the connection string for PostgreSQL's programs and, separately, the password. Command-line arguments are visible to

@@ -1,7 +1,9 @@
 //! Runs PostgreSQL's programs and queries servers from blocking code.
 
 use super::error::RejoinError;
-use crate::postgres::{CommandEnd, CommandReport, Connector, Link, run_watched, shell_quote};
+use crate::postgres::{
+    CommandEnd, CommandReport, Connector, Link, NO_TIMEOUT_OPTIONS, Relay, run_watched, shell_quote,
+};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Runtime;
@@ -11,6 +13,10 @@ use tokio::time::Instant;
 const LASTS_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Timeout for one connection attempt or query.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
+/// Whether so few ordinary connections are left that clients may take them before a program has started.
+const NEARLY_FULL: &str = "SELECT count(*) + 5 + current_setting('superuser_reserved_connections')::int \
+ + coalesce(current_setting('reserved_connections', true)::int, 0) > current_setting('max_connections')::int \
+ FROM pg_stat_activity WHERE backend_type = 'client backend'";
 
 /// The programs of one PostgreSQL installation.
 #[derive(Debug)]
@@ -35,7 +41,7 @@ impl Tools {
         self.runtime.block_on(future)
     }
 
-    /// Runs a program to completion, with untranslated messages.
+    /// Runs a program to completion, with untranslated messages and without the server's timeouts.
     pub(super) fn run(
         &self,
         program: &str,
@@ -49,7 +55,11 @@ impl Tools {
             line.push(' ');
             line.push_str(&shell_quote(argument));
         }
-        let env: Vec<_> = env.iter().copied().chain([("LC_ALL", "C")]).collect();
+        // The planner overestimates pg_rewind's queries, and compiling them takes the primary longer than running them.
+        // pg_rewind switches off `transaction_timeout` itself, and pg_basebackup begins no transaction.
+        let options =
+            format!("-c jit=off {} {NO_TIMEOUT_OPTIONS}", std::env::var("PGOPTIONS").unwrap_or_default());
+        let env: Vec<_> = env.iter().copied().chain([("LC_ALL", "C"), ("PGOPTIONS", &options)]).collect();
         self.wait(async { run_watched(&line, &env, Instant::now() + LASTS_MAX, output, said).await })
     }
 
@@ -71,8 +81,17 @@ impl Tools {
 
     /// Connects to a server.
     pub(super) fn open(&self, connector: &Connector) -> Result<Link, String> {
-        let opened = self.wait(async { connector.open(None, Instant::now() + ANSWER_MAX).await });
+        let opened = self.wait(async { connector.open_needed(None, Instant::now() + ANSWER_MAX).await });
         opened.map_err(|e| e.to_string())
+    }
+
+    /// Returns a connection string for one run of a program, if the server may have no ordinary connection left for it.
+    pub(super) fn relay_if_full(&self, connector: &Connector) -> Option<(String, Relay)> {
+        // If any step fails, the program connects by itself, and reports what it finds.
+        let link = self.open(connector).ok()?;
+        let is_full = link.is_relayed() || self.rows(&link, NEARLY_FULL).ok()? == [[Some("t".to_owned())]];
+        drop(link);
+        is_full.then(|| self.wait(connector.relay_for_program(Instant::now() + ANSWER_MAX)).ok()).flatten()
     }
 
     /// Runs statements, and returns their rows as text.

@@ -171,7 +171,8 @@ impl Instance {
     fn attempt(&self, login: &Login, sql: &str) -> anyhow::Result<Attempt> {
         let psql = self.bin_dir.join("psql");
         let mut command = self.owner.command(&psql);
-        command.args(["-X", "-A", "-t", "-q", "-w", "-v", "ON_ERROR_STOP=1", "-d", "postgres", "-f", "-"]);
+        command.args(["-X", "-A", "-t", "-q", "-w", "-v", "ON_ERROR_STOP=1", "-d", "postgres"]);
+        command.args(["-c", crate::postgres::NO_TIMEOUTS, "-f", "-"]);
         command.args(["-F", &VALUE_ENDS.to_string(), "-R", &ROW_ENDS.to_string()]);
         command.arg("-p").arg(self.port.to_string()).arg("-h").arg(&self.socket_dir);
         login.apply(&mut command);

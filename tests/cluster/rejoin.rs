@@ -109,6 +109,35 @@ fn an_old_primary_rejoins_and_says_what_is_lost() {
     finish(&cluster);
 }
 
+/// With the operator's own `synchronous_standby_names`, commits on the new primary wait for the former one and take every
+/// connection. The status says so, and the rejoin ends the wait.
+#[test]
+fn a_rejoin_ends_a_wait_that_has_taken_every_connection() {
+    let cluster = healthy(support::quick_cluster().data(2).witness(1).setting("max_connections = 30"));
+    let old = cluster.node("node1");
+    support::least_privilege(old);
+    support::wait_received(&cluster, old, cluster.node("node2"));
+    let primary = past_the_fork(&cluster, "CREATE TABLE lost AS SELECT 1");
+    cluster
+        .wait_until("node1 to run again", within(20), || old.query("SELECT 1").map_err(|e| e.to_string()))
+        .unwrap();
+    primary.query("ALTER SYSTEM SET synchronous_standby_names = '*'").unwrap();
+    primary.query("SELECT pg_reload_conf()").unwrap();
+    let commits_wait = |expected: bool| {
+        let status = old.status().map_err(|e| e.to_string())?.raw;
+        let is_said = status["faults"].to_string().contains("commits wait on node2");
+        let is_right = is_said == expected && status["replication"]["commits_wait"] == expected;
+        if is_right { Ok(()) } else { Err(status.to_string()) }
+    };
+    cluster.wait_until("the wait to be reported", within(20), || commits_wait(true)).unwrap();
+    let clients: Vec<_> = std::iter::from_fn(|| primary.session().ok()).collect();
+    let (code, lines) = rejoin(old, &[]);
+    assert_eq!((code, &said(&lines, "plan")["method"]), (0, &"rewind".into()), "{lines:?}");
+    cluster.wait_until("the wait to end", within(20), || commits_wait(false)).unwrap();
+    drop(clients);
+    finish(&cluster);
+}
+
 /// If the configuration allows it, the former primary rejoins automatically after a failover.
 #[test]
 fn an_old_primary_rejoins_by_itself_where_it_may() {

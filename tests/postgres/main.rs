@@ -5,6 +5,7 @@ mod once;
 mod postgres_archive;
 mod postgres_control;
 mod postgres_import;
+mod postgres_pressure;
 mod postgres_probe;
 mod postgres_process;
 mod postgres_service;

@@ -4,8 +4,8 @@ use crate::support_pg;
 
 use pgfo::guard::seal;
 use pgfo::postgres::{
-    DeathWatch, EMPTY_SCANS_MIN, PgCtl, PgCtlCommands, Postmaster, PostmasterError, StopMode, Sweep,
-    confirm_gone, kill_leftovers, scan,
+    DeathWatch, EMPTY_SCANS_MIN, PgCtl, PgCtlCommands, Postmaster, PostmasterError, Sweep, confirm_gone,
+    kill_leftovers, scan,
 };
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
@@ -135,7 +135,7 @@ async fn pg_ctl_stops_starts_and_reloads() {
     let bin = bin("");
     let ctl = PgCtl::new(bin.as_ref(), &cluster.data(), commands).unwrap();
     let pid = cluster.postmaster_pid();
-    let stopped = ctl.stop(StopMode::Fast, deadline(60_000)).await.unwrap();
+    let stopped = ctl.shut_down(|step| println!("{step}")).await.unwrap();
     assert_eq!(stopped.end, pgfo::postgres::CommandEnd::Exited(0), "{}", stopped.output_tail);
     reap(pid);
     assert!(matches!(confirm_gone(&cluster.data(), soon(5000)), Sweep::Gone { killed: 0, .. }));

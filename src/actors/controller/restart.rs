@@ -1,29 +1,16 @@
 //! Stops the local PostgreSQL for a planned restart, forces a shutdown that hangs, and reports a server that does not come back
 //! (M8). The start itself is a separate decision.
 
-use super::operations::{POLL_INTERVAL, Tools};
-use crate::actors::stop_progress::{Pace, Stopping};
+use super::operations::Tools;
 use crate::events::{Observation, RestartNotice, StartCheck};
-use crate::postgres::{Postmaster, ServerLog, check_start, is_shutdown_busy, signal_children};
-use rustix::process::Signal;
-use std::io;
+use crate::postgres::{Postmaster, ServerLog, Shutdown, ShutdownLimits, check_start};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 /// The timeout for asking PostgreSQL which postmaster is running.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// A fast shutdown that makes no progress for this long is considered hung.
-const HANGS_AFTER: Duration = Duration::from_secs(2);
-/// The time allowed when only the archiver is left. The archiver continues after the next start.
-const ARCHIVER_MAX: Duration = Duration::from_millis(500);
-/// A process that computes or waits for the disk shows no progress. An immediate shutdown would only add crash recovery to that wait.
-const SYNC_MAX: Duration = Duration::from_secs(60);
-/// How long processes may take to exit after SIGQUIT or SIGKILL.
-const EXIT_MAX: Duration = Duration::from_secs(1);
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// Keepalive messages do not count as progress.
-const WORK_LEAST: u64 = 64 * 1024;
+const START_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A postmaster should exist after this time, whether pgfo or a systemd unit starts it.
 const POSTMASTER_EXPECTED: Duration = Duration::from_secs(10);
 /// How long a start is watched; crash recovery takes minutes.
@@ -39,7 +26,9 @@ impl Tools {
             }
             let postmaster = Postmaster::open(&self.config.data_dir).map_err(|e| e.to_string())?;
             let log = ServerLog::file_of(postmaster.pid());
-            self.shut_down(&postmaster).await.map_err(|e| e.to_string())?;
+            let shutdown = Shutdown::request(&self.config.data_dir, &postmaster, ShutdownLimits::RESTART);
+            let warn = |step| slog::warn!(self.logger, "{}", step);
+            shutdown.map_err(|e| e.to_string())?.complete(warn).await.map_err(|e| e.to_string())?;
             Ok::<_, String>(Some(log))
         };
         match stopped.await {
@@ -52,63 +41,11 @@ impl Tools {
         }
     }
 
-    /// Each step is taken only if the one before hangs. The first two keep the shutdown clean, and with it the unlogged tables.
-    async fn shut_down(&self, postmaster: &Postmaster) -> io::Result<()> {
-        let data_dir = &self.config.data_dir;
-        postmaster.signal(Signal::INT)?;
-        if self.exits_by_itself(postmaster).await? {
-            return Ok(());
-        }
-        // A WAL sender waits until its client has confirmed everything. The client resumes from its slot after the restart.
-        if signal_children(data_dir, postmaster, "walsender", Signal::TERM)? > 0 {
-            slog::warn!(self.logger, "the fast shutdown hangs: terminating the WAL senders");
-            if self.exits_by_itself(postmaster).await? {
-                return Ok(());
-            }
-        }
-        slog::warn!(self.logger, "the fast shutdown hangs: requesting an immediate shutdown");
-        postmaster.signal(Signal::QUIT)?;
-        if exits_within(postmaster, EXIT_MAX).await? {
-            return Ok(());
-        }
-        slog::warn!(self.logger, "the immediate shutdown hangs: killing the remaining processes");
-        signal_children(data_dir, postmaster, "", Signal::KILL)?;
-        if exits_within(postmaster, EXIT_MAX).await? {
-            return Ok(());
-        }
-        postmaster.signal(Signal::KILL)
-    }
-
-    /// Waits for as long as the shutdown makes progress; returns whether the postmaster has exited.
-    async fn exits_by_itself(&self, postmaster: &Postmaster) -> io::Result<bool> {
-        let mut pace = Pace::begin(Instant::now(), WORK_LEAST);
-        let mut seen_at = Instant::now();
-        while !exits_within(postmaster, PROGRESS_INTERVAL).await? {
-            let hangs = match timeout(SYNC_MAX, Stopping::inspect(&self.config.data_dir)).await {
-                Ok(Ok(seen)) => {
-                    if is_shutdown_busy(postmaster)? && seen_at.elapsed() < SYNC_MAX {
-                        pace = Pace::begin(Instant::now(), WORK_LEAST);
-                        continue;
-                    }
-                    seen_at = Instant::now();
-                    pace.idle(seen, seen_at)
-                        >= if seen == Stopping::Archives { ARCHIVER_MAX } else { HANGS_AFTER }
-                }
-                // A failed check is not evidence, but the outage must end.
-                Ok(Err(_)) | Err(_) => seen_at.elapsed() >= SYNC_MAX,
-            };
-            if hangs {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
     /// A unit retries a failed start silently, so the result is watched here, whatever starts PostgreSQL.
     async fn watch_start(&self) {
         let stopped = Instant::now();
         while stopped.elapsed() < WATCH_MAX {
-            sleep(PROGRESS_INTERVAL * 2).await;
+            sleep(START_POLL_INTERVAL).await;
             if !self.runs_not() {
                 if self.query_status(self.until(ANSWER_MAX)).await.is_ok() {
                     self.held.server_log.take();
@@ -140,15 +77,4 @@ impl Tools {
         let notice = RestartNotice::StartFailed { why }.bounded();
         self.observer.report(Observation::RestartNoticed(Arc::new(notice))).await;
     }
-}
-
-async fn exits_within(postmaster: &Postmaster, limit: Duration) -> io::Result<bool> {
-    let deadline = Instant::now() + limit;
-    while !postmaster.has_died()? {
-        if Instant::now() >= deadline {
-            return Ok(false);
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    Ok(true)
 }

@@ -3,13 +3,11 @@
 //! request. This module decides nothing. The postmaster watch reports that PostgreSQL has exited.
 
 use super::operations::{POLL_INTERVAL, Tools};
-use crate::actors::stop_progress::{Pace, Stopping};
 use crate::core::BootNanos;
 use crate::events::{Observation, SwitchoverFailure};
 use crate::guard::seal;
 use crate::os;
-use crate::postgres::{BEHIND_BYTES_MAX, OperationError, Postmaster};
-use rustix::process::Signal;
+use crate::postgres::{BEHIND_BYTES_MAX, OperationError, Postmaster, Shutdown, ShutdownLimits};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -18,17 +16,6 @@ const CHECKPOINT_MAX: Duration = Duration::from_secs(40);
 /// If a checkpoint took longer than this, many new changes have accumulated in the meantime. A second checkpoint is then
 /// quicker.
 const CHECKPOINT_QUICK: Duration = Duration::from_millis(200);
-/// No client can write once the shutdown has been requested, so a shutdown that makes no progress for this long is forced.
-const HANGS_AFTER: Duration = Duration::from_secs(3);
-/// When everything is written and sent, only the archiver can be left. It archives the remaining segments after the next start.
-const ARCHIVER_MAX: Duration = Duration::from_millis(500);
-/// The delay before the first progress check. Most shutdowns finish earlier.
-const FIRST_CHECK_DELAY: Duration = Duration::from_millis(300);
-const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The shutdown is forced after this long without a successful progress check.
-const UNSEEN_MAX: Duration = Duration::from_secs(10);
-/// Keepalive messages do not count as progress.
-const WORK_LEAST: u64 = 64 * 1024;
 /// How long a lagging standby may take to catch up. Clients are not blocked, because the primary is still serving.
 const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 /// The timeout for the last query to PostgreSQL before it is stopped.
@@ -155,33 +142,10 @@ impl Tools {
     }
 
     async fn stop_cleanly(&self, postmaster: &Postmaster) -> Result<(), SwitchoverFailure> {
-        let hangs = |why: String| SwitchoverFailure::Hangs { why };
-        postmaster.signal(Signal::INT).map_err(|e| hangs(e.to_string()))?;
-        let begun = Instant::now();
-        let (mut pace, mut next, mut seen_at) =
-            (Pace::begin(begun, WORK_LEAST), begun + FIRST_CHECK_DELAY, begun);
-        while !postmaster.has_died().map_err(|e| hangs(e.to_string()))? {
-            if Instant::now() >= next {
-                match Stopping::inspect(&self.config.data_dir).await {
-                    Ok(seen) => {
-                        seen_at = Instant::now();
-                        let allowed = if seen == Stopping::Archives { ARCHIVER_MAX } else { HANGS_AFTER };
-                        if pace.idle(seen, seen_at) >= allowed {
-                            return Err(hangs(format!("the shutdown made no progress for {allowed:?}")));
-                        }
-                    }
-                    // A failed check is not evidence, but no client can write in the meantime.
-                    Err(why) if seen_at.elapsed() >= UNSEEN_MAX => {
-                        return Err(hangs(format!(
-                            "could not determine the progress of the shutdown: {why}"
-                        )));
-                    }
-                    Err(_) => {}
-                }
-                next = Instant::now() + PROGRESS_CHECK_INTERVAL;
-            }
-            tokio::time::sleep(POLL_INTERVAL / 4).await;
-        }
-        Ok(())
+        let overdue = async {
+            Shutdown::request(&self.config.data_dir, postmaster, ShutdownLimits::SWITCHOVER)?.overdue().await
+        };
+        let why = overdue.await.unwrap_or_else(|e| Some(e.to_string()));
+        why.map_or(Ok(()), |why| Err(SwitchoverFailure::Hangs { why }))
     }
 }

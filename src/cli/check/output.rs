@@ -2,7 +2,7 @@
 
 use crate::api::assessment::{Level, Problem};
 use crate::api::check::CheckReport;
-use crate::api::status::{HealthFault, bytes};
+use crate::api::status::{FailoverTime, HealthFault, REPLAY_BACKLOG_LARGE, bytes};
 use crate::runbook::Heading;
 
 /// The maximum length of the summary in bytes. NRPE 2 passes on 1,023 bytes, which must include the performance data.
@@ -47,6 +47,12 @@ pub(super) fn text(report: &CheckReport, thresholds: Thresholds) -> String {
         report.cluster, report.member, report.term
     )];
     details.extend(report.replication.sentence());
+    details.extend(report.failover_time.as_ref().map(FailoverTime::sentence));
+    let is_other = |name: &String| assessment.failover.successor.as_ref() != Some(name);
+    let large =
+        report.replay_backlogs.iter().filter(|(name, it)| is_other(name) && **it > REPLAY_BACKLOG_LARGE);
+    details
+        .extend(large.map(|(name, backlog)| format!("{name} has a replay backlog of {}", bytes(*backlog))));
     details.extend(assessment.problems.iter().map(|it| format!("{}: {}", label(it.level), it.fault)));
     let on_time = assessment.planned.iter().filter(|work| !work.overdue);
     details.extend(on_time.map(|work| format!("Planned: {}", work.what)));

@@ -1,7 +1,7 @@
 //! The text output of `pgfo status`. Faults come first. If the terminal is too narrow for the whole table, the least important
 //! columns are omitted.
 
-use crate::api::status::{Health, Member, Role, SeesPrimary, StatusReport, bytes};
+use crate::api::status::{Health, Member, REPLAY_BACKLOG_LARGE, Role, SeesPrimary, StatusReport, bytes};
 use crate::cli::replay::text::{BAD, BOLD, DIM, GOOD, WARNING, printable};
 use crate::cli::width::wrapped;
 use crate::events::Lsn;
@@ -18,9 +18,13 @@ struct Column {
 }
 
 fn lag(member: &Member) -> String {
-    match member.ahead_bytes {
-        Some(ahead) => format!("{} ahead", bytes(ahead)),
-        None => or_dash(member.lag_bytes.map(bytes)),
+    let lag = or_dash(member.lag_bytes.map(bytes));
+    match (member.ahead_bytes, member.replay_backlog_bytes) {
+        (Some(ahead), _) => format!("{} ahead", bytes(ahead)),
+        (None, Some(backlog)) if backlog > REPLAY_BACKLOG_LARGE => {
+            format!("{lag}, {} to replay", bytes(backlog))
+        }
+        (None, _) => lag,
     }
 }
 
@@ -123,6 +127,9 @@ pub(super) fn print(report: &StatusReport, width: usize, out: &mut impl Write) -
         let (member, size, begin, end) =
             (&store.member, bytes(store.bytes), &store.begin_lsn, &store.end_lsn);
         writeln!(out, "{}", lines("", &format!("WAL store of {member}: {size}, from {begin} to {end}")))?;
+    }
+    if let Some(time) = &report.failover_time {
+        writeln!(out, "{}", lines("", &time.sentence()))?;
     }
     let (voters, quorum, mode, fencing) = (report.voters, report.quorum, &report.mode, &report.fencing);
     let rules = format!("{voters} voters, quorum {quorum}; mode {mode}; fencing: {fencing}");
@@ -247,6 +254,7 @@ mod tests {
             replay_lsn: Some("1A/4024AF80".to_owned()),
             lag_bytes: Some(8_192),
             ahead_bytes: None,
+            replay_backlog_bytes: Some(0),
             priority: Some(100),
             verdict: Some(SeesPrimary::Unknown),
             term: Some(12),
@@ -274,6 +282,7 @@ mod tests {
             faults,
             hints: Vec::new(),
             failover_loss: None,
+            failover_time: None,
             findings: Vec::new(),
             paused: None,
             pause: None,

@@ -16,6 +16,7 @@ use failover::Prospects;
 use notices::NoticesSeen;
 use pgfo_replay::WallNanos;
 use planned::Work;
+use std::time::Duration;
 
 /// Returns the assessment of a status that was built from `view` and `beside`.
 pub(crate) fn assess(
@@ -53,10 +54,16 @@ pub(crate) fn assess(
     let is_wait_unexpected = unexpected
         .iter()
         .any(|fault| matches!(fault.heading(), Some(Heading::CopiesMissing | Heading::FailoverWouldWait)));
+    // In quorum mode, pgfo is about to end a short wait itself.
+    let wait_max = Duration::from_nanos(sync_watch::wait_max(view.settings.lease_duration).0);
+    let is_wait_short = view.sync_state().is_some()
+        && !beside.sync.lasting.contains(&Heading::CommitsWait)
+        && beside.commits_waiting.as_ref().and_then(|it| it.lasted).is_some_and(|lasted| lasted < wait_max);
     assessment.problems.extend(unexpected.into_iter().map(|fault| Problem {
         // A stale view has only this fault, and names no primary.
         level: match fault.heading() {
             Some(Heading::DaemonTrouble) if status.out_of_touch => Level::Critical,
+            Some(Heading::CommitsWait) if is_wait_short => Level::Warning,
             heading => heading.map_or(Level::Warning, Level::of),
         },
         fault,
@@ -77,6 +84,11 @@ pub(crate) fn assess(
     }
     assessment.conclude();
     assessment
+}
+
+/// Returns the name of the standby that would take over if the primary's host failed now.
+pub(crate) fn successor(view: &MemberView, status: &StatusReport, beside: &Beside) -> Option<String> {
+    Prospects { view, status, beside }.now().successor
 }
 
 fn problem(level: Level, kind: &str, heading: Heading, what: String) -> Problem {

@@ -8,6 +8,7 @@ use crate::api::assessment::WorkKind;
 use crate::api::call::Call;
 use crate::core::MemberView;
 use crate::daemon::calls::Calls;
+use crate::daemon::health::replay::ReplaySpeeds;
 use crate::events::{
     Decision, Event, Heartbeat, MemberId, Message, Observation, Record, Refusal, Settings, Switchover, Term,
     Unelectable,
@@ -100,6 +101,7 @@ pub(crate) struct Notices {
     own: watch::Sender<Option<WorkKind>>,
     /// The changes of the synchronous standbys.
     pub(crate) sync: SyncWatch,
+    replay: Rc<RefCell<ReplaySpeeds>>,
 }
 
 impl Notices {
@@ -107,9 +109,13 @@ impl Notices {
     pub(crate) fn see(&self, record: &Record, settings: &Settings) {
         self.sync.see(record);
         let known = || self.known.borrow_mut();
+        let hear = |member, heartbeat: &Heartbeat| {
+            known().hear(member, heartbeat, settings, Instant::now());
+            self.replay.borrow_mut().hear(member, heartbeat.postgres.as_ref(), record.boot);
+        };
         match &record.event {
             Event::Observed(Observation::MessageReceived { from, message, .. }) => match message {
-                Message::Heartbeat(heartbeat) => known().hear(*from, heartbeat, settings, Instant::now()),
+                Message::Heartbeat(heartbeat) => hear(*from, heartbeat),
                 Message::SwitchoverBegun(switchover) => known().switch_over(switchover),
                 Message::SwitchoverGivenUp { .. } => known().abort_switchover(),
                 _ => {}
@@ -119,9 +125,7 @@ impl Notices {
             }
             Event::Observed(_) => {}
             Event::Decided(decision) => match decision {
-                Decision::HeartbeatSent(heartbeat) => {
-                    known().hear(settings.me, heartbeat, settings, Instant::now());
-                }
+                Decision::HeartbeatSent(heartbeat) => hear(settings.me, heartbeat),
                 Decision::RestartOrdered { .. } => _ = self.own.send_replace(Some(WorkKind::Restart)),
                 Decision::SwitchoverOrdered { switchover, .. } => known().switch_over(switchover),
                 Decision::SwitchoverGivenUp { .. } => known().abort_switchover(),
@@ -156,6 +160,10 @@ impl Notices {
             has_just_resumed: known.resumed.is_some_and(|at| now - at < linger(settings)),
             proposed_for: known.proposed.map(|(_, at)| now - at),
         }
+    }
+
+    pub(crate) fn replay_speeds(&self) -> ReplaySpeeds {
+        self.replay.borrow().clone()
     }
 
     /// Returns the members whose PostgreSQL has missed more than an occasional probe.

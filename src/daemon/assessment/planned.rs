@@ -30,6 +30,7 @@ macro_rules! postgres_stopped_and {
             Heading::PostgresDown,
             Heading::NotStreaming,
             Heading::StandbysBehind,
+            Heading::ReplayBacklog,
             Heading::PrimaryDown,
             Heading::PrimaryNotServing,
             Heading::PrimaryOutOfReach,
@@ -173,9 +174,12 @@ pub(super) fn sync_changes(
         &[Heading::FailoverWouldWait],
         &[Heading::ModeNotInForce],
     ];
+    // Under the policy `strict`, a switchover is expected to make commits wait until the former primary is back.
+    let do_sessions_wait = beside.commits_waiting.as_ref().is_some_and(|it| it.lasted.is_some())
+        && !known.iter().any(|work| work.kind == WorkKind::Switchover);
     let is_brief = |kinds: &&[Heading]| {
         // In asynchronous mode, commits wait only because of the operator's setting, which pgfo does not change.
-        if kinds[0] == Heading::CommitsWait && view.sync_state().is_none() {
+        if kinds[0] == Heading::CommitsWait && (view.sync_state().is_none() || do_sessions_wait) {
             return false;
         }
         let mut faults = status.faults.iter().filter(|fault| fault.heading() == Some(kinds[0]));

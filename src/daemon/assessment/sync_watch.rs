@@ -30,6 +30,11 @@ const REPORT_MAX: Nanos = Nanos::from_millis(2_000);
 const EXCLUSIONS_REPEATED_AFTER: Duration = Duration::from_secs(2);
 const EXCLUSIONS_VALID_FOR: Duration = Duration::from_secs(5);
 
+/// Returns for how long an ordinary change of the synchronous standbys may make commits wait.
+pub(super) fn wait_max(lease: Nanos) -> Nanos {
+    Nanos(lease.max(WAIT_MIN).0 + REPORT_MAX.0)
+}
+
 /// Tells a member on which standbys work is planned.
 #[derive(Serialize, Deserialize)]
 struct StandbysExcluded {
@@ -70,7 +75,7 @@ struct Durations {
 
 impl Durations {
     fn update(&mut self, found: &[Heading], receivers: usize, now: BootNanos, lease: Nanos) {
-        let wait = lease.max(WAIT_MIN).0 + REPORT_MAX.0;
+        let wait = wait_max(lease).0;
         // A standby that has stalled must keep up for another lease before it counts again.
         let grace = |heading| if heading == Heading::CommitsWait { wait } else { 2 * wait };
         let before = self.updated_at.replace(now);

@@ -9,6 +9,7 @@ use super::no_quorum::{alone_with_its_verdict, is_apart, last_known, silent_for}
 use super::readiness;
 use super::renumbered::removed_primary;
 use super::replication::faults::{member_needed, with_primary};
+use super::replication::waiting;
 use super::serving::unserved;
 use crate::api::status::{HealthFault, Member, Role, State};
 use crate::core::MemberView;
@@ -76,7 +77,8 @@ pub(crate) fn faults(
     let of_sync = primary.filter(|_| !is_apart).map(|it| with_primary(view, it, &beside.sync.excluded));
     let (waits, of_sync): (Vec<HealthFault>, Vec<HealthFault>) =
         of_sync.into_iter().flatten().partition(|fault| fault.heading() == Some(Heading::CommitsWait));
-    found.extend(waits);
+    let seen = waiting::current(view, primary, beside.commits_waiting.as_ref());
+    found.extend(waiting::fault(view, seen, waits.into_iter().next()));
     found.extend(beside.ahead.iter().map(|(standby, bytes)| ahead::fault(view, *standby, *bytes)));
     found.extend(paused(view, primary).map(|why| HealthFault::new(Heading::Paused, why)));
     let me = view.settings.name(view.me());

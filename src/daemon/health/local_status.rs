@@ -1,8 +1,9 @@
 //! Status information that the daemon holds outside the view.
 
 use super::rejoin::RejoinsSeen;
+use super::replay::ReplaySpeeds;
 use super::replication::faults::SyncSeen;
-use crate::actors::PoolersSeen;
+use crate::actors::{CommitsWaiting, PoolersSeen};
 use crate::api::comparison::Comparison;
 use crate::core::MemberView;
 use crate::daemon::listen::Listening;
@@ -55,6 +56,9 @@ pub(crate) struct Beside {
     pub(crate) long_silent: Vec<MemberId>,
     /// What the view does not show about quorum commit.
     pub(crate) sync: SyncSeen,
+    /// The commits that this member has seen to wait on the primary.
+    pub(crate) commits_waiting: Option<CommitsWaiting>,
+    pub(crate) replay: ReplaySpeeds,
 }
 
 impl Beside {

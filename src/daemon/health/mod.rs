@@ -16,6 +16,7 @@ pub(super) mod promotable;
 pub(super) mod readiness;
 pub(super) mod rejoin;
 pub mod renumbered;
+pub(super) mod replay;
 pub(super) mod replication;
 pub(super) mod saved_config;
 mod serving;

@@ -1,6 +1,7 @@
 //! Registers the handler of each call that this member serves.
 
 use super::parts::Parts;
+use crate::actors::AskCommitsWaiting;
 use crate::api::call::Ping;
 use crate::api::http_endpoint::{FindHttp, HttpEndpoint};
 use crate::api::restart::QueryLimits;
@@ -16,6 +17,8 @@ pub(super) fn register(parts: &Parts) {
     parts.notices.serve(&parts.calls, parts.view.clone());
     crate::daemon::incidents::serve(&parts.calls, parts.log.clone());
     parts.details.serve();
+    let commits = parts.commits.clone();
+    parts.calls.serve(move |_, AskCommitsWaiting {}| std::future::ready(Ok(commits.waiting())));
     crate::daemon::overrides::serve(
         &parts.calls,
         parts.configured.subscribe(),

@@ -3,8 +3,8 @@
 use super::link::link_config;
 use super::recovery::Recovery;
 use crate::actors::{
-    Clock, ControllerConfig, ControllerShared, DaemonOrder, DurableRecords, EffectDispatcher, Envelope,
-    GuardSeen, HeartbeatProber, Held, IdentityWatch, Notes, Observer, Poolers, PoolersSeen,
+    Clock, CommitWatch, ControllerConfig, ControllerShared, DaemonOrder, DurableRecords, EffectDispatcher,
+    Envelope, GuardSeen, HeartbeatProber, Held, IdentityWatch, Notes, Observer, Poolers, PoolersSeen,
     PostgresController, ProbeTargets, ReadinessConfig, ReceiverWatch, Reconfigure, RoleShell, Sequencer,
     SequencerConfig, TaskFindings,
 };
@@ -67,6 +67,7 @@ pub(super) struct Parts {
     pub(super) comparer: Comparer,
     pub(super) guard: watch::Receiver<GuardSeen>,
     pub(super) notes: Notes,
+    pub(super) commits: CommitWatch,
     pub(super) poolers: Poolers,
     pub(super) poolers_seen: watch::Sender<PoolersSeen>,
     pub(super) task_findings: TaskFindings,
@@ -165,7 +166,9 @@ impl Parts {
             unit: view.instance.unit.clone(),
             promotion_ordered: view.leadership.promotion_ordered,
         };
+        let commits = CommitWatch::default();
         let io_actors = IoActors {
+            commits: commits.clone(),
             targets: settings::targets(config)?,
             controller: settings::operator(config)?,
             data_dir: config.postgres.as_ref().map(|p| p.data_directory.clone()),
@@ -264,6 +267,7 @@ impl Parts {
             offered_address: OfferedAddress::default(),
             guard,
             notes,
+            commits,
             poolers,
             task_findings: TaskFindings::default(),
             poolers_seen: watch::Sender::new(PoolersSeen::new()),
@@ -328,6 +332,7 @@ struct IoActors {
     data_dir: Option<PathBuf>,
     winner: Option<Announcement>,
     shared: ControllerShared,
+    commits: CommitWatch,
 }
 
 impl IoActors {
@@ -337,14 +342,15 @@ impl IoActors {
         peers: &Peers,
         logger: &Logger,
     ) -> (Addr<HeartbeatProber>, Option<Addr<PostgresController>>) {
-        let Self { targets, controller, data_dir, winner, shared } = self;
+        let Self { targets, controller, data_dir, winner, shared, commits } = self;
         let observer = |actor| Observer::new(actor, sequencer.clone().recipient());
         let (probed, controlled) = (observer(Actor::HeartbeatProber), observer(Actor::PostgresController));
         let identities = data_dir
             .clone()
             .map(|dir| Rc::new(IdentityWatch::new(dir, probed.clone(), shared.postmaster.clone())));
         let receivers = data_dir.map(|dir| ReceiverWatch::new(dir, controlled.clone(), logger.clone()));
-        let prober = HeartbeatProber::start(targets, winner, probed, receivers, identities, logger.clone());
+        let prober =
+            HeartbeatProber::start(targets, winner, probed, receivers, identities, commits, logger.clone());
         let operator = controller.map(|config| {
             PostgresController::start(config, winner, shared, controlled, peers.clone(), logger.clone())
         });

@@ -4,13 +4,16 @@ mod checks;
 mod report;
 mod snapshot;
 
-use crate::actors::{GuardSeen, Notes, Poolers, PoolersSeen, sleep_about};
+use crate::actors::{
+    AskCommitsWaiting, CommitWatch, CommitsWaiting, GuardSeen, Notes, Poolers, PoolersSeen, sleep_about,
+};
 use crate::api::assessment::Assessment;
 use crate::api::status::StatusReport;
 use crate::config::Config;
 use crate::core::MemberView;
 use crate::daemon::assessment::assess;
 use crate::daemon::assessment::notices::Notices;
+use crate::daemon::calls::Calls;
 use crate::daemon::certificate::{self, Peers};
 use crate::daemon::comparison::{Comparer, Patience};
 use crate::daemon::handle::StatusSource;
@@ -36,6 +39,10 @@ use tokio::time::{Instant, timeout};
 const CHECKED_VALID_FOR: Duration = Duration::from_secs(60);
 /// How long a refresh waits for a stale view to be updated, as it is a moment after the process was suspended.
 const UPDATE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The timeout for asking the primary's daemon about waiting commits, and how long its reply is used. `pgfo check` causes a refresh
+/// at most once in 5 s.
+const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+const REPLY_VALID_FOR: Duration = Duration::from_secs(6);
 /// The interval between the checks for monitors. It is well below the validity of their results.
 const MONITORED_INTERVAL: Duration = Duration::from_secs(30);
 /// The interval while those checks report a problem, or before the first heartbeats have named the standbys.
@@ -54,6 +61,10 @@ pub(crate) struct Status {
     pub(crate) peers: Peers,
     pub(crate) listening: watch::Receiver<Listening>,
     pub(crate) notes: Notes,
+    pub(crate) commits: CommitWatch,
+    /// What the primary's daemon last reported about waiting commits, and when.
+    pub(crate) reported_commits: RefCell<Option<(Instant, CommitsWaiting)>>,
+    pub(crate) calls: Calls,
     pub(crate) rejoins: Rejoins,
     pub(crate) start_checks: StartChecks,
     pub(crate) obstacles: Obstacles,
@@ -107,7 +118,24 @@ impl Status {
             poolers: self.poolers.borrow().clone(),
             long_silent: self.notices.long_silent(),
             sync: self.notices.sync.seen(),
+            commits_waiting: self.commits_waiting(now),
+            replay: self.notices.replay_speeds(),
         }
+    }
+
+    fn commits_waiting(&self, now: Instant) -> Option<CommitsWaiting> {
+        if self.commits.is_current() {
+            return self.commits.waiting();
+        }
+        let reported = self.reported_commits.borrow();
+        reported.as_ref().filter(|(at, _)| now - *at < REPLY_VALID_FOR).map(|(_, waiting)| waiting.clone())
+    }
+
+    async fn ask_about_commits(&self, snapshot: &Snapshot) {
+        let Some(primary) = snapshot.primary().filter(|_| !self.commits.is_current()) else { return };
+        // An unreachable daemon is a fault of its own, and one of an earlier release does not know the call.
+        let reply = self.calls.ask(primary, &AskCommitsWaiting {}, ASK_TIMEOUT).await.ok().flatten();
+        self.reported_commits.replace(reply.map(|waiting| (Instant::now(), waiting)));
     }
 
     async fn run_checks(&self, patience: Patience) {
@@ -127,7 +155,7 @@ impl Status {
                 self.comparer.compare(patience).await;
             }
         };
-        tokio::join!(self.query_and_read(&snapshot.view), comparing);
+        tokio::join!(self.query_and_read(&snapshot.view), comparing, self.ask_about_commits(&snapshot));
     }
 
     /// Runs the checks that have no schedule of their own, and returns whether they found a problem.

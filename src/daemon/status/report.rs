@@ -7,6 +7,7 @@ use crate::api::status::{
 };
 use crate::config::{Config, Conninfo, MemberRole};
 use crate::core::{MemberView, Nanos};
+use crate::daemon::assessment::successor;
 use crate::daemon::comparison::sentences;
 use crate::daemon::health::exposure::failover_loss;
 use crate::daemon::health::faults::faults;
@@ -15,6 +16,7 @@ use crate::daemon::health::local_status::Beside;
 use crate::daemon::health::no_quorum::is_apart;
 use crate::daemon::health::promotable::unpromotable;
 use crate::daemon::health::readiness;
+use crate::daemon::health::replay::backlog;
 use crate::daemon::health::replication;
 use crate::daemon::health::sites::{sites, words};
 use crate::daemon::requests::{pause, switchover};
@@ -57,7 +59,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
         ids.zip(members).filter(|(id, _)| !view.has_left(*id)).map(|(_, member)| member).collect();
     let settling = view.settings.ids().any(|m| beside.is_settling(view, m)).then(|| SETTLING.to_owned());
     let sites = sites(config, &members, view.quorum().needed());
-    StatusReport {
+    let mut report = StatusReport {
         cluster: view.settings.cluster_title(),
         member: name(view.me()),
         term: view.announced_term().0,
@@ -69,6 +71,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
         complaints: faults.iter().map(ToString::to_string).collect(),
         faults,
         failover_loss,
+        failover_time: None,
         hints: small_loss.into_iter().chain(settling).chain(hints).chain(words(&sites)).collect(),
         sites,
         findings: readiness::details(view),
@@ -92,6 +95,34 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
         vip: config.vip.as_ref().map(|vip| vip.address.ip.to_string()),
         lost_commits: crate::daemon::health::losses::seen(view),
         replication: replication::commits::report(view, primary, beside.sync.refused.as_deref()),
+    };
+    if let Some(seen) = replication::waiting::current(view, primary, beside.commits_waiting.as_ref()) {
+        let commits = &mut report.replication.commits;
+        (commits.commits_wait, commits.waiting_sessions) = (true, seen.sessions);
+    }
+    if primary.is_some() {
+        add_replay(&mut report, view, beside);
+    }
+    report
+}
+
+/// Adds the expected failover time and the findings about replay. Both depend on the successor, which is predicted from the rest.
+fn add_replay(report: &mut StatusReport, view: &MemberView, beside: &Beside) {
+    let successor = successor(view, report, beside);
+    for (id, member) in view.settings.ids().filter(|id| !view.has_left(*id)).zip(&report.members) {
+        let is_successor = successor.as_ref() == Some(&member.name);
+        if is_successor {
+            report.failover_time = Some(beside.replay.failover_time(view, id, member));
+        }
+        match beside.replay.finding(id, member, is_successor) {
+            Some(fault) if is_successor => {
+                report.health = Health::Degraded;
+                report.complaints.push(fault.to_string());
+                report.faults.push(fault);
+            }
+            Some(finding) if member.electable == Some(true) => report.hints.push(finding.what),
+            _ => {}
+        }
     }
 }
 
@@ -220,6 +251,7 @@ fn member(view: &MemberView, member: MemberId, primary: Option<MemberId>, beside
             .filter(|_| !apart && ahead_bytes.is_none())
             .map(|(p, l)| p.bytes_since(l)),
         ahead_bytes,
+        replay_backlog_bytes: postgres.as_ref().and_then(backlog),
         priority: preference.filter(|_| !view.settings.is_witness(member)).map(|p| p.priority),
         verdict: verdict_of(view, member).map(SeesPrimary::from),
         term: if me { Some(view.term_seen().0) } else { heartbeat.map(|h| h.term_seen.0) },

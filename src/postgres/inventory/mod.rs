@@ -87,6 +87,7 @@ impl ServerFacts {
     pub async fn query(connector: &Connector, deadline: Instant) -> Result<Self, InventoryError> {
         let link = connector.clone().without_settings().open(None, deadline).await?;
         let running = link.table(RUNNING, deadline).await?;
+        link.rows(super::link::NO_TIMEOUTS, deadline).await?;
         let server = link.table(SERVER, deadline).await?.pop().unwrap_or_default();
         let may = |column| text(&server, column) == "t";
         if !may("reads_settings") {

@@ -1,7 +1,7 @@
 //! A physical replication connection. tokio-postgres cannot open one, so this module exchanges the messages itself, and takes TLS
 //! and authentication from the same libraries. It must never confirm a position that its caller did not pass to it.
 
-use super::{Connector, LinkError, WireSslMode, resolve};
+use super::{Connector, LinkError, NO_TIMEOUT_OPTIONS, WireSslMode, resolve};
 use crate::events::{Lsn, SystemId, Timeline};
 use crate::postgres::answer::{ProbeOutcome, SqlState, Step};
 use crate::postgres::conninfo::Host;
@@ -23,15 +23,15 @@ use tokio_rustls::TlsConnector;
 
 const PROTOCOL_VERSION: u32 = 3 << 16;
 const TLS_REQUEST: u32 = 80_877_103;
-/// A WAL sender sends at most 128 kB at once. Only a timeline history file can be longer.
-const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// A WAL sender sends at most 128 kB at once. Only a timeline history file or the row of a query can be longer.
+const MESSAGE_BYTES_MAX: usize = 16 << 20;
 const READ_BYTES: usize = 128 << 10;
 /// The most WAL that is collected for one flush.
 const BATCH_BYTES: usize = 1 << 20;
 /// The start of PostgreSQL's epoch, in microseconds since 1970.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
 
-trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(super) trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Duplex for S {}
 
 /// An open replication connection. Dropping it closes it. Its methods have no deadlines, except for opening it.
@@ -41,6 +41,8 @@ pub struct ReplicationLink {
     /// The number of bytes in `input` that were consumed.
     consumed: usize,
     is_standby: bool,
+    /// The `ParameterStatus` messages that the server has sent.
+    pub(super) parameters: Vec<Vec<u8>>,
 }
 
 /// The response to `IDENTIFY_SYSTEM`.
@@ -68,10 +70,21 @@ impl Connector {
         name: &str,
         deadline: Instant,
     ) -> Result<ReplicationLink, LinkError> {
+        self.open_wal_sender(name, None, deadline).await
+    }
+
+    /// With `sql_options`, the WAL sender connects to the database with these settings, and also runs SQL.
+    pub(super) async fn open_wal_sender(
+        &self,
+        name: &str,
+        sql_options: Option<&str>,
+        deadline: Instant,
+    ) -> Result<ReplicationLink, LinkError> {
         let mut last = LinkError::new(ProbeOutcome::Unreachable, "no address");
         for host in self.conninfo.hosts() {
             for &mode in self.modes(host) {
-                let opened = timeout_at(deadline, self.replicate_from(host, mode, name, deadline)).await;
+                let opened =
+                    timeout_at(deadline, self.replicate_from(host, mode, name, sql_options, deadline)).await;
                 let error = match opened.map_err(|_| LinkError::timed_out(Step::Connect))? {
                     Ok(link) => return Ok(link),
                     Err(error) => error,
@@ -91,18 +104,33 @@ impl Connector {
         host: &Host,
         mode: WireSslMode,
         name: &str,
+        sql_options: Option<&str>,
         deadline: Instant,
     ) -> Result<ReplicationLink, LinkError> {
         let (stream, binding) = self.secure(self.dial(host, deadline).await?, host, mode).await?;
-        let mut link = ReplicationLink { stream, input: Vec::new(), consumed: 0, is_standby: true };
+        let mut link = ReplicationLink::over(stream);
         let (info, mut startup) = (&self.conninfo, PROTOCOL_VERSION.to_be_bytes().to_vec());
-        for word in ["user", info.user(), "replication", "true", "application_name", name, ""] {
+        let kind: &[&str] = match sql_options {
+            Some(options) => &[
+                "replication",
+                "database",
+                "database",
+                info.dbname(),
+                "client_encoding",
+                "UTF8",
+                "options",
+                options,
+            ],
+            None => &["replication", "true", "options", NO_TIMEOUT_OPTIONS],
+        };
+        for word in [&["user", info.user(), "application_name", name], kind, &[""]].concat() {
             startup.extend(terminated(word));
         }
         link.send(None, &startup).await?;
         // libpq looks for the database `replication` in the password file.
         let password = info.in_database("replication").password_for(host).ok().flatten();
-        let password = password.or_else(|| self.passwords.for_host(info, host));
+        let password =
+            password.filter(|_| sql_options.is_none()).or_else(|| self.passwords.for_host(info, host));
         let binding_mode = info.get("channel_binding");
         let binding = binding.filter(|_| binding_mode != Some("disable"));
         link.log_in(info.user(), password.as_deref(), binding, binding_mode == Some("require")).await?;
@@ -155,6 +183,10 @@ impl Connector {
 }
 
 impl ReplicationLink {
+    pub(super) fn over(stream: Box<dyn Duplex>) -> Self {
+        Self { stream, input: Vec::new(), consumed: 0, is_standby: true, parameters: Vec::new() }
+    }
+
     async fn log_in(
         &mut self,
         user: &str,
@@ -330,7 +362,7 @@ impl ReplicationLink {
         let _sent = self.send(Some(b'X'), &[]).await;
     }
 
-    async fn row(&mut self, command: &str) -> Result<Vec<String>, LinkError> {
+    pub(super) async fn row(&mut self, command: &str) -> Result<Vec<String>, LinkError> {
         self.send(Some(b'Q'), &terminated(command)).await?;
         self.results().await
     }
@@ -342,8 +374,11 @@ impl ReplicationLink {
             match self.message().await {
                 Ok((b'D', body)) => result = cells(&body),
                 Ok((b'E', body)) => result = Err(server_error(&body)),
-                Ok((b'S', body)) if body.starts_with(b"in_hot_standby\0") => {
-                    self.is_standby = !body.ends_with(b"off\0");
+                Ok((b'S', body)) => {
+                    if body.starts_with(b"in_hot_standby\0") {
+                        self.is_standby = !body.ends_with(b"off\0");
+                    }
+                    self.parameters.push(body);
                 }
                 Ok((b'Z', _)) => return result,
                 Ok(_) => {}
@@ -352,12 +387,16 @@ impl ReplicationLink {
         }
     }
 
-    async fn send(&mut self, tag: Option<u8>, body: &[u8]) -> Result<(), LinkError> {
-        self.stream.write_all(&framed(tag, body)).await.map_err(|e| LinkError::io(&e))?;
+    pub(super) async fn send(&mut self, tag: Option<u8>, body: &[u8]) -> Result<(), LinkError> {
+        self.send_framed(&framed(tag, body)).await
+    }
+
+    pub(super) async fn send_framed(&mut self, messages: &[u8]) -> Result<(), LinkError> {
+        self.stream.write_all(messages).await.map_err(|e| LinkError::io(&e))?;
         self.stream.flush().await.map_err(|e| LinkError::io(&e))
     }
 
-    async fn message(&mut self) -> Result<(u8, Vec<u8>), LinkError> {
+    pub(super) async fn message(&mut self) -> Result<(u8, Vec<u8>), LinkError> {
         loop {
             if let Some(length) = self.length_of_next()? {
                 let message = (self.input[self.consumed], self.input[self.consumed + 5..][..length].to_vec());
@@ -442,7 +481,7 @@ fn number<const N: usize>(bytes: &[u8], at: usize) -> Result<[u8; N], LinkError>
     bytes.get(at..).and_then(<[u8]>::first_chunk).copied().ok_or_else(unexpected)
 }
 
-fn terminated(text: &str) -> Vec<u8> {
+pub(super) fn terminated(text: &str) -> Vec<u8> {
     [text.as_bytes(), &[0]].concat()
 }
 
@@ -450,6 +489,6 @@ fn length_of(bytes: &[u8], extra: usize) -> Vec<u8> {
     u32::try_from(bytes.len() + extra).unwrap_or(u32::MAX).to_be_bytes().to_vec()
 }
 
-fn framed(tag: Option<u8>, body: &[u8]) -> Vec<u8> {
+pub(super) fn framed(tag: Option<u8>, body: &[u8]) -> Vec<u8> {
     [tag.as_slice(), &length_of(body, 4), body].concat()
 }

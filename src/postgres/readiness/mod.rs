@@ -145,12 +145,14 @@ const IDENTITY: &str = "SELECT coalesce((extract(epoch FROM pg_conf_load_time())
 pub struct ReadinessChecker {
     connector: Connector,
     link: Option<Link>,
+    /// Whether the next query tries a new login.
+    is_renewed: bool,
 }
 
 impl ReadinessChecker {
     /// Returns a `ReadinessChecker` that is not connected yet.
     pub const fn new(connector: Connector) -> Self {
-        Self { connector, link: None }
+        Self { connector, link: None, is_renewed: false }
     }
 
     /// Returns the connector for this PostgreSQL instance.
@@ -161,6 +163,11 @@ impl ReadinessChecker {
     /// Closes the session. The next check opens a new one.
     pub fn close(&mut self) {
         self.link = None;
+    }
+
+    /// Makes the next check log in again. It keeps the open session only if clients hold all other connections.
+    pub const fn renew(&mut self) {
+        self.is_renewed = true;
     }
 
     /// Queries the facts that another member needs to know about this PostgreSQL instance.
@@ -240,9 +247,13 @@ impl ReadinessChecker {
 
     /// Runs a query with the simple protocol, which returns every value as text.
     async fn rows(&mut self, query: &str, deadline: Instant) -> Result<Vec<Vec<Option<String>>>, LinkError> {
+        let is_renewed = std::mem::take(&mut self.is_renewed);
         let link = match self.link.take().filter(|link| !link.is_closed()) {
-            Some(link) => link,
-            None => self.connector.open(None, deadline).await?,
+            Some(link) if !is_renewed => link,
+            kept => match (self.connector.open(None, deadline).await, kept) {
+                (Err(why), Some(kept)) if why.outcome == super::answer::ProbeOutcome::TooManyClients => kept,
+                (opened, _) => opened?,
+            },
         };
         let rows = link.rows(query, deadline).await;
         // A connection that did not answer is not used again.

@@ -34,7 +34,7 @@ const PATIENCE_MAX: Duration = Duration::from_millis(200);
 /// An earlier session that timed out may still be about to write an outdated value, so it is terminated.
 const TAKE_OVER: &str = "SET application_name = 'pgfo quorum commit'; \
  SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pgfo quorum commit' \
- AND usename = session_user AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
+ AND usename = session_user AND backend_type IN ('client backend', 'walsender') AND pid <> pg_backend_pid()";
 
 const ORIGINALS: &str = "SELECT lower(name), setting FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf' \
  AND lower(name) IN ('synchronous_standby_names', 'restart_after_crash') AND setting IS NOT NULL ORDER BY seqno";

@@ -102,7 +102,7 @@ impl Snapshot {
     /// Reads the configuration of a running server through a new session.
     pub fn read(member: &str, server: &Server, files: &dyn Files) -> anyhow::Result<Self> {
         let running = server.rows::<7>(RUNNING)?;
-        server.value("SET search_path = pg_catalog; SET statement_timeout = 0")?;
+        server.value(&format!("SET search_path = pg_catalog; {}", crate::postgres::NO_TIMEOUTS))?;
         let place = |name: &str| {
             let row = running.iter().find(|row| row[0] == name).map(|row| PathBuf::from(&row[5]));
             row.with_context(|| format!("pgfo's role may not read {name}; grant it pg_monitor"))

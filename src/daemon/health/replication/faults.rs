@@ -114,11 +114,7 @@ fn commits_wait(view: &MemberView, seen: &Confirmations<'_>, excluded: &[MemberI
     let unmet = seen.unmet.as_ref()?;
     let primary = view.primary()?;
     let name = view.settings.name(primary);
-    let sessions = match seen.waiting {
-        0 => String::new(),
-        1 => " (1 session is waiting)".to_owned(),
-        count => format!(" ({count} sessions are waiting)"),
-    };
+    let sessions = super::waiting::sessions(seen.waiting);
     if unmet.count() == 0 {
         return Some(format!(
             "commits wait on {name}{sessions}: a change of synchronous_standby_names has not taken effect there; if \

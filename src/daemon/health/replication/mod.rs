@@ -3,3 +3,4 @@
 pub(crate) mod commits;
 pub(crate) mod election;
 pub(crate) mod faults;
+pub(crate) mod waiting;

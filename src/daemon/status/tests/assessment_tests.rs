@@ -215,3 +215,36 @@ fn a_membership_change_is_planned_work_until_it_has_waited_too_long() {
     case.notices.proposed_for = Some(Duration::from_secs(31));
     case.is(Level::Warning, None, &["planned-work-overdue", "change-pending"]);
 }
+
+#[test]
+fn a_replay_backlog_is_a_fault_only_for_the_successor() {
+    const MB: u64 = 1 << 20;
+    // The standby has 40 MB left, and has replayed `speed` in each of the last four seconds.
+    let behind = |mut case: Case, member, speed: u64| {
+        let at = |second: u64| PostgresState {
+            replayed: Some(Lsn(LSN - 40 * MB - (4 - second) * speed)),
+            ..standby(0, true)
+        };
+        (0..=4)
+            .for_each(|second| case.beside.replay.hear(member, Some(&at(second)), after_ms(second * 1_000)));
+        case.with(member, move |it| it.postgres = Some(at(4)))
+    };
+    let status = |case: &Case| {
+        report::status(
+            &Snapshot::new(case.published.view.clone(), PUBLISHED),
+            &case.published.config,
+            &case.beside,
+        )
+    };
+    let time = |case: &Case| status(case).failover_time.unwrap().sentence();
+    let one = behind(Case::healthy(), N2, MB);
+    one.is(Level::Ok, None, &[]);
+    assert_eq!(time(&one), "expected failover time: about 4 s; n3 has a replay backlog of 0 B");
+    assert!(status(&one).hints[0].starts_with("n2 has 40 MB of WAL to replay, which takes about 40 s"));
+    let both = behind(one, N3, MB);
+    both.is(Level::Warning, None, &["replay-backlog"]);
+    assert_eq!(time(&both), "expected failover time: about 44 s; n2 has a replay backlog of 40 MB");
+    let stalled = behind(behind(Case::healthy(), N2, 0), N3, 0);
+    stalled.is(Level::Warning, None, &["replay-backlog"]);
+    assert!(time(&stalled).starts_with("expected failover time: unknown"));
+}

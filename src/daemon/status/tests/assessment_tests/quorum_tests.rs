@@ -3,6 +3,7 @@
 use super::*;
 use crate::api::replication::Mode;
 use crate::events::{SyncObstacle, SyncPolicy, SyncRule, SyncStanding, SyncState, SyncVersion};
+use crate::postgres::Awaited;
 use crate::runbook::Heading;
 
 const POLICY: SyncPolicy = SyncPolicy { standbys: 1, strict: false, edition: 0 };
@@ -167,4 +168,25 @@ fn one_failed_probe_does_not_show_a_streaming_standby_as_stopped() {
     let mut lasting = silent(true);
     lasting.beside.long_silent.push(N2);
     assert_eq!(lasting.alerts(Heading::PostgresDown), Some(Level::Warning));
+}
+
+#[test]
+fn a_commit_that_was_seen_to_wait_is_reported_with_its_cause_in_either_mode() {
+    let seen = |mut case: Case, seconds, awaited| {
+        let (setting, lasted) = ("ANY 1 (n3)".to_owned(), Some(Duration::from_secs(seconds)));
+        case.beside.commits_waiting =
+            Some(crate::actors::CommitsWaiting { primary: N1, setting, sessions: 2, lasted, awaited });
+        case
+    };
+    let replay =
+        || Awaited::Standbys { absent: vec![], not_flushing: vec![], not_replaying: vec!["n3".to_owned()] };
+    let quorum = || Case::quorum(1, &[N3], &[N3]);
+    let held = seen(quorum(), 1, replay());
+    assert!(held.fault(Heading::CommitsWait).unwrap().contains("remote_apply requires, by n3"));
+    assert!(held.status().replication.commits.commits_wait);
+    assert_eq!(held.alerts(Heading::CommitsWait), Some(Level::Warning));
+    assert_eq!(seen(quorum(), 7, replay()).alerts(Heading::CommitsWait), Some(Level::Critical));
+    assert_eq!(seen(Case::healthy(), 1, replay()).alerts(Heading::CommitsWait), Some(Level::Critical));
+    let writing = seen(Case::quorum(1, &[N3], &[]), 1, Awaited::Checkpointer);
+    assert!(writing.fault(Heading::CommitsWait).unwrap().contains("they wait for the checkpointer"));
 }

@@ -1,15 +1,15 @@
 //! Tracks how far a PostgreSQL shutdown has come and whether it makes progress. PostgreSQL terminates its sessions, writes a
 //! checkpoint, sends the remaining WAL to the standbys, archives, and exits. This module decides nothing.
 
+use super::service::{recovery_work, sending_work};
 use crate::control_file::ControlFile;
-use crate::postgres::{recovery_work, sending_work};
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The phase of the shutdown that a check found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stopping {
+pub enum Stopping {
     /// The checkpoint is being written. The value is the work that the checkpointer has done so far.
     Writes(u64),
     /// The shutdown checkpoint is on disk, so no remaining process can write. The value is the work that the WAL senders have
@@ -20,7 +20,7 @@ pub(super) enum Stopping {
 }
 
 impl Stopping {
-    pub(super) async fn inspect(data_dir: &Path) -> Result<Self, String> {
+    pub async fn inspect(data_dir: &Path) -> Result<Self, String> {
         let dir = data_dir.to_owned();
         let checked = tokio::task::spawn_blocking(move || {
             if !ControlFile::read(&dir).map_err(|e| e.to_string())?.is_shut_down() {
@@ -35,7 +35,7 @@ impl Stopping {
 
 /// Tracks since when a shutdown has made no progress.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Pace {
+pub struct Pace {
     since: Instant,
     seen: Option<Stopping>,
     /// Processes that do less work than this, in bytes and clock ticks, are only keeping a connection open.
@@ -43,13 +43,12 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    pub(super) fn begin(now: Instant, least: u64) -> Self {
+    pub fn begin(now: Instant, least: u64) -> Self {
         Self { since: now, seen: None, least }
     }
 
-    /// Returns for how long the shutdown has made no progress. A lagging standby is given as much time as it needs while it
-    /// still receives WAL.
-    pub(super) fn idle(&mut self, seen: Stopping, now: Instant) -> Duration {
+    /// Returns for how long the shutdown has made no progress.
+    pub fn idle(&mut self, seen: Stopping, now: Instant) -> Duration {
         let makes_progress = match (self.seen, seen) {
             (None, _) => {
                 self.seen = Some(seen);

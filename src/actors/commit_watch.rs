@@ -1,0 +1,97 @@
+//! Notices commits that wait on the primary, in either replication mode. Every member asks the primary itself, after its heartbeat
+//! probe and over the same connection, so the result needs neither a free connection nor the primary's daemon. It serves only the
+//! status, and is not recorded.
+
+use crate::api::call::Call;
+use crate::events::MemberId;
+use crate::postgres::{Answer, Awaited, CommitQueue, Prober};
+use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+/// The least time between two queries, and therefore the shortest wait that is reported. It is below the default heartbeat interval.
+const INTERVAL_MIN: Duration = Duration::from_millis(750);
+/// A result is outdated after this many intervals.
+const VALID_FOR_INTERVALS: u32 = 3;
+
+/// Commits that do not complete.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct CommitsWaiting {
+    pub primary: MemberId,
+    /// The primary's `synchronous_standby_names`.
+    pub setting: String,
+    pub sessions: u32,
+    /// For how long commits have been seen to wait. `None` if no session does, although the next commit would.
+    pub lasted: Option<Duration>,
+    pub awaited: Awaited,
+}
+
+/// Asks the primary's daemon what it sees. A member that gets no connection to the primary's PostgreSQL depends on that.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct AskCommitsWaiting {}
+
+impl Call for AskCommitsWaiting {
+    const NAME: &'static str = "commits-waiting";
+    type Reply = Option<CommitsWaiting>;
+}
+
+struct Sample {
+    primary: MemberId,
+    at: Instant,
+    valid_until: Instant,
+    queue: CommitQueue,
+    waiting: Option<CommitsWaiting>,
+}
+
+/// A handle to the last result. It is cheap to clone.
+#[derive(Clone, Default)]
+pub struct CommitWatch(Rc<RefCell<Option<Sample>>>);
+
+impl CommitWatch {
+    /// Returns whether this member has recently queried the primary itself.
+    pub fn is_current(&self) -> bool {
+        self.0.borrow().as_ref().is_some_and(|last| Instant::now() < last.valid_until)
+    }
+
+    pub fn waiting(&self) -> Option<CommitsWaiting> {
+        self.0.borrow().as_ref().filter(|_| self.is_current())?.waiting.clone()
+    }
+
+    /// Queries a primary that has just answered a probe, unless it does not use synchronous replication.
+    pub(super) async fn check(
+        &self,
+        primary: MemberId,
+        answer: &Answer,
+        kept: &Mutex<Prober>,
+        interval: Duration,
+    ) {
+        let at = Instant::now();
+        let is_needless = |last: &Sample| {
+            at - last.at < INTERVAL_MIN || last.queue.is_off() && answer.synchronous_standby_names.is_empty()
+        };
+        if self.0.borrow().as_ref().is_some_and(|last| last.primary == primary && is_needless(last)) {
+            return;
+        }
+        // The next probe needs the connection.
+        let Some(queue) = kept.lock().await.commit_queue(at + interval / 2).await else { return };
+        let earlier = self.0.take().filter(|last| last.primary == primary && at < last.valid_until);
+        let waiting = earlier.and_then(|earlier| {
+            let before = earlier.waiting.and_then(|it| it.lasted).unwrap_or_default();
+            let lasted = queue.is_stuck_since(&earlier.queue).then(|| before + (at - earlier.at));
+            (lasted.is_some() || queue.lacks_standbys() && earlier.queue.lacks_standbys()).then(|| {
+                CommitsWaiting {
+                    primary,
+                    setting: queue.setting.clone(),
+                    sessions: queue.sessions,
+                    lasted,
+                    awaited: queue.awaited_since(&earlier.queue),
+                }
+            })
+        });
+        let valid_until = at + interval.max(INTERVAL_MIN) * VALID_FOR_INTERVALS;
+        self.0.replace(Some(Sample { primary, at, valid_until, queue, waiting }));
+    }
+}
