@@ -128,4 +128,4 @@ pub use transactions::OpenTransaction;
 pub use unlogged::{Unlogged, unlogged};
 pub use version::{MAJOR_MIN, program_major};
 pub use wal_end::{end_of_wal, last_whole_record};
-pub use wal_store::{ImportStart, StoreError, TimelineSpan, WalFiles, WalImport, WalLayout};
+pub use wal_store::{ImportStart, SetAside, StoreError, TimelineSpan, WalFiles, WalImport, WalLayout};

@@ -123,13 +123,16 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
     await_synchronous(&cluster, second, "");
     assert!(segments(witness) <= 4);
 
-    // It recovers when the former primary has caught up, and keeps only the current segment.
+    // It recovers when the former primary has caught up, also if it has missed a timeline, and keeps only the current segment.
+    second.kill_postmaster().unwrap();
+    await_primary_above(&cluster, status.term.0, false, within(20));
     first.start_postgres().unwrap();
     first.start_daemon().unwrap();
     await_synchronous(&cluster, second, "node1 witness1");
     await_status(&cluster, second, full, false);
     let pruned = || if segments(witness) == 1 { Ok(()) } else { Err(segments(witness).to_string()) };
     cluster.wait_until("the store to remove its old segments", within(5), pruned).unwrap();
+    assert!(!witness.dir().join("log/wal/set-aside").exists());
 
     // The witness gets a new disk while the standby's PostgreSQL is down. The standby may lack WAL from before the store's new beginning, so the
     // store confirms nothing, also after a restart.
@@ -169,5 +172,63 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
 
     // A clean shutdown does not wait for the store.
     second.stop_postgres(StopMode::Fast).unwrap();
+    finish(&cluster);
+}
+
+#[test]
+fn the_witness_sets_aside_the_commits_that_an_election_has_lost() {
+    let builder = support::quick_cluster().data(2).witness(1).wal_store("");
+    let cluster = builder.toml("[replication]\nmode = \"quorum\"").build().unwrap();
+    let (first, second, witness) = (cluster.node("node1"), cluster.node("node2"), cluster.node("witness1"));
+    await_synchronous(&cluster, first, "node2 witness1");
+    second.kill_node().unwrap();
+    await_synchronous(&cluster, first, "witness1");
+    await_recorded(&cluster, [witness, first]);
+    first.query("SELECT pg_logical_emit_message(true, 'early', ''), pg_switch_wal()").unwrap();
+    first.query("SELECT pg_logical_emit_message(true, 'late', '')").unwrap();
+    first.kill_node().unwrap();
+
+    // The operator accepts the loss while the store's disk is not mounted.
+    let (store, away) = (witness.dir().join("log/wal"), witness.dir().join("away"));
+    witness.kill_daemon().unwrap();
+    std::fs::rename(&store, &away).unwrap();
+    witness.start_daemon().unwrap();
+    second.start_postgres().unwrap();
+    second.start_daemon().unwrap();
+    let config = second.config_file();
+    let adopt = ["adopt", "node2", "--accept-data-loss", "--config", config.to_str().unwrap()];
+    let adopted = || match support::pgfo(second, &adopt) {
+        (0, _) => Ok(()),
+        (_, said) => Err(said),
+    };
+    cluster.wait_until("node2 to be adopted", within(40), adopted).unwrap();
+    witness.kill_daemon().unwrap();
+    std::fs::remove_dir_all(&store).unwrap();
+    std::fs::rename(&away, &store).unwrap();
+
+    // The store carries on, and reports the WAL until the operator has removed it, also after a restart.
+    for restarts in [true, false] {
+        let mark = witness.log_mark();
+        witness.start_daemon().unwrap();
+        await_said(&cluster, witness, mark, "the WAL store receives WAL");
+        if restarts {
+            witness.kill_daemon().unwrap();
+        }
+    }
+    let kept: Vec<_> =
+        std::fs::read_dir(store.join("set-aside")).unwrap().map(|it| it.unwrap().path()).collect();
+    let [kept] = kept.as_slice() else { panic!("{kept:?}") };
+    let place = kept.to_str().unwrap();
+    await_status(&cluster, second, place, true);
+    await_synchronous(&cluster, second, "witness1");
+    let note = std::fs::read_to_string(kept.join("README")).unwrap();
+    let command = note.lines().find(|line| line.starts_with("pg_waldump")).unwrap();
+    let program = cluster.sandbox().postgres().dir().join("pg_waldump");
+    let mut dump = std::process::Command::new(program);
+    let dump = dump.args(command.split(' ').skip(1)).current_dir(kept).output().unwrap();
+    let records = String::from_utf8_lossy(&dump.stdout);
+    assert!(dump.status.success() && records.contains("early") && records.contains("late"), "{note}{dump:?}");
+    std::fs::remove_dir_all(kept).unwrap();
+    await_status(&cluster, second, place, false);
     finish(&cluster);
 }

@@ -36,6 +36,14 @@ impl Needs {
         self.last.retain(|member, at| at.is_some() || !view.is_awaited(*member) || has_joined(*member));
     }
 
+    /// Forgets what was known about the WAL after `shared`, because the store switches to a history that has other WAL there.
+    pub(super) fn forget_after(&mut self, shared: Lsn) {
+        for at in self.last.values_mut() {
+            *at = at.map(|at| at.min(shared)).filter(|_| shared > Lsn(0));
+        }
+        self.highest.values_mut().for_each(|at| *at = shared.min(*at));
+    }
+
     /// Returns the position up to which every data member has the WAL, or `None` if a position is unknown.
     pub(super) fn all_have(&self) -> Option<Lsn> {
         self.last.values().copied().min().flatten()
@@ -90,6 +98,9 @@ mod tests {
             highest: [(primary, Lsn(900)), (restarted, Lsn(800)), (behind, Lsn(200))].into(),
         };
         assert!(!needs.all_lack(primary, begin) && !needs.is_reached(primary, begin));
+        let mut forked = Needs { last: needs.last.clone(), highest: needs.highest.clone() };
+        forked.forget_after(Lsn(400));
+        assert!(forked.all_lack(primary, begin) && forked.of(primary) == Some(Lsn(400)));
         needs.last.remove(&restarted);
         assert!(needs.all_lack(primary, begin));
         needs.last.remove(&behind);

@@ -1,6 +1,10 @@
 //! Performs the orders for the WAL store. WAL is confirmed only after it is flushed, and only within [`StoreTask::receive`], so
 //! dropping that future ends all confirmations (E2).
 
+mod follow;
+mod recover;
+
+use super::ancestry::Ancestry;
 use super::findings::finding;
 use super::needs::Needs;
 use super::shared::SharedFiles;
@@ -9,12 +13,12 @@ use crate::config::{ByteCount, Config};
 use crate::core::{MemberView, WalStoreOrder};
 use crate::daemon::settings::{connector, length};
 use crate::events::{
-    Announcement, Lineage, Lsn, Observation, Position, ReadinessFinding, SyncObservation, Term, Timeline,
+    Announcement, Lsn, Observation, Position, ReadinessFinding, SyncObservation, Term, Timeline,
     WalStoreReport,
 };
 use crate::postgres::{
-    LinkError, ProbeOutcome, Refused, ReplicationLink, StoreError, TimelineSpan, WalFiles, WalLayout,
-    refused_replication,
+    LinkError, ProbeOutcome, Refused, ReplicationLink, SetAside, StoreError, TimelineSpan, WalFiles,
+    WalLayout, refused_replication,
 };
 use slog::{Logger, info, warn};
 use std::collections::BTreeMap;
@@ -33,6 +37,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// A store with room for fewer segments would be full whenever a standby is still in the previous segment.
 const SEGMENTS_MIN: u64 = 4;
+/// A member can report only a limited number of findings.
+const SET_ASIDE_SHOWN_MAX: usize = 8;
+const REMOVED: &str = "the primary no longer has the WAL at which the store ends";
 
 /// What the store needs from the daemon.
 pub(crate) struct StoreParts {
@@ -49,6 +56,16 @@ pub(crate) struct StoreParts {
 enum Failure {
     SizeLimit,
     Disk(String),
+    /// The primary has removed the WAL that the store needs next, and no standby has the WAL that the store has.
+    Stranded,
+    /// This many bytes must be set aside, and the WAL that was set aside earlier leaves no room for them.
+    SetAsideLimit(u64),
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Disk(error.to_string())
+    }
 }
 
 /// Why a connection ended.
@@ -58,15 +75,17 @@ enum Interruption {
     OtherServer,
     /// The server has sent all WAL of an earlier timeline.
     TimelineEnded,
-    /// The stored WAL cannot be continued, for this reason.
-    Gap(String),
+    /// The primary no longer has the WAL at which the store ends.
+    Removed,
+    /// The primary's WAL cannot be stored, for this reason. The store has nothing that the primary lacks.
+    Invalid(String),
     Fails(Failure),
 }
 
 impl From<LinkError> for Interruption {
     fn from(error: LinkError) -> Self {
         match error.is_missing_file() {
-            true => Self::Gap("the primary no longer has the WAL at which the store ends".to_owned()),
+            true => Self::Removed,
             false => Self::Link(error),
         }
     }
@@ -74,7 +93,13 @@ impl From<LinkError> for Interruption {
 
 impl From<io::Error> for Interruption {
     fn from(error: io::Error) -> Self {
-        Self::Fails(Failure::Disk(error.to_string()))
+        Self::Fails(error.into())
+    }
+}
+
+impl From<Failure> for Interruption {
+    fn from(failure: Failure) -> Self {
+        Self::Fails(failure)
     }
 }
 
@@ -87,6 +112,9 @@ pub(crate) struct StoreTask {
     has_gap: bool,
     layout: Option<WalLayout>,
     range: Option<(Lsn, Position)>,
+    /// The end of the primary's WAL when the last connection was opened.
+    primary_end: Lsn,
+    set_aside: Vec<SetAside>,
     failure: Option<Failure>,
     /// Why the primary refuses the connection.
     refusal: Option<ReadinessFinding>,
@@ -103,6 +131,8 @@ impl StoreTask {
             has_gap: false,
             layout: None,
             range: None,
+            primary_end: Lsn(0),
+            set_aside: Vec::new(),
             failure: None,
             refusal: None,
             reported: None,
@@ -110,9 +140,7 @@ impl StoreTask {
     }
 
     pub(crate) async fn run(mut self, mut orders: mpsc::UnboundedReceiver<WalStoreOrder>) {
-        self.verify().await;
-        self.report(None).await;
-        let mut next = orders.recv().await;
+        let mut next = self.rest(&mut orders, None, false).await;
         while let Some(order) = next {
             next = match order {
                 WalStoreOrder::Receive(winner) => tokio::select! {
@@ -121,22 +149,13 @@ impl StoreTask {
                     never = self.receive(winner) => match never {},
                 },
                 WalStoreOrder::Stop { term } => {
-                    self.verify().await;
-                    self.report(Some(term)).await;
-                    orders.recv().await
+                    // A stop is always reported.
+                    self.reported = None;
+                    self.rest(&mut orders, Some(term), false).await
                 }
                 WalStoreOrder::Discard => {
-                    (self.failure, self.refusal) = (None, None);
-                    self.verify().await;
-                    // The files in a directory that could not be loaded may not be the store's.
-                    if self.is_loaded
-                        && let Err(why) = self.change(WalFiles::discard).await
-                    {
-                        self.failure = Some(Failure::Disk(why.to_string()));
-                    }
-                    self.report(None).await;
-                    self.publish_findings(None);
-                    orders.recv().await
+                    self.refusal = None;
+                    self.rest(&mut orders, None, true).await
                 }
             };
         }
@@ -158,61 +177,69 @@ impl StoreTask {
     /// Loads the store, unless it is loaded and its files are still there. Returns whether it was left as it is.
     async fn verify(&mut self) -> bool {
         let is_loaded = self.is_loaded;
-        let load = move |files: &mut WalFiles| match is_loaded && files.is_intact() {
-            true => Ok(None),
-            false => files.load().map(Some),
+        let load = move |files: &mut WalFiles| {
+            let loaded = if is_loaded && files.is_intact() { None } else { Some(files.load()?) };
+            Ok((loaded, files.wal_set_aside()))
         };
         let loaded = self.change(load).await;
         self.is_loaded = loaded.is_ok();
-        match loaded {
-            Ok(None) => return true,
-            Ok(Some(damage)) => {
-                let removed = is_loaded.then(|| "some of its files were removed".to_owned());
-                if let Some(why) = damage.or(removed) {
-                    warn!(self.parts.logger, "the WAL store has lost WAL"; "why" => why);
-                }
-            }
-            Err(why) => self.fail(Failure::Disk(why.to_string())),
+        if let Ok((Some(damage), _)) = &loaded
+            && let Some(why) = damage.as_deref().or(is_loaded.then_some("some of its files were removed"))
+        {
+            warn!(self.parts.logger, "the WAL store has lost WAL"; "why" => why);
         }
-        false
+        match loaded {
+            Ok((loaded, Ok(set_aside))) => {
+                self.set_aside = set_aside;
+                loaded.is_none()
+            }
+            Err(why) | Ok((_, Err(why))) => {
+                self.fail(why.into());
+                false
+            }
+        }
     }
 
     fn fail(&mut self, failure: Failure) {
         if self.failure.replace(failure.clone()).is_none() {
             warn!(self.parts.logger, "the WAL store no longer counts as a copy"; "why" => self.describe(&failure).0);
         }
-        self.publish_findings(None);
     }
 
     async fn receive(&mut self, winner: Announcement) -> Infallible {
+        // Another primary may have the WAL that the previous one lacked.
+        self.failure.take_if(|failure| matches!(failure, Failure::Stranded | Failure::SetAsideLimit(_)));
+        (self.refusal, self.reported) = (None, None);
         // The core must not use a position from before this order.
         self.report(None).await;
-        let (mut wait, mut begins_at_end, mut gaps) = (RETRY_MIN, false, 0);
+        // `gap` is the primary's position when the store last started over, until the store has passed that position.
+        let (mut wait, mut begins_at_end, mut gap) = (RETRY_MIN, false, None);
         loop {
-            while self.failure.is_some() {
-                self.try_to_recover(&winner).await;
-            }
+            self.recover(&winner).await;
             let before = self.range;
             let Err(interruption) = self.stream(&winner, begins_at_end).await;
-            if self.range > before {
-                (wait, begins_at_end, gaps) = (RETRY_MIN, false, 0);
+            if self.range > before && self.range.map(|(_, end)| end.lsn) > gap {
+                (wait, begins_at_end, gap) = (RETRY_MIN, false, None);
             }
+            let mut starts_over = None;
             match interruption {
                 Interruption::TimelineEnded => continue,
                 Interruption::Fails(failure) => self.fail(failure),
-                Interruption::Gap(why) => {
-                    // The first new beginning is where the standbys are, and the second is where the primary is.
-                    begins_at_end |= self.range.is_none();
-                    if gaps == 0 {
-                        warn!(self.parts.logger, "the WAL store starts over"; "why" => why);
-                    }
-                    gaps += 1;
-                    if let Err(why) = self.change(|files| files.start_over(Lsn(0))).await {
-                        self.fail(Failure::Disk(why.to_string()));
-                    }
-                }
+                Interruption::Removed if self.is_only_source(&winner) => self.fail(Failure::Stranded),
+                Interruption::Removed => starts_over = Some(REMOVED.to_owned()),
+                Interruption::Invalid(why) => starts_over = Some(why),
                 Interruption::Link(error) => self.note_refusal(&winner, &error),
                 Interruption::OtherServer => {}
+            }
+            if let Some(why) = starts_over {
+                // The first new beginning is where the standbys are, and the second is where the primary is.
+                begins_at_end |= self.range.is_none() || gap.is_some();
+                if gap.replace(self.primary_end).is_none() {
+                    warn!(self.parts.logger, "the WAL store starts over"; "why" => why);
+                }
+                if let Err(why) = self.change(|files| files.start_over(Lsn(0))).await {
+                    self.fail(why.into());
+                }
             }
             self.report(None).await;
             self.publish_findings(Some(&winner));
@@ -221,15 +248,21 @@ impl StoreTask {
         }
     }
 
+    /// Returns whether no standby is known to have the stored WAL. If the store started over, it could confirm nothing until
+    /// a standby has passed that WAL, so it loses nothing by keeping it.
+    fn is_only_source(&self, winner: &Announcement) -> bool {
+        self.range.is_some_and(|(_, end)| !self.needs.is_reached(winner.primary, end.lsn))
+    }
+
     async fn stream(
         &mut self,
         winner: &Announcement,
         begins_at_end: bool,
     ) -> Result<Infallible, Interruption> {
-        let deadline = Instant::now() + CONNECT_TIMEOUT;
-        let connected = timeout_at(deadline, self.connect(winner, deadline)).await;
-        let (mut link, layout, flushed) = connected.map_err(|_| Interruption::OtherServer)??;
-        let mut at = self.prepare(winner, &layout, flushed, begins_at_end).await?;
+        let (mut link, layout, flushed) = self.connect(winner).await?;
+        self.primary_end = flushed;
+        let resumed_at = self.prepare(winner, &layout, flushed, begins_at_end).await?;
+        let mut at = resumed_at;
         let started =
             timeout_at(Instant::now() + CONNECT_TIMEOUT, link.start(layout.timeline_of_segment(at.0), at));
         started.await.map_err(|_| Interruption::OtherServer)??;
@@ -245,13 +278,13 @@ impl StoreTask {
                 let batch = batch?;
                 let (ends, is_empty) = (Lsn(at.0 + batch.bytes.len() as u64), batch.bytes.is_empty());
                 if ends.bytes_since(begin) > self.size_max() {
-                    begin = self.prune(winner).await?;
+                    begin = self.prune(winner).await?.0;
                     if ends.bytes_since(begin) > self.size_max() {
                         return Err(Interruption::Fails(Failure::SizeLimit));
                     }
                 }
                 if !is_empty {
-                    self.append(batch.bytes).await?;
+                    self.append(batch.bytes, resumed_at).await?;
                     at = ends;
                 }
                 if batch.wants_reply || !is_empty {
@@ -265,9 +298,15 @@ impl StoreTask {
                 if !self.verify().await {
                     return Err(Interruption::OtherServer);
                 }
-                begin = self.prune(winner).await?;
+                begin = self.prune(winner).await?.0;
+                // A winner that is elected again continues on the same connection.
+                let newest = self.parts.view.borrow().announced().copied();
+                let term = newest.filter(|it| it.lineage == winner.lineage).unwrap_or(*winner).term;
                 // A quiet primary may not need more space for a long time, but a failover needs a new segment at once.
-                self.parts.files.with(|files| files.require_space(1)).await?;
+                self.parts
+                    .files
+                    .with(move |files| files.require_space(1).and_then(|()| files.note_term(term)))
+                    .await?;
                 // Only sending reveals a connection that the primary has closed during a partition.
                 self.reply(&mut link, winner, begin, at).await?;
                 self.report(None).await;
@@ -297,20 +336,34 @@ impl StoreTask {
         Ok(if self.has_gap { link.report_unconfirmed(end).await } else { link.confirm(end).await }?)
     }
 
-    async fn append(&mut self, bytes: Vec<u8>) -> Result<(), Interruption> {
-        let append = move |files: &mut WalFiles| Ok((files.append(&bytes), files.range()));
-        let (appended, range) = self.parts.files.with(append).await?;
+    async fn append(&mut self, bytes: Vec<u8>, resumed_at: Lsn) -> Result<(), Interruption> {
+        let append = move |files: &mut WalFiles| Ok((files.append(&bytes), files.range(), files.bounds().1));
+        let (appended, range, end) = self.parts.files.with(append).await?;
         self.range = range;
-        appended.map_err(|error| match error {
-            StoreError::Disk(why) => why.into(),
-            StoreError::Invalid(why) => {
-                Interruption::Gap(format!("the primary's WAL does not continue the store: {why}"))
+        match appended {
+            Ok(()) => Ok(()),
+            Err(StoreError::Disk(why)) => Err(why.into()),
+            Err(StoreError::Invalid(why)) => {
+                let why = format!("the primary's WAL does not continue the store: {why}");
+                // A record that continued the stored WAL would have shown that the primary has that WAL.
+                if end == resumed_at {
+                    self.set_aside(Lsn(0), &why).await?;
+                }
+                Err(Interruption::Invalid(why))
             }
-        })
+        }
     }
 
     /// Connects to the winner, and returns the description and the end of its WAL.
     async fn connect(
+        &self,
+        winner: &Announcement,
+    ) -> Result<(ReplicationLink, WalLayout, Lsn), Interruption> {
+        let deadline = Instant::now() + CONNECT_TIMEOUT;
+        timeout_at(deadline, self.open(winner, deadline)).await.map_err(|_| Interruption::OtherServer)?
+    }
+
+    async fn open(
         &self,
         winner: &Announcement,
         deadline: Instant,
@@ -333,7 +386,9 @@ impl StoreTask {
         let history = history.ok_or_else(|| {
             LinkError::unusable(&format!("it has no history file for timeline {}", newest.0))
         })?;
-        let timelines = TimelineSpan::of_history(winner.lineage, &history, &self.ancestors(winner));
+        let forks = Ancestry { winner, history: &self.parts.view.borrow().winners.history }.forks();
+        let ancestors: Vec<_> = forks.into_iter().map(|(parent, _)| parent).collect();
+        let timelines = TimelineSpan::of_history(winner.lineage, &history, &ancestors);
         // A standby needs the file of every number after its own timeline, also of those that are not ancestors.
         let first = self
             .range
@@ -359,22 +414,6 @@ impl StoreTask {
         connector(text.expose()).map_err(|why| LinkError::unusable(&why.to_string()))
     }
 
-    /// Returns the lineages from which the winner's lineage is known to descend.
-    fn ancestors(&self, winner: &Announcement) -> Vec<Lineage> {
-        let (view, mut line, mut ancestors) = (self.parts.view.borrow(), winner.lineage, Vec::new());
-        for earlier in std::iter::once(winner).chain(view.winners.history.iter().rev()) {
-            // A parent that was opened in the winner's own term stands for an unknown parent.
-            let is_parent = |parent: &Lineage| {
-                earlier.lineage == line && Term(0) < parent.opened && parent.opened < line.opened
-            };
-            if let Some(parent) = earlier.fork().map(|(parent, _)| parent).filter(is_parent) {
-                ancestors.push(parent);
-                line = parent;
-            }
-        }
-        ancestors
-    }
-
     /// Puts the store on the winner's history, and returns the position from which it needs WAL.
     async fn prepare(
         &mut self,
@@ -383,22 +422,19 @@ impl StoreTask {
         flushed: Lsn,
         begins_at_end: bool,
     ) -> Result<Lsn, Interruption> {
-        self.needs.update(&self.parts.view.borrow(), winner, layout);
+        self.follow(winner, layout, flushed).await?;
         let (size_max, last) = (self.size_max(), Lsn(flushed.0.saturating_sub(1)));
         let fits =
             |at: &Lsn| !begins_at_end && flushed.0.saturating_sub(layout.segment_start(at.0)) < size_max;
         let first = self.needs.known(winner.primary).map(|(_, at)| at).filter(fits).fold(last, Lsn::min);
         let needless = self.needs.all_have().map_or(0, |at| layout.segment_start(at.min(last).0));
-        let (new, lineage, replaces) = (layout.clone(), winner.lineage, winner.replaces_history());
+        let term = winner.term;
         let prepare = move |files: &mut WalFiles| {
-            if replaces && files.layout().is_some_and(|old| old.newest() != Some(lineage)) {
-                files.discard()?;
-            }
-            files.follow(new)?;
             let (begin, end) = files.bounds();
             // A short gap is filled, so that the store has a position at all times.
             if begin == end || end.0 + size_max / SEGMENTS_MIN < needless {
                 files.start_over(first)?;
+                files.note_term(term)?;
             }
             files.resume()
         };
@@ -406,53 +442,16 @@ impl StoreTask {
         if size_max < SEGMENTS_MIN * layout.segment_bytes {
             return Err(Interruption::Fails(Failure::SizeLimit));
         }
-        if at > flushed {
-            return Err(Interruption::Gap(format!(
-                "the primary's WAL ends at {flushed}, before the store's at {at}"
-            )));
-        }
         Ok(at)
     }
 
-    /// Removes the WAL that every data member has, and returns where the store begins.
-    async fn prune(&mut self, winner: &Announcement) -> io::Result<Lsn> {
+    /// Removes the WAL that every data member has, and returns where the store begins and ends.
+    async fn prune(&mut self, winner: &Announcement) -> io::Result<(Lsn, Lsn)> {
         if let Some(layout) = &self.layout {
             self.needs.update(&self.parts.view.borrow(), winner, layout);
         }
         let needed = self.needs.all_have().unwrap_or_default();
-        self.change(move |files| files.prune(needed).map(|()| files.bounds().0)).await
-    }
-
-    /// Ends the failure if its cause is gone, and otherwise waits before the next attempt.
-    async fn try_to_recover(&mut self, winner: &Announcement) {
-        self.verify().await;
-        let checked = match self.prune(winner).await {
-            Ok(begin) if self.is_loaded => self.change(|files| files.probe()).await.map(|()| begin),
-            other => other,
-        };
-        let (size_max, segment_bytes) =
-            (self.size_max(), self.layout.as_ref().map_or(0, |it| it.segment_bytes));
-        match checked {
-            Err(why) if self.is_loaded => self.fail(Failure::Disk(why.to_string())),
-            Ok(begin) if self.is_loaded => {
-                let needed = self.needs.all_have().unwrap_or(begin).max(begin);
-                let end = self.needs.of(winner.primary).max(self.range.map(|(_, end)| end.lsn));
-                let lacking = end.unwrap_or(needed).bytes_since(needed);
-                // The margin keeps the store from failing again at once.
-                let has_room =
-                    lacking + 2 * segment_bytes <= size_max && size_max >= SEGMENTS_MIN * segment_bytes;
-                if has_room || self.failure != Some(Failure::SizeLimit) {
-                    info!(self.parts.logger, "the WAL store can take WAL again");
-                    self.failure = None;
-                }
-            }
-            _ => {}
-        }
-        self.report(None).await;
-        self.publish_findings(Some(winner));
-        if self.failure.is_some() {
-            sleep(UPKEEP_INTERVAL).await;
-        }
+        self.change(move |files| files.prune(needed).map(|()| files.bounds())).await
     }
 
     fn size_max(&self) -> u64 {
@@ -466,11 +465,11 @@ impl StoreTask {
         if view.may_have_gone_back() { heartbeat } else { heartbeat.max(UPKEEP_INTERVAL) }
     }
 
-    /// Reports the state of the store if it has changed. A stop is always reported.
+    /// Reports the state of the store if it has changed.
     async fn report(&mut self, stopped_for: Option<Term>) {
         let failure = self.failure.as_ref().map(|failure| self.describe(failure).0);
         let report = Arc::new(WalStoreReport { range: self.range, stopped_for, failure });
-        if stopped_for.is_some() || self.reported.as_ref() != Some(&report) {
+        if self.reported.as_ref() != Some(&report) {
             self.reported = None;
             let changed = SyncObservation::WalStoreChanged(Arc::clone(&report));
             self.parts.observer.report(Observation::QuorumCommit(changed)).await;
@@ -492,6 +491,14 @@ impl StoreTask {
             Failure::SizeLimit => (
                 format!("the WAL that a data member lacks has reached wal_store.size_max ({limit})"),
                 "bring that member back, or raise wal_store.size_max and run `pgfo reload`".to_owned(),
+            ),
+            Failure::Stranded => (
+                format!("{REMOVED}, and the store keeps its WAL until a standby has caught up"),
+                "start a standby and its daemon, run `pgfo rejoin` for it, or remove the standbys that are lost".to_owned(),
+            ),
+            Failure::SetAsideLimit(_) => (
+                format!("it must set aside more WAL, and the total would exceed wal_store.size_max ({limit})"),
+                "move away or delete the WAL that was set aside, or raise wal_store.size_max and run `pgfo reload`".to_owned(),
             ),
             Failure::Disk(why) => (
                 format!("could not use {directory}: {why}"),
@@ -523,6 +530,13 @@ impl StoreTask {
         found.extend(self.failure.as_ref().map(|failure| {
             let (why, remedy) = self.describe(failure);
             finding(format!("the WAL store does not count as a copy: {why}"), remedy)
+        }));
+        found.extend(self.set_aside.iter().take(SET_ASIDE_SHOWN_MAX).map(|SetAside { dir, .. }| {
+            let (dir, note) = (dir.display(), SetAside::NOTE_NAME);
+            finding(
+                format!("the WAL store has set aside WAL that may contain acknowledged commits that no data member has, in {dir}"),
+                format!("read it with pg_waldump as the file {note} there describes, and then move away or delete that directory"),
+            )
         }));
         if let Some((winner, (begin, _))) = winner.zip(self.range) {
             let view = self.parts.view.borrow();

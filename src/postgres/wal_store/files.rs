@@ -1,11 +1,12 @@
 //! The files of a WAL store: one gapless line of WAL in segment files, and its description. All methods block. The reported end
 //! must never lie after a record that is incomplete, damaged or not flushed.
 
+use super::aside::SetAside;
 use super::layout::WalLayout;
 use super::records::{InvalidWal, RecordScanner};
-use crate::events::{Lsn, Position};
+use crate::events::{Lsn, Position, Term, Timeline};
 use crate::os::{if_there, write_whole};
-use crate::postgres::timelines::{is_segment_name, segment_start};
+use crate::postgres::timelines::{history_name, is_segment_name, segment_start};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -15,9 +16,13 @@ use std::path::{Path, PathBuf};
 const LAYOUT_NAME: &str = "store.json";
 /// This file exists from a new beginning of the store until a standby is known to have reached that beginning.
 const GAP_NAME: &str = "gap";
+/// This file has the last term whose primary was seen to have all stored WAL.
+const TERM_NAME: &str = "term";
 const PROBE_NAME: &str = "probe";
 /// A file grows by this many zeros at a time, so that most flushes do not have to change its metadata.
 const GROWTH_BYTES: u64 = 256 << 10;
+/// One flush covers less WAL than this.
+const FLUSH_BYTES_MAX: u64 = 2 << 20;
 /// The space that stays free on a file system that also has the event log, without which the witness could not vote.
 const RESERVE_BYTES: u64 = 64 << 20;
 
@@ -42,6 +47,9 @@ pub struct WalFiles {
     begin: u64,
     /// The end of the last complete record that is flushed, or `begin`.
     end: u64,
+    /// If the WAL is damaged at `end`, a position that the files reach. Otherwise 0.
+    damaged_until: u64,
+    term: Term,
     /// Has seen all flushed WAL. `None` while the files may contain something else after `end`.
     scanner: Option<RecordScanner>,
     current: Option<(u64, File)>,
@@ -52,7 +60,19 @@ impl WalFiles {
     pub fn new(dir: &Path, log_dir: &Path) -> Self {
         let (dir, log_dir) = (dir.to_path_buf(), log_dir.to_path_buf());
         let segments = BTreeMap::new();
-        Self { dir, log_dir, layout: None, segments, begin: 0, end: 0, scanner: None, current: None }
+        let (begin, end, damaged_until, term) = (0, 0, 0, Term(0));
+        Self {
+            dir,
+            log_dir,
+            layout: None,
+            segments,
+            begin,
+            end,
+            damaged_until,
+            term,
+            scanner: None,
+            current: None,
+        }
     }
 
     /// Verifies all stored WAL, and returns a description of any damage. The store ends before the first invalid record.
@@ -65,9 +85,13 @@ impl WalFiles {
         }
         let text = if_there(crate::limited::read(self.dir.join(LAYOUT_NAME)))?;
         let names = self.segment_files()?;
+        // A damaged file counts as the earliest term, which proves least.
+        let term = if_there(crate::limited::read(self.dir.join(TERM_NAME)))?;
+        self.term = term.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or(Term(0));
         let Some(text) = text else {
-            let foreign =
-                format!("the directory has WAL segments but no {LAYOUT_NAME}, so they may not be pgfo's");
+            let foreign = format!(
+                "the directory has WAL segments but no {LAYOUT_NAME}, so they may not be pgfo's; move them away"
+            );
             return if names.is_empty() { Ok(None) } else { Err(io::Error::other(foreign)) };
         };
         let Some(layout) = serde_json::from_slice(&text).ok().filter(WalLayout::is_valid) else {
@@ -89,14 +113,20 @@ impl WalFiles {
                 break;
             }
         }
+        // One flush may have been under way in several segments.
+        let (last, length) =
+            self.segments.last_key_value().map_or((0, 0), |(at, (_, length))| (*at, *length));
+        let written = last + length.saturating_sub(GROWTH_BYTES);
+        let is_damaged =
+            last >= scanner.at() + layout.segment_bytes || written > scanner.at() + FLUSH_BYTES_MAX;
+        self.damaged_until = if is_damaged { written } else { 0 };
+        // A disk that takes no more writes can still serve a candidate.
+        (self.begin, self.end, self.layout) = (begin, scanner.end(), Some(layout));
         // The previous process may have exited between a write and its flush.
         for (path, _) in self.segments.values() {
             File::open(path)?.sync_data()?;
         }
         self.sync_directory()?;
-        // One flush may have been under way in several segments.
-        let is_damaged = self.segments.range(scanner.at() + layout.segment_bytes..).next().is_some();
-        (self.begin, self.end, self.layout) = (begin, scanner.end(), Some(layout));
         Ok(is_damaged.then(|| format!("the stored WAL is damaged after {}", Lsn(self.end))))
     }
 
@@ -120,6 +150,101 @@ impl WalFiles {
     /// Returns the start of the first segment and the end of the last complete record, on whichever timeline it is.
     pub const fn bounds(&self) -> (Lsn, Lsn) {
         (Lsn(self.begin), Lsn(self.end))
+    }
+
+    /// Returns how much WAL the files have after `from`. Damaged WAL counts, and so does all WAL without a description.
+    pub fn bytes_after(&self, from: Lsn) -> io::Result<u64> {
+        if self.layout.is_some() {
+            return Ok(self.end.max(self.damaged_until).saturating_sub(self.begin.max(from.0)));
+        }
+        self.segment_files()?.iter().map(|name| Ok(fs::metadata(self.dir.join(name))?.len())).sum()
+    }
+
+    /// Returns the last term whose primary is known to have had all stored WAL.
+    pub fn term(&self) -> Term {
+        let newest = self.layout.as_ref().and_then(WalLayout::newest);
+        newest.map_or(self.term, |lineage| lineage.opened.max(self.term))
+    }
+
+    /// Records that the primary of this term has all stored WAL.
+    pub fn note_term(&mut self, term: Term) -> io::Result<()> {
+        if self.term != term {
+            write_whole(&self.dir.join(TERM_NAME), &serde_json::to_vec(&term)?, 0o600)?;
+            self.term = term;
+        }
+        Ok(())
+    }
+
+    /// Returns the WAL that was set aside and is still there.
+    pub fn wal_set_aside(&self) -> io::Result<Vec<SetAside>> {
+        SetAside::list(&self.dir)
+    }
+
+    /// Moves the WAL after `from`, which is the end of a record, to a new directory in which `pg_waldump` can read it. After an
+    /// error or a crash, each part of that WAL is in the store or in the directory.
+    pub fn set_aside(&mut self, from: Lsn, why: &str) -> io::Result<PathBuf> {
+        let (dir, from) = (SetAside::create(&self.dir)?, from.0.max(self.begin));
+        if let Err(why) = self.describe_aside(&dir, from, why) {
+            return fs::remove_dir_all(&dir).and(Err(why));
+        }
+        let moves: Vec<(PathBuf, String)> = match &self.layout {
+            Some(layout) => {
+                let segments = self.segments.range(from..).rev();
+                segments.map(|(start, (path, _))| (path.clone(), layout.segment_name(*start))).collect()
+            }
+            None => self.segment_files()?.into_iter().map(|name| (self.dir.join(&name), name)).collect(),
+        };
+        for (path, name) in moves {
+            self.complete(&path)?;
+            fs::rename(path, dir.join(name))?;
+        }
+        File::open(&dir)?.sync_all()?;
+        if from == self.begin {
+            self.start_over(Lsn(0))?;
+        } else {
+            (self.end, self.scanner) = (self.end.min(from), None);
+            self.resume()?;
+        }
+        Ok(dir)
+    }
+
+    /// Writes the files that need space: a note, the timeline histories, and a copy of the segment that stays in the store.
+    fn describe_aside(&self, dir: &Path, from: u64, why: &str) -> io::Result<()> {
+        let mut note = format!("pgfo's WAL store set this WAL aside, because {why}.\n");
+        note += "It may contain acknowledged commits that no data member has.\n";
+        if let Some(layout) = &self.layout {
+            let (end, first) = (self.end.max(self.damaged_until), layout.segment_start(from));
+            note += &format!(
+                "\nSystem identifier: {}\nTo read it, run in this directory:\n\n",
+                layout.system_id.0
+            );
+            // One run of `pg_waldump` reads the files of one timeline.
+            let starts: Vec<u64> =
+                self.segments.range(first..end.max(first)).map(|(start, _)| *start).collect();
+            for run in
+                starts.chunk_by(|a, b| layout.timeline_of_segment(*a) == layout.timeline_of_segment(*b))
+            {
+                let (first, last) = (run[0], run[run.len() - 1]);
+                let (from, to) = (Lsn(from.max(first)), Lsn(end.min(last + layout.segment_bytes)));
+                let (first, last) = (layout.segment_name(first), layout.segment_name(last));
+                note += &format!("pg_waldump -p . -s {from} -e {to} {first} {last}\n");
+            }
+            for (number, text) in &layout.histories {
+                write_whole(&dir.join(history_name(Timeline(*number))), text.as_bytes(), 0o600)?;
+            }
+            if let Some((path, _)) = self.segments.get(&first).filter(|_| first < from) {
+                let copy = dir.join(layout.segment_name(first));
+                fs::copy(path, &copy).and_then(|_| self.complete(&copy))?;
+            }
+        }
+        write_whole(&dir.join(SetAside::NOTE_NAME), note.as_bytes(), 0o600)
+    }
+
+    /// Gives a file the length of a segment, as PostgreSQL's programs expect. The added part takes no space.
+    fn complete(&self, path: &Path) -> io::Result<()> {
+        let Some(layout) = &self.layout else { return Ok(()) };
+        let file = OpenOptions::new().write(true).open(path)?;
+        file.set_len(layout.segment_bytes).and_then(|()| file.sync_all())
     }
 
     /// Switches to another timeline history, and drops the WAL that is not part of it.
@@ -151,6 +276,7 @@ impl WalFiles {
     pub fn start_over(&mut self, at: Lsn) -> io::Result<()> {
         let begin = self.layout.as_ref().map_or(0, |layout| layout.segment_start(at.0));
         (self.begin, self.end, self.scanner, self.current) = (begin, begin, None, None);
+        self.damaged_until = 0;
         self.segments.clear();
         for name in self.segment_files()? {
             if_there(fs::remove_file(self.dir.join(name)))?;
@@ -185,6 +311,8 @@ impl WalFiles {
         self.layout = None;
         self.start_over(Lsn(0))?;
         self.close_gap()?;
+        self.term = Term(0);
+        if_there(fs::remove_file(self.dir.join(TERM_NAME)))?;
         if_there(fs::remove_file(self.dir.join(LAYOUT_NAME))).map(drop)
     }
 
@@ -204,6 +332,7 @@ impl WalFiles {
                 file.set_len(*length).and_then(|()| file.sync_data())?;
             }
             let is_empty = self.end == self.begin;
+            self.damaged_until = 0;
             self.scanner =
                 Some(RecordScanner::new(layout.segment_bytes, layout.page_bytes, self.end, is_empty));
         }
@@ -264,6 +393,10 @@ impl WalFiles {
     /// Checks that the disk can take more WAL.
     pub fn probe(&self) -> io::Result<()> {
         self.require_space(2)?;
+        self.wal_set_aside()?;
+        if let Some((_, (last, _))) = self.segments.last_key_value() {
+            OpenOptions::new().write(true).open(last)?;
+        }
         let path = self.dir.join(PROBE_NAME);
         write_whole(&path, b"pgfo", 0o600).and_then(|()| fs::remove_file(path))
     }

@@ -92,7 +92,7 @@ impl WalLayout {
     }
 
     /// Returns the position up to which the two histories have the same WAL, and takes over the terms that only `older` knows.
-    pub(super) fn continue_from(&mut self, older: &Self) -> u64 {
+    pub fn continue_from(&mut self, older: &Self) -> u64 {
         let sizes = |it: &Self| (it.system_id, it.segment_bytes, it.page_bytes);
         if sizes(self) != sizes(older) {
             return 0;

@@ -1,5 +1,6 @@
 //! A witness's WAL store on disk (Q9), and the import of its WAL into a standby.
 
+mod aside;
 mod files;
 mod import;
 mod layout;
@@ -7,6 +8,7 @@ mod records;
 #[cfg(test)]
 mod tests;
 
+pub use aside::SetAside;
 pub use files::{StoreError, WalFiles};
 pub use import::{ImportStart, WalImport};
 pub use layout::{TimelineSpan, WalLayout};

@@ -160,6 +160,7 @@ fn a_damaged_store_reports_what_it_has() {
         .unwrap();
     let (files, damage) = loaded(dir.path());
     assert_eq!((end(&files), damage.is_some()), (Some(ends[0]), true));
+    assert!(files.bytes_after(Lsn(ends[1])).unwrap() > 0);
     fs::write(dir.path().join("store.json"), "{").unwrap();
     assert_eq!(end(&loaded(dir.path()).0), None);
     fs::remove_file(dir.path().join("store.json")).unwrap();
@@ -207,6 +208,44 @@ fn a_new_timeline_replaces_the_wal_after_its_fork_in_the_store_and_reaches_a_sta
     let other = Lineage { opened: Term(9), timeline: Timeline(2) };
     files.follow(layout(&[fork, last], &[other])).unwrap();
     assert_eq!(position(&files), Position { lineage: lineage(1), lsn: Lsn(fork) });
+}
+
+#[test]
+fn wal_that_is_set_aside_stays_whole_whatever_the_store_does_next() {
+    let (dir, mut old) = (tempfile::tempdir().unwrap(), Wal::default());
+    let mut files = started(dir.path());
+    let fork = old.record(70_000, 0);
+    let mut new = old.clone();
+    let last = old.record(90_000, 0);
+    files.append(&old.0).unwrap();
+    files.note_term(Term(4)).unwrap();
+    assert_eq!(fs::read(dir.path().join("term")).unwrap(), b"4");
+    assert_eq!(loaded(dir.path()).0.term(), Term(4));
+    assert_eq!(files.bytes_after(Lsn(fork)).unwrap(), last - fork);
+    let kept = files.set_aside(Lsn(fork), "of a test").unwrap();
+    assert_eq!((end(&files), end(&loaded(dir.path()).0)), (Some(fork), Some(fork)));
+    files.follow(layout(&[fork], &[])).unwrap();
+    let next = new.record(500, 0);
+    files.append(new.between(fork, next)).unwrap();
+
+    // WAL without a description is kept as it is.
+    fs::write(dir.path().join("store.json"), "{").unwrap();
+    files.load().unwrap();
+    assert_eq!(files.bytes_after(Lsn(0)).unwrap(), 2 * SEGMENT);
+    let unknown = files.set_aside(Lsn(0), "of a test").unwrap();
+    files.discard().unwrap();
+    let listed: Vec<_> = files.wal_set_aside().unwrap().into_iter().map(|it| it.dir).collect();
+    assert_eq!(listed, [kept.clone(), unknown.clone()]);
+    assert!(
+        fs::read(unknown.join("000000020000000000000002"))
+            .unwrap()
+            .starts_with(new.between(2 * SEGMENT, next))
+    );
+    let names = ["000000010000000000000002", "000000010000000000000003"];
+    let segments = names.map(|name| fs::read(kept.join(name)).unwrap()).concat();
+    assert!(segments.len() as u64 == 2 * SEGMENT && segments.starts_with(old.between(2 * SEGMENT, last)));
+    let command = format!("pg_waldump -p . -s {} -e {} {}", Lsn(fork), Lsn(last), names.join(" "));
+    assert!(fs::read_to_string(kept.join("README")).unwrap().contains(&command));
 }
 
 #[test]

@@ -1,0 +1,113 @@
+//! What the elections say about the stored WAL: which part of it a winner has, and whether the rest may contain an acknowledged
+//! commit (Q9).
+
+use crate::events::{Announcement, Lineage, Lsn, SyncState, Term};
+use crate::postgres::WalLayout;
+
+/// A winner, and the winners before it that this member knows, the oldest first.
+pub(super) struct Ancestry<'a> {
+    pub(super) winner: &'a Announcement,
+    pub(super) history: &'a [Announcement],
+}
+
+impl Ancestry<'_> {
+    /// Returns the lineages from which the winner's lineage is known to descend, each with its end.
+    pub(super) fn forks(&self) -> Vec<(Lineage, Lsn)> {
+        let (mut line, mut forks) = (self.winner.lineage, Vec::new());
+        for earlier in std::iter::once(self.winner).chain(self.history.iter().rev()) {
+            // A parent that was opened in the winner's own term stands for an unknown parent.
+            let is_parent = |(parent, _): &(Lineage, Lsn)| {
+                earlier.lineage == line && Term(0) < parent.opened && parent.opened < line.opened
+            };
+            if let Some((parent, at)) = earlier.fork().filter(is_parent) {
+                forks.push((parent, at));
+                line = parent;
+            }
+        }
+        forks
+    }
+
+    /// Returns whether the winner's data is unrelated to the stored WAL, even if the timelines have the same numbers.
+    pub(super) fn replaces(&self, stored: &WalLayout) -> bool {
+        let opened = stored.newest().map(|lineage| lineage.opened);
+        let replaced_since = |it: &Announcement| it.replaces_history() && Some(it.lineage.opened) > opened;
+        let is_replaced = self.winner.replaces_history() || self.history.iter().any(replaced_since);
+        stored.system_id != self.winner.system_id
+            || is_replaced && stored.newest() != Some(self.winner.lineage)
+    }
+
+    /// Returns why stored WAL that the winner lacks may contain an acknowledged commit, or `None` if it cannot. The primary of
+    /// the term `written` had all stored WAL.
+    pub(super) fn doubt(
+        &self,
+        stored: Option<&WalLayout>,
+        written: Term,
+        state: Option<&SyncState>,
+    ) -> Option<&'static str> {
+        if stored.is_some_and(|stored| self.replaces(stored)) {
+            return Some("the primary's data has replaced the cluster's history");
+        }
+        // A primary sends only WAL that it has flushed, so its own copy is never the shorter one.
+        let parent = self.winner.fork().map(|(parent, _)| parent);
+        let wrote_parent =
+            |it: &Announcement| it.primary == self.winner.primary && Some(it.lineage) == parent;
+        if stored.and_then(WalLayout::newest) == parent && self.history.iter().any(wrote_parent) {
+            return Some("the primary has lost WAL that it had sent");
+        }
+        let is_proven = state.is_some_and(|state| {
+            let terms = state.lossless_since..=self.winner.term;
+            state.policy.is_quorum() && terms.contains(&written) && self.winner.term <= state.version.term
+        });
+        (!is_proven).then_some("a later election is not known to have kept every acknowledged commit")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::events::{MemberId, SyncPolicy, SyncRule, SyncVersion, SystemId, Timeline};
+    use crate::postgres::TimelineSpan;
+
+    #[test]
+    fn only_lossless_elections_prove_that_wal_after_a_fork_was_not_acknowledged() {
+        let lineage = |number: u32| Lineage { opened: Term(number.into()), timeline: Timeline(number) };
+        let won = |number: u32, primary, forked| Announcement {
+            term: Term(number.into()),
+            primary: MemberId(primary),
+            lineage: lineage(number),
+            forked,
+            system_id: SystemId(7),
+        };
+        let stored = WalLayout {
+            system_id: SystemId(7),
+            segment_bytes: 1 << 20,
+            page_bytes: 1 << 13,
+            timelines: TimelineSpan::of_history(lineage(1), "", &[]),
+            histories: [].into(),
+        };
+        let keeps = |history: &[Announcement], written, (since, term)| {
+            let state = SyncState {
+                version: SyncVersion { term: Term(term), number: 9 },
+                primary: MemberId(1),
+                policy: SyncPolicy { standbys: 1, ..SyncPolicy::default() },
+                rule: SyncRule::ALONE,
+                floor: None,
+                reached: 1,
+                lossless_since: Term(since),
+            };
+            let ancestry = Ancestry { winner: history.last().unwrap(), history };
+            ancestry.doubt(Some(&stored), Term(written), Some(&state)).is_some()
+        };
+        let (first, fork) = (won(1, 0, None), Some((lineage(1), Lsn(500))));
+        let failover = [first, won(3, 1, fork)];
+        assert!(!keeps(&failover, 1, (1, 3)));
+        // The winner's state has not arrived, or the operator has accepted a loss.
+        assert!(keeps(&failover, 1, (1, 1)) && keeps(&failover, 1, (3, 3)));
+        // Only the elections after the WAL was written count.
+        assert!(keeps(&failover, 1, (2, 3)) && !keeps(&failover, 2, (2, 3)));
+        assert!(keeps(&[first, won(3, 0, fork)], 1, (1, 3)));
+        assert!(keeps(&[first, Announcement { system_id: SystemId(8), ..won(3, 1, fork) }], 1, (1, 3)));
+        let replaced = won(2, 1, Some(Announcement::NO_PARENT));
+        assert!(keeps(&[first, replaced, won(3, 1, Some((lineage(2), Lsn(900))))], 1, (1, 3)));
+    }
+}

@@ -1,0 +1,124 @@
+//! Puts the store on a winner's history, or empties it. WAL that no data member is known to have is set aside first, unless it
+//! provably contains no acknowledged commit (Q9).
+
+use super::{Failure, StoreTask};
+use crate::core::MemberView;
+use crate::daemon::wal_store::ancestry::Ancestry;
+use crate::events::{Announcement, Lsn};
+use crate::postgres::{WalFiles, WalLayout};
+use slog::warn;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long the announcement and the synchronous state of one term may take to both arrive.
+const ARRIVAL_MAX: Duration = Duration::from_secs(3);
+
+impl StoreTask {
+    /// Switches to the history of a winner whose WAL ends at `flushed`.
+    pub(super) async fn follow(
+        &mut self,
+        winner: &Announcement,
+        layout: &WalLayout,
+        flushed: Lsn,
+    ) -> Result<(), Failure> {
+        let is_replaced = self.layout.as_ref().is_some_and(|stored| {
+            Ancestry { winner, history: &self.parts.view.borrow().winners.history }.replaces(stored)
+        });
+        let stored = self.layout.as_ref().filter(|_| !is_replaced);
+        let shared = Lsn(stored.map_or(0, |stored| layout.clone().continue_from(stored)));
+        if self.layout.is_some() {
+            self.needs.forget_after(shared);
+        }
+        self.needs.update(&self.parts.view.borrow(), winner, layout);
+        // A full disk may have room for the following changes only afterwards.
+        if self.failure.is_some() && shared < Lsn(u64::MAX) {
+            let needed = self.needs.all_have().unwrap_or_default().min(shared);
+            self.change(move |files| files.prune(needed)).await?;
+        }
+        self.secure_after(shared, winner).await?;
+        let layout = layout.clone();
+        let follow = move |files: &mut WalFiles| {
+            if is_replaced {
+                files.discard()?;
+            }
+            files.follow(layout)?;
+            files.bytes_after(flushed)
+        };
+        if self.change(follow).await? > 0 {
+            self.set_aside(Lsn(0), &format!("the primary's WAL ends at {flushed}, before the store's"))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Empties the store, because the cluster no longer uses it.
+    pub(super) async fn discard(&mut self) -> Result<(), Failure> {
+        if self.range.is_some() {
+            self.await_view(|view| view.announced_term() >= view.quorum_commit.version().term).await;
+        }
+        let winner = self.parts.view.borrow().announced().copied();
+        match winner {
+            None => self.set_aside(Lsn(0), "no primary is known").await?,
+            Some(winner) if self.layout.as_ref().and_then(WalLayout::newest) == Some(winner.lineage) => {}
+            Some(winner) => {
+                let forks =
+                    Ancestry { winner: &winner, history: &self.parts.view.borrow().winners.history }.forks();
+                let lineage = self.range.map(|(_, end)| end.lineage);
+                let fork = forks.into_iter().find(|(parent, _)| Some(*parent) == lineage);
+                self.secure_after(fork.map_or(Lsn(0), |(_, at)| at), &winner).await?;
+            }
+        }
+        Ok(self.change(WalFiles::discard).await?)
+    }
+
+    /// Sets aside the WAL after `shared`, which the winner lacks, if it may contain an acknowledged commit.
+    async fn secure_after(&mut self, shared: Lsn, winner: &Announcement) -> Result<(), Failure> {
+        let (bytes, written) =
+            self.change(move |files| Ok((files.bytes_after(shared)?, files.term()))).await?;
+        if bytes == 0 {
+            return Ok(());
+        }
+        self.await_view(|view| view.quorum_commit.version().term >= winner.term).await;
+        let doubt = {
+            let view = self.parts.view.borrow();
+            let ancestry = Ancestry { winner, history: &view.winners.history };
+            ancestry.doubt(self.layout.as_ref(), written, view.quorum_commit.state.as_deref())
+        };
+        match doubt {
+            Some(why) => self.set_aside(shared, why).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Takes the WAL after `from` out of the store, and keeps it for the operator.
+    pub(super) async fn set_aside(&mut self, from: Lsn, why: &str) -> Result<(), Failure> {
+        let measure = move |files: &mut WalFiles| Ok((files.bytes_after(from)?, files.wal_set_aside()?));
+        let bytes;
+        (bytes, self.set_aside) = self.change(measure).await?;
+        if bytes == 0 {
+            return Ok(());
+        }
+        if !self.can_set_aside(bytes) {
+            return Err(Failure::SetAsideLimit(bytes));
+        }
+        let reason = why.to_owned();
+        let dir = self.change(move |files| files.set_aside(from, &reason)).await?;
+        warn!(self.parts.logger, "the WAL store has set aside WAL that no data member is known to have";
+            "why" => why, "directory" => %dir.display());
+        self.failure.take_if(|failure| matches!(failure, Failure::SetAsideLimit(_)));
+        self.set_aside = self.change(|files| files.wal_set_aside()).await?;
+        Ok(())
+    }
+
+    /// All WAL that is set aside may together take `size_max`.
+    pub(super) fn can_set_aside(&self, bytes: u64) -> bool {
+        let earlier: u64 = self.set_aside.iter().map(|it| it.bytes).sum();
+        earlier == 0 || earlier + bytes <= self.size_max()
+    }
+
+    /// Waits a short time for a message from the other members. Without it, the caller proves nothing and keeps the WAL.
+    async fn await_view(&self, has_arrived: impl FnMut(&MemberView) -> bool) {
+        let mut view = self.parts.view.clone();
+        let _has_arrived = timeout(ARRIVAL_MAX, view.wait_for(has_arrived)).await.is_ok();
+    }
+}
