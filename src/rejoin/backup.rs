@@ -3,20 +3,23 @@
 use super::Job;
 use super::copy;
 use super::error::{RejoinError, at};
+use super::mounts::Mounts;
+use super::places::{PREFIX, Places};
 use super::primary::Primary;
 use super::progress::Meter;
 use super::room::Room;
 use super::settings;
+use super::source::Source;
 use super::tools::{Tools, succeeded};
 use crate::events::rejoin::{News, Step};
 use crate::postgres::{ConnInfo, expand};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// The file that lists the tablespace directories while they are being filled.
+/// The file that lists the directories outside the work area while they are being filled.
 const MADE: &str = "new.tablespaces";
 
-/// Takes a base backup into the work area. Tablespaces and a relocated `pg_wal` get new subdirectories of their current
-/// directories, named after `stamp`.
+/// Takes a base backup into the work area. Tablespaces and a relocated `pg_wal` get new directories on their current disks,
+/// named after `stamp`.
 pub(super) fn take(
     tools: &Tools,
     job: &Job,
@@ -25,59 +28,76 @@ pub(super) fn take(
     stamp: &str,
     on_news: &mut dyn FnMut(News),
 ) -> Result<(), RejoinError> {
-    let source =
-        job.source.as_ref().unwrap_or(&job.primary_connector).conninfo().to_libpq_string("pgfo rejoin");
-    let (source, password) = ConnInfo::password_apart(&source);
-    let new = room.new_data();
-    copy::remove(&new).map_err(at("could not remove the leftovers of an earlier run in", &new))?;
-    if let Some(command) = &job.copy_command {
-        return bring(tools, job, command, room);
+    let (new, made) = (room.new_data(), room.path().join(MADE));
+    // An interrupted run left a partial copy on the other disks, under a different name.
+    let listed = crate::limited::read_to_string(&made).unwrap_or_default();
+    for left in listed.lines().map(Path::new).chain([new.as_path()]) {
+        copy::remove(left).map_err(at("could not remove the leftovers of an earlier run in", left))?;
     }
     // After an interrupted rewind, the old data is still in the work directory.
     let work = room.work();
     let old = if work.join("pg_tblspc").exists() { work.as_path() } else { room.data() };
-    let below = format!("pgfo-{stamp}");
-    let mut arguments = vec![
-        format!("--dbname={source}"),
-        format!("--pgdata={}", new.display()),
-        "--wal-method=stream".to_owned(),
-        "--checkpoint=fast".to_owned(),
-        "--progress".to_owned(),
-        "--no-password".to_owned(),
-    ];
-    if let Ok(wal) = std::fs::read_link(old.join("pg_wal")) {
-        let place = old.join(wal).join(&below);
-        empty(&place)?;
-        arguments.push(format!("--waldir={}", place.display()));
+    let (places, mut list) = (Places::of(old, &job.state_dir)?, String::new());
+    let mut create_in = |place: &Path| -> Result<PathBuf, RejoinError> {
+        let dir = place.join(format!("{PREFIX}{stamp}"));
+        list.push_str(&format!("{}\n", dir.display()));
+        copy::write(&made, list.as_bytes()).map_err(at("could not write", &made))?;
+        empty(&dir).map(|()| dir)
+    };
+    let wal = places.wal.as_deref().map(&mut create_in).transpose()?;
+    if let Some(command) = &job.copy_command {
+        bring(tools, job, command, room)?;
+        if let Some(wal) = &wal {
+            move_wal(&new.join("pg_wal"), wal).map_err(at("could not move the WAL to", wal))?;
+        }
+    } else {
+        let mut arguments = vec![format!("--pgdata={}", new.display())];
+        arguments.extend(wal.map(|wal| format!("--waldir={}", wal.display())));
+        for (oid, location) in Source::open(tools, job, primary)?.tablespaces()? {
+            let dir = create_in(&places.tablespace(&oid, Path::new(&location)))?.display().to_string();
+            let escaped = |path: &str| path.replace('=', "\\=");
+            arguments.push(format!("--tablespace-mapping={}={}", escaped(&location), escaped(&dir)));
+        }
+        stream(tools, job, &arguments, on_news)?;
     }
-    // An interrupted run left a partial copy in the tablespaces, under a different name.
-    let made = room.path().join(MADE);
-    for left in crate::limited::read_to_string(&made).unwrap_or_default().lines().map(Path::new) {
-        copy::remove(left).map_err(at("could not remove the leftovers of an earlier run in", left))?;
-    }
-    let mut places = String::new();
-    for (oid, location) in primary.tablespaces()? {
-        let here =
-            std::fs::read_link(old.join("pg_tblspc").join(oid)).unwrap_or_else(|_| location.clone().into());
-        let place = here.join(&below);
-        places.push_str(&format!("{}\n", place.display()));
-        copy::write(&made, places.as_bytes()).map_err(at("could not write", &made))?;
-        empty(&place)?;
-        let escaped = |path: &str| path.replace('=', "\\=");
-        let mapping = format!("{}={}", escaped(&location), escaped(&place.display().to_string()));
-        arguments.push(format!("--tablespace-mapping={mapping}"));
-    }
+    // The directories now belong to the new data.
+    copy::remove_file(&made).map_err(at("could not remove", &made))
+}
+
+/// Runs `pg_basebackup` with the arguments that name its directories.
+fn stream(
+    tools: &Tools,
+    job: &Job,
+    directories: &[String],
+    on_news: &mut dyn FnMut(News),
+) -> Result<(), RejoinError> {
+    let source =
+        job.source.as_ref().unwrap_or(&job.primary_connector).conninfo().to_libpq_string("pgfo rejoin");
+    let (source, password) = ConnInfo::password_apart(&source);
+    let source = format!("--dbname={source}");
+    let mut arguments =
+        vec![source.as_str(), "--wal-method=stream", "--checkpoint=fast", "--progress", "--no-password"];
+    arguments.extend(directories.iter().map(String::as_str));
     let mut meter = Meter::new(Step::BaseBackup);
     let env = password.as_deref().map(|password| ("PGPASSWORD", password));
-    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let report = tools.run("pg_basebackup", &arguments, env.as_slice(), &mut |_| {}, &mut |bytes| {
         if let Some(progress) = meter.read(bytes) {
             on_news(News::Progress(progress));
         }
     });
-    succeeded("pg_basebackup", &report)?;
-    // The tablespace directories now belong to the new data.
-    copy::remove_file(&made).map_err(at("could not remove", &made))
+    succeeded("pg_basebackup", &report)
+}
+
+/// Replaces the `pg_wal` of a copy with a link to the empty directory `place`, unless the copy has a link of its own.
+fn move_wal(wal: &Path, place: &Path) -> std::io::Result<()> {
+    if wal.is_symlink() {
+        return std::fs::remove_dir(place);
+    }
+    if wal.exists() {
+        Mounts::read()?.transfer(wal, place)?;
+    }
+    std::os::unix::fs::symlink(place, wal)?;
+    [place, wal].iter().filter_map(|path| path.parent()).try_for_each(copy::flush_dir)
 }
 
 /// Runs the operator's command to create the copy. For WAL that the primary no longer has, PostgreSQL uses the

@@ -15,6 +15,8 @@ use std::path::Path;
 /// Relations with a lower file number belong to PostgreSQL itself.
 const OWN_BELOW: u32 = 16_384;
 const PAGE_BYTES: u64 = 8_192;
+/// The part of a logical message's line that is examined. The line has three characters for each byte of the payload.
+const MESSAGE_BYTES_MAX: usize = 4_096;
 /// The OID of `pg_default`.
 const DEFAULT_TABLESPACE: u32 = 1663;
 
@@ -120,10 +122,15 @@ impl Reading {
     }
 
     fn feed(&mut self, bytes: &[u8]) {
-        self.rest.extend_from_slice(bytes);
-        let Some(end) = self.rest.iter().rposition(|byte| *byte == b'\n') else { return };
-        let lines: Vec<u8> = self.rest.drain(..=end).collect();
-        String::from_utf8_lossy(&lines).lines().for_each(|line| self.record(line));
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            if self.rest.len() < MESSAGE_BYTES_MAX || !self.rest.starts_with(b"rmgr: LogicalMessage") {
+                self.rest.extend_from_slice(part);
+            }
+            if part.ends_with(b"\n") {
+                let line = std::mem::take(&mut self.rest);
+                self.record(String::from_utf8_lossy(&line).trim_end());
+            }
+        }
     }
 
     fn record(&mut self, line: &str) {
@@ -280,6 +287,22 @@ fn tuples(description: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_huge_record_is_read_once_and_a_message_is_not_kept() {
+        let head = |manager: &str| {
+            format!("rmgr: {manager} len (rec/tot): 59/ 59, tx: 7, lsn: 0/10, prev 0/8, desc: ")
+        };
+        let mut reading = Reading::default();
+        reading.feed((head("LogicalMessage") + "MESSAGE transactional, prefix \"a\"; payload: ").as_bytes());
+        (0..1_000).for_each(|_| reading.feed("00 ".repeat(1_000).as_bytes()));
+        assert!(reading.rest.len() < 2 * MESSAGE_BYTES_MAX);
+        reading.feed(format!("\n{}COMMIT 2026-12-21 13:11:11.1 UTC; rels:", head("Transaction")).as_bytes());
+        // Searching the whole line again for each part would take many minutes.
+        (0..200_000).for_each(|number| reading.feed(format!(" base/5/{number}").as_bytes()));
+        reading.feed(b"\n");
+        assert_eq!((reading.transactions, reading.bytes, reading.deleted.len()), (1, 118, 200_000));
+    }
 
     #[test]
     fn rows_count_once_their_transaction_commits() {

@@ -12,6 +12,7 @@ use super::own::Own;
 use super::prerequisites::{self, Work};
 use super::primary::Primary;
 use super::room::data_in;
+use super::source::Source;
 use super::tools::Tools;
 use super::{Allowed, Job, discard};
 use crate::events::rejoin::{Loss, Method, Plan};
@@ -218,6 +219,7 @@ fn plan(
     };
     // Check before PostgreSQL is stopped. Each step checks again once its exact needs are known.
     prerequisites::check(tools, job, primary, &Work { method, data: &job.data_dir, rewind_bytes: 0 })?;
+    Source::open(tools, job, primary)?.check(method)?;
     let copy_s = if copy_bytes == 0 { None } else { speed(primary)?.map(|speed| copy_bytes.div_ceil(speed)) };
     let (primary, timeline) = (job.primary.clone(), timeline.0);
     Ok(Plan { method, why, primary, timeline, loss, copy_bytes, copy_s })

@@ -4,6 +4,7 @@
 
 use super::error::{RejoinError, at};
 use super::mounts::{Mounts, names_in};
+use super::places::Places;
 use super::primary::Primary;
 use super::room::data_in;
 use super::saved::files;
@@ -106,6 +107,7 @@ fn needs(
     // A rewind saves the old WAL first.
     let saved = if rewinds && begins { own_bytes(Path::new("pg_wal")) } else { 0 };
     let mut needs = vec![(data_dir.to_path_buf(), saved)];
+    let places = if rewinds { Places::default() } else { Places::of(work.data, &job.state_dir)? };
     for area in &areas {
         let place = work.data.join(&area.name);
         let growth = area.bytes.saturating_sub(own_bytes(Path::new(&area.name)));
@@ -117,9 +119,15 @@ fn needs(
             _ => growth,
         };
         let dir = match (fs::read_link(&place), &area.location) {
+            (_, Some(location)) if !rewinds => {
+                places.tablespace(area.name.trim_start_matches("pg_tblspc/"), location)
+            }
+            _ if !rewinds && area.name == "pg_wal" => {
+                places.wal.clone().unwrap_or_else(|| data_dir.to_path_buf())
+            }
             (Ok(target), _) if area.name != "base" => place.with_file_name(target),
             (Err(_), Some(location)) if !place.exists() => {
-                if rewinds && begins {
+                if begins {
                     unused(location)?;
                 }
                 location.clone()
@@ -185,10 +193,7 @@ fn replication_login(tools: &Tools, job: &Job) -> Result<(), RejoinError> {
     let former = settings::get(&job.data_dir, "primary_conninfo")?.unwrap_or_default();
     let conninfo = job.primary_connector.conninfo().to_primary_conninfo(&former, "pgfo");
     let (conninfo, password) = ConnInfo::password_apart(&conninfo);
-    let conninfo = format!("{conninfo} connect_timeout=10 dbname=replication replication=true");
-    let env = password.as_deref().map(|password| ("PGPASSWORD", password));
-    let arguments = ["-X", "-w", "-d", conninfo.as_str(), "-c", "IDENTIFY_SYSTEM"];
-    let said = tools.run("psql", &arguments, env.as_slice(), &mut |_| {}, &mut |_| {}).output_tail;
+    let said = tools.identify_system(&conninfo, password.as_deref()).output_tail;
     let is_refusal = |line: &str| line.contains("pg_hba.conf") || line.contains("to start");
     let mut errors = said.lines().filter(|line| line.contains("FATAL:")).peekable();
     if errors.peek().is_none() || !errors.all(is_refusal) {

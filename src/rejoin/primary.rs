@@ -149,14 +149,8 @@ impl<'t> Primary<'t> {
         self.parsed("SELECT coalesce(sum(pg_database_size(oid)), 0)::bigint FROM pg_database")
     }
 
-    /// Returns the primary's tablespaces with their locations.
-    pub(super) fn tablespaces(&self) -> Result<Vec<(String, String)>, RejoinError> {
-        let sql = "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_location(oid) LIKE '/%'";
-        let pair = |row: Vec<Option<String>>| {
-            let mut row = row.into_iter().flatten();
-            Some((row.next()?, row.next()?))
-        };
-        Ok(self.rows(sql)?.into_iter().filter_map(pair).collect())
+    pub(super) const fn link(&self) -> &Link {
+        &self.link
     }
 
     /// Runs a checkpoint. After a promotion, the control file shows the previous timeline until the next checkpoint.

@@ -5,7 +5,7 @@ use super::loss::{Node, Reading};
 use super::tools::Tools;
 use crate::postgres::Connector;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A table whose entire contents a lost transaction removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -80,12 +80,14 @@ impl Removed {
 
     /// Marks the tables that no longer exist in the old data as dropped.
     pub(super) fn mark_dropped(&mut self, tools: &Tools, old: &Connector) {
-        let mut existing: BTreeMap<String, Option<Vec<Vec<String>>>> = BTreeMap::new();
+        let mut existing: BTreeMap<String, Option<BTreeSet<String>>> = BTreeMap::new();
         for table in std::mem::take(&mut self.truncated_tables) {
             let sql = "SELECT oid FROM pg_class WHERE relkind IN ('r', 'm')";
             let oids = existing.entry(table.database.clone());
-            let oids = oids.or_insert_with(|| rows(tools, old, Some(&table.database), sql));
-            match oids.as_ref().is_some_and(|oids| !oids.iter().any(|row| row[0] == table.oid)) {
+            let oids = oids.or_insert_with(|| {
+                Some(rows(tools, old, Some(&table.database), sql)?.into_iter().flatten().collect())
+            });
+            match oids.as_ref().is_some_and(|oids| !oids.contains(&table.oid)) {
                 true => self.dropped_tables.push(table),
                 false => self.truncated_tables.push(table),
             }

@@ -2,8 +2,9 @@
 
 use super::Job;
 use super::error::{RejoinError, at};
-use super::histories::Stretch;
+use super::histories::{Stretch, file_name, parse_name};
 use super::mounts::LOST_AND_FOUND;
+use super::own::Own;
 use super::progress::Meter;
 use super::room::is_data;
 use super::tools::{Tools, last_words, succeeded};
@@ -12,7 +13,7 @@ use crate::events::{Lsn, Timeline};
 use crate::postgres::{CommandReport, ConnInfo};
 use std::path::Path;
 
-/// Maximum number of missing WAL files that are fetched for the old data. A thousand files are 16 GB.
+/// After this many missing WAL files were fetched for the old data, no further dry run starts. A thousand files are 16 GB.
 const FETCHED_MAX: usize = 1000;
 
 /// An upper bound on the size of a checkpoint record.
@@ -31,10 +32,12 @@ pub(super) struct Trial {
 pub(super) fn trial(
     tools: &Tools,
     job: &Job,
-    data: &Path,
+    own: &Own,
     fetch: &dyn Fn(&str, &Path) -> Result<bool, RejoinError>,
 ) -> Result<Trial, RejoinError> {
-    for _ in 0..FETCHED_MAX {
+    let (data, segment_bytes, mut fetched) = (&job.data_dir, own.control.segment_bytes, 0);
+    let wal = data.join("pg_wal");
+    while fetched < FETCHED_MAX {
         let mut said = Vec::new();
         let report = rewind(tools, job, data, &["--dry-run", "--progress"], &mut |bytes| {
             said.extend_from_slice(bytes)
@@ -45,8 +48,23 @@ pub(super) fn trial(
             return Ok(parse(&said));
         }
         let Some(file) = lacking(&said) else { return Err(why) };
-        if !fetch(file, &data.join("pg_wal").join(file))? {
+        let Some((timeline, number)) = parse_name(file, segment_bytes) else { return Err(why) };
+        if !fetch(file, &wal.join(file))? {
             return Err(why);
+        }
+        // Each dry run reads the WAL again up to the first missing file, so the number of files is doubled each time.
+        let (ahead, last) = (fetched, own.end.0 / segment_bytes);
+        let earlier: Vec<u64> = (0..number).rev().take(ahead).collect();
+        fetched += 1;
+        for numbers in [earlier, (number + 1..last).take(ahead).collect()] {
+            for file in
+                numbers.iter().map(|number| file_name(timeline, Lsn(number * segment_bytes), segment_bytes))
+            {
+                if wal.join(&file).exists() || !fetch(&file, &wal.join(&file))? {
+                    break;
+                }
+                fetched += 1;
+            }
         }
     }
     Err(RejoinError::Failed("pg_rewind needs too many missing WAL files to fetch them all".to_owned()))
@@ -118,6 +136,10 @@ fn parse(said: &str) -> Trial {
 /// are `lost+found`, and a `log` that is a link on this host but a directory on the primary.
 fn failed_outside_the_data(said: &str, data: &Path) -> bool {
     let Some((_, rest)) = said.split_once("reading target file list") else { return false };
+    // After this line, the dry run only reads the source, as the real run does.
+    if rest.contains("need to copy") {
+        return false;
+    }
     let Some(file) = rest.split('"').nth(1).map(Path::new) else { return false };
     let file = file.strip_prefix(data).unwrap_or(file);
     let first = file.iter().next().and_then(|first| first.to_str()).filter(|_| file.is_relative());

@@ -8,10 +8,15 @@ use super::error::{RejoinError, at};
 use super::tools::{Tools, last_words, succeeded};
 use super::{Job, copy};
 use crate::events::Lsn;
+use crate::os::if_there;
 use crate::postgres::{
     ALONE, CommandEnd, ConnInfo, Connector, Environment, Postmaster, StartOptions, keep_last_start,
     restore_last_start, shell_quote,
 };
+use rustix::process::Signal;
+use std::io;
+use std::path::Path;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -20,10 +25,13 @@ const REPLAY_POLL: Duration = Duration::from_millis(50);
 /// Crash recovery takes minutes, in the worst case hours.
 const RECOVERY_MAX_S: &str = "86400";
 const LOG: &str = "rejoin.postgres.log";
+/// Lists the WAL files that recovery asks for. At the end of the WAL, it asks for the same file again and again.
+const REQUESTS: &str = "rejoin.requests";
+const REQUESTS_AT_END: usize = 15;
 const PORT: &str = "5432";
 
 /// Starts PostgreSQL on the job's sealed data, calls `ask`, and shuts it down cleanly. Its socket and its log are in the state
-/// directory.
+/// directory. `ask` is not called if PostgreSQL accepts no connections at the end of its WAL.
 pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) -> Result<(), RejoinError> {
     let (data_dir, state_dir) = (&job.data_dir, &job.state_dir);
     let control = ControlData::read(tools, data_dir)?;
@@ -42,7 +50,8 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
         ("hot_standby", "on"),
         ("primary_conninfo", ""),
         ("primary_slot_name", ""),
-        ("restore_command", ""),
+        ("restore_command", r#"echo %f >> "$PGFO_REQUESTS"; exit 1"#),
+        ("wal_retrieve_retry_interval", "100ms"),
         // The latest timeline may be the new primary's, which this data cannot follow.
         ("recovery_target_timeline", "current"),
         ("logging_collector", "off"),
@@ -55,10 +64,34 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
     let log_name = log.display().to_string();
     let start = ["start", "-D", &data, "-w", "-t", RECOVERY_MAX_S, "-s", "-l", &log_name, "-o", &options];
     keep_last_start(data_dir).map_err(at("could not save the last start options in", data_dir))?;
-    let started = tools.run("pg_ctl", &start, &[], &mut |_| {}, &mut |_| {});
+    let requests = state_dir.join(REQUESTS);
+    copy::remove_file(&requests).map_err(at("could not remove", &requests))?;
+    let (started, was_stopped) = std::thread::scope(|scope| {
+        let ((starting, has_started), requests) = (channel(), &requests);
+        let watch = scope.spawn(move || stop_at_end(data_dir, requests, &has_started));
+        let name = requests.display().to_string();
+        let started = tools.run("pg_ctl", &start, &[("PGFO_REQUESTS", &name)], &mut |_| {}, &mut |_| {});
+        drop(starting);
+        (started, watch.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    });
     let restored =
         || restore_last_start(data_dir).map_err(at("could not restore the last start options in", data_dir));
     let words = || last_words(&crate::limited::read_to_string(&log).unwrap_or_default());
+    let is_settled = || {
+        copy::remove_file(&requests).map_err(at("could not remove", &requests))?;
+        let control = ControlData::read(tools, data_dir)?;
+        let why = || format!("PostgreSQL did not shut down cleanly on the old data: {}", words());
+        if control.is_settled() { Ok(control) } else { Err(RejoinError::Failed(why())) }
+    };
+    if !matches!(was_stopped, Ok(false)) {
+        restored()?;
+        was_stopped.map_err(at("could not monitor the recovery of", data_dir))?;
+        let control = is_settled()?;
+        let end = crate::postgres::end_of_wal(data_dir, control.checkpoint)
+            .map_err(at("could not read the WAL in", data_dir))?;
+        let why = format!("the WAL of the old data ends before that data is consistent; see {log_name}");
+        return if end >= Some(control.replayed) { Ok(()) } else { Err(RejoinError::Failed(why)) };
+    }
     if started.end != CommandEnd::Exited(0) {
         restored()?;
         if Postmaster::open(data_dir).is_ok() {
@@ -77,13 +110,25 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
     restored()?;
     succeeded("pg_ctl stop", &stopped)?;
     asked.map_err(|why| RejoinError::Failed(why.to_string()))?;
-    match ControlData::read(tools, data_dir)?.is_settled() {
-        true => Ok(()),
-        false => Err(RejoinError::Failed(format!(
-            "PostgreSQL did not shut down cleanly on the old data: {}",
-            words()
-        ))),
+    is_settled().map(drop)
+}
+
+/// Shuts PostgreSQL down if it has replayed all WAL and is still starting, and returns whether it did. It would wait forever,
+/// because a standby accepts no connections while a transaction with more than 64 subtransactions is open at its checkpoint.
+fn stop_at_end(data_dir: &Path, requests: &Path, has_started: &Receiver<()>) -> io::Result<bool> {
+    while has_started.recv_timeout(REPLAY_POLL) == Err(RecvTimeoutError::Timeout) {
+        let text = if_there(crate::limited::read_to_string(requests))?.unwrap_or_default();
+        let last = text.lines().next_back();
+        if text.lines().filter(|line| Some(*line) == last).count() >= REQUESTS_AT_END {
+            let postmaster = Postmaster::open(data_dir).map_err(io::Error::other)?;
+            postmaster.signal(Signal::INT)?;
+            while !postmaster.has_died()? {
+                std::thread::sleep(REPLAY_POLL);
+            }
+            return Ok(true);
+        }
     }
+    Ok(false)
 }
 
 /// Starts PostgreSQL, and stops it once it has replayed all of its WAL. A delayed standby makes no progress, and is stopped at

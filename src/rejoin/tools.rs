@@ -2,7 +2,8 @@
 
 use super::error::RejoinError;
 use crate::postgres::{
-    CommandEnd, CommandReport, Connector, Link, NO_TIMEOUT_OPTIONS, Relay, run_watched, shell_quote,
+    CommandEnd, CommandReport, Connector, Link, LinkError, NO_TIMEOUT_OPTIONS, Relay, run_watched,
+    shell_quote,
 };
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -96,8 +97,20 @@ impl Tools {
 
     /// Runs statements, and returns their rows as text.
     pub(super) fn rows(&self, link: &Link, sql: &str) -> Result<Vec<Vec<Option<String>>>, String> {
-        let asked = self.wait(async { link.rows(sql, Instant::now() + ANSWER_MAX).await });
-        asked.map_err(|e| e.to_string())
+        self.query(link, sql).map_err(|e| e.to_string())
+    }
+
+    /// Like [`Self::rows`], for a caller that distinguishes errors.
+    pub(super) fn query(&self, link: &Link, sql: &str) -> Result<Vec<Vec<Option<String>>>, LinkError> {
+        self.wait(async { link.rows(sql, Instant::now() + ANSWER_MAX).await })
+    }
+
+    /// Tries a replication connection with libpq, which PostgreSQL and its programs use.
+    pub(super) fn identify_system(&self, conninfo: &str, password: Option<&str>) -> CommandReport {
+        let conninfo = format!("{conninfo} connect_timeout=10 dbname=replication replication=true");
+        let env = password.map(|password| ("PGPASSWORD", password));
+        let arguments = ["-X", "-w", "-d", conninfo.as_str(), "-c", "IDENTIFY_SYSTEM"];
+        self.run("psql", &arguments, env.as_slice(), &mut |_| {}, &mut |_| {})
     }
 }
 

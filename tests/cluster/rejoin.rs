@@ -245,16 +245,19 @@ fn wal_that_a_rewind_lacks_comes_from_the_primary() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1).setting("wal_keep_size = '256MB'"));
     let old = cluster.node("node1");
     old.query("CHECKPOINT").unwrap();
-    let begins = old.query_one("SELECT pg_walfile_name(redo_lsn) FROM pg_control_checkpoint()").unwrap();
-    for _ in 0..2 {
-        old.query("SELECT pg_logical_emit_message(true, '', repeat('x', 100))").unwrap();
+    let mut removed = Vec::new();
+    for _ in 0..4 {
+        let emit = "SELECT pg_walfile_name(pg_logical_emit_message(true, '', repeat('x', 100)))";
+        removed.push(old.query_one(emit).unwrap());
         old.query("SELECT pg_switch_wal()").unwrap();
     }
     support::wait_received(&cluster, old, cluster.node("node2"));
     let mark = old.log_mark();
     let primary = past_the_fork(&cluster, "CREATE TABLE lost AS SELECT 1");
     support::await_said(&cluster, old, mark, "cannot follow the primary");
-    fs::remove_file(old.data_directory().unwrap().join("pg_wal").join(begins)).unwrap();
+    for name in &removed[..3] {
+        fs::remove_file(old.data_directory().unwrap().join("pg_wal").join(name)).unwrap();
+    }
     let (code, lines) = rejoin(old, &[]);
     assert_eq!((code, &said(&lines, "result")["method"]), (0, &"rewind".into()), "{lines:?}");
     wait_followed(&cluster, primary, &["node1"], within(20));
@@ -404,6 +407,19 @@ fn a_rejoin_that_is_killed_at_any_step_goes_on() {
     assert_eq!(old.query_one("SELECT count(*) FROM spaced WHERE id > 0").unwrap(), "1000");
     assert!(data.join("pg_wal").is_symlink() && !data.join("postgresql.conf").exists());
     cluster.wait_healthy(within(40)).unwrap();
+
+    // A rebuild finds the disks of the WAL and of the tablespace, although the links are lost with the data.
+    let oid = old.query_one("SELECT oid FROM pg_tablespace WHERE spcname = 'space'").unwrap();
+    let config = old.config_file();
+    assert_eq!(support::pgfo(old, &["postgres", "stop", "--config", &config.to_string_lossy()]).0, 0);
+    for name in ["pg_wal", "pg_tblspc", "base", "global"] {
+        fs::remove_dir_all(data.join(name)).unwrap();
+    }
+    let (code, lines) = rejoin(old, &["--rebuild"]);
+    assert_eq!(code, 0, "{lines:?}");
+    for (link, disk) in [("pg_wal".to_owned(), "wal"), (format!("pg_tblspc/{oid}"), "space")] {
+        assert_eq!(fs::read_link(data.join(link)).unwrap().parent(), Some(old.dir().join(disk).as_path()));
+    }
     finish(&cluster);
 }
 

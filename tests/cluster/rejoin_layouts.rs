@@ -124,3 +124,31 @@ fn a_resumed_rewind_whose_wal_is_gone_is_refused_and_a_rebuild_keeps_the_copy() 
     assert_eq!(crate::rejoin::ask_kept(&cluster, said(&lines, "result"), "SELECT count(*) FROM lost"), "1");
     finish(&cluster);
 }
+
+/// After this WAL, the former primary never accepts connections as a standby.
+#[test]
+fn an_unreadable_source_is_refused_at_once_and_many_subtransactions_hold_up_no_rewind() {
+    let cluster = healthy(support::quick_cluster().data(2).witness(1).setting("wal_keep_size = '64MB'"));
+    let old = cluster.node("node1");
+    let lost = "BEGIN; CREATE TABLE lost (id int); DO $$ BEGIN FOR i IN 1..100 LOOP \
+        BEGIN INSERT INTO lost VALUES (i); EXCEPTION WHEN division_by_zero THEN END; END LOOP; END $$; CHECKPOINT; COMMIT";
+    let primary = past_the_fork(&cluster, lost);
+    let dir = primary.data_directory().unwrap().join("notes");
+    fs::create_dir(&dir).unwrap();
+    fs::write(dir.join("private"), "text").unwrap();
+    for closed in [dir.clone(), dir.join("private")] {
+        fs::set_permissions(&closed, fs::Permissions::from_mode(0o000)).unwrap();
+        for options in [&[][..], &["--rebuild"][..]] {
+            let (code, lines) = rejoin(old, options);
+            assert!(code == 5 && said(&lines, "result")["why"].to_string().contains("notes"), "{lines:?}");
+            assert!(lines.iter().all(|line| line.get("step").is_none()), "{lines:?}");
+        }
+        fs::set_permissions(&closed, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    let (code, lines) = rejoin(old, &[]);
+    let result = said(&lines, "result");
+    assert_eq!((code, &result["method"]), (0, &"rewind".into()), "{lines:?}");
+    assert_eq!(result["loss"]["tables"][0]["inserted"], 100);
+    wait_followed(&cluster, primary, &["node1"], within(20));
+    finish(&cluster);
+}

@@ -20,6 +20,7 @@ use crate::daemon::tasks::history::HistoryWatch;
 use crate::daemon::tasks::http::HttpKeeper;
 use crate::daemon::tasks::member_slots::MemberSlots;
 use crate::daemon::tasks::own_settings;
+use crate::daemon::tasks::places;
 use crate::daemon::tasks::rejoin::Rejoining;
 use crate::daemon::tasks::shadow::{suppose_a_guard, watch_others};
 use crate::daemon::tasks::standby_settings;
@@ -213,6 +214,10 @@ pub(super) fn maintain_postgres(
     let daemon = parts.observer(Actor::Daemon);
     let checking = parts.start_checks.clone().serve(configured.subscribe(), sequencer.clone(), daemon);
     spawn_vital("configuration checks", logger, checking);
+
+    let (data_dir, state_dir) = (postgres.data_directory.clone(), config.log.directory.clone());
+    let recording = places::record(data_dir, state_dir, parts.view.clone(), logger.clone());
+    spawn_vital("places of the data", logger, recording);
 
     let history = HistoryWatch {
         config: configured.subscribe(),

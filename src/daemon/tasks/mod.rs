@@ -7,6 +7,7 @@ pub(super) mod history;
 pub(super) mod http;
 pub(super) mod member_slots;
 pub(super) mod own_settings;
+pub(super) mod places;
 pub(super) mod rejoin;
 pub(super) mod shadow;
 pub(super) mod standby_settings;

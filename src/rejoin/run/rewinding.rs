@@ -11,6 +11,7 @@ use crate::rejoin::histories;
 use crate::rejoin::own::history_in;
 use crate::rejoin::plan::{self, Comparison, allowed};
 use crate::rejoin::room::Room;
+use crate::rejoin::source::Source;
 use crate::rejoin::state::{Phase, State};
 use crate::rejoin::{copy, kept, logs, rewind, saved};
 use std::path::Path;
@@ -38,7 +39,7 @@ impl Run<'_> {
             if archived { Ok(true) } else { self.primary.fetch_wal(file, into) }
         };
         saved::name_by_checkpoint(&job.data_dir, &found.own)?;
-        let trial = rewind::trial(self.tools, job, &job.data_dir, &fetch);
+        let trial = rewind::trial(self.tools, job, &found.own, &fetch);
         let tried = trial.and_then(|trial| {
             let unseen = || RejoinError::Failed("pg_rewind does not detect the divergence".to_owned());
             Ok((trial, trial.checkpoint.ok_or_else(unseen)?))
@@ -97,7 +98,7 @@ impl Run<'_> {
         self.step(Step::Rewind);
         // The primary may have changed since the interrupted run.
         self.primary.checkpoint()?;
-        for (oid, location) in self.primary.tablespaces()? {
+        for (oid, location) in Source::open(self.tools, job, &self.primary)?.tablespaces()? {
             // A tablespace that the new primary created after the fork point uses the same directory on this host.
             if std::fs::symlink_metadata(work.join("pg_tblspc").join(oid)).is_err() {
                 copy::make_dir(Path::new(&location)).map_err(at("could not create", Path::new(&location)))?;
