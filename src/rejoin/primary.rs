@@ -117,8 +117,7 @@ impl<'t> Primary<'t> {
         else {
             return Ok(None);
         };
-        let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-        Ok(text.as_bytes().chunks(2).map(byte).collect())
+        Ok(Some(from_hex(text.as_bytes())))
     }
 
     /// Like [`Self::read_wal`], for a segment. With archiving on, a promotion renames the last segment of the old timeline.
@@ -178,6 +177,17 @@ impl<'t> Primary<'t> {
     ) {
         super::names::learn(self.tools, &job.primary_connector, nodes, names);
     }
+}
+
+/// Decodes the result of PostgreSQL's `encode(…, 'hex')`.
+fn from_hex(mut text: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(text.len() / 2);
+    while let [high, low, rest @ ..] = text {
+        // Bit 6 marks a letter, whose low bits count from 1.
+        bytes.push((((*high & 15) + (*high >> 6) * 9) << 4) | ((*low & 15) + (*low >> 6) * 9));
+        text = rest;
+    }
+    bytes
 }
 
 /// Returns the name of a member's replication slot. Slot names allow fewer kinds of characters than member names.

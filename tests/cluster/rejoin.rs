@@ -409,6 +409,8 @@ fn a_rejoin_that_is_killed_at_any_step_goes_on() {
     cluster.wait_healthy(within(40)).unwrap();
 
     // A rebuild finds the disks of the WAL and of the tablespace, although the links are lost with the data.
+    let is_recorded = || fs::metadata(old.dir().join("log/places.json")).map_err(|why| why.to_string());
+    cluster.wait_until("the places to be recorded", within(20), is_recorded).unwrap();
     let oid = old.query_one("SELECT oid FROM pg_tablespace WHERE spcname = 'space'").unwrap();
     let config = old.config_file();
     assert_eq!(support::pgfo(old, &["postgres", "stop", "--config", &config.to_string_lossy()]).0, 0);

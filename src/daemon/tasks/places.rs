@@ -1,30 +1,31 @@
 //! Records where the data keeps its WAL and its tablespaces, so that a rebuild finds those disks after the data is lost.
 
+use crate::actors::sleep_about;
 use crate::core::MemberView;
 use crate::rejoin::record_places;
 use slog::{Logger, warn};
 use std::path::PathBuf;
+use std::time::Duration;
 use tokio::sync::watch;
 
-/// Records the places after each start of PostgreSQL, because the operator can move them only while it is stopped.
+const TICK: Duration = Duration::from_secs(2);
+
+/// Records the places at once and after each start of PostgreSQL, because the operator can move them only while it is stopped.
 pub(crate) async fn record(
     data_dir: PathBuf,
     state_dir: PathBuf,
-    mut view: watch::Receiver<MemberView>,
+    view: watch::Receiver<MemberView>,
     logger: Logger,
 ) {
-    let started = |view: &MemberView| view.answer().map(|answer| answer.postmaster_started);
-    let mut recorded = None;
+    let started = || view.borrow().answer().map(|answer| answer.postmaster_started);
     loop {
-        let is_new = |view: &MemberView| started(view).is_some_and(|at| Some(at) != recorded);
-        let Ok(seen) = view.wait_for(is_new).await.map(|view| started(&view)) else { break };
-        recorded = seen;
-        let (data_dir, state_dir) = (data_dir.clone(), state_dir.clone());
+        let (data_dir, state_dir, recorded) = (data_dir.clone(), state_dir.clone(), started());
         let written = tokio::task::spawn_blocking(move || record_places(&data_dir, &state_dir)).await;
         if let Err(why) = written.map_err(std::io::Error::from).flatten() {
             warn!(logger, "could not record where the WAL and the tablespaces are"; "why" => %why);
         }
+        while started().is_none_or(|at| Some(at) == recorded) {
+            sleep_about(TICK).await;
+        }
     }
-    // The daemon is shutting down.
-    std::future::pending().await
 }

@@ -8,10 +8,12 @@ use crate::events::{Announcement, Lsn};
 use crate::postgres::{WalFiles, WalLayout};
 use slog::warn;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep};
 
 /// How long the announcement and the synchronous state of one term may take to both arrive.
 const ARRIVAL_MAX: Duration = Duration::from_secs(3);
+/// The view does not notify its readers.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl StoreTask {
     /// Switches to the history of a winner whose WAL ends at `flushed`.
@@ -117,8 +119,10 @@ impl StoreTask {
     }
 
     /// Waits a short time for a message from the other members. Without it, the caller proves nothing and keeps the WAL.
-    async fn await_view(&self, has_arrived: impl FnMut(&MemberView) -> bool) {
-        let mut view = self.parts.view.clone();
-        let _has_arrived = timeout(ARRIVAL_MAX, view.wait_for(has_arrived)).await.is_ok();
+    async fn await_view(&self, has_arrived: impl Fn(&MemberView) -> bool) {
+        let deadline = Instant::now() + ARRIVAL_MAX;
+        while !has_arrived(&self.parts.view.borrow()) && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
     }
 }
