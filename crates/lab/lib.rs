@@ -4,7 +4,7 @@
 pub mod lab;
 
 use pgfo_cli::cli;
-use pgfo_config::config;
+use pgfo_config::{config, set_up};
 use pgfo_core::{core, events};
 use pgfo_http::http;
 use pgfo_log::{analysis, detection, log};

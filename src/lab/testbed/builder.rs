@@ -3,6 +3,7 @@
 
 use super::cluster::Cluster;
 use super::error::{DemoError, Result};
+use super::host::{DISK, Host};
 use super::locks;
 use super::networks::{NetworkLocation, Networks, SHARED_PORT};
 use super::node::{Access, Node, Postgres, QUERY_WITHIN};
@@ -50,6 +51,8 @@ pub struct Builder {
     own_programs: bool,
     small_wal_segments: bool,
     networks: bool,
+    own_hosts: bool,
+    as_installed: bool,
     one_port: bool,
     /// The keys of `[http]` besides `listen`, or `None` without an HTTP server.
     http: Option<String>,
@@ -113,6 +116,12 @@ setters! {
     /// Gives every member its own network namespace, so that links can be cut, and enables mutual TLS between the daemons.
     /// Requires root.
     networks() |b| b.networks = true;
+    /// Gives every member its own host, whose disk holds the data and the event log, and loses unflushed writes in a power cut.
+    /// Those files are then visible only on that host. [`super::check_hosts`] says whether this is possible.
+    own_hosts() |b| b.own_hosts = true;
+    /// Sets the members up as `pgfo init` and `pgfo join` do. The role `pgfo` has only its grants, each daemon logs in to its own
+    /// instance as the superuser and starts it with a `start_command`, and the standbys have replication slots.
+    as_installed() |b| b.as_installed = true;
     /// Gives every member an HTTP server on [`Node::http_address`].
     http() |b| b.http.get_or_insert_default();
     /// Like [`Self::http`], and adds keys to every member's `[http]`.
@@ -145,6 +154,8 @@ impl Builder {
         let nodes = self.nodes(&sandbox, pgfo.as_ref(), networks.as_ref())?;
         self.write_files(&sandbox, &nodes)?;
         let cluster = Cluster::new(nodes, networks, sandbox, slot);
+        self.prepare_primary(cluster.sandbox(), &cluster.nodes()[0])?;
+        cluster.nodes().iter().filter_map(|node| node.host.as_ref()).try_for_each(Host::install)?;
         if self.networks && self.pgfo.is_some() {
             certify(&cluster)?;
         }
@@ -179,7 +190,9 @@ impl Builder {
                 let place = networks.map_or_else(|| Ok(NetworkLocation::loopback()), |n| n.place(&name))?;
                 let dir = sandbox.directory(&name)?;
                 sandbox.directory(&format!("{name}/run"))?;
-                sandbox.directory(&format!("{name}/log"))?;
+                let disk =
+                    if self.own_hosts { sandbox.directory(&format!("{name}/{DISK}"))? } else { dir.clone() };
+                sandbox.directory(&disk.join("log").to_string_lossy())?;
                 let port = has_data
                     .then(|| if self.one_port { Ok(SHARED_PORT) } else { sandbox.port() })
                     .transpose()?;
@@ -187,14 +200,16 @@ impl Builder {
                     let socket = place.namespace.is_some().then(|| dir.join("run"));
                     let access =
                         Access { address: place.address.clone(), socket, port, password: password.clone() };
-                    Postgres { data: dir.join("data"), log: dir.join("postgres.log"), access }
+                    Postgres { data: disk.join("data"), log: dir.join("postgres.log"), access }
                 });
                 let pgfo = match pgfo {
                     Some(shared) if self.own_programs => Some(shared.copy_for(sandbox, &name)?),
                     shared => shared.cloned(),
                 };
                 let ports = [sandbox.port()?, sandbox.port()?];
-                Ok(Node::new(name, dir, place, postgres, ports, Arc::clone(sandbox), pgfo))
+                let mut node = Node::new(name, dir, place, postgres, ports, Arc::clone(sandbox), pgfo);
+                node.host = self.own_hosts.then(|| Host::new(node.dir()));
+                Ok(node)
             })
             .collect()
     }
@@ -237,14 +252,19 @@ impl Builder {
              [log]\ndirectory = {:?}\nformat = \"json\"\n\n",
             node.name(),
             node.dir().join("run"),
-            node.dir().join("log"),
+            if self.own_hosts { node.dir().join(DISK) } else { node.dir().to_path_buf() }.join("log"),
         );
         if let Some(postgres) = node.postgres() {
+            let (conninfo, start) = if self.as_installed {
+                let start = format!("%b/pg_ctl start -D %d -w -t %t -s -l '{}'", postgres.log.display());
+                (postgres.access.local("postgres"), format!("start_command = {start:?}\n"))
+            } else {
+                (postgres.access.conninfo(ROLE), String::new())
+            };
             // Writing to a string cannot fail.
             let _written = write!(
                 text,
-                "[postgres]\nconninfo = {:?}\ndata_directory = {:?}\nbin_directory = {:?}\n\n",
-                postgres.access.conninfo(ROLE),
+                "[postgres]\nconninfo = {conninfo:?}\ndata_directory = {:?}\nbin_directory = {:?}\n{start}\n",
                 postgres.data,
                 sandbox.postgres().dir(),
             );
@@ -285,15 +305,20 @@ impl Builder {
         let data: Vec<&Node> = cluster.data_nodes().collect();
         let (primary, standbys) =
             data.split_first().ok_or_else(|| DemoError::State("no data member".into()))?;
-        self.prepare_primary(cluster.sandbox(), primary)?;
         primary.start_postgres()?;
         // Without a slot, the checkpoint of one base backup can remove WAL that another has not streamed yet.
         let mut holder = primary.session()?;
         holder
             .query("SELECT pg_create_physical_replication_slot('pgfo_harness', true, true)", QUERY_WITHIN)?;
+        if self.as_installed {
+            holder.query(&grants(primary)?, QUERY_WITHIN)?;
+        }
+        let copy = |standby: &Node| {
+            let slot = ["--create-slot".to_owned(), format!("--slot=pgfo_{}", standby.name())];
+            standby.base_backup_with(primary, if self.as_installed { &slot } else { &[] })
+        };
         std::thread::scope(|scope| {
-            let making: Vec<_> =
-                standbys.iter().map(|standby| scope.spawn(|| standby.base_backup_from(primary))).collect();
+            let making: Vec<_> = standbys.iter().map(|standby| scope.spawn(|| copy(standby))).collect();
             making.into_iter().try_for_each(|one| {
                 one.join().unwrap_or_else(|_| {
                     Err(DemoError::State("the thread that creates a standby panicked".into()))
@@ -329,7 +354,9 @@ impl Builder {
         }
         // This file is identical in every data directory. A rewind or a base backup copies it from another node, and each node
         // still keeps its own port.
-        sandbox.write(&postgres.data.join("postgresql.conf"), "include '../node.conf'\n")?;
+        let node_dir = if self.own_hosts { "../.." } else { ".." };
+        sandbox
+            .write(&postgres.data.join("postgresql.conf"), &format!("include '{node_dir}/node.conf'\n"))?;
         let mut statements = Vec::new();
         let (network, method) = match self.auth {
             Auth::Trust => ("10.77.0.0/24", "trust"),
@@ -338,7 +365,7 @@ impl Builder {
         if self.networks {
             let hba = format!(
                 "local all all {method}\nhost all all {network} {method}\nhost replication all {network} {method}\n\
-                 host all all fd77::/64 {method}\n"
+                 host all all fd77::/64 {method}\nlocal replication all {method}\n"
             );
             sandbox.write(&postgres.data.join("pg_hba.conf"), &hba)?;
         }
@@ -353,6 +380,14 @@ impl Builder {
         statements.extend(self.setup_sql.iter().cloned());
         if statements.is_empty() { Ok(()) } else { single_user(sandbox, &postgres.data, &statements) }
     }
+}
+
+/// Returns the statements that leave the role `pgfo` with the privileges that `pgfo init` gives it.
+fn grants(primary: &Node) -> Result<String> {
+    let major = primary.query_one("SELECT current_setting('server_version_num')::int / 10000")?;
+    let major =
+        major.parse().map_err(|_| DemoError::State(format!("invalid PostgreSQL version {major:?}")))?;
+    Ok(format!("ALTER ROLE {ROLE} NOSUPERUSER;\n{}", crate::set_up::role::statements(major, true).join("\n")))
 }
 
 /// Creates the cluster's certificate authority and every member's certificate.

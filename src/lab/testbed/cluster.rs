@@ -74,13 +74,13 @@ impl Cluster {
     }
 
     /// Kills all processes of `node` at once. With network namespaces its links are cut as well, so that it falls silent like a
-    /// host without power. The page cache survives, so writes that were not flushed are not lost.
+    /// host without power. Writes that were not flushed are lost only if the node has its own host.
     pub fn cut_power(&self, node: &Node) -> Result<()> {
         node.freeze_node()?;
         if self.has_networks() {
             self.isolate(node.name())?;
         }
-        node.kill_node()
+        node.power_off()
     }
 
     /// Undoes [`Self::cut_power`]. It starts only the daemon.
@@ -88,6 +88,7 @@ impl Cluster {
         if self.has_networks() {
             self.reconnect(node.name())?;
         }
+        node.power_on()?;
         node.start_daemon()
     }
 

@@ -3,7 +3,8 @@
 use super::error::{DemoError, Result};
 use super::node::Node;
 use super::processes::{self, Process, Signal};
-use rustix::process::Pid;
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use std::os::fd::OwnedFd;
 
 impl Node {
     /// Kills the postmaster with SIGKILL, and returns when it is gone. Busy backends outlive it by
@@ -44,13 +45,22 @@ impl Node {
     /// Sends a signal to the PostgreSQL processes with one of these titles, such as `checkpointer`, and returns whether there
     /// were any.
     pub fn signal_titled(&self, titles: &[&str], signal: Signal) -> Result<bool> {
+        let found = self.titled(titles);
+        found.iter().try_for_each(|process| processes::send(process.pid, signal))?;
+        Ok(!found.is_empty())
+    }
+
+    /// Returns a pidfd of the PostgreSQL process with this title, or `None` if there is none.
+    pub fn open_titled(&self, title: &str) -> Option<OwnedFd> {
+        pidfd_open(self.titled(&[title]).first()?.pid, PidfdFlags::empty()).ok()
+    }
+
+    fn titled(&self, titles: &[&str]) -> Vec<Process> {
         let has_title = |process: &Process| {
             let line = process.arguments.first().and_then(|line| line.strip_prefix("postgres: "));
             line.is_some_and(|line| titles.iter().any(|title| line.contains(&format!(": {title}"))))
         };
-        let found: Vec<Process> = processes::below(self.dir()).into_iter().filter(has_title).collect();
-        found.iter().try_for_each(|process| processes::send(process.pid, signal))?;
-        Ok(!found.is_empty())
+        processes::below(self.dir()).into_iter().filter(has_title).collect()
     }
 
     /// Stops every process of the node with SIGSTOP: PostgreSQL, daemon, guard and HTTP server.

@@ -2,15 +2,17 @@
 //! `faults.rs`. This module evaluates nothing.
 
 use super::error::{DemoError, Result};
+use super::host::Host;
 use super::networks::NetworkLocation;
 use super::processes::{self, NODE_MARK, Process};
 use super::program::{Pgfo, RunningDaemon};
-use super::sandbox::{Sandbox, tail};
+use super::sandbox::{Sandbox, run_to_end, tail};
 use super::session::{Rows, Session};
 use super::template::ROLE;
 use super::wait::{Deadline, poll};
 use crate::events::Timeline;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -62,9 +64,13 @@ impl Access {
     /// Returns the harness's own connection string. It connects as the superuser, regardless of the privileges of the role
     /// `pgfo`.
     pub(crate) fn superuser(&self, application: &str) -> String {
+        format!("{} application_name={application}", self.local("postgres"))
+    }
+
+    /// Returns the connection string of `user` for a client on the instance's host.
+    pub(super) fn local(&self, user: &str) -> String {
         let socket = self.socket.as_ref().map(|dir| dir.display().to_string());
-        let host = socket.as_deref().unwrap_or(&self.address);
-        format!("{} application_name={application}", self.conninfo_at(host, "postgres"))
+        self.conninfo_at(socket.as_deref().unwrap_or(&self.address), user)
     }
 }
 
@@ -82,6 +88,7 @@ pub struct Node {
     name: String,
     dir: PathBuf,
     pub(super) place: NetworkLocation,
+    pub(super) host: Option<Host>,
     postgres: Option<Postgres>,
     daemon_port: u16,
     pub(super) http_port: u16,
@@ -100,7 +107,8 @@ impl Node {
         sandbox: Arc<Sandbox>,
         pgfo: Option<Pgfo>,
     ) -> Self {
-        Self { name, dir, place, postgres, daemon_port, http_port, pgfo, daemon: Mutex::new(None), sandbox }
+        let (host, daemon) = (None, Mutex::new(None));
+        Self { name, dir, place, host, postgres, daemon_port, http_port, pgfo, daemon, sandbox }
     }
 
     pub fn name(&self) -> &str {
@@ -157,15 +165,7 @@ impl Node {
     /// # Errors
     /// Returns an error if PostgreSQL does not start in time. The error quotes its log.
     pub fn start_postgres(&self) -> Result<()> {
-        let postgres = self.require_postgres()?;
-        self.await_leftovers(&postgres.data);
-        self.sandbox.run(self.place.namespace.as_deref(), "pg_ctl", |command| {
-            command.args(["start", "--no-wait", "--silent", "--pgdata"]).arg(&postgres.data);
-            command.arg("--log").arg(&postgres.log);
-            command.env(NODE_MARK, &self.dir);
-            // A pipe to this process would stay open as long as PostgreSQL runs.
-            command.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
-        })?;
+        self.launch_postgres()?;
         let deadline = Deadline::secs(START_WITHIN_SECS);
         // The lock file takes a moment to appear. After that time, a missing postmaster means that the start failed.
         let settled = Deadline::after(STARTED_OR_FAILED_AFTER);
@@ -179,15 +179,45 @@ impl Node {
         })
     }
 
+    /// Starts PostgreSQL, detached, and does not wait for it.
+    pub(super) fn launch_postgres(&self) -> Result<()> {
+        let postgres = self.require_postgres()?;
+        self.await_leftovers(&postgres.data);
+        self.run("pg_ctl", |command| {
+            command.args(["start", "--no-wait", "--silent", "--pgdata"]).arg(&postgres.data);
+            command.arg("--log").arg(&postgres.log);
+            command.env(NODE_MARK, &self.dir);
+            // A pipe to this process would stay open as long as PostgreSQL runs.
+            command.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
+        })
+    }
+
+    /// Returns a command that runs `program` as the cluster's user, on this node's host and in its network.
+    pub(super) fn command(&self, program: &Path) -> Result<Command> {
+        let host = self.host.as_ref().map(Host::nsenter_options).transpose()?.unwrap_or_default();
+        Ok(self.sandbox.command_on(host, self.place.namespace.as_deref(), program))
+    }
+
+    /// Runs one of PostgreSQL's programs on this node to completion.
+    pub(super) fn run(&self, program: &str, adjust: impl FnOnce(&mut Command)) -> Result<()> {
+        let path = self.sandbox.postgres().program(program);
+        let mut command = self.command(&path)?;
+        adjust(&mut command);
+        run_to_end(program, &path, &mut command).map(drop)
+    }
+
+    /// Returns the process that the lock file of the data directory names.
+    fn lock_holder(&self, data: &Path) -> Option<Process> {
+        let data = self.host.as_ref().map_or_else(|| Ok(data.to_path_buf()), |host| host.reach(data)).ok()?;
+        let file = crate::limited::read_to_string(data.join("postmaster.pid")).ok()?;
+        Process::read(file.lines().next()?.trim().parse().ok()?)
+    }
+
     /// Waits until the processes of a killed instance are gone. PostgreSQL refuses to start while any remain, even a zombie
     /// postmaster. They normally disappear within moments; otherwise the start reports the error.
     fn await_leftovers(&self, data: &Path) {
-        let named = || {
-            let file = crate::limited::read_to_string(data.join("postmaster.pid")).ok()?;
-            Process::read(file.lines().next()?.trim().parse().ok()?)
-        };
         let _reported_by_the_start = poll(Deadline::after(STARTED_OR_FAILED_AFTER), || {
-            let dead = named().is_some_and(|process| process.is_dead());
+            let dead = self.lock_holder(data).is_some_and(|process| process.is_dead());
             let orphans = processes::below(data).iter().filter(|process| process.runs_in(data)).count();
             match dead || orphans > 0 && !self.is_postgres_running() {
                 true => Err(format!("{orphans} orphans")),
@@ -218,8 +248,7 @@ impl Node {
     /// Returns the postmaster process, or `None` if it is gone.
     pub(super) fn postmaster(&self) -> Option<Process> {
         let postgres = self.postgres.as_ref()?;
-        let file = crate::limited::read_to_string(postgres.data.join("postmaster.pid")).ok()?;
-        let process = Process::read(file.lines().next()?.trim().parse().ok()?)?;
+        let process = self.lock_holder(&postgres.data)?;
         // The file outlives a killed postmaster, and another process may have reused the PID.
         (process.runs_in(&postgres.data) && !process.is_dead()).then_some(process)
     }
@@ -231,25 +260,36 @@ impl Node {
 
     /// Makes this node a standby of `primary` with a base backup, and starts it.
     pub fn base_backup_from(&self, primary: &Self) -> Result<()> {
+        self.base_backup_with(primary, &[])
+    }
+
+    /// Like [`Self::base_backup_from`], with more options for `pg_basebackup`.
+    pub(super) fn base_backup_with(&self, primary: &Self, options: &[String]) -> Result<()> {
         let postgres = self.require_postgres()?;
         let source = &primary.require_postgres()?.access;
         let conninfo = format!(
             "host={} port={} user={ROLE} application_name={}",
             source.address, source.port, self.name
         );
-        self.sandbox.run(self.place.namespace.as_deref(), "pg_basebackup", |command| {
-            command.arg("--pgdata").arg(&postgres.data).arg("--dbname").arg(conninfo);
+        self.run("pg_basebackup", |command| {
+            command.arg("--pgdata").arg(&postgres.data).arg("--dbname").arg(conninfo).args(options);
             command.args(["--write-recovery-conf", "--wal-method=stream", "--checkpoint=fast", "--no-sync"]);
             if let Some(password) = &source.password {
                 command.env("PGPASSWORD", password);
             }
         })?;
+        self.host.as_ref().map(Host::flush).transpose()?;
         self.start_postgres()
     }
 
     /// Opens a connection as superuser.
     pub fn session(&self) -> Result<Session> {
         Session::open(&self.name, &self.require_postgres()?.access.superuser("pgfo_harness"), CONNECT_WITHIN)
+    }
+
+    /// Opens a connection as `user`.
+    pub fn session_as(&self, user: &str) -> Result<Session> {
+        Session::open(&self.name, &self.require_postgres()?.access.local(user), CONNECT_WITHIN)
     }
 
     /// Runs `sql` over a new connection as the superuser.

@@ -128,12 +128,23 @@ impl Sandbox {
         self.user.own(path)
     }
 
-    /// Returns a command that runs `program` as the cluster's user, in the sandbox's directory and in `namespace` if one is
-    /// given. PostgreSQL's environment variables are removed.
+    /// Returns a command that runs `program` as the cluster's user, in the sandbox's directory and in the network
+    /// `namespace` if one is given. PostgreSQL's environment variables are removed.
     pub(super) fn command(&self, namespace: Option<&Path>, program: &Path) -> Command {
-        let mut command = match namespace {
-            Some(namespace) => self.user.command_in(namespace, program),
-            None => {
+        self.command_on(Vec::new(), namespace, program)
+    }
+
+    /// Like [`Self::command`], on the host that these options of `nsenter` name.
+    pub(super) fn command_on(
+        &self,
+        mut host: Vec<String>,
+        namespace: Option<&Path>,
+        program: &Path,
+    ) -> Command {
+        host.extend(namespace.map(|namespace| format!("--net={}", namespace.display())));
+        let mut command = match host.is_empty() {
+            false => self.user.command_in(&host, program),
+            true => {
                 let mut command = Command::new(program);
                 self.user.apply(&mut command);
                 command

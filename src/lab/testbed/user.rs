@@ -45,10 +45,10 @@ impl RunAs {
         command
     }
 
-    /// Returns a command that runs `program` as this user in the network namespace at `namespace`. Requires root.
-    pub fn command_in(&self, namespace: &Path, program: &Path) -> Command {
+    /// Returns a command that runs `program` as this user in the namespaces that these options of `nsenter` name. Requires root.
+    pub fn command_in(&self, namespaces: &[String], program: &Path) -> Command {
         let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", namespace.display()));
+        command.args(namespaces);
         if let Some(other) = &self.other {
             // Supplementary groups are dropped with the group.
             command.args([format!("--setgid={}", other.gid), format!("--setuid={}", other.uid)]);

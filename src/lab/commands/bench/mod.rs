@@ -53,7 +53,7 @@ enum What {
     Endurance,
     /// Number of failovers and fences while hosts and disks stall and packets are lost; requires root and nftables.
     Noise,
-    /// Acknowledged commits that are lost during random faults, two at a time; requires root.
+    /// Lost commits and outages during random faults, two at a time; needs root to cut links and to lose unflushed writes.
     Durability,
     /// Commit latency and throughput in quorum mode, compared with a hand-written ANY 1, and the wait for a lost standby.
     Commits,
@@ -108,6 +108,9 @@ pub struct BenchArgs {
     /// The members in the durability benchmark [default: three].
     #[arg(long, value_enum)]
     layout: Option<durability::Layout>,
+    /// Limits the durability benchmark to these kinds of faults.
+    #[arg(long, value_enum, value_name = "FAULT", value_delimiter = ',')]
+    only: Vec<durability::Kind>,
     /// The members' replication mode. The default is quorum in the durability benchmark, and asynchronous elsewhere. The outage,
     /// node and switchover benchmarks compare both modes if both are given.
     #[arg(long, value_enum, value_name = "MODE", value_delimiter = ',')]
@@ -150,6 +153,10 @@ impl BenchArgs {
             (
                 (self.faults.is_some() || self.layout.is_some()) && what != What::Durability,
                 "--faults and --layout apply only to `pgfo bench durability`",
+            ),
+            (
+                !self.only.is_empty() && what != What::Durability,
+                "--only applies only to `pgfo bench durability`",
             ),
             (
                 is_fixed && (self.timing.is_some() || !self.replication.is_empty()),
@@ -308,6 +315,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
         replication: bench.replication,
         faults: args.faults.unwrap_or(100),
         seed: args.seed,
+        only: &args.only,
     };
     let durability = wants(What::Durability).then(|| durability::measure(&bench, plan)).transpose()?;
     let commits =

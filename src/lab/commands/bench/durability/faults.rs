@@ -1,177 +1,154 @@
-//! Draws faults, injects them and heals them. Several faults may be active at once, also on the same member.
+//! Injects faults and heals them. Several faults may be active at once, also on the same member.
 
-use crate::lab::testbed::{Cluster, Node, Result, Signal};
-use pgfo_replay::simulation::Draw;
+use super::kinds::{Fault, Kind, has};
+use super::pressure::{BACKLOG, FILL_STORE, Pressure};
+use crate::lab::testbed::{Cluster, Node, Signal};
+use anyhow::Result;
 use std::collections::BTreeSet;
+use std::thread::Scope;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
-    Isolated,
-    LinkCut,
-    PowerCut,
-    PostmasterKilled,
-    ProcessCrashed,
-    DaemonKilled,
-    HostFrozen,
-    DaemonFrozen,
-    PostmasterFrozen,
-    CheckpointerFrozen,
-    ReplicationFrozen,
-    Switchover,
-}
-
-/// Each kind with its name and its weight.
-const KINDS: [(Kind, &str, u64); 12] = [
-    (Kind::Isolated, "isolated", 3),
-    (Kind::LinkCut, "link cut", 2),
-    (Kind::PowerCut, "power cut", 3),
-    (Kind::PostmasterKilled, "postmaster killed", 1),
-    (Kind::ProcessCrashed, "process crashed", 1),
-    (Kind::DaemonKilled, "daemon killed", 1),
-    (Kind::HostFrozen, "host frozen", 1),
-    (Kind::DaemonFrozen, "daemon frozen", 1),
-    (Kind::PostmasterFrozen, "postmaster frozen", 1),
-    (Kind::CheckpointerFrozen, "checkpointer frozen", 2),
-    (Kind::ReplicationFrozen, "replication frozen", 1),
-    (Kind::Switchover, "switchover", 2),
-];
-
-impl Kind {
-    pub(super) const fn name(self) -> &'static str {
-        KINDS[self as usize].1
-    }
-
-    /// Returns whether another member must take over if this happens to the primary.
-    pub(super) const fn ends_lease(self) -> bool {
-        matches!(
-            self,
-            Self::Isolated | Self::PowerCut | Self::DaemonKilled | Self::HostFrozen | Self::DaemonFrozen
-        )
-    }
-
-    /// Returns the titles of the PostgreSQL processes that this kind of fault freezes.
-    const fn frozen_titles(self) -> &'static [&'static str] {
-        match self {
-            Self::CheckpointerFrozen => &["checkpointer"],
-            Self::ReplicationFrozen => &["walsender", "walreceiver"],
-            _ => &[],
-        }
-    }
-}
-
-/// A fault. Members are identified by their indexes in the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Fault {
-    pub(super) kind: Kind,
-    pub(super) member: usize,
-    /// The other end of a link that is cut.
-    pub(super) peer: usize,
-}
-
-impl Fault {
-    /// Draws a fault. Half of the faults hit the primary, because they matter most there.
-    pub(super) fn draw(draw: Draw, primary: usize, members: usize) -> Self {
-        let kinds: Vec<Kind> =
-            KINDS.iter().flat_map(|(kind, _, weight)| (0..*weight).map(|_| *kind)).collect();
-        let other = |than: usize, draw: Draw| (than + 1 + draw.below(members as u64 - 1) as usize) % members;
-        let (side, place) = (draw.again(), draw.again().again());
-        let member = if side.happens(500) { primary } else { other(primary, place) };
-        Self {
-            kind: kinds[draw.below(kinds.len() as u64) as usize],
-            member,
-            peer: other(member, place.again()),
-        }
-    }
-
-    fn cuts(self, one: usize, other: usize) -> bool {
-        let ends = [one, other];
-        match self.kind {
-            Kind::Isolated | Kind::PowerCut => ends.contains(&self.member),
-            Kind::LinkCut => ends.contains(&self.member) && ends.contains(&self.peer),
-            _ => false,
-        }
-    }
-}
+/// The room that is left on a full disk. It is too little for the WAL store, and enough for the event log.
+const FULL_DISK_FREE_BYTES: u64 = 30 << 20;
 
 /// The active faults of a cluster.
-pub(super) struct Faults<'a> {
-    cluster: &'a Cluster,
+pub(super) struct Faults<'s, 'e> {
+    scope: &'s Scope<'s, 'e>,
+    cluster: &'e Cluster,
     active: Vec<Fault>,
+    pressures: Vec<(Fault, Pressure<'s>)>,
     cut: BTreeSet<(usize, usize)>,
     /// The members whose daemons were killed, and have not been started again.
     killed: BTreeSet<usize>,
+    /// The member whose disk has been filled.
+    filled: Option<usize>,
 }
 
-impl<'a> Faults<'a> {
-    pub(super) const fn new(cluster: &'a Cluster) -> Self {
-        Self { cluster, active: Vec::new(), cut: BTreeSet::new(), killed: BTreeSet::new() }
+impl<'s, 'e> Faults<'s, 'e> {
+    pub(super) fn new(scope: &'s Scope<'s, 'e>, cluster: &'e Cluster) -> Self {
+        let (cut, killed) = (BTreeSet::new(), BTreeSet::new());
+        Self { scope, cluster, active: Vec::new(), pressures: Vec::new(), cut, killed, filled: None }
     }
 
-    /// Injects a fault. Returns false, and does nothing, if the member lacks the process that the fault would hit. The caller
-    /// requests a switchover itself.
-    pub(super) fn inject(&mut self, fault: Fault) -> Result<bool> {
-        let node = &self.cluster.nodes()[fault.member];
-        let is_dark = self.has(fault.member, &[Kind::PowerCut]);
-        let is_frozen = self.has(fault.member, &[Kind::HostFrozen]) && fault.kind != Kind::PowerCut;
-        if is_dark || is_frozen || self.has(fault.member, &[fault.kind]) {
+    pub(super) fn active(&self) -> &[Fault] {
+        &self.active
+    }
+
+    /// Injects a fault. Returns false if it does not apply, for example because the member lacks the process that it would hit.
+    /// The caller runs an operator's command itself, and takes the backup for a restore.
+    pub(super) fn inject(&mut self, fault: Fault, primary: usize) -> Result<bool> {
+        let node: &'e Node = &self.cluster.nodes()[fault.member];
+        let excludes = |kind: Kind| {
+            kind == fault.kind || kind.cuts_power() || kind.freezes_host() && fault.kind != Kind::PowerCut
+        };
+        if has(&self.active, fault.member, excludes) {
             return Ok(false);
         }
+        // A primary that another fault has hit may be unable to write.
+        let is_primary_hit = has(&self.active, primary, |_| true);
+        let writes = |sql| self.cluster.nodes()[primary].query(sql).is_ok();
         let applies = match fault.kind {
             Kind::Isolated | Kind::LinkCut => true,
-            Kind::PowerCut | Kind::HostFrozen => node.freeze_node().map(|()| true)?,
+            Kind::PowerCut | Kind::DataRestored | Kind::HostFrozen => node.freeze_node().map(|()| true)?,
             Kind::PostmasterKilled => node.signal_postmaster(Signal::KILL)?,
             Kind::PostmasterFrozen => node.signal_postmaster(Signal::STOP)?,
             Kind::ProcessCrashed => node.signal_titled(&["background writer"], Signal::KILL)?,
             Kind::CheckpointerFrozen | Kind::ReplicationFrozen => {
-                node.signal_titled(fault.kind.frozen_titles(), Signal::STOP)?
+                node.signal_titled(frozen_titles(fault.kind), Signal::STOP)?
             }
             Kind::DaemonKilled => node.daemon_pid().is_some() && node.kill_daemon().map(|()| true)?,
             Kind::DaemonFrozen => node.is_daemon_running() && node.freeze_daemon().map(|()| true)?,
-            Kind::Switchover => node.is_daemon_running(),
+            Kind::ReplaySlowed | Kind::StoreFull if is_primary_hit => false,
+            Kind::ReplaySlowed => {
+                let Some(startup) = node.open_titled("startup") else { return Ok(false) };
+                let slow = Pressure::slow_replay(self.scope, startup);
+                writes(BACKLOG).then(|| self.pressures.push((fault, slow))).is_some()
+            }
+            Kind::StoreFull => {
+                node.freeze_node()?;
+                writes(FILL_STORE) || node.thaw_node().map(|()| false)?
+            }
+            Kind::ConnectionsExhausted => {
+                self.pressures.push((fault, Pressure::exhaust_connections(self.scope, node)));
+                true
+            }
+            Kind::StoreDiskFull => {
+                if self.filled.replace(fault.member).is_none() {
+                    node.fill_disk(Some(FULL_DISK_FREE_BYTES))?;
+                }
+                // The store looks for room when it begins a segment. If the primary is down, the workload gets there later.
+                _ = !is_primary_hit && writes("SELECT pg_switch_wal()");
+                true
+            }
+            Kind::Switchover
+            | Kind::Restart
+            | Kind::Rebuild
+            | Kind::Pause
+            | Kind::Adopt
+            | Kind::TimingChanged
+            | Kind::PolicyChanged => node.is_daemon_running(),
         };
         if applies {
             self.active.push(fault);
             self.update_links()?;
-            if fault.kind == Kind::PowerCut {
+            if fault.kind.cuts_power() {
                 // The links were cut first, so that no peer learns of the closed connections.
-                node.kill_node()?;
+                node.power_off()?;
             }
-            if matches!(fault.kind, Kind::PowerCut | Kind::DaemonKilled) {
+            if fault.kind == Kind::DaemonKilled {
                 self.killed.insert(fault.member);
             }
         }
         Ok(applies)
     }
 
-    /// Ends a fault. A host that has power again starts only the daemon, which must start PostgreSQL.
-    pub(super) fn heal(&mut self, fault: Fault) -> Result<()> {
+    /// Ends a fault. `restores` says whether a host that boots gets the data of its backup.
+    pub(super) fn heal(&mut self, fault: Fault, restores: bool) -> Result<()> {
         let node: &Node = &self.cluster.nodes()[fault.member];
         self.active.retain(|active| *active != fault);
+        if fault.kind.cuts_power() {
+            // A boot also ends the faults that had stopped the daemon.
+            let stopped = |kind: Kind| kind.ends_lease() && kind != Kind::Isolated;
+            self.active.retain(|other| other.member != fault.member || !stopped(other.kind));
+            node.power_on()?;
+        }
+        if restores {
+            node.restore_backup()?;
+        }
         self.update_links()?;
+        if let Some(at) = self.pressures.iter().position(|(kept_up, _)| *kept_up == fault) {
+            self.pressures.swap_remove(at).1.end()?;
+        }
+        let has = |such: fn(Kind) -> bool| has(&self.active, fault.member, such);
+        if has(Kind::cuts_power) {
+            return Ok(());
+        }
+        if !has(|kind| kind == Kind::StoreDiskFull) && self.filled.take_if(|m| *m == fault.member).is_some() {
+            node.fill_disk(None)?;
+        }
         // A frozen process may have been killed meanwhile.
         match fault.kind {
-            Kind::HostFrozen => node.thaw_node()?,
+            Kind::PowerCut | Kind::DataRestored => {
+                self.killed.remove(&fault.member);
+                node.start_services()?;
+            }
+            Kind::HostFrozen | Kind::StoreFull => node.thaw_node()?,
             Kind::DaemonFrozen if node.daemon_pid().is_some() => node.thaw_daemon()?,
             Kind::PostmasterFrozen => _ = node.signal_postmaster(Signal::CONT)?,
             Kind::CheckpointerFrozen | Kind::ReplicationFrozen => {
-                node.signal_titled(fault.kind.frozen_titles(), Signal::CONT)?;
+                node.signal_titled(frozen_titles(fault.kind), Signal::CONT)?;
             }
             _ => {}
         }
-        let stays_down = self.has(fault.member, &[Kind::PowerCut, Kind::DaemonKilled, Kind::HostFrozen]);
-        if !stays_down && self.killed.remove(&fault.member) {
+        if !has(|kind| kind == Kind::DaemonKilled || kind.freezes_host()) && self.killed.remove(&fault.member)
+        {
             node.start_daemon()?;
         }
         Ok(())
     }
 
-    fn has(&self, member: usize, kinds: &[Kind]) -> bool {
-        self.active.iter().any(|fault| fault.member == member && kinds.contains(&fault.kind))
-    }
-
     /// Cuts exactly those links that an active fault cuts.
     fn update_links(&mut self) -> Result<()> {
-        let nodes = self.cluster.nodes();
+        let nodes = if self.cluster.has_networks() { self.cluster.nodes() } else { &[] };
         for (low, high) in (0..nodes.len()).flat_map(|high| (0..high).map(move |low| (low, high))) {
             let (one, other) = (nodes[low].name(), nodes[high].name());
             match self.active.iter().any(|fault| fault.cuts(low, high)) {
@@ -184,18 +161,11 @@ impl<'a> Faults<'a> {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use pgfo_replay::simulation::Draws;
-
-    #[test]
-    fn every_kind_hits_every_member() {
-        assert!(KINDS.iter().enumerate().all(|(at, (kind, ..))| *kind as usize == at));
-        let faults: Vec<Fault> =
-            (0..2_000).map(|n| Fault::draw(Draws::new(1).draw(1_u64, &[n]), 1, 3)).collect();
-        let drawn: BTreeSet<_> = faults.iter().map(|fault| (fault.kind, fault.member)).collect();
-        assert_eq!(drawn.len(), KINDS.len() * 3);
-        assert!(faults.iter().all(|fault| fault.peer != fault.member && fault.peer < 3));
+/// Returns the titles of the PostgreSQL processes that a kind of fault freezes.
+const fn frozen_titles(kind: Kind) -> &'static [&'static str] {
+    match kind {
+        Kind::CheckpointerFrozen => &["checkpointer"],
+        Kind::ReplicationFrozen => &["walsender", "walreceiver"],
+        _ => &[],
     }
 }

@@ -46,11 +46,22 @@ pub(super) struct Read {
     pub(super) values: Vec<u64>,
 }
 
+/// An acknowledgement that a client received.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Commit {
+    pub(super) member: usize,
+    pub(super) at: Instant,
+    /// Whether `synchronous_standby_names` was empty.
+    pub(super) has_one_copy: bool,
+}
+
 /// All appends and reads of a run. The value of an append is its index.
 #[derive(Debug, Default)]
 pub(super) struct History {
     appends: Vec<Append>,
     reads: Vec<Read>,
+    /// The acknowledgements, in the order of their times.
+    commits: Vec<Commit>,
 }
 
 /// The violations in a history. Each set holds values.
@@ -78,6 +89,14 @@ impl History {
     pub(super) fn end(&mut self, value: u64, outcome: Outcome, ended: Instant) {
         let append = &mut self.appends[value as usize];
         (append.outcome, append.ended) = (outcome, Some(ended));
+    }
+
+    pub(super) fn commit(&mut self, commit: Commit) {
+        self.commits.push(commit);
+    }
+
+    pub(super) fn commits(&self) -> &[Commit] {
+        &self.commits
     }
 
     pub(super) fn read(&mut self, read: Read) {

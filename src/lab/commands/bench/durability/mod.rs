@@ -1,28 +1,39 @@
-//! Checks that quorum commit loses nothing: clients append to lists and read them, while random faults hit a cluster two at a
-//! time. In asynchronous mode the same run must find losses, which shows that the check works.
+//! Checks that quorum commit loses nothing and that commits resume within the bound: clients append to lists and read them, while
+//! random faults hit a cluster two at a time. In asynchronous mode the same run must find losses, which shows that the check
+//! works.
 
+mod arena;
+mod bound;
 mod faults;
 mod history;
+mod kinds;
+mod operator;
+mod pressure;
 mod report;
 mod rounds;
 mod workload;
 
+pub(super) use kinds::Kind;
+
 use super::members::{AUTOMATIC_REJOIN, Replication, lease_of};
 use super::{Bench, Measured, healthy, word};
+use crate::config::ReplicationPolicy;
 use crate::lab::commands::bar;
-use crate::lab::testbed::{Cluster, Deadline, networks_possible};
-use anyhow::ensure;
+use crate::lab::testbed::{Cluster, Deadline, Node, check_hosts, networks_possible};
+use anyhow::{bail, ensure};
+use arena::{Arena, RECOVERED_WITHIN};
+use bound::Quorum;
 use clap::ValueEnum as _;
 use pgfo_replay::simulation::Draws;
-use rounds::{Arena, Round};
+use rounds::Round;
 use serde_json::json;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use workload::Workload;
 
 /// The number of faults in a round.
 const AT_A_TIME: u64 = 2;
 /// The timeout for the first synchronous state, and for finding a primary in the end.
-const SETTLED_WITHIN_SECS: u64 = 30;
+const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 
 /// The members of the cluster.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,33 +47,95 @@ pub(super) enum Layout {
     WalWitness,
 }
 
+impl Layout {
+    /// Returns the number of members that hold WAL in quorum mode.
+    const fn holders(self) -> usize {
+        if matches!(self, Self::Witness) { 2 } else { 3 }
+    }
+}
+
 /// The choices of one run.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Plan {
+pub(super) struct Plan<'a> {
     pub(super) layout: Layout,
     pub(super) replication: Replication,
     pub(super) faults: u64,
     pub(super) seed: u64,
+    /// The kinds of faults to draw, or none for all that are possible.
+    pub(super) only: &'a [Kind],
 }
 
-pub(super) fn measure(bench: &Bench, plan: Plan) -> anyhow::Result<Measured> {
-    ensure!(
-        networks_possible(),
-        "the durability benchmark gives each member its own network namespace; run it as root, with iproute2 installed"
-    );
+/// What this machine can give each member.
+#[derive(Clone, Copy, Debug)]
+struct Means {
+    networks: bool,
+    disks: bool,
+}
+
+impl Means {
+    /// Returns the means, and a warning for each that is missing.
+    fn inspect(bench: &Bench) -> (Self, Vec<String>) {
+        let (networks, hosts) = (networks_possible(), check_hosts(&bench.sandbox));
+        let mut warnings = Vec::new();
+        if let Err(error) = &hosts {
+            warnings.push(format!(
+                "the members' disks lose nothing in a power cut, so this run cannot notice a missing fsync ({error}); run the \
+                 benchmark as root, on a machine with loop devices and mkfs.ext4"
+            ));
+        }
+        if !networks {
+            warnings.push(
+                "no link is cut in this run; run the benchmark as root, with iproute2 installed".into(),
+            );
+        }
+        (Self { networks, disks: hosts.is_ok() }, warnings)
+    }
+}
+
+impl Plan<'_> {
+    /// Returns the kinds of faults to draw. Fails if one that was selected is impossible.
+    fn kinds(self, means: Means) -> anyhow::Result<Vec<Kind>> {
+        let lacks = |kind: Kind| match kind {
+            Kind::Isolated | Kind::LinkCut if !means.networks => Some("root and iproute2"),
+            Kind::DataRestored | Kind::StoreFull | Kind::StoreDiskFull | Kind::PolicyChanged
+                if self.replication != Replication::Quorum =>
+            {
+                Some("--replication quorum")
+            }
+            Kind::StoreFull | Kind::StoreDiskFull if self.layout != Layout::WalWitness => {
+                Some("--layout wal-witness")
+            }
+            Kind::StoreDiskFull if !means.disks => Some("root and loop devices"),
+            _ => None,
+        };
+        if let Some((kind, lacking)) = self.only.iter().find_map(|kind| Some((kind, lacks(*kind)?))) {
+            bail!("the fault \"{}\" needs {lacking}", kind.name());
+        }
+        let selected = if self.only.is_empty() { Kind::value_variants() } else { self.only };
+        Ok(selected.iter().copied().filter(|kind| lacks(*kind).is_none()).collect())
+    }
+}
+
+pub(super) fn measure(bench: &Bench, plan: Plan<'_>) -> anyhow::Result<Measured> {
+    let (means, warnings) = Means::inspect(bench);
+    let kinds = plan.kinds(means)?;
+    let warned: String = warnings.iter().map(|warning| format!("warning: {warning}\n")).collect();
+    anstream::eprint!("{warned}");
     let is_quorum = plan.replication == Replication::Quorum;
-    let confirming = is_quorum.then_some(if plan.layout == Layout::Witness { 1 } else { 2 });
-    let cluster = build(bench, plan, confirming)?;
+    let cluster = build(bench, plan, means)?;
     let (workload, lease) = (Workload::default(), lease_of(&cluster)?);
+    let settings = crate::cli::load(&cluster.nodes()[0].config_file())?.replication;
+    let is_strict = settings.policy == ReplicationPolicy::Strict;
+    let quorum = Quorum { holders: plan.layout.holders(), standbys: settings.standbys.into(), is_strict };
     let (draws, begun) = (Draws::new(plan.seed), Instant::now());
-    let arena = Arena { cluster: &cluster, workload: &workload, draws, lease, confirming, begun };
+    let arena =
+        Arena { cluster: &cluster, workload: &workload, draws, kinds, lease, quorum, is_quorum, begun };
     let mut rounds = Vec::new();
     let played = std::thread::scope(|scope| {
         let _running = workload.start(scope, cluster.nodes());
-        let played = play(bench, &arena, plan, &mut rounds);
-        played.map_err(|error| format!("round {}: {error:#}\n{}", rounds.len(), statuses(&cluster)))
+        play(bench, &arena, plan, &mut rounds).map_err(|error| format!("round {}: {error:#}", rounds.len()))
     });
-    let findings = arena.lists(0, SETTLED_WITHIN_SECS).map(|lists| workload.history().check(&lists));
+    let findings = arena.lists(0, SETTLED_WITHIN).map(|lists| workload.history().check(&lists));
     let mut failures: Vec<String> = played.err().into_iter().collect();
     match &findings {
         Ok(findings) => failures.extend(report::failures(findings, is_quorum)),
@@ -75,76 +148,84 @@ pub(super) fn measure(bench: &Bench, plan: Plan) -> anyhow::Result<Measured> {
     let (layout, seconds) = (plan.layout.to_possible_value().unwrap_or_default(), begun.elapsed().as_secs());
     let (layout, mode, seed) = (layout.get_name(), plan.replication.name(), plan.seed);
     let (tables, mut json) = report::tables(&rounds, &workload.history(), findings.as_ref().ok());
+    let (policy, bound) = (is_quorum.then_some(settings.policy), is_quorum.then(|| bound::bound(lease)));
     let mut text = format!(
-        "{faults} faults in {seconds} s: layout {layout}, {mode} replication, lease {} ms, seed {seed}\n\n{tables}",
+        "{faults} faults in {seconds} s: layout {layout}, {mode} replication{}, lease {} ms, seed {seed}\n\n{tables}{warned}",
+        policy.map_or_else(String::new, |policy| format!(", policy {policy}")),
         lease.as_millis()
     );
-    let target = if is_quorum { "nothing lost" } else { "losses found" };
-    text += &format!("{target}, and recovery without an operator: {}\n", word(reached));
+    let target = match bound {
+        Some(bound) => format!("nothing lost, no outage longer than {} s", bound.as_secs()),
+        None => "losses found".to_owned(),
+    };
+    text += &format!("{target}, and recovery after every round: {}\n", word(reached));
     let kept = (!reached || bench.sandbox.keep).then(|| cluster.sandbox().root());
     if !reached {
         cluster.sandbox().keep()?;
         text += &format!("{}\n", failures.join("\n"));
         if let Some(round) = rounds.last() {
-            text += &format!("{}\n", report::line(rounds.len(), round));
+            text += &format!("{}\n{}", report::line(rounds.len(), round), report::details(round));
         }
     }
     if let Some(root) = kept {
         cluster.sandbox().write(&root.join("rounds.json"), &serde_json::to_string_pretty(&rounds)?)?;
+        // All members stop together, so that their logs end with the run and not with another failover.
+        cluster.nodes().iter().try_for_each(Node::freeze_node)?;
+        for error in cluster.nodes().iter().filter_map(|node| node.unpack_disk().err()) {
+            anstream::eprintln!("pgfo: {error}");
+        }
         text += &format!("the data, the logs and the times of the faults are kept in {}\n", root.display());
     }
     let more = json!({
         "faults": faults, "seconds": seconds, "layout": layout, "replication": mode, "seed": seed,
         "lease_ms": lease.as_millis() as u64, "failures": failures, "kept": kept, "reached": reached,
+        "policy": policy, "bound_ms": bound.map(|bound| bound.as_millis() as u64),
+        "disks_lose_writes": means.disks, "links_are_cut": means.networks, "warnings": warnings,
     });
     more.as_object().into_iter().flatten().for_each(|(key, value)| json[key] = value.clone());
     Ok(Measured { json, text, reached })
 }
 
-fn build(bench: &Bench, plan: Plan, confirming: Option<usize>) -> anyhow::Result<Cluster> {
+fn build(bench: &Bench, plan: Plan<'_>, means: Means) -> anyhow::Result<Cluster> {
     let builder = match plan.layout {
         Layout::Three => Cluster::builder().data(3),
         Layout::Witness => Cluster::builder().data(2).witness(1),
-        Layout::WalWitness => Cluster::builder().data(2).witness(1).wal_store(""),
+        Layout::WalWitness => Cluster::builder().data(2).witness(1).wal_store(pressure::STORE),
     };
     // Every failover leaves a WAL segment on each member, and every rewind copies them all.
-    let builder = builder.small_wal_segments().setting("wal_keep_size = 32MB").networks();
+    let builder = builder.small_wal_segments().setting("wal_keep_size = 32MB\nwal_recycle = off");
+    let builder = builder.as_installed().setting(pressure::SETTINGS);
+    let builder = if means.networks { builder.networks() } else { builder };
+    let builder = if means.disks { builder.own_hosts() } else { builder };
     let builder = builder.toml(&bench.members.toml(AUTOMATIC_REJOIN, plan.replication));
     let (cluster, primary) = healthy(builder.pgfo(&bench.pgfo).sandbox(bench.sandbox.clone()))?;
-    if let Some(confirming) = confirming {
-        cluster.wait_quorum(confirming, Deadline::secs(SETTLED_WITHIN_SECS))?;
+    if plan.replication == Replication::Quorum {
+        cluster.wait_quorum(plan.layout.holders() - 1, Deadline::after(SETTLED_WITHIN))?;
     }
-    cluster.node(&primary).query(workload::CREATE)?;
+    cluster.node(&primary).query(&format!("{}; {}", workload::CREATE, pressure::CREATE))?;
     Ok(cluster)
 }
 
 /// Plays all rounds. A loss in quorum mode ends the run, so that the logs and the data still show how it came about.
-fn play(bench: &Bench, arena: &Arena<'_>, plan: Plan, rounds: &mut Vec<Round>) -> anyhow::Result<()> {
+fn play(bench: &Bench, arena: &Arena<'_>, plan: Plan<'_>, rounds: &mut Vec<Round>) -> anyhow::Result<()> {
     let progress = bar(plan.faults, "{bar:30} {pos}/{len} faults, {elapsed} elapsed, about {eta} left");
-    arena.recover(arena.begun)?;
-    for number in 0..plan.faults.div_ceil(AT_A_TIME) {
-        let (mut round, count) = (Round::default(), AT_A_TIME.min(plan.faults - number * AT_A_TIME));
-        let played = arena.play(number, count, &mut round);
+    arena.recover(arena.begun, Deadline::after(RECOVERED_WITHIN), || Ok(()))?;
+    let mut left = plan.faults;
+    while left > 0 {
+        let mut round = Round::default();
+        let played = rounds::play(arena, rounds.len() as u64, AT_A_TIME.min(left), &mut round);
         progress.suspend(|| bench.say(&report::line(rounds.len() + 1, &round)));
+        let (count, lost) = (round.faults.len() as u64, round.lost);
         progress.inc(count);
-        let lost = round.lost;
+        left -= count;
         rounds.push(round);
         played?;
-        ensure!(lost == 0 || arena.confirming.is_none(), "{lost} of its acknowledged commits are missing");
+        ensure!(
+            lost == 0 || !arena.is_quorum,
+            "{lost} of its acknowledged commits are missing\n{}",
+            arena.statuses()
+        );
     }
     progress.finish_and_clear();
     Ok(())
-}
-
-/// Returns the output of `pgfo status` on every member.
-fn statuses(cluster: &Cluster) -> String {
-    let status = |node: &crate::lab::testbed::Node| {
-        let config = node.config_file().to_string_lossy().into_owned();
-        let text = match node.pgfo(&["status", "--config", &config], std::time::Duration::from_secs(10)) {
-            Ok(output) => String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
-            Err(error) => format!("{error}\n"),
-        };
-        format!("--- pgfo status on {} ---\n{text}", node.name())
-    };
-    cluster.nodes().iter().map(status).collect()
 }

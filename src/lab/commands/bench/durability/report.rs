@@ -35,32 +35,44 @@ pub(super) fn failures(findings: &Findings, is_quorum: bool) -> Vec<String> {
 /// Returns a line that describes a round.
 pub(super) fn line(number: usize, round: &Round) -> String {
     let faults: Vec<String> = round.faults.iter().map(ToString::to_string).collect();
+    let outage = round.longest_outage_ms as f64 / 1e3;
     let result = match round.recovered_after_ms {
         Some(ms) => {
             format!("healthy after {:.1} s in term {}, {} lost", ms as f64 / 1e3, round.term, round.lost)
         }
         None => "not recovered".to_owned(),
     };
-    format!("round {number}: {}: {result}", faults.join(", "))
+    format!("round {number}: {}: outage {outage:.1} s, {result}", faults.join(", "))
+}
+
+/// Returns the times of a round's faults, and the output of its commands.
+pub(super) fn details(round: &Round) -> String {
+    let faults = round.faults.iter().map(|fault| {
+        format!("{fault}: from {} to {}\n", fault.at, fault.healed_at.as_deref().unwrap_or("the end"))
+    });
+    faults.chain(round.commands.iter().map(ToString::to_string)).collect()
 }
 
 /// Returns the tables of a run, and the same figures as a JSON object. `findings` is `None` if no primary was left to check.
 pub(super) fn tables(rounds: &[Round], history: &History, findings: Option<&Findings>) -> (String, Value) {
-    let mut kinds: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+    let mut kinds: BTreeMap<String, (usize, usize, usize)> = BTreeMap::new();
     for fault in rounds.iter().flat_map(|round| &round.faults) {
-        let name = if fault.succeeded == Some(false) { "switchover, refused or failed" } else { fault.what };
-        let (all, to_primary) = kinds.entry(name).or_default();
+        let result = if fault.succeeded == Some(false) { ", refused or failed" } else { "" };
+        let (all, to_primary, bounded) = kinds.entry(format!("{}{result}", fault.what)).or_default();
+        *bounded += usize::from(fault.bounded);
         (*all, *to_primary) = (*all + 1, *to_primary + usize::from(fault.to_primary));
     }
-    let mut text = format!("{:<44}{:>8}{:>16}\n", "fault", "count", "on the primary");
-    for (name, (all, to_primary)) in kinds {
-        text += &format!("{name:<44}{all:>8}{to_primary:>16}\n");
+    let mut text = format!("{:<44}{:>8}{:>16}{:>16}\n", "fault", "count", "on the primary", "bound applied");
+    for (name, (all, to_primary, bounded)) in kinds {
+        text += &format!("{name:<44}{all:>8}{to_primary:>16}{bounded:>16}\n");
     }
     let recovery =
         Spread::of(rounds.iter().filter_map(|round| round.recovered_after_ms).map(Duration::from_millis));
     let found = |values: fn(&Findings) -> &BTreeSet<u64>| findings.map(|findings| values(findings).len());
+    let one_copy = history.commits().iter().filter(|commit| commit.has_one_copy).count();
     let counts = [
         ("acknowledged", "commits acknowledged", Some(history.count(Outcome::Acknowledged))),
+        ("one_copy", "commits acknowledged with one copy", Some(one_copy)),
         ("unknown", "commits without a response", Some(history.count(Outcome::Unknown))),
         ("cancelled", "commits whose wait was cancelled", Some(history.count(Outcome::Cancelled))),
         ("reads", "lists read on a primary", Some(history.reads())),
@@ -70,7 +82,8 @@ pub(super) fn tables(rounds: &[Round], history: &History, findings: Option<&Find
         ("never_written", "values that were never written", found(|f| &f.never_written)),
         ("reordered", "values that changed their place", found(|f| &f.reordered)),
     ];
-    let mut json = json!({ "rounds": rounds, "recovery": recovery });
+    let outage = rounds.iter().map(|round| round.longest_outage_ms).max().unwrap_or(0);
+    let mut json = json!({ "rounds": rounds, "recovery": recovery, "longest_outage_ms": outage });
     text.push('\n');
     for (key, name, count) in counts {
         json[key] = json!(count);
@@ -78,6 +91,7 @@ pub(super) fn tables(rounds: &[Round], history: &History, findings: Option<&Find
     }
     let (median, max) = (recovery.median_ms / 1e3, recovery.max_ms / 1e3);
     text += &format!("\nrecovery after the healing: median {median:.1} s, longest {max:.1} s\n");
+    text += &format!("longest outage while the bound applied: {:.1} s\n", outage as f64 / 1e3);
     (text, json)
 }
 

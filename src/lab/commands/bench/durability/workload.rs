@@ -1,7 +1,7 @@
 //! The clients that append to lists and read them. Each client stays on one member's host and uses its Unix socket, so an isolated
 //! primary keeps its clients. A client never retries a value, and never cancels a commit.
 
-use super::history::{History, Lists, Outcome, Read, key_of};
+use super::history::{Commit, History, Lists, Outcome, Read, key_of};
 use crate::lab::testbed::{DemoError, Node, Rows, Session};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -79,7 +79,8 @@ impl Workload {
             history.begin(member, Instant::now())
         };
         let sql = format!(
-            "INSERT INTO lists VALUES ({}, ARRAY[{value}]) ON CONFLICT (key) DO UPDATE SET items = lists.items || excluded.items",
+            "INSERT INTO lists VALUES ({}, ARRAY[{value}]) ON CONFLICT (key) DO UPDATE SET items = lists.items || excluded.items \
+             RETURNING current_setting('synchronous_standby_names')",
             key_of(value)
         );
         let warnings = session.warnings();
@@ -90,7 +91,12 @@ impl Workload {
             Err(DemoError::Postgres { code: Some(code), .. }) if code == READ_ONLY => Outcome::Refused,
             Err(_) => Outcome::Unknown,
         };
-        self.history().end(value, outcome, ended);
+        let mut history = self.history();
+        history.end(value, outcome, ended);
+        if let (Ok(rows), Outcome::Acknowledged) = (&response, outcome) {
+            let has_one_copy = rows.iter().flatten().flatten().all(String::is_empty);
+            history.commit(Commit { member, at: Instant::now(), has_one_copy });
+        }
         response.map(drop)
     }
 

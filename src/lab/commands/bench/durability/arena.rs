@@ -1,0 +1,89 @@
+//! The cluster under test with its clients, and the questions that the rounds ask about it.
+
+use super::bound::Quorum;
+use super::history::Lists;
+use super::kinds::{Kind, Roles};
+use super::operator;
+use super::workload::{Workload, read_lists};
+use crate::lab::testbed::{Cluster, Deadline, Node};
+use anyhow::ensure;
+use pgfo_replay::simulation::Draws;
+use std::time::{Duration, Instant};
+
+/// The timeout for the recovery after a round, including a rebuild.
+pub(super) const RECOVERED_WITHIN: Duration = Duration::from_secs(120);
+const STATUS_WITHIN: Duration = Duration::from_secs(10);
+
+pub(super) struct Arena<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) workload: &'a Workload,
+    pub(super) draws: Draws,
+    /// The kinds of faults that are drawn. There is at least one.
+    pub(super) kinds: Vec<Kind>,
+    pub(super) lease: Duration,
+    pub(super) quorum: Quorum,
+    /// Whether the cluster is in quorum mode. Otherwise no bound applies.
+    pub(super) is_quorum: bool,
+    pub(super) begun: Instant,
+}
+
+impl Arena<'_> {
+    /// Returns the members, with the one that acknowledged the latest commit as the primary.
+    pub(super) fn roles(&self) -> Roles {
+        let primary = self.workload.history().acknowledging(self.begun).next().unwrap_or_default();
+        Roles { members: self.cluster.nodes().len(), data: self.cluster.data_nodes().count(), primary }
+    }
+
+    /// Waits until a primary acknowledges commits that were sent after `since`, all members follow it, and every daemon reports
+    /// the cluster as healthy. Returns the term. The wait ends early if `watch` fails.
+    pub(super) fn recover(
+        &self,
+        since: Instant,
+        deadline: Deadline,
+        mut watch: impl FnMut() -> anyhow::Result<()>,
+    ) -> anyhow::Result<u64> {
+        let cluster = self.cluster;
+        let (condition, wanted) = match self.is_quorum {
+            true => ("sync_state = 'quorum'", self.quorum.holders - 1),
+            false => ("state = 'streaming'", cluster.data_nodes().count() - 1),
+        };
+        let sql = format!("SELECT count(*) >= {wanted} FROM pg_stat_replication WHERE {condition}");
+        let mut is_sound = || {
+            let exited = cluster.nodes().iter().find(|node| node.daemon_pid().is_none()).map(Node::name);
+            ensure!(exited.is_none(), "the daemon of {} exited unexpectedly", exited.unwrap_or_default());
+            watch()
+        };
+        // These checks come first, because they cost much less than `pgfo status` on every member.
+        cluster.wait_until("all members to follow a primary that commits", deadline, || {
+            if let Err(error) = is_sound() {
+                return Ok(Err(error));
+            }
+            let primary = self.workload.history().acknowledging(since).next();
+            let primary = &cluster.nodes()[primary.ok_or("no commit was acknowledged")?];
+            match primary.query_one(&sql).map_err(|error| error.to_string())?.as_str() {
+                "t" => Ok(Ok(())),
+                _ => Err(format!("fewer than {wanted} members have {condition} on {}", primary.name())),
+            }
+        })??;
+        let term = cluster.wait_healthy(deadline)?.term.0;
+        is_sound().map(|()| term)
+    }
+
+    /// Reads the lists from the key `first` on, on the writable primary.
+    pub(super) fn lists(&self, first: u64, within: Duration) -> anyhow::Result<Lists> {
+        let clause = format!("WHERE key >= {first}");
+        let read = |node: &Node| read_lists(&mut node.session().ok()?, &clause).ok()?;
+        Ok(self.cluster.wait_until("the lists of a writable primary", Deadline::after(within), || {
+            match <[Lists; 1]>::try_from(self.cluster.data_nodes().filter_map(read).collect::<Vec<_>>()) {
+                Ok([lists]) => Ok(lists),
+                Err(all) => Err(format!("{} members are writable", all.len())),
+            }
+        })?)
+    }
+
+    /// Returns the output of `pgfo status` on every member whose daemon runs.
+    pub(super) fn statuses(&self) -> String {
+        let running = self.cluster.nodes().iter().filter(|node| node.is_daemon_running());
+        running.map(|node| operator::run(node, "status", STATUS_WITHIN).to_string()).collect()
+    }
+}

@@ -1,0 +1,89 @@
+//! What happens to a node's host and its disk: a power cut, a boot, a full disk, and the restore of a backup.
+
+use super::error::{DemoError, Result};
+use super::host::{self, Host};
+use super::node::Node;
+use super::sandbox::run_to_end;
+use std::path::Path;
+use std::time::Duration;
+
+/// `pgfo guard` reads a few files, and may ask the daemon.
+const GUARD_WITHIN: Duration = Duration::from_secs(60);
+
+impl Node {
+    /// Kills all processes of the node. A node with its own host also loses its unflushed writes, its connections and its run
+    /// directory. The caller freezes the node and cuts its links first, so that no peer notices anything.
+    pub fn power_off(&self) -> Result<()> {
+        self.host.as_ref().map(Host::power_off).transpose()?;
+        self.kill_node()?;
+        if self.host.is_none() {
+            return Ok(());
+        }
+        if let Some(namespace) = &self.place.namespace {
+            // The kernel would otherwise send the rest of their data when the links are back.
+            let network = format!("--net={}", namespace.display());
+            host::run("nsenter", |reset| {
+                _ = reset.args([&network, "ss", "--kill", "--tcp", "state", "all"])
+            })?;
+        }
+        let run = self.dir().join("run");
+        std::fs::remove_dir_all(&run).map_err(DemoError::io("remove", &run))?;
+        self.sandbox.directory(&format!("{}/run", self.name())).map(drop)
+    }
+
+    /// Undoes [`Self::power_off`], but starts no service.
+    pub fn power_on(&self) -> Result<()> {
+        self.host.as_ref().map_or(Ok(()), Host::power_on)
+    }
+
+    /// Starts the daemon and PostgreSQL as their units do after a boot, and does not wait for them.
+    pub fn start_services(&self) -> Result<()> {
+        self.start_daemon()?;
+        let config = self.config_file().to_string_lossy().into_owned();
+        // If the guard refuses the start, as it does during a rejoin, the unit fails and the rest is up to the daemon.
+        if !self.is_witness() && self.pgfo(&["guard", "--config", &config], GUARD_WITHIN)?.status.success() {
+            self.launch_postgres()?;
+        }
+        Ok(())
+    }
+
+    /// Fills the disk of a node with its own host up to `free` bytes. With `None`, frees that space again.
+    pub fn fill_disk(&self, free: Option<u64>) -> Result<()> {
+        let shared = || DemoError::State(format!("{} has no disk of its own", self.name()));
+        self.host.as_ref().ok_or_else(shared)?.fill(free)
+    }
+
+    /// Takes a base backup of this node, and keeps it outside its disk.
+    pub fn back_up(&self) -> Result<()> {
+        let (source, backup) = (self.require_postgres()?.access.superuser("pgfo_harness"), self.backup());
+        if backup.exists() {
+            std::fs::remove_dir_all(&backup).map_err(DemoError::io("remove", &backup))?;
+        }
+        self.run("pg_basebackup", |command| {
+            command.arg("--pgdata").arg(&backup).args(["--dbname", &source]);
+            command.args(["--checkpoint=fast", "--no-sync", "--no-manifest"]);
+        })
+    }
+
+    /// Replaces the data directory with the last backup. PostgreSQL must not be running. The event log stays as it is.
+    pub fn restore_backup(&self) -> Result<()> {
+        let (shell, data) = (Path::new("/bin/sh"), self.data_directory()?);
+        if self.host.is_none() {
+            super::shared_memory::release_shared_memory(data)?;
+        }
+        let mut command = self.command(shell)?;
+        command.args(["-ec", r#"rm -rf "$1"; mv "$0" "$1""#]).args([&self.backup(), data]);
+        run_to_end("the restore of a backup", shell, &mut command)?;
+        self.host.as_ref().map_or(Ok(()), Host::flush)
+    }
+
+    /// Kills the node's processes, and copies the files of its own disk into its directory, where they outlive the cluster.
+    pub fn unpack_disk(&self) -> Result<()> {
+        self.kill_node()?;
+        self.host.as_ref().map_or(Ok(()), Host::unpack)
+    }
+
+    fn backup(&self) -> std::path::PathBuf {
+        self.dir().join("backup")
+    }
+}
