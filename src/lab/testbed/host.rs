@@ -28,13 +28,14 @@ const UPTIME_SECS: i64 = 5;
 const RELEASED_WITHIN_SECS: u64 = 60;
 
 /// The script of the idle process. The directory is passed in the environment, so that the process does not count as one of the
-/// member's, which faults freeze and kill.
+/// member's, which faults freeze and kill. The disk has no barriers: a write that has reached the image survives a power cut, so
+/// the real disk need not flush it.
 const BOOT: &str = r#"
 mount -n -t tmpfs tmpfs /dev/shm
 cat /proc/sys/kernel/random/uuid > "$PGFO_HOST/boot_id"
 chmod 644 "$PGFO_HOST/boot_id"
 mount -n --bind "$PGFO_HOST/boot_id" /proc/sys/kernel/random/boot_id
-mount -n -o loop,noatime,noinit_itable "$PGFO_HOST/disk.img" "$PGFO_HOST/disk"
+mount -n -o loop,noatime,noinit_itable,barrier=0 "$PGFO_HOST/disk.img" "$PGFO_HOST/disk"
 echo
 read -r _ignored
 "#;

@@ -230,23 +230,23 @@ impl<'s, 'e> Play<'s, 'e> {
         Ok(self.copies.can_spare(member))
     }
 
-    /// Lets the active faults last for a random part of a lease, and then until commits resume. While no bound applies, it waits
-    /// for that only as long as `patience`. Without `patience`, one in three cases does not wait at all, so that the next step
+    /// Lets the active faults last for a random part of a lease, and then until commits resume. While no bound applies, they
+    /// last only as long as `patience`. Without `patience`, one in three cases does not wait at all, so that the next step
     /// interrupts the cluster's reaction.
     fn hold(&mut self, step: u64, patience: Option<Duration>) -> anyhow::Result<()> {
         let draw = self.arena.draws.draw(HOLD, &[self.number, step]);
+        let deadline = Deadline::after(patience.unwrap_or(self.arena.lease + TAKEOVER));
         self.wait(share(self.arena.lease, draw), |_| false)?;
         if patience.is_none() && draw.again().happens(333) {
             return Ok(());
         }
         self.wait(REACTION, Self::have_commands_ended)?;
-        let (since, patience) =
-            (Instant::now(), Deadline::after(patience.unwrap_or(self.arena.lease + TAKEOVER)));
+        let since = Instant::now();
         self.wait(RECOVERED_WITHIN, |play| {
             // A primary without its daemon commits until it is fenced.
             let stays = |member: &usize| !has(play.faults.active(), *member, Kind::ends_lease);
             let commits = play.arena.workload.history().acknowledging(since).filter(stays).count();
-            commits >= SERVES_COMMITS || patience.has_passed() && !play.is_bounded()
+            commits >= SERVES_COMMITS || deadline.has_passed() && !play.is_bounded()
         })
     }
 
@@ -267,7 +267,7 @@ impl<'s, 'e> Play<'s, 'e> {
         self.watch()
     }
 
-    /// Waits for the recovery. The operator only finishes and undoes the own work: a pause, a restore, a rebuild or an override.
+    /// Waits for the recovery. The operator only finishes and undoes work that was begun: a pause, a restore, a rebuild or an override.
     fn recover(&mut self) -> anyhow::Result<()> {
         let (arena, healed) = (self.arena, Instant::now());
         self.wait(COMMAND_WITHIN, Self::have_commands_ended)?;
@@ -277,10 +277,11 @@ impl<'s, 'e> Play<'s, 'e> {
             self.copies.resume();
         }
         let deadline = Deadline::after(RECOVERED_WITHIN);
+        let patience = REACTION + arena.lease * 2;
         for member in self.copies.replaced() {
             // The command refuses until there is a primary.
             while !deadline.has_passed()
-                && arena.recover(healed, Deadline::after(REACTION), || self.watch()).is_err()
+                && arena.recover(healed, Deadline::after(patience), || self.watch()).is_err()
             {
                 self.watch()?;
                 if self.run(member, REBUILD) {
