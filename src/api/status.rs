@@ -13,7 +13,7 @@ use std::fmt;
 pub const SETTLING: &str =
     "the member list has just changed: the restarted daemons can vote again within one lease duration";
 /// A standby with more WAL than this to replay ranks after the others in an election.
-pub const REPLAY_BACKLOG_LARGE: u64 = 16 << 20;
+pub const REPLAY_BACKLOG_LARGE: u64 = crate::core::TAKEOVER_GAP_MAX;
 
 macro_rules! words {
     ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)* }) => {

@@ -224,8 +224,7 @@ impl Connector {
                 self.conninfo.connect_timeout().map_or(deadline, |t| deadline.min(Instant::now() + t));
             for &mode in self.modes(host) {
                 match self.open_host(host, mode, statement_timeout, limit).await {
-                    Ok(link) if self.plain => return Ok(link),
-                    Ok(link) => return link.lift_transaction_timeout(deadline).await.map(|()| link),
+                    Ok(link) => return self.finish_opening(link, deadline).await,
                     Err(error) => {
                         let go_on = error.wants_other_tls;
                         last.follow(error);
@@ -240,6 +239,14 @@ impl Connector {
             }
         }
         Err(last)
+    }
+
+    /// Sets what the options of the login cannot, because the server's version is not known before.
+    async fn finish_opening(&self, link: Link, deadline: Instant) -> Result<Link, LinkError> {
+        if !self.plain && link.major >= Some(TRANSACTION_TIMEOUT_SINCE) {
+            link.within(link.client.batch_execute("SET transaction_timeout = 0"), deadline).await?;
+        }
+        Ok(link)
     }
 
     /// Returns the TLS modes to try in turn, as libpq does.
@@ -421,13 +428,6 @@ impl Link {
             sender.send_replace(Some(reason));
         });
         Self { client, driver, end, opened: Instant::now(), major, relay: None }
-    }
-
-    async fn lift_transaction_timeout(&self, deadline: Instant) -> Result<(), LinkError> {
-        if self.major < Some(TRANSACTION_TIMEOUT_SINCE) {
-            return Ok(());
-        }
-        self.within(self.client.batch_execute("SET transaction_timeout = 0"), deadline).await
     }
 
     /// Returns whether the session occupies a WAL sender instead of an ordinary connection.

@@ -121,8 +121,8 @@ impl Promoter {
         of_peers.chain(agreed).fold(view.next_edition(), u32::max)
     }
 
-    /// The survivor runs for election without a further request, because its daemon restarts for the new list of members and
-    /// the command may have been interrupted.
+    /// The survivor runs for election without a further request, because the daemon or
+    /// the command may be interrupted after the list of members has changed.
     fn run_as_survivor(&self, out: &mut Vec<Event>) {
         if self.view.survivor_may_run() {
             self.run_for_new_history(out);

@@ -51,10 +51,18 @@ impl MemberView {
         self.answer().is_some() && self.data.backlog.is_some_and(is_old)
     }
 
+    /// Returns how many of `candidates` are a better primary than `member`.
+    pub fn readier_than(&self, member: MemberId, candidates: &[MemberId]) -> usize {
+        candidates.iter().filter(|other| self.is_readier(**other, member)).count()
+    }
+
     /// Returns whether `one` is a better primary than `other` once both have the same WAL.
     pub fn is_readier(&self, one: MemberId, other: MemberId) -> bool {
         if self.revision < 10 || planted(Plant::BacklogIgnored) {
             return false;
+        }
+        if self.is_hard_to_reach(one) != self.is_hard_to_reach(other) {
+            return self.is_hard_to_reach(other);
         }
         let replay = |member| {
             let postgres = postgres_of(self, member)?;

@@ -6,6 +6,7 @@ use crate::events::{
     Announcement, Decision, Heartbeat, MemberId, Message, NoSwitchover, Observation, Preference, Switchover,
     SwitchoverFailure, Term, Unelectable, WentOn,
 };
+use crate::prelude::*;
 use core::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 
@@ -154,11 +155,12 @@ impl MemberView {
         if let Some(member) = named {
             return self.can_take_over(member, true).map(|()| member);
         }
-        let best = self
-            .settings
-            .ids()
-            .filter(|m| self.can_take_over(*m, false).is_ok())
-            .max_by_key(|m| (self.preference_of(*m), Reverse(*m)));
+        let able: Vec<MemberId> =
+            self.settings.ids().filter(|m| self.can_take_over(*m, false).is_ok()).collect();
+        let best = able
+            .iter()
+            .copied()
+            .max_by_key(|m| (Reverse(self.readier_than(*m, &able)), self.preference_of(*m), Reverse(*m)));
         best.ok_or(NoSwitchover::NoOtherStandby)
     }
 

@@ -2,7 +2,7 @@
 
 use super::planned::Work;
 use crate::api::assessment::{Blocker, BlockerKind, Failover};
-use crate::api::status::{Member, REPLAY_BACKLOG_LARGE, Role, State, StatusReport};
+use crate::api::status::{Member, Role, State, StatusReport};
 use crate::core::instances::postgres_of;
 use crate::core::{MemberView, precedes};
 use crate::daemon::health::exposure::{is_behind_for_long, momentary_loss};
@@ -146,14 +146,15 @@ impl Prospects<'_> {
         }
     }
 
-    /// Returns the standby that the election ranks first (E5), among those whose promotion would succeed.
+    /// Returns the standby that the election ranks first (E5, E15), among those whose promotion would succeed.
     fn successor(&self) -> Option<MemberId> {
         let is_candidate = |(id, m): &(MemberId, &Member)| {
             (m.electable == Some(true) || self.can_catch_up(*id, m)) && !self.view.is_being_removed(*id)
         };
-        let is_quick = |(_, m): &(MemberId, &Member)| m.replay_backlog_bytes <= Some(REPLAY_BACKLOG_LARGE);
-        let has_quick = self.standbys().filter(is_candidate).any(|it| is_quick(&it));
-        let placed = self.standbys().filter(is_candidate).filter(|it| is_quick(it) || !has_quick);
+        let candidates: Vec<MemberId> = self.standbys().filter(is_candidate).map(|(id, _)| id).collect();
+        let rank = |id| self.view.readier_than(id, &candidates);
+        let best = candidates.iter().map(|id| rank(*id)).min();
+        let placed = self.standbys().filter(|(id, _)| candidates.contains(id) && Some(rank(*id)) == best);
         let placed = placed.map(|(id, member)| (id, self.position(id, member), self.preference(id)));
         let first = placed.reduce(|a, b| if precedes(a.0, a.1, a.2, b.0, b.1, b.2) { a } else { b });
         first.map(|(id, ..)| id)

@@ -85,7 +85,7 @@ pub struct RuleMemory([LoadedRules; 2]);
 impl ServerFacts {
     /// Queries the instance over a new session, which inherits the postmaster's current settings.
     pub async fn query(connector: &Connector, deadline: Instant) -> Result<Self, InventoryError> {
-        let link = connector.clone().without_settings().open(None, deadline).await?;
+        let link = connector.clone().without_settings().open_needed(None, deadline).await?;
         let running = link.table(RUNNING, deadline).await?;
         link.rows(super::link::NO_TIMEOUTS, deadline).await?;
         let server = link.table(SERVER, deadline).await?.pop().unwrap_or_default();

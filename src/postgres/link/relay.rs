@@ -69,8 +69,7 @@ impl Connector {
         let (client, connection) = opened.map_err(|e| LinkError::of(&e, Step::Authenticate))?;
         let mut link = Link::drive(client, connection);
         link.relay = Some(relay);
-        link.lift_transaction_timeout(deadline).await?;
-        Ok(link)
+        self.finish_opening(link, deadline).await
     }
 
     /// Opens a session through a WAL sender for one of PostgreSQL's programs, and returns the connection string that leads to it.
@@ -97,7 +96,7 @@ impl Connector {
         timeout: Option<Duration>,
         deadline: Instant,
     ) -> Result<ReplicationLink, LinkError> {
-        let options = self.options(timeout);
+        let options = if self.plain { String::new() } else { self.options(timeout) };
         let mut server = self.open_wal_sender(self.application_name(), Some(&options), deadline).await?;
         let asked = timeout_at(deadline, server.row(LEAVES_ONE)).await;
         match asked.map_err(|_| LinkError::timed_out(Step::Query))?? == ["t"] {

@@ -26,7 +26,7 @@ impl Server {
     pub fn open(connector: &Connector) -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let connector = connector.clone().without_settings();
-        let link = runtime.block_on(connector.open(None, Instant::now() + ANSWER_MAX));
+        let link = runtime.block_on(connector.open_needed(None, Instant::now() + ANSWER_MAX));
         Ok(Self { link: link.map_err(|why| anyhow!("{why}"))?, runtime })
     }
 
