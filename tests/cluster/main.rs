@@ -41,6 +41,7 @@ mod planned_work;
 mod postgres_versions;
 mod quorum_commands;
 mod quorum_commit;
+mod quorum_histories;
 mod readiness;
 mod receiver_end;
 mod rejoin;
