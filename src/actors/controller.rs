@@ -164,6 +164,7 @@ impl PostgresController {
                     saved: Rc::default(),
                     watch: Rc::new(RefCell::new(Watch::new(winner))),
                     attempt: Rc::default(),
+                    fetched: Rc::default(),
                     observer,
                     peers,
                     poolers,

@@ -189,7 +189,7 @@ pub struct SyncSender {
     pub member: MemberId,
     /// The position that the receiver has confirmed as flushed, or as replayed while commits wait for its replay.
     pub flushed: Lsn,
-    /// Whether more than one receiver uses the name, so that a confirmation may come from another host.
+    /// Whether its confirmations may be false: another receiver uses the name, or it has confirmed WAL that the primary lacks.
     pub is_ambiguous: bool,
 }
 

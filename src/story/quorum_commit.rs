@@ -170,7 +170,7 @@ pub(super) fn decided(scene: &Scene<'_>, decision: &SyncDecision) -> Description
             description(Level::Info, "WAL store receives", text)
         }
         SyncDecision::DiscardOrdered => {
-            let text = format!("{me} removes its stored WAL, because replication is asynchronous");
+            let text = format!("{me} empties its WAL store, because the cluster no longer uses it");
             description(Level::Info, "WAL store emptied", text)
         }
     }

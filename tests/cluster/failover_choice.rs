@@ -119,12 +119,11 @@ fn a_standby_that_stops_at_a_recovery_target_is_not_promoted() {
         assert!(status.exit_code == 1 && said.contains("restart its PostgreSQL"), "{:#}", status.raw);
     }
 
-    let mark = stuck.log_mark();
+    // Its promotion is vetoed, or it is passed over for its replay backlog once that is 3 s old.
     primary.kill_postmaster().unwrap();
     let new = cluster.wait_primary(Some("node1"), within(30)).unwrap();
     assert_eq!(new.name(), "node2");
     assert_eq!(new.query_one("SELECT count(*) FROM kept").unwrap(), "1000");
-    await_said(&cluster, stuck, mark, "the promotion of node3 in term 2 was vetoed");
     assert!(stuck.is_in_recovery().unwrap());
     finish(&cluster);
 }

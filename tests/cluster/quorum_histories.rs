@@ -100,3 +100,26 @@ fn a_diverged_former_primary_releases_no_commit() {
     await_true(&cluster, former, "SELECT to_regclass('needs_a_second_copy') IS NOT NULL");
     finish(&cluster);
 }
+
+#[test]
+fn a_survivor_with_a_new_log_fetches_from_the_witness_before_it_accepts_a_loss() {
+    let cluster = support::quick_cluster().data(2).witness(1).wal_store("").toml(STRICT).build().unwrap();
+    let [primary, survivor, witness] = ["node1", "node2", "witness1"].map(|name| cluster.node(name));
+    await_confirming(&cluster, &[primary, witness], &["node2", "witness1"]);
+    survivor.kill_node().unwrap();
+    await_confirming(&cluster, &[primary, witness], &["witness1"]);
+    primary.query("CREATE TABLE only_in_the_store AS SELECT generate_series(1, 1000)").unwrap();
+    primary.kill_node().unwrap();
+
+    std::fs::remove_dir_all(survivor.event_log()).unwrap();
+    survivor.start_services().unwrap();
+    let config = survivor.config_file();
+    let adopt = ["adopt", "node2", "--others-are-gone", "--accept-data-loss", "--yes"];
+    let adopted =
+        || match support::pgfo(survivor, &[&adopt[..], &["--config", config.to_str().unwrap()]].concat()) {
+            (0, _) => Ok(()),
+            (_, said) => Err(said),
+        };
+    cluster.wait_until("node2 to be adopted", within(60), adopted).unwrap();
+    assert_eq!(survivor.query_one("SELECT count(*) FROM only_in_the_store").unwrap(), "1000");
+}

@@ -1,6 +1,6 @@
 //! The settings of quorum commit on a real PostgreSQL: what is verified, what is reported, and what is restored.
 
-use crate::support_pg::{Cluster, bin, deadline};
+use crate::support_pg::{Cluster, as_postgres, bin, deadline};
 use pgfo::events::{Lsn, MemberId, SyncOrder, SyncReport, SyncRule};
 use pgfo::postgres::{BLOCKED, Connector, Needs, ReadinessChecker, SyncMarker, SyncSession, Synchronized};
 use rustix::process::{Pid, Signal, kill_process};
@@ -36,6 +36,18 @@ async fn perform(session: &mut SyncSession, change: Option<&SyncRule>) -> Synchr
 
 async fn check(session: &mut SyncSession) -> SyncReport {
     perform(session, None).await.report
+}
+
+/// Repeats the check until its report is as expected.
+async fn await_report(session: &mut SyncSession, is_expected: impl Fn(&SyncReport) -> bool) -> SyncReport {
+    let began = Instant::now();
+    loop {
+        let report = check(session).await;
+        if is_expected(&report) {
+            return report;
+        }
+        assert!(began.elapsed() < Duration::from_secs(60), "{report:?}");
+    }
 }
 
 /// Repeats a change until it is verified, as the core does.
@@ -116,8 +128,8 @@ async fn waiting_commits_are_released_at_once_and_only_unique_names_count() {
         let client = cluster.connector().open(None, deadline(20_000)).await.unwrap();
         let commit = client.rows("SELECT pg_logical_emit_message(true, 'test', '')", deadline(60_000));
         let release = async {
-            let is_confirmed = |r: SyncReport| r.waiting == 1 && r.senders[0].flushed >= r.wal_end;
-            while !is_confirmed(check(&mut sync).await) {}
+            await_report(&mut sync, |r| r.waiting == 1 && r.senders.iter().any(|it| it.flushed >= r.wal_end))
+                .await;
             apply(&mut sync, &any(1, &[1])).await;
             Instant::now()
         };
@@ -170,15 +182,49 @@ async fn a_standby_that_does_not_replay_has_not_confirmed_a_commit_that_waits_fo
     let client = cluster.connector().open(None, deadline(20_000)).await.unwrap();
     client.rows("SET synchronous_commit = remote_apply", deadline(20_000)).await.unwrap();
     let release = async {
-        while check(&mut sync).await.senders[0].flushed > paused_at {}
+        await_report(&mut sync, |report| report.senders[0].flushed <= paused_at).await;
         apply(&mut sync, &SyncRule::ALONE).await;
     };
     let (committed, ()) = tokio::join!(client.rows("CREATE TABLE applied ()", deadline(60_000)), release);
     committed.unwrap();
-    assert!(check(&mut sync).await.senders[0].flushed <= paused_at, "the standby stays out until it replays");
+    let senders = check(&mut sync).await.senders;
+    assert!(senders.iter().all(|it| it.flushed <= paused_at), "the standby stays out until it replays");
     standby.sql("SELECT pg_wal_replay_resume()");
     let end = lsn(&cluster, "pg_current_wal_flush_lsn");
-    while check(&mut sync).await.senders[0].flushed < end {}
+    await_report(&mut sync, |report| report.senders.iter().any(|it| it.flushed >= end)).await;
+}
+
+/// A standby that was started once without `standby.signal` has WAL of its own under the primary's timeline ID.
+#[tokio::test]
+async fn a_standby_with_other_wal_on_the_same_timeline_confirms_nothing() {
+    let cluster = primary();
+    cluster.sql("SELECT pg_switch_wal()");
+    let twin = Cluster::standby_of(&cluster);
+    twin.session().stream_as("node-2", deadline(20_000)).await.unwrap();
+    let mut sync = session(&cluster, "node1");
+    apply(&mut sync, &SyncRule::ALONE).await;
+    await_report(&mut sync, |report| report.senders.len() == 1).await;
+
+    let signal_file = twin.data().join("standby.signal");
+    twin.stop("fast");
+    std::fs::remove_file(&signal_file).unwrap();
+    twin.start();
+    twin.sql("SELECT pg_logical_emit_message(true, 'own', repeat('x', 200000))");
+    twin.stop("fast");
+    assert!(as_postgres(&["touch", signal_file.to_str().unwrap()]).status.success());
+    twin.start();
+    cluster.wait_for("SELECT 1 FROM pg_stat_replication WHERE flush_lsn > pg_current_wal_flush_lsn()");
+    assert_eq!(check(&mut sync).await.senders, []);
+
+    // If its name is listed all the same, commits wait again once the report has exposed it.
+    let claimed = cluster.sql("SELECT flush_lsn FROM pg_stat_replication");
+    let first = perform(&mut sync, Some(&any(1, &[1]))).await.report;
+    if first.senders.is_empty() {
+        await_report(&mut sync, |report| report.senders.iter().any(|it| it.is_ambiguous)).await;
+    } else {
+        assert!(first.senders[0].is_ambiguous, "{first:?}");
+    }
+    assert_eq!(cluster.sql(&format!("SELECT pg_current_wal_insert_lsn() > '{claimed}'")), "t");
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use pgfo_core::events::SyncObstacle::{
 use pgfo_core::events::SyncRule::{Blocked, Unmanaged};
 use pgfo_core::events::{
     Decision, Heartbeat, ListedRoster, Lsn, MemberId, Observation, StandbySettings, SyncDecision,
-    SyncObstacle, SyncPolicy, SyncReport, SyncRule, SyncStanding, SyncState, Unelectable,
+    SyncObstacle, SyncPolicy, SyncReport, SyncRule, SyncStanding, SyncState, Term, Unelectable,
 };
 use std::sync::Arc;
 
@@ -60,6 +60,18 @@ fn a_standby_fails_once_it_has_been_behind_without_progress_for_a_fifth_of_the_l
     assert_eq!(after(&mut view, 999, 0x300, &[(B, 0x200), (C, 0x200)]), [B, C]);
     assert_eq!(after(&mut view, 2, 0x300, &[(B, 0x201), (C, 0x200)]), [B], "any progress counts");
     assert_eq!(view.sync_standing().confirming, [B]);
+}
+
+#[test]
+fn a_standby_that_advances_too_slowly_fails_after_three_leases_unless_the_policy_is_strict() {
+    for (policy, remains) in [(AVAILABLE, vec![]), (STRICT, vec![B, C])] {
+        let mut view = primary(policy);
+        let mut trickles = |step: u64| after(&mut view, 500, 0x900, &[(B, 0x200 + step), (C, 0x200 + step)]);
+        assert!((0..30).all(|step| trickles(step) == [B, C]));
+        assert_eq!(trickles(30), remains);
+        assert_eq!(wanted(&view).standbys(), remains);
+        assert_eq!(view.rule_kept_for_stall(view.sync_state().unwrap()), None);
+    }
 }
 
 #[test]
@@ -114,9 +126,12 @@ fn a_report_from_recovery_says_nothing_about_the_standbys() {
     assert_eq!((view.sync_standing().confirming, view.sync_standing().waiting), (vec![], 0));
 }
 
-/// `A` was promoted again at 0x200, with the blocking setting.
+/// `A` was promoted again at 0x200, with the blocking setting. The others froze there for its election.
 fn just_promoted(policy: SyncPolicy, rule: SyncRule, happens: impl FnOnce(&mut MemberView)) -> MemberView {
     let mut view = primary(policy);
+    let evidence = &mut view.quorum_commit.evidence;
+    (evidence.term, evidence.proven) = (Term(2), Some((Term(2), at(0x200))));
+    evidence.reported = vec![(B, Some(at(0x200))), (C, Some(at(0x200)))];
     happens(&mut view);
     view.adopts(SyncState { policy, reached: 1, ..state(2, 3, A, rule) });
     view.finds(Some(Blocked), SyncReport { in_recovery: true, ..report(Blocked) });
@@ -163,6 +178,11 @@ fn a_new_primary_names_the_members_that_are_about_to_follow() {
         |h| h.postgres = None,
     ];
     assert_eq!(unfit.map(with_c), [(); 5].map(|()| any(1, &[B])));
+    for frozen in [None, Some(at(0x201))] {
+        let view =
+            just_promoted(AVAILABLE, Blocked, |view| view.quorum_commit.evidence.reported[1].1 = frozen);
+        assert_eq!(wanted(&view), any(1, &[B]), "only a position before the fork proves the history");
+    }
     let has_store = |view: &mut MemberView| {
         (view.settings.members[2].witness, view.heartbeat_mut(C).postgres) = (true, None)
     };
@@ -299,7 +319,8 @@ fn a_silent_witness_is_taken_last_unless_the_state_names_it() {
     };
     assert_eq!(
         [with(false, false), with(true, true), with(true, false)],
-        [any(1, &[C]), any(1, &[C]), any(1, &[B, C])]
+        [any(1, &[]), any(1, &[C]), any(1, &[B, C])],
+        "a silent standby that has left the list is not proven to be on the primary's history"
     );
 }
 

@@ -17,7 +17,7 @@ use crate::os;
 use crate::peer::PeerHandle;
 use crate::postgres::{Postmaster, PostmasterError, Session, Sweep, UpstreamSettings, kill_leftovers};
 use slog::Logger;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -47,6 +47,7 @@ pub(super) struct Tools {
     pub(super) peers: PeerHandle<Envelope>,
     pub(super) poolers: Poolers,
     pub(super) fetcher: super::wal_source::WalFetcher,
+    pub(super) fetched: Rc<Cell<Option<super::wal_fetch::Written>>>,
     /// Determines how much of the received WAL counts.
     pub(super) records: Rc<WholeRecords>,
     /// Problems with the operator's configuration, shown in the status.

@@ -3,10 +3,19 @@
 
 use super::operations::Tools;
 use super::wal_source::StoredWal;
-use crate::events::{FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, Term};
+use crate::events::{FollowOutcome, FreezeOutcome, Lineage, Lsn, MemberId, Observation, Term};
 use crate::postgres::{OperationError, Outcome, WalImport};
 use std::io;
 use tokio::time::{Instant, timeout_at};
+
+/// How far a fetch that was interrupted has written. Replay does not advance within a WAL record, so a large record on a slow link
+/// would otherwise be fetched from its beginning for ever.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Written {
+    /// The source's lineage, and the standby's replay position at the beginning.
+    of: (Lineage, Lsn),
+    until: Lsn,
+}
 
 impl Tools {
     pub(super) async fn catch_up_from_store(&self, term: Term, witness: MemberId, until: Lsn) {
@@ -50,7 +59,9 @@ impl Tools {
             )));
         }
         let import = WalImport::new(&self.config.data_dir, layout, start, until);
-        let (timeline, mut at) = (import.timeline(), import.first_needed().max(begin));
+        let of = (end.lineage, start.replayed);
+        let resumed = self.fetched.get().filter(|it| it.of == of).map(|it| it.until).unwrap_or_default();
+        let (timeline, mut at) = (import.timeline(), import.first_needed().max(begin).max(resumed));
         let unwritten = |why: io::Error| OperationError::Failed(format!("could not write to pg_wal: {why}"));
         // Each part is written while the next one is fetched.
         let mut writing = tokio::task::spawn_blocking(move || Ok(import));
@@ -62,10 +73,13 @@ impl Tools {
             }
             let mut import: WalImport =
                 writing.await.map_err(io::Error::from).flatten().map_err(unwritten)?;
+            self.fetched.set(Some(Written { of, until: at }));
             writing = tokio::task::spawn_blocking(move || import.write(at, &bytes).map(|()| import));
             at = next;
         }
         writing.await.map_err(io::Error::from).flatten().map_err(unwritten)?;
+        // If replay rejects this WAL, the next attempt fetches all of it again.
+        self.fetched.set(None);
         let lsn = self.session.lock().await.replay_import(until, deadline).await?;
         Ok(FollowOutcome::Streaming { timeline, lsn: Some(lsn) })
     }

@@ -161,6 +161,7 @@ impl Voter {
             return Ballot::Refuse(Refusal::SeesPrimary(view.primary_status.verdict));
         }
         let Some(position) = ask.position else { return Ballot::Refuse(Refusal::Unsettled) };
+        // Q13: a proof shows that the newest timeline has no acknowledged commit.
         if let Some(known) = self.newest_lineage().filter(|known| position.lineage < *known)
             && !(ask.extensions.skips_timeline && view.binding_sync_state().is_some() && view.revision >= 10)
             && !planted(Plant::TimelineIgnored)

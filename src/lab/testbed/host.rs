@@ -29,9 +29,9 @@ const RELEASED_WITHIN_SECS: u64 = 60;
 
 /// The script of the idle process. The directory is passed in the environment, so that the process does not count as one of the
 /// member's, which faults freeze and kill. The disk has no barriers: a write that has reached the image survives a power cut, so
-/// the real disk need not flush it.
+/// the real disk need not flush it. A new `/dev/shm` would hide a member's directory that lies there.
 const BOOT: &str = r#"
-mount -n -t tmpfs tmpfs /dev/shm
+case "$PGFO_HOST" in /dev/shm/*) ;; *) mount -n -t tmpfs tmpfs /dev/shm ;; esac
 cat /proc/sys/kernel/random/uuid > "$PGFO_HOST/boot_id"
 chmod 644 "$PGFO_HOST/boot_id"
 mount -n --bind "$PGFO_HOST/boot_id" /proc/sys/kernel/random/boot_id

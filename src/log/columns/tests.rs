@@ -235,7 +235,7 @@ fn drawn(draw: &mut Draw, first: u64, count: u64) -> Vec<Record<Event>> {
 #[test]
 fn every_kind_of_event_comes_back() {
     let mut draw = Draw::new(11);
-    for first in 1..100 {
+    for first in 1..150 {
         let records = drawn(&mut draw, first * 100, 100);
         let frames = frames_of(&records);
         let mut again = Vec::new();

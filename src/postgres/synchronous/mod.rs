@@ -1,6 +1,7 @@
 //! Changes and checks the settings of quorum commit on the local PostgreSQL (Q4, Q8). This module never chooses a rule, and never
 //! reports a value as verified that was not seen to be in use.
 
+mod admission;
 mod apply;
 mod marker;
 mod status;
@@ -15,6 +16,7 @@ use super::outcome::{OperationError, Outcome};
 use super::service::COMMIT;
 use super::session::{POLL_INTERVAL, Session, alter_reset, alter_set, pause};
 use crate::events::{MemberId, SyncOrder, SyncReport, SyncRule};
+use admission::Admission;
 use apply::ApplyWatch;
 use status::Status;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -59,6 +61,7 @@ pub struct SyncSession {
     /// The checkpointer that is known to let commits wait. A change between two non-empty values does not concern it.
     waits_under: Option<i32>,
     applying: ApplyWatch,
+    admission: Admission,
     /// The `primary_conninfo` that was last removed from the primary. A value on the command line stays.
     cleared: Option<ClearedUpstream>,
 }
@@ -70,8 +73,17 @@ impl SyncSession {
     /// Returns a session that is not open yet, for the member called `name`.
     pub fn new(connector: Connector, data_dir: &Path, name: &str) -> Self {
         let session = Session::new(connector, data_dir);
-        let (name, applying) = (name.to_owned(), ApplyWatch::default());
-        Self { session, name, is_prepared: false, marker: None, waits_under: None, applying, cleared: None }
+        let (name, applying, admission) = (name.to_owned(), ApplyWatch::default(), Admission::default());
+        Self {
+            session,
+            name,
+            is_prepared: false,
+            marker: None,
+            waits_under: None,
+            applying,
+            admission,
+            cleared: None,
+        }
     }
 
     /// Performs an order. `members` has the names of all members in the order of their numbers.
@@ -112,6 +124,10 @@ impl SyncSession {
             None => {}
         }
         self.clear_upstream(&status, deadline).await?;
+        if let Some(padding) = status.padding().filter(|_| self.marker.is_some()) {
+            self.session.execute(&padding, deadline).await?;
+        }
+        self.admission.withhold_unproven(&mut status);
         let mut report = SyncReport {
             postmaster_started: status.postmaster_started,
             in_recovery: status.in_recovery,

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 use tokio_postgres::Row;
 
-/// Returns one row for each WAL sender, and at least one. A lightweight lock is named `SyncRep` too.
+/// Returns one row for each WAL sender, and at least one. A lightweight lock is named `SyncRep` too. The end of the
+/// WAL is read after the senders, so no true confirmation lies past it.
 const STATUS: &str = "\
 WITH a AS MATERIALIZED (SELECT pid, datid, application_name, backend_type, wait_event_type, wait_event, backend_xid, xact_start \
  FROM pg_stat_get_activity(NULL)) \
@@ -43,7 +44,7 @@ pub(super) struct WalSender {
     state: String,
     pub(super) sent: Option<Lsn>,
     pub(super) flushed: Option<Lsn>,
-    replayed: Option<Lsn>,
+    pub(super) replayed: Option<Lsn>,
     /// Whether the sender takes itself for a synchronous standby's, and can therefore release commits.
     pub(super) has_priority: bool,
 }
@@ -117,7 +118,7 @@ impl Status {
         }
         let confirmation = |(member, senders): (MemberId, Vec<&WalSender>)| match senders.as_slice() {
             // A receiver that is still connecting has confirmed nothing.
-            [only] if only.is_physical && only.state != "backup" => {
+            [only] if only.is_physical && only.state != "backup" && !self.is_false_confirmation(only) => {
                 // Q10: a receiver first reports the end of its own WAL, which may lie on another timeline.
                 only.flushed.min(only.sent).map(|flushed| SyncSender { member, flushed, is_ambiguous: false })
             }

@@ -76,17 +76,26 @@ impl MemberView {
             .filter(|_| !is_foreign && !is_ambiguous)
     }
 
+    /// Returns the timeline of a standby whose log is new and does not know its timeline history. Replay rejects fetched WAL that
+    /// does not continue the standby's.
+    fn presumed_timeline(&self) -> Option<Timeline> {
+        let is_unknown = self.data.lineage.is_none() && !self.left_history() && !self.is_unidentified();
+        let (answer, winner) = self.answer().zip(self.announced()).filter(|_| is_unknown)?;
+        (answer.system_id == winner.system_id).then(|| answer.timeline.unwrap_or(winner.lineage.timeline))
+    }
+
     /// Returns the reachable members whose WAL continues the local standby's, each with the end of that WAL.
     pub fn members_ahead(&self) -> impl Iterator<Item = (MemberId, Lsn)> {
-        let own = self.rough_position().zip(self.standby_lsn()).filter(|_| self.past_fork_bytes() == Some(0));
+        let known = self.rough_position().filter(|_| self.past_fork_bytes() == Some(0));
+        let own =
+            known.map(|it| it.lineage.timeline).or_else(|| self.presumed_timeline()).zip(self.standby_lsn());
         self.settings.others().filter(|member| !self.has_left(*member)).filter_map(move |member| {
-            let ((position, own_end), heartbeat) = own.zip(self.heartbeat(member))?;
+            let ((own_timeline, own_end), heartbeat) = own.zip(self.heartbeat(member))?;
             let end = match heartbeat.extensions.sync.stored {
                 Some((_, end)) => end,
                 None => {
                     let (timeline, end) = self.standby_wal(heartbeat)?;
-                    (timeline == position.lineage.timeline || self.offers_newest_timeline(member))
-                        .then_some(end)?
+                    (timeline == own_timeline || self.offers_newest_timeline(member)).then_some(end)?
                 }
             };
             (end > own_end).then_some((member, end))

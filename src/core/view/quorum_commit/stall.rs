@@ -28,8 +28,12 @@ impl MemberView {
         };
         let stalls: Vec<BootNanos> = listed.standbys().iter().filter_map(stuck_since).collect();
         let since = stalls.iter().max().filter(|_| self.confirming_standbys(state).is_empty())?;
-        let unit = self.settings.lease_duration.max(UNIT_MIN);
-        Some(Stall { healthy: stalls.len() as u64, lasted_units: self.now.nanos_since(*since) / unit.0 })
+        let lasted_units = self.now.nanos_since(*since) / self.stall_unit().0;
+        Some(Stall { healthy: stalls.len() as u64, lasted_units })
+    }
+
+    pub(super) fn stall_unit(&self) -> Nanos {
+        self.settings.lease_duration.max(UNIT_MIN)
     }
 
     /// Returns whether a member's daemon has just responded, and knows no reason why the member should not confirm commits.

@@ -13,6 +13,9 @@ pub(super) const PATIENCE_DIVISOR: u64 = 5;
 /// After a promotion, a reachable standby has at least this long to follow.
 const FOLLOW_MIN: Nanos = Nanos::from_millis(3_000);
 
+/// Under the available policy, a standby that advances has failed once it lacks WAL of this many units (Q11) ago.
+const LAG_UNITS: u64 = 3;
+
 /// The standbys as the primary's process has seen them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
@@ -33,7 +36,7 @@ pub struct Standbys {
 pub struct Progress {
     /// The last confirmed position, or `None` if the member does not stream from this primary.
     pub flushed: Option<Lsn>,
-    /// Since when the member has been behind without any progress.
+    /// Since when the member has been behind without any progress, or with too little.
     pub stuck_since: Option<BootNanos>,
     /// Whether the member was stuck for too long in the last report, or shares its name with another receiver.
     pub has_failed: bool,
@@ -41,6 +44,9 @@ pub struct Progress {
     pub keeps_up_since: Option<BootNanos>,
     /// Whether the member has ever failed while it was connected. It then returns only after a quiet time.
     pub has_stalled: bool,
+    /// An earlier end of the primary's WAL that the connected member has not confirmed, and when the WAL ended there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owes: Option<(Lsn, BootNanos)>,
 }
 
 impl Standbys {
@@ -64,6 +70,8 @@ impl MemberView {
         let (now, patience) = (self.now, self.settings.lease_duration.0 / PATIENCE_DIVISOR);
         let earlier_end =
             self.quorum_commit.standbys.wal_end.replace(report.wal_end).unwrap_or(report.wal_end);
+        let limits_lag = self.revision >= 10 && !self.quorum_commit.policy().strict;
+        let lag_max = LAG_UNITS * self.stall_unit().0;
         for member in self.settings.others() {
             let may_attach =
                 now < self.quorum_commit.standbys.follow_until && self.heartbeat(member).is_some();
@@ -75,6 +83,13 @@ impl MemberView {
                 .stuck_since
                 .filter(|at| flushed == progress.flushed && *at >= self.health.awake_since);
             progress.stuck_since = (flushed < Some(report.wal_end)).then(|| since.unwrap_or(now));
+            let owed =
+                progress.owes.filter(|(end, at)| flushed < Some(*end) && *at >= self.health.awake_since);
+            let is_behind = limits_lag && flushed.is_some_and(|flushed| flushed < report.wal_end);
+            progress.owes = is_behind.then(|| owed.unwrap_or((report.wal_end, now)));
+            if let Some((_, at)) = progress.owes.filter(|(_, at)| now.nanos_since(*at) >= lag_max) {
+                progress.stuck_since = Some(at);
+            }
             let is_stuck = progress.stuck_since.is_some_and(|at| now.nanos_since(at) >= patience);
             progress.has_failed = match sender {
                 Some(sender) => is_stuck || sender.is_ambiguous,
@@ -199,7 +214,7 @@ impl MemberView {
         };
         let was_compared = self.now < standbys.follow_until && self.was_before_fork(member);
         heartbeat.is_none_or(|heartbeat| heartbeat.extensions.sync.obstacle != Some(SyncObstacle::Diverged))
-            && (has_stayed || was_compared || heartbeat.is_some_and(streams))
+            && (has_stayed || was_compared || progress.flushed.is_some() && heartbeat.is_some_and(streams))
     }
 
     /// Returns whether commits should wait for this member. `is_named` says whether they do so now.

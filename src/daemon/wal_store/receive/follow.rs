@@ -61,7 +61,14 @@ impl StoreTask {
         let winner = self.parts.view.borrow().announced().copied();
         match winner {
             None => self.set_aside(Lsn(0), "no primary is known").await?,
-            Some(winner) if self.layout.as_ref().and_then(WalLayout::newest) == Some(winner.lineage) => {}
+            Some(winner) if self.layout.as_ref().and_then(WalLayout::newest) == Some(winner.lineage) => {
+                let is_lost = |view: &MemberView| {
+                    view.primary_status.verdict.is_down() || view.has_left(winner.primary)
+                };
+                if is_lost(&self.parts.view.borrow()) {
+                    self.set_aside(Lsn(0), "the primary that sent it is down or was removed").await?;
+                }
+            }
             Some(winner) => {
                 let forks =
                     Ancestry { winner: &winner, history: &self.parts.view.borrow().winners.history }.forks();
