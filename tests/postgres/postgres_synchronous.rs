@@ -185,7 +185,8 @@ async fn a_standby_that_does_not_replay_has_not_confirmed_a_commit_that_waits_fo
         await_report(&mut sync, |report| report.senders[0].flushed <= paused_at).await;
         apply(&mut sync, &SyncRule::ALONE).await;
     };
-    let (committed, ()) = tokio::join!(client.rows("CREATE TABLE applied ()", deadline(60_000)), release);
+    let (committed, ()) =
+        tokio::join!(client.rows("CREATE TABLE public.applied ()", deadline(60_000)), release);
     committed.unwrap();
     let senders = check(&mut sync).await.senders;
     assert!(senders.iter().all(|it| it.flushed <= paused_at), "the standby stays out until it replays");

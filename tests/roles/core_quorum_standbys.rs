@@ -209,6 +209,8 @@ fn the_names_of_the_state_count_while_the_setting_is_unknown() {
     view.adopts(state(1, 3, A, any(1, &[C])));
     assert_eq!(confirming(&view), [B, C], "the last report has the setting");
     view.quorum_commit.setting.report = None;
+    assert_eq!(confirming(&view), [], "no standby is proven before the primary has seen its receiver");
+    view.quorum_commit.standbys.progress.entry(C).or_default().flushed = Some(Lsn(0x200));
     assert_eq!(confirming(&view), [C]);
 }
 

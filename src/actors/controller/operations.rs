@@ -47,7 +47,7 @@ pub(super) struct Tools {
     pub(super) peers: PeerHandle<Envelope>,
     pub(super) poolers: Poolers,
     pub(super) fetcher: super::wal_source::WalFetcher,
-    pub(super) fetched: Rc<Cell<Option<super::wal_fetch::Written>>>,
+    pub(super) fetched: Rc<Cell<Option<Written>>>,
     /// Determines how much of the received WAL counts.
     pub(super) records: Rc<WholeRecords>,
     /// Problems with the operator's configuration, shown in the status.
@@ -61,6 +61,15 @@ pub(super) struct Tools {
     /// The PostgreSQL processes that are known to be running.
     pub(super) held: Held,
     pub(super) logger: Logger,
+}
+
+/// How far a fetch that was interrupted has written. Replay does not advance within a WAL record, so a large record on a slow link
+/// would otherwise be fetched from its beginning for ever.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Written {
+    /// The source's lineage, and the standby's replay position at the beginning.
+    pub(super) of: (crate::events::Lineage, crate::events::Lsn),
+    pub(super) until: crate::events::Lsn,
 }
 
 impl Tools {

@@ -1,21 +1,12 @@
 //! Fetches the WAL that the local standby lacks from a witness's WAL store, and has it replayed (Q9). The standby stays frozen
 //! meanwhile, so it receives nothing else.
 
-use super::operations::Tools;
+use super::operations::{Tools, Written};
 use super::wal_source::StoredWal;
-use crate::events::{FollowOutcome, FreezeOutcome, Lineage, Lsn, MemberId, Observation, Term};
+use crate::events::{FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, Term};
 use crate::postgres::{OperationError, Outcome, WalImport};
 use std::io;
 use tokio::time::{Instant, timeout_at};
-
-/// How far a fetch that was interrupted has written. Replay does not advance within a WAL record, so a large record on a slow link
-/// would otherwise be fetched from its beginning for ever.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Written {
-    /// The source's lineage, and the standby's replay position at the beginning.
-    of: (Lineage, Lsn),
-    until: Lsn,
-}
 
 impl Tools {
     pub(super) async fn catch_up_from_store(&self, term: Term, witness: MemberId, until: Lsn) {
