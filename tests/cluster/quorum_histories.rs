@@ -111,6 +111,7 @@ fn a_survivor_with_a_new_log_fetches_from_the_witness_before_it_accepts_a_loss()
     primary.query("CREATE TABLE only_in_the_store AS SELECT generate_series(1, 1000)").unwrap();
     primary.kill_node().unwrap();
 
+    let mark = witness.log_mark();
     std::fs::remove_dir_all(survivor.event_log()).unwrap();
     survivor.start_services().unwrap();
     let config = survivor.config_file();
@@ -122,4 +123,6 @@ fn a_survivor_with_a_new_log_fetches_from_the_witness_before_it_accepts_a_loss()
         };
     cluster.wait_until("node2 to be adopted", within(60), adopted).unwrap();
     assert_eq!(survivor.query_one("SELECT count(*) FROM only_in_the_store").unwrap(), "1000");
+    // The removed witness cannot know what the survivor has fetched.
+    support::await_said(&cluster, witness, mark, "the WAL store has set aside WAL");
 }

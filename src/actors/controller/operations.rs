@@ -12,7 +12,7 @@ use crate::actors::observer::Observer;
 use crate::actors::peers::Envelope;
 use crate::actors::poolers::Poolers;
 use crate::core::{Nanos, Watch};
-use crate::events::{Announcement, Answer, FenceOutcome, FenceReason, Observation};
+use crate::events::{Announcement, Answer, FenceOutcome, FenceReason, Lineage, Lsn, Observation};
 use crate::os;
 use crate::peer::PeerHandle;
 use crate::postgres::{Postmaster, PostmasterError, Session, Sweep, UpstreamSettings, kill_leftovers};
@@ -68,8 +68,8 @@ pub(super) struct Tools {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Written {
     /// The source's lineage, and the standby's replay position at the beginning.
-    pub(super) of: (crate::events::Lineage, crate::events::Lsn),
-    pub(super) until: crate::events::Lsn,
+    pub(super) of: (Lineage, Lsn),
+    pub(super) until: Lsn,
 }
 
 impl Tools {

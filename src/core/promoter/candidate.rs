@@ -404,6 +404,7 @@ impl Candidate {
                 // Without a proof, the WAL that is not fetched may be lost, which justifies the full timeout.
                 let is_safe = view.revision >= 10
                     && view.binding_sync_state().is_some()
+                    && matches!(self.phase, Phase::Freezing { .. })
                     && !self.tries.accepts_data_loss;
                 let reached =
                     view.answer().filter(|_| is_safe).map(|answer| (answer.received, answer.replayed));

@@ -23,7 +23,9 @@ impl Admission {
         for sender in status.senders.iter_mut().filter(|sender| is_primary && !sender.has_priority) {
             let is_ahead = sender.flushed > Some(end);
             let replays = sender.replayed.is_none_or(|replayed| {
-                let known = before.get(&sender.process.pid).copied().filter(|_| !is_ahead);
+                // Replay cannot fail before the receiver has flushed WAL past the standby's own.
+                let is_on_trial = |(first, _): &(Lsn, Instant)| !is_ahead && sender.flushed > Some(*first);
+                let known = before.get(&sender.process.pid).copied().filter(is_on_trial);
                 let (first, since) = known.unwrap_or((replayed, Instant::now()));
                 self.0.insert(sender.process.pid, (first, since));
                 replayed > first || replayed == end || since.elapsed() >= TRIAL_MAX

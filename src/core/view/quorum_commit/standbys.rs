@@ -12,8 +12,7 @@ use serde::{Deserialize, Serialize};
 pub(super) const PATIENCE_DIVISOR: u64 = 5;
 /// After a promotion, a reachable standby has at least this long to follow.
 const FOLLOW_MIN: Nanos = Nanos::from_millis(3_000);
-
-/// Under the available policy, a standby that advances has failed once it lacks WAL of this many units (Q11) ago.
+/// Under the available policy, a standby has failed once its flush lag reaches this many units of Q11, even if it advances.
 const LAG_UNITS: u64 = 3;
 
 /// The standbys as the primary's process has seen them.

@@ -4,7 +4,7 @@
 use super::{Failure, StoreTask};
 use crate::core::MemberView;
 use crate::daemon::wal_store::ancestry::Ancestry;
-use crate::events::{Announcement, Lsn};
+use crate::events::{Announcement, Lsn, Verdict};
 use crate::postgres::{WalFiles, WalLayout};
 use slog::warn;
 use std::time::Duration;
@@ -62,11 +62,12 @@ impl StoreTask {
         match winner {
             None => self.set_aside(Lsn(0), "no primary is known").await?,
             Some(winner) if self.layout.as_ref().and_then(WalLayout::newest) == Some(winner.lineage) => {
-                let is_lost = |view: &MemberView| {
-                    view.primary_status.verdict.is_down() || view.has_left(winner.primary)
+                let has_wal = |view: &MemberView| {
+                    view.primary_status.verdict == Verdict::Reachable && !view.has_left(winner.primary)
                 };
-                if is_lost(&self.parts.view.borrow()) {
-                    self.set_aside(Lsn(0), "the primary that sent it is down or was removed").await?;
+                self.await_view(has_wal).await;
+                if !has_wal(&self.parts.view.borrow()) {
+                    self.set_aside(Lsn(0), "the primary that sent it is unreachable or was removed").await?;
                 }
             }
             Some(winner) => {
