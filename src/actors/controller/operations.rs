@@ -4,6 +4,7 @@
 use super::config::ControllerConfig;
 use super::guard_link::FENCE_ANSWER_MAX;
 use super::promotion_attempt::Attempt;
+use super::wal_fetch::Written;
 use crate::actors::answer::answer_of;
 use crate::actors::complaint::Complaint;
 use crate::actors::complete_records::WholeRecords;
@@ -12,7 +13,7 @@ use crate::actors::observer::Observer;
 use crate::actors::peers::Envelope;
 use crate::actors::poolers::Poolers;
 use crate::core::{Nanos, Watch};
-use crate::events::{Announcement, Answer, FenceOutcome, FenceReason, Lineage, Lsn, Observation};
+use crate::events::{Announcement, Answer, FenceOutcome, FenceReason, Observation};
 use crate::os;
 use crate::peer::PeerHandle;
 use crate::postgres::{Postmaster, PostmasterError, Session, Sweep, UpstreamSettings, kill_leftovers};
@@ -61,15 +62,6 @@ pub(super) struct Tools {
     /// The PostgreSQL processes that are known to be running.
     pub(super) held: Held,
     pub(super) logger: Logger,
-}
-
-/// How far a fetch that was interrupted has written. Replay does not advance within a WAL record, so a large record on a slow link
-/// would otherwise be fetched from its beginning for ever.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Written {
-    /// The source's lineage, and the standby's replay position at the beginning.
-    pub(super) of: (Lineage, Lsn),
-    pub(super) until: Lsn,
 }
 
 impl Tools {
