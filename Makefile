@@ -1,8 +1,8 @@
-# Development tasks. Only `idle-code` and `compare-patroni RECORD=1` edit files of the repository.
+# Development tasks. Only `compare-patroni RECORD=1` edits files of the repository.
 
 CARGO ?= cargo
 
-.PHONY: help setup demo deb rpm check lint doc test test-long upgrade-test compare-patroni model campaign coverage mutants disturbances idle-code verify
+.PHONY: help setup demo deb rpm check lint doc test test-long upgrade-test compare-patroni model campaign coverage mutants disturbances verify
 
 help: ## Lists the targets.
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -26,11 +26,10 @@ check: lint ## Runs `make lint` and all tests that need no PostgreSQL cluster.
 # The profile `dev` shares its build scripts and macros with the tests. From an empty directory, `demo` builds them faster.
 LINT_PROFILE ?= dev
 
-lint: ## Checks the formatting, and runs shellcheck, eslint, flake8 and clippy.
+lint: ## Checks the formatting, and runs shellcheck, eslint and clippy.
 	$(CARGO) fmt --all --check
 	grep -rlE --exclude='*.rs' '^#!.*[/ ](ba)?sh$$' .ci contrib dist scripts tests | xargs shellcheck
 	NODE_PATH=/usr/share/nodejs eslint --format unix --max-warnings 0 src/http/pages/assets
-	flake8 --max-line-length 140 scripts/idle-code
 	$(CARGO) clippy --workspace --all-targets --all-features --locked --profile $(LINT_PROFILE) -- -D warnings
 
 doc: ## Builds the documentation of the source code, and fails on a warning.
@@ -79,9 +78,6 @@ mutants: ## Reports which of 200 one-line changes to the core no test detects. I
 # Afterwards, record the members' decisions with: UPDATE_GOLDEN=1 cargo test -p pgfo-simulator --test roles core_disturbed
 disturbances: ## Selects the simulated members that the tests disturb, so that they cover the most conditions in the core.
 	$(CARGO) run --locked -p pgfo-mutants --example mutants -- --plays 100 --disturbances 100
-
-idle-code: ## Regenerates the linker script that keeps an idle daemon small. This needs root, and takes several minutes.
-	@CARGO="$(CARGO)" scripts/idle-code
 
 verify: ## Runs the same steps as continuous integration.
 	@.ci/run

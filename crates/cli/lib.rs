@@ -7,7 +7,7 @@ use pgfo_config::{config, import, set_up};
 use pgfo_core::{core, events};
 use pgfo_http::http;
 use pgfo_log::{analysis, detection, log, retention};
-use pgfo_member::{allocator, api, cluster_events, exit, host, peer};
+use pgfo_member::{api, cluster_events, exit, host, peer};
 use pgfo_postgres::{guard, postgres, rejoin};
 use pgfo_story::story;
 use pgfo_system::{control, control_file, journal, limited, os, runbook, text};

@@ -80,10 +80,6 @@ pub fn run(args: &GuardArgs) -> anyhow::Result<Exit> {
         );
     };
     if args.serve {
-        // The guard locks every page that it has used, and it never needs those of the parsers again.
-        if let Err(why) = crate::allocator::release_code_pages() {
-            crate::journal::report(crate::journal::Priority::Warning, format_args!("pgfo: {why:#}"));
-        }
         let served = guard::serve(ServeOptions {
             run_dir: config.node.run_directory.clone(),
             data_dir: postgres.data_directory.clone(),

@@ -10,8 +10,8 @@ use crate::events::ClientAccess;
 use crate::exit::Exit;
 use crate::host::http_lock::HttpLock;
 use crate::journal::{self, Priority};
+use crate::os;
 use crate::subscription::{self, LocalRole};
-use crate::{allocator, os};
 use anyhow::Context as _;
 use std::convert::Infallible;
 use std::path::Path;
@@ -102,9 +102,6 @@ async fn serve(
     // The daemon's start must not wait for this server, and a port that is taken is reported in the status. Without systemd the
     // notification fails, which is harmless.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
-    if let Err(why) = allocator::release_code_pages() {
-        journal::report(Priority::Warning, format_args!("pgfo: {why:#}"));
-    }
 
     let (control, reload) = (source.control_socket(), Notify::new());
     let follower = Rc::clone(source);

@@ -13,8 +13,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(80);
-/// The code of an unoptimized build is several times as large as that of a release.
-const GUARD_RSS_KIB_MAX: u64 = if cfg!(debug_assertions) { 20 * 1024 } else { 12 * 1024 };
+const GUARD_PRIVATE_KIB_MAX: u64 = 6 * 1024;
 
 #[tokio::test]
 async fn under_write_load_no_write_is_acknowledged_after_the_deadline() {
@@ -80,7 +79,7 @@ async fn garbage_on_the_socket_is_harmless() {
     assert_eq!(daemon.arm(1, deadline).await, Reply::Ok);
     let socket = std::fs::metadata(bed.run_dir().join("guard.sock")).unwrap();
     assert_eq!(socket.permissions().mode() & 0o777, 0o600);
-    let before = bed.guard_rss_kib();
+    let before = bed.guard_private_kib();
     let shapes: [&[u8]; 5] =
         [&[0xff; 4096], &[0; 64], &[5, 0, 0, 0, 1, 2, 3, 4, 5], b"GET / HTTP/1.1\r\n\r\n", &[9, 0, 0, 0]];
     for round in 0..100 {
@@ -99,9 +98,9 @@ async fn garbage_on_the_socket_is_harmless() {
     let state = status(&daemon.client).await;
     assert_eq!(state.deadline(), Some(deadline));
     drop(idle);
-    let after = bed.guard_rss_kib();
-    println!("guard RSS: {before} KiB before garbage, {after} KiB after");
-    assert!(after < GUARD_RSS_KIB_MAX && after <= before + 256);
+    let after = bed.guard_private_kib();
+    println!("private memory of the guard: {before} KiB before garbage, {after} KiB after");
+    assert!(after < GUARD_PRIVATE_KIB_MAX && after <= before + 256);
     daemon.stand_down().await;
 }
 
@@ -117,19 +116,19 @@ async fn memory_stays_small_and_steady() {
         }
     };
     extend(100).await;
-    let before = bed.guard_rss_kib();
+    let before = bed.guard_private_kib();
     extend(5_000).await;
-    let after = bed.guard_rss_kib();
-    println!("guard RSS: {before} KiB, after 10 000 more requests {after} KiB");
-    assert!(after < GUARD_RSS_KIB_MAX);
+    let after = bed.guard_private_kib();
+    println!("private memory of the guard: {before} KiB, after 10 000 more requests {after} KiB");
+    assert!(after < GUARD_PRIVATE_KIB_MAX);
     assert!(after <= before + 64, "no growth in the steady state");
     let fence = Request::Fence { why: "measure".into() };
     assert!(
         matches!(guard_support::ask(&daemon.client, fence).await, Ok(Reply::Fenced(o)) if o.is_complete())
     );
-    let fenced = bed.guard_rss_kib();
-    println!("guard RSS after a fence: {fenced} KiB");
-    assert!(fenced < GUARD_RSS_KIB_MAX);
+    let fenced = bed.guard_private_kib();
+    println!("private memory of the guard after a fence: {fenced} KiB");
+    assert!(fenced < GUARD_PRIVATE_KIB_MAX);
 }
 
 #[tokio::test]
@@ -192,7 +191,7 @@ async fn it_guards_as_the_servers_own_user_too() {
     assert_eq!(daemon.arm(1, now().plus_nanos(1_000_000_000)).await, Reply::Ok);
     let fenced = expect_notice(&mut events, |n| matches!(n, Notice::Fenced { .. })).await;
     assert!(matches!(fenced, Notice::Fenced { outcome } if outcome.is_complete()));
-    assert!(bed.processes().is_empty() && bed.guard_rss_kib() < GUARD_RSS_KIB_MAX);
+    assert!(bed.processes().is_empty() && bed.guard_private_kib() < GUARD_PRIVATE_KIB_MAX);
 }
 
 #[tokio::test]

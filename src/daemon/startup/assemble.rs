@@ -74,7 +74,7 @@ pub(crate) async fn serve(
     // The notification fails without systemd, which is harmless.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     info!(logger, "running"; "version" => env!("CARGO_PKG_VERSION"), "control" => %control_path.display());
-    actix::spawn(background::release_unused_memory(logger.clone()));
+    actix::spawn(background::release_unused_memory());
 
     let running = Running { parts: &parts, config: &config, keeper: &keeper, text: &text };
     let exit = running

@@ -30,7 +30,6 @@ use crate::events::Actor;
 use crate::events::rejoin::RejoinRequest;
 use crate::postgres::WalFiles;
 use crate::retention::Keeper;
-use slog::{Logger, warn};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -266,18 +265,14 @@ pub(super) fn run_hooks(parts: &Parts, config: &Config, api: Daemon) {
     spawn_vital("hook runner", &parts.logger, hooks.run());
 }
 
-/// Releases memory regularly, because the start, a failover and each command use code and heap that an idle daemon does not.
-pub(super) async fn release_unused_memory(logger: Logger) {
+/// Releases memory regularly, because the start, a failover and each command use heap that an idle daemon does not.
+pub(super) async fn release_unused_memory() {
     /// The start is complete once the members are connected and the first checks have run.
     const START: Duration = Duration::from_secs(15);
-    /// Mapping the pages again costs as much as a few seconds of heartbeats.
     const INTERVAL: Duration = Duration::from_secs(300);
     sleep_about(START).await;
     loop {
         crate::allocator::release_free_heap();
-        if let Err(why) = crate::allocator::release_code_pages() {
-            return warn!(logger, "could not release the pages of unused code"; "why" => format!("{why:#}"));
-        }
         sleep_about(INTERVAL).await;
     }
 }

@@ -198,9 +198,9 @@ impl Bed {
         }
     }
 
-    pub fn guard_rss_kib(&self) -> u64 {
+    pub fn guard_private_kib(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.guard_pid())).unwrap();
-        let line = status.lines().find(|l| l.starts_with("VmRSS:")).unwrap();
+        let line = status.lines().find(|l| l.starts_with("RssAnon:")).unwrap();
         line.split_ascii_whitespace().nth(1).unwrap().parse().unwrap()
     }
 

@@ -14,10 +14,10 @@ use std::time::Duration;
 const SETTLING: Duration = Duration::from_secs(30);
 /// The limit for each process, in CPU seconds per minute.
 const CPU_MAX: f64 = 0.1;
-/// The limit for each process, in resident megabytes.
-const RESIDENT_MAX_MB: f64 = 20.0;
-/// The limit for the daemon of a member that answers health checks, in resident megabytes.
-const WITH_HTTP_MAX_MB: f64 = 25.0;
+/// The limit for each process, in megabytes of private memory. Pages of the executable are shared, and the kernel can reclaim them.
+const PRIVATE_MAX_MB: f64 = 10.0;
+/// The limit for the daemon of a member that answers health checks, in megabytes of private memory.
+const WITH_HTTP_MAX_MB: f64 = 15.0;
 /// The unit of CPU time in `/proc`: `USER_HZ`, which is part of the kernel's interface.
 const TICKS_A_SECOND: f64 = 100.0;
 const SECONDS_A_DAY: f64 = 86_400.0;
@@ -30,6 +30,7 @@ pub(super) struct Counted {
     pub(super) threads: usize,
     pub(super) descriptors: usize,
     pub(super) resident_kib: u64,
+    private_kib: u64,
 }
 
 /// A process that is being measured.
@@ -72,8 +73,8 @@ pub(super) fn measure(bench: &Bench, length: Duration, http: bool) -> anyhow::Re
     wait(length)?;
     let seconds = os::boot_now().nanos_since(begun) as f64 / 1e9;
     let mut text = format!(
-        "idle for {seconds:.0} s{:>28}{:>14}{:>12}{:>9}\n",
-        "CPU s/min", "resident MB", "wakeups/s", "threads"
+        "idle for {seconds:.0} s{:>28}{:>13}{:>14}{:>12}{:>9}\n",
+        "CPU s/min", "private MB", "resident MB", "wakeups/s", "threads"
     );
     let (mut processes, mut reached) = (Vec::new(), true);
     let together = proportional_mb(&watched)?;
@@ -81,18 +82,20 @@ pub(super) fn measure(bench: &Bench, length: Duration, http: bool) -> anyhow::Re
         let now = count(pid)?;
         let cpu_s = (now.cpu_ticks - before.cpu_ticks) as f64 / TICKS_A_SECOND;
         let (cpu_s_a_minute, resident_mb) = (cpu_s * 60.0 / seconds, now.resident_kib as f64 * 1024.0 / 1e6);
+        let private_mb = now.private_kib as f64 * 1024.0 / 1e6;
         // How often the threads of the process yielded the processor voluntarily.
         let wakeups_a_second = now.switches.saturating_sub(before.switches) as f64 / seconds;
         reached &= match http {
-            true => process != "daemon" || resident_mb < WITH_HTTP_MAX_MB,
-            false => cpu_s_a_minute < CPU_MAX && resident_mb < RESIDENT_MAX_MB,
+            true => process != "daemon" || private_mb < WITH_HTTP_MAX_MB,
+            false => cpu_s_a_minute < CPU_MAX && private_mb < PRIVATE_MAX_MB,
         };
         let name = format!("{member} ({role}) {process}");
-        text += &format!("{name:<30}{cpu_s_a_minute:>10.3}{resident_mb:>14.1}");
+        text += &format!("{name:<30}{cpu_s_a_minute:>10.3}{private_mb:>13.1}{resident_mb:>14.1}");
         text += &format!("{wakeups_a_second:>12.1}{:>9}\n", now.threads);
         processes.push(json!({
             "member": member, "role": role, "process": process, "cpu_s_a_minute": cpu_s_a_minute,
-            "resident_mb": resident_mb, "wakeups_a_second": wakeups_a_second, "threads": now.threads,
+            "private_mb": private_mb, "resident_mb": resident_mb, "wakeups_a_second": wakeups_a_second,
+            "threads": now.threads,
         }));
     }
     let ended = os::boot_now();
@@ -107,15 +110,19 @@ pub(super) fn measure(bench: &Bench, length: Duration, http: bool) -> anyhow::Re
     let within = word(reached);
     if http {
         let largest = together.values().copied().fold(0.0, f64::max);
-        text += &format!("each daemon below {WITH_HTTP_MAX_MB} MB: {within}\n");
+        text += &format!("each daemon below {WITH_HTTP_MAX_MB} MB of private memory: {within}\n");
         text += &format!("daemon, guard and server together (PSS): at most {largest:.1} MB\n");
     } else {
-        text += &format!("each process below {CPU_MAX} CPU s/min and {RESIDENT_MAX_MB} MB: {within}\n");
+        text += &format!(
+            "each process below {CPU_MAX} CPU s/min and {PRIVATE_MAX_MB} MB of private memory: {within}\n"
+        );
     }
     text += &format!("the event log grows by {records_a_day} records per day\n");
     let json = json!({
         "seconds": seconds, "processes": processes, "cpu_max": CPU_MAX,
-        "resident_max_mb": if http { WITH_HTTP_MAX_MB } else { RESIDENT_MAX_MB },
+        "private_max_mb": if http { WITH_HTTP_MAX_MB } else { PRIVATE_MAX_MB },
+        // Scripts for earlier releases read this key. The result does not depend on it.
+        "resident_max_mb": if http { 25.0 } else { 20.0 },
         "log": { "records_a_day": records_a_day }, "reached": reached,
         "http": http, "proportional_mb": together,
     });
@@ -151,6 +158,7 @@ pub(super) fn count(pid: u32) -> anyhow::Result<Counted> {
     let mut counted = Counted { cpu_ticks: field(14) + field(15), ..Counted::default() };
     let status = crate::limited::read_to_string(dir.join("status"))?;
     counted.resident_kib = named(&status, "VmRSS:");
+    counted.private_kib = named(&status, "RssAnon:");
     counted.descriptors = std::fs::read_dir(dir.join("fd"))?.count();
     for task in std::fs::read_dir(dir.join("task"))? {
         let status = crate::limited::read_to_string(task?.path().join("status")).unwrap_or_default();
@@ -172,6 +180,6 @@ mod tests {
     #[test]
     fn counts_this_process() {
         let counted = count(std::process::id()).unwrap();
-        assert!(counted.threads > 0 && counted.resident_kib > 0);
+        assert!(counted.threads > 0 && (1..counted.resident_kib).contains(&counted.private_kib));
     }
 }
