@@ -166,7 +166,9 @@ impl World {
                 self.node_mut(member).start_fails = Some((touched, until));
             }
             Fault::OtherSystem { member, .. } => {
-                self.at_postgres(member, |p| p.of_other_system = p.in_recovery);
+                // The postmaster that an election has frozen is the one that is promoted, and its system identifier cannot change.
+                let is_frozen = self.node(member).view().is_some_and(|view| view.frozen_at().is_some());
+                self.at_postgres(member, |p| p.of_other_system = p.in_recovery && !is_frozen);
                 self.queue.at(until, Event::FaultEnds(i));
             }
             Fault::Foresee { member } => {

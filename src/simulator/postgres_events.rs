@@ -359,7 +359,10 @@ impl World {
             return;
         };
         let fork = self.fork_between(p.branch, p.lsn, source.branch);
-        if !r.loops || p.branch != source.branch && p.lsn.0 / SEGMENT_BYTES <= fork.0 / SEGMENT_BYTES {
+        // The source rejects a timeline ID that is not in its history, whatever the position is.
+        let is_known = self.histories.fit(p.branch, Lsn(0), source.branch, source.lsn) != Fit::PastFork;
+        let is_near = p.lsn.0 / SEGMENT_BYTES <= fork.0 / SEGMENT_BYTES;
+        if !r.loops || p.branch != source.branch && is_known && is_near {
             self.confirm(id, r.source, r.run, if r.loops { fork } else { p.lsn }, p.lsn);
         }
     }

@@ -37,7 +37,8 @@ impl Promoter {
         let silent_stores = self.silent_stores().filter(|_| compares_all).collect::<Vec<_>>();
         let is_compared = view.is_quorum(|member| view.reaches(member) && !silent_stores.contains(&member));
         let is_disproved = |end: Position| {
-            let mut others = copies.iter().map(|(_, copy)| *copy).chain([own]);
+            let heard = view.replayed_by_others(end.lineage);
+            let mut others = copies.iter().map(|(_, copy)| *copy).chain([own]).chain(heard);
             others.any(|copy| view.disproves_primary(state, end, copy))
                 || !silent_stores.is_empty() && !is_compared
         };
@@ -58,7 +59,10 @@ impl Promoter {
             out.push(decided(Decision::CatchUpOrdered { term, from: *from, until: position.lsn }));
             return false;
         }
-        if is_proven && (has_waited || silent_stores.is_empty()) {
+        // A witness that has refused the freeze will report no position, and another candidate would interrupt the wait for it.
+        let awaits_store =
+            silent_stores.iter().any(|store| !matches!(answers.get(store), Some(FreezeAnswer::Refused(_))));
+        if is_proven && (has_waited || !awaits_store) {
             let proof = SyncProof { term, state: Arc::clone(state), own, positions };
             out.push(decided(Decision::QuorumCommit(SyncDecision::Proven(Arc::new(proof)))));
             return true;
@@ -68,7 +72,7 @@ impl Promoter {
                 !view.settings.is_witness(member) || view.is_synchronous(member) || state.floor > Some(own);
             view.reaches(member) && may_respond && !self.has_reported(member)
         };
-        if has_waited || silent_stores.is_empty() && !view.settings.others().any(is_awaited) {
+        if has_waited || !awaits_store && !view.settings.others().any(is_awaited) {
             self.abandon(Some(term), NoElection::MayLackCommits { needed: state.needed(covered) }, out);
         }
         false

@@ -78,6 +78,12 @@ impl MemberView {
             return self.rough_position();
         }
         match freeze.outcome.as_ref()?.frozen()? {
+            // The data directory may have been replaced since the last probe.
+            Frozen { system_id, .. }
+                if self.revision >= 10 && self.system_id().is_some_and(|id| id != system_id) =>
+            {
+                None
+            }
             Frozen { lsn: Some(lsn), settled: true, timeline, .. }
                 if !self.diverged() && !self.is_unidentified() =>
             {

@@ -1,7 +1,7 @@
 //! Q12: the members that have more WAL than this one according to their heartbeats, and what an adoption without a proof may lose.
 
 use crate::core::MemberView;
-use crate::events::{Heartbeat, Lsn, MemberId, SyncObstacle, Timeline, Unelectable};
+use crate::events::{Heartbeat, Lineage, Lsn, MemberId, Position, SyncObstacle, Timeline, Unelectable};
 
 /// Why a forced adoption may lose an acknowledged commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +74,15 @@ impl MemberView {
             .timeline
             .zip(postgres.received.max(postgres.replayed))
             .filter(|_| !is_foreign && !is_ambiguous)
+    }
+
+    /// Q3: returns how far the other members' standbys have replayed on a timeline. This includes a member that refuses to freeze.
+    pub(in crate::core) fn replayed_by_others(&self, lineage: Lineage) -> impl Iterator<Item = Position> {
+        self.settings.others().filter_map(move |member| {
+            let heartbeat = self.heartbeat(member)?;
+            self.standby_wal(heartbeat).filter(|(timeline, _)| *timeline == lineage.timeline)?;
+            Some(Position { lineage, lsn: heartbeat.postgres?.replayed? })
+        })
     }
 
     /// Returns the timeline of a standby whose log is new and does not know its timeline history. Replay rejects fetched WAL that
