@@ -281,13 +281,6 @@ impl Candidate {
         view.after(Nanos(view.settings.retry_interval.0 + spread))
     }
 
-    /// Returns whether another one of `members` said in its response to the freeze request that it is electable.
-    fn has_electable(&self, view: &MemberView, members: &[MemberId]) -> bool {
-        let Phase::Freezing { answers, .. } = &self.phase else { return false };
-        let mut given = members.iter().filter(|member| **member != view.me()).filter_map(|m| answers.get(m));
-        given.any(|answer| matches!(answer, FreezeAnswer::Frozen { electable: Ok(()), .. }))
-    }
-
     /// Returns whether `holders` and the voters that suspect the primary in their pre-vote responses form a quorum.
     fn awaits_retries(&self, view: &MemberView, holders: &[MemberId]) -> bool {
         let Phase::Asking { answers, .. } = &self.phase else { return false };
@@ -347,16 +340,6 @@ impl Candidate {
                 if self.awaits_retries(view, holders) =>
             {
                 self.idle_until(view.after(Nanos(view.settings.retry_interval.0 / 4)));
-            }
-            // Q3: each freeze postpones the other members' attempts, so a needed member that retries later would never run.
-            Decision::ElectionAbandoned { why: NoElection::MayLackCommits { needed }, .. }
-                if view.revision >= 10 && self.has_electable(view, needed) =>
-            {
-                // However the other candidates take turns, that leaves a gap for its retry and the delay for its rank.
-                let members = view.settings.members.len() as u64;
-                let gap = view.settings.retry_interval.0 + 2 * members * view.settings.rank_delay.0;
-                self.idle_until(view.after(Nanos(members * gap)));
-                self.tries.preferred = false;
             }
             Decision::ElectionAbandoned { why, term } => {
                 // G4: the other members let a successor run first, but only for a while. The successor may have sent its
@@ -460,9 +443,10 @@ impl Candidate {
                     None => !matches!(self.phase, Phase::Promoting { .. }),
                 };
                 if ends {
-                    let at = Self::next_retry(view);
-                    let keeps_wait = view.revision >= 10 && view.binding_sync_state().is_some();
-                    self.idle_until(if keeps_wait { at.max(self.retry_at) } else { at });
+                    // Q3: no other candidate can compare its WAL with an unannounced winner's, or yield to it. Their attempts
+                    // would postpone the winner's for ever.
+                    let is_needed = view.unannounced_promotion().is_some();
+                    self.idle_until(if is_needed { self.retry_at } else { Self::next_retry(view) });
                 }
             }
             Decision::VerdictChanged { to, evidence, .. } if !to.is_down() => {
