@@ -18,10 +18,23 @@ struct Cli {
 #[derive(Subcommand, Debug)]
 enum Command {
     /// Creates a new cluster with this host's running PostgreSQL as its first member. Lists the changes before it makes them.
+    ///
+    /// The command must run as root. It refuses to continue if no systemd unit runs PostgreSQL, or if that unit would not run
+    /// `pgfo guard`. It refuses a virtual address that another host answers for, or that is outside this host's subnets. The
+    /// default port of --address is 7654. If the command is interrupted, run it again.
     Init(cli::init::InitArgs),
     /// Adds a member and prints the invitation file that its host needs for `pgfo join`.
+    ///
+    /// The command must run as root. The member has no vote until it has joined, and the default port of --address is 7654. The
+    /// file can be pasted into a terminal. If the member has already joined at that address, the command changes nothing and
+    /// prints a file without a key, with which `pgfo join` can be repeated on that host.
     Invite(cli::invite::InviteArgs),
     /// Joins this host to a cluster with an invitation file: copies the data, then starts PostgreSQL and pgfo.
+    ///
+    /// The command must run as root. It also copies the primary's configuration, checks PostgreSQL's systemd unit as `pgfo
+    /// init` does, and gives the member its vote. It refuses an HTTP server whose port is in use, or whose files this host
+    /// lacks. --copy-command runs as the user `postgres`, and cannot be combined with --from. A delayed standby is never
+    /// promoted.
     Join(cli::join::JoinArgs),
     /// Runs the pgfo daemon of a member, either next to PostgreSQL or as a witness.
     Daemon(cli::daemon::DaemonArgs),
@@ -31,6 +44,9 @@ enum Command {
     /// Checks whether the cluster could fail over, as a plugin for Nagios and similar monitors. Any user can run it.
     Check(cli::check::CheckArgs),
     /// Prints this member's recent events, such as promotions, fences and the results of hooks.
+    ///
+    /// The oldest event comes first. If the daemon is stopped, the command reads the event log itself. It prints at most 10000
+    /// past events. --follow leaves no gap and prints no duplicate, and at most 4 clients can follow at once.
     Events(cli::events::EventsArgs),
     /// Tries a hook, repeats its failed run, or dismisses the failure.
     Hook(cli::hook::HookArgs),
@@ -44,8 +60,16 @@ enum Command {
     ///
     /// The first primary of a cluster can be adopted only while all members are reachable and none has a record of an earlier
     /// primary, because a lost event log looks like a new one. If a member has such a record, bring that member back instead.
+    ///
+    /// --others-are-gone and --replace-history end a pause, are recorded in the member's event log, and need --yes if there is
+    /// no terminal. In quorum mode they usually need --accept-data-loss too, which asks for no confirmation by itself.
+    /// --replace-history needs a quorum, unless you add --others-are-gone. After --others-are-gone, term numbers continue at
+    /// the next million.
     Adopt(cli::adopt::AdoptArgs),
     /// Switches the primary role to a standby and waits for the promotion.
+    ///
+    /// The command first prints a table of checks, and stops if one of them blocks the switchover. With quorum commit, it also
+    /// waits until the new primary acknowledges commits.
     Switchover(cli::switchover::SwitchoverArgs),
     /// Pauses automatic failover for maintenance. PostgreSQL may be restarted, and no standby takes over even if the primary
     /// fails.
@@ -63,8 +87,15 @@ enum Command {
     /// Reloads this member's pgfo.toml and certificates, and fails if the daemon refuses them.
     Reload(cli::reload::ReloadArgs),
     /// Shows the replication mode, or switches the running cluster to quorum commit and back.
+    ///
+    /// Switching quorum commit on requires every voter. Any other change needs only the primary and enough voters to keep its
+    /// lease. `reset` requires that the members' files agree. A missing standby does not cause exit code 1 if quorum commit was
+    /// already on.
     Replication(cli::overrides::replication::ReplicationArgs),
     /// Shows the timing preset, or changes it on all members while the cluster runs.
+    ///
+    /// A majority of the voters must be reachable, and the other members receive the preset when they connect. `reset` requires
+    /// that the members' files agree.
     Timing(cli::overrides::timing::TimingArgs),
     /// Lists, adds, removes and changes members while the cluster runs.
     Member(cli::member::MemberArgs),
@@ -73,30 +104,63 @@ enum Command {
     /// Checks whether PostgreSQL may start as a primary, and otherwise makes it start read-only. Run it before each start.
     Guard(cli::guard::GuardArgs),
     /// Runs the HTTP server for health checks, metrics and the live page.
+    ///
+    /// systemd or the daemon starts the server. On SIGHUP, it reads its configuration and its files again, and executes the
+    /// installed program if that has changed.
     Http(cli::http::HttpArgs),
     /// Holds the virtual address while this member is the primary.
+    ///
+    /// When the process is stopped, the address stays until its lifetime ends, so that a restart interrupts no client.
     Vip(cli::vip::VipArgs),
     /// Starts, stops or reloads this member's PostgreSQL.
     Postgres(cli::postgres::PostgresArgs),
     /// Rejoins a former primary as a standby: saves its diverged WAL, runs `pg_rewind` and starts replication.
+    ///
+    /// The command also repairs a standby that cannot follow the primary. It refuses the primary, a member from which other
+    /// members stream, and a data directory that another process is using. Without --rebuild, it also refuses data of another
+    /// cluster, and leaves a streaming standby unchanged. `rejoin.loss_max` does not limit a rejoin that you request.
     Rejoin(cli::rejoin::RejoinArgs),
     /// Acknowledges the lost commits that `pgfo status` reports, which clears the report on all members.
+    ///
+    /// An unreachable member stops reporting them when it reconnects. The command changes neither the database nor a copy that
+    /// a rejoin has kept.
     Acknowledge(cli::acknowledge::AcknowledgeArgs),
     /// Copies the cluster's data into this member's empty data directory. `pgfo join` includes this step.
+    ///
+    /// The command also copies the primary's configuration. You need it only to set up a member by hand.
     Clone(cli::clone::CloneArgs),
     /// Simulates failures in a cluster that runs pgfo's real failover logic.
     Simulate(commands::simulate::SimulateArgs),
     /// Compares timing settings in a simulated cluster, by false failovers and by recovery time.
     Sweep(commands::sweep::SweepArgs),
     /// Converts a repmgr.conf or a Patroni configuration file to a pgfo configuration and reports the differences.
+    ///
+    /// The settings that have no equivalent or behave differently are reported on standard error. The notes that affect safety
+    /// come first, and begin with `warning:`. Passwords are never copied.
     Import(cli::import::ImportArgs),
     /// Creates and shows the cluster's TLS certificates.
+    ///
+    /// `pgfo init` and `pgfo invite` create certificates for you. You need this command to set up a cluster by hand, and to
+    /// replace an expired certificate.
     Cert(cli::cert::CertArgs),
     /// Prints a configuration for HAProxy that routes clients to the primary and to the standbys.
+    ///
+    /// The command asks the daemon of each data member for its HTTP server, so use --http-url for a member that is down. With
+    /// --ca-file, HAProxy compares a host name with the certificate, but not an IP address.
     Haproxy(cli::haproxy::HaproxyArgs),
     /// Demonstrates failovers on temporary clusters on this machine.
+    ///
+    /// Five clusters run one after the other. For each, the command reports which members detected the failure, how they voted,
+    /// which standby took over, how long clients could not write, and what was lost. The first four primaries are killed. The
+    /// last cluster uses quorum commit, and its primary is isolated while clients keep writing to it, so it must lose nothing.
+    /// As root, the demo cuts the links between network namespaces. Otherwise it freezes the primary's daemon and WAL senders.
+    /// With --web, it serves the incident reports at the end, until you close the page.
     Demo(commands::demo::DemoArgs),
     /// Measures failover time, the cost of an idle cluster and event log performance on this machine.
+    ///
+    /// The benchmarks use temporary clusters, and `all` takes about half an hour. --timing and --replication do not apply to
+    /// `rejoin`, `log`, `simulate` and `all`. --through needs the programs that it names. Without root, `durability` cuts no
+    /// link, and its disks lose nothing in a power cut.
     Bench(commands::bench::BenchArgs),
     /// Writes man pages and shell completions for packaging.
     #[command(hide = true)]

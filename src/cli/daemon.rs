@@ -11,6 +11,10 @@ use std::path::{Path, PathBuf};
 
 /// Arguments of `pgfo daemon`.
 #[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Exit codes: 0 stopped cleanly, or the configuration is valid; 2 the configuration is invalid; 70 internal \
+                  failure or missing resource; 130 a second signal forced the exit."
+)]
 pub struct DaemonArgs {
     /// Configuration file.
     #[arg(long, short, value_name = "FILE", default_value = "/etc/pgfo/pgfo.toml")]

@@ -25,6 +25,10 @@ use std::path::PathBuf;
 /// differs, 2 for a usage error or an incident that does not exist, 3 if a log is unreadable from some record on, 4 if a
 /// decision differs but another core revision recorded it.
 #[derive(Clone, Debug, Args)]
+#[command(
+    after_help = "Exit codes: 0 done; 1 a recorded decision differs from the recomputed one; 3 a log is damaged; 4 a decision \
+                  differs, but another release recorded the log."
+)]
 pub struct ExplainArgs {
     /// Event logs to read, from one or more members of the same cluster. Each is a log directory, its events.db, an exported
     /// file, or a directory that contains such logs. The default is this host's event log.
@@ -33,22 +37,23 @@ pub struct ExplainArgs {
     /// Configuration file of the member whose event log to read if no LOG is given. The default is /etc/pgfo/pgfo.toml.
     #[arg(long, short, value_name = "FILE", conflicts_with = "logs")]
     pub config: Option<PathBuf>,
-    /// Print the report as JSON.
+    /// Prints the report as JSON.
     #[arg(long)]
     pub json: bool,
-    /// Write the report as one self-contained HTML file, or to standard output if FILE is `-`.
+    /// Writes the report as one self-contained HTML file, or to standard output if FILE is `-`. An existing file is replaced
+    /// only if it is HTML.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "list"])]
     pub html: Option<PathBuf>,
-    /// Report every incident instead of only the latest one.
+    /// Reports every incident instead of only the latest one.
     #[arg(long, conflicts_with_all = ["at", "term", "list"])]
     pub all: bool,
-    /// Report the incident at this time (UTC), or the last one before it.
+    /// Reports the incident at this time (UTC), or the last one before it.
     #[arg(long, value_name = "TIME", conflicts_with = "term")]
     pub at: Option<Moment>,
-    /// Report the incident that had an election in this term.
+    /// Reports the incident that had an election in this term.
     #[arg(long, value_name = "N")]
     pub term: Option<u64>,
-    /// List all incidents, one per line.
+    /// Lists all incidents, one per line.
     #[arg(long)]
     pub list: bool,
 }

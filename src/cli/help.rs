@@ -3,7 +3,7 @@
 use super::width::{width, wrapped};
 use clap::Command;
 
-/// The tasks and their commands, as in docs/commands.md.
+/// The tasks and their commands. docs/commands.md is generated in this order.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Set up a cluster", &["init", "invite", "join", "clone", "import", "cert", "haproxy"]),
     (

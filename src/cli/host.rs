@@ -31,7 +31,7 @@ pub(super) fn only_root(command: &str) -> Result<(), Refusal> {
 
 /// Refuses on a host without systemd.
 pub(super) fn only_with_systemd() -> Result<(), Refusal> {
-    let page = "/usr/share/doc/pgfo/quick-start.md";
+    let page = "/usr/share/doc/pgfo/installation.md";
     match systemd::is_there() {
         true => Ok(()),
         false => {

@@ -6,6 +6,10 @@ use std::io::Write as _;
 
 /// Arguments of `pgfo http`.
 #[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Exit codes: 0 the server was stopped; 1 --check found no http.listen; 5 another server is running for this \
+                  member."
+)]
 pub struct HttpArgs {
     #[command(flatten)]
     target: Target,

@@ -102,7 +102,7 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
     let password = host::password().ok_or_else(|| {
         let why =
             "this cluster was not set up by `pgfo init`, so the password of its database role is not known";
-        let page = "/usr/share/doc/pgfo/maintenance.md";
+        let page = "/usr/share/doc/pgfo/members.md";
         Refusal::refused(format!("{why}: see {page} for how to add a member manually"))
     })?;
     let before = member::members(&config).map_err(|why| Refusal::from(&why))?;

@@ -61,7 +61,8 @@ enum MemberCommand {
         name: String,
         /// Settings to change: `priority=200`, `votes=false`, `location=b`, `upstream=node2`, `address=10.0.0.5:7654`,
         /// `conninfo=…`, `key=FINGERPRINT`. An empty `priority=` restores the value from the member's own configuration. An empty `upstream=`
-        /// makes the member stream from the primary.
+        /// makes the member stream from the primary. `key` takes the value that `pgfo cert show` prints, and retires the previous key
+        /// permanently.
         #[arg(required = true, value_name = "KEY=VALUE")]
         changes: Vec<String>,
         /// Accepts an address or a connection string at which nothing answers yet. By default, the other members must reach the
@@ -69,7 +70,7 @@ enum MemberCommand {
         #[arg(long)]
         allow_unreachable: bool,
     },
-    /// Cancels a pending change that too few voters have accepted. The members stay unchanged.
+    /// Cancels a pending change that too few voters have accepted. The members stay unchanged. Run it on a voter.
     Withdraw,
 }
 

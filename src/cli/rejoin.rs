@@ -43,7 +43,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "Exit codes: 0 the member streams from the primary; 5 refused; 6 timed out waiting for replication; 7 the daemon \
-         or the primary is unreachable; 70 failed, run the command again."
+         or the primary is unreachable; 70 failed, run the command again; 130 interrupted."
 )]
 pub struct RejoinArgs {
     /// Member to rejoin. The default is this member. The rejoin of another member continues if this command is interrupted.

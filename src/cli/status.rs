@@ -33,7 +33,8 @@ pub struct StatusArgs {
     /// Measures which daemons and PostgreSQL instances each member reaches, and how fast. Exits with 1 if one is unreachable.
     #[arg(long)]
     matrix: bool,
-    /// Prints the recommended connection string for applications instead of the status.
+    /// Prints the recommended connection string for applications instead of the status, even if the daemon is stopped. The
+    /// default format is libpq, and --json prints all formats.
     #[arg(long, value_enum, value_name = "FORMAT", num_args = 0..=1, default_missing_value = "libpq", conflicts_with_all = ["watch", "matrix"])]
     connection_string: Option<connection_string::Format>,
 }

@@ -8,6 +8,9 @@ use std::io::Write as _;
 
 /// Arguments of `pgfo vip`.
 #[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Exit codes: 0 stopped, or `[vip]` was removed; 1 this member has no virtual address."
+)]
 pub struct VipArgs {
     #[command(flatten)]
     target: Target,

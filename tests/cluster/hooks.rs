@@ -67,7 +67,7 @@ fn await_hook_fault(cluster: &Cluster, node: &Node, words: Option<&str>) {
 
 /// Compares the keys and variables that a hook received with the table in the docs.
 fn assert_documented(event: &Value, environment: &str) {
-    let table = include_str!("../../docs/monitoring.md").split_once("| JSON key | variable |").unwrap().1;
+    let table = include_str!("../../docs/hooks.md").split_once("| JSON key | variable |").unwrap().1;
     let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
     let column = |at| rows.clone().map(|row| row.split('`').nth(at).unwrap()).collect::<BTreeSet<_>>();
     assert_eq!(column(1), event.as_object().unwrap().keys().map(String::as_str).collect());

@@ -1,13 +1,19 @@
-//! `docs/commands.md` against the program: every command, no option that it doesn't have, every exit code.
+//! Generates the sections of `docs/commands.md` from the help texts, and checks the manual's examples against those texts.
+//! `UPDATE_GOLDEN=1` rewrites the page.
 
 use pgfo::exit::Exit;
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 
 const DOCS: &str = include_str!("../../docs/commands.md");
+/// The line that separates the page's introduction from its generated part.
+const MARKER: &str = "<!-- The rest is generated from the help texts: UPDATE_GOLDEN=1 cargo test --test config command_docs -->\n";
 
+/// Returns the help text of a command, with each paragraph on one line.
 fn help(command: &[&str]) -> String {
-    let said = Command::new(env!("CARGO_BIN_EXE_pgfo")).args(command).arg("--help").output().unwrap();
+    let mut pgfo = Command::new(env!("CARGO_BIN_EXE_pgfo"));
+    let said = pgfo.args(command).arg("--help").env("COLUMNS", "10000").output().unwrap();
     assert!(said.status.success(), "{command:?}");
     String::from_utf8(said.stdout).unwrap()
 }
@@ -37,14 +43,88 @@ fn subcommands(help: &str) -> Vec<&str> {
         .collect()
 }
 
+/// Returns a text of the help as a Markdown sentence. clap omits the last period, and appends defaults in brackets.
+fn sentence(text: &str) -> String {
+    let bracket = ["[default: ", "[possible values: "].iter().filter_map(|start| text.find(start)).min();
+    let (text, brackets) = text.split_at(bracket.unwrap_or(text.len()));
+    let mut sentence = text.trim().to_owned();
+    if !sentence.is_empty() && !sentence.ends_with(['.', ':']) {
+        sentence.push('.');
+    }
+    for (label, value) in brackets.split_terminator(']').filter_map(|bracket| bracket.split_once(": ")) {
+        let label = if label.ends_with("default") { "Default" } else { "Values" };
+        sentence += &format!(" {label}: `{value}`.");
+    }
+    sentence.trim().to_owned()
+}
+
+/// Returns the section of a command, followed by those of its subcommands.
+fn section(command: &[&str]) -> String {
+    let help = help(command);
+    let (about, rest) = help.split_once("\n\nUsage: ").unwrap();
+    let (usage, rest) = rest.split_once("\n\n").unwrap();
+    let mut rows: Vec<(&str, String)> = Vec::new();
+    let (mut heading, mut notes) = ("", String::new());
+    for line in rest.lines().filter(|line| !line.trim().is_empty()) {
+        let text = line.trim();
+        match line.len() - line.trim_start().len() {
+            0 if text.ends_with(':') => heading = text,
+            0 => notes += &format!("\n{text}\n"),
+            _ if heading == "Commands:" => {}
+            1..=6 => {
+                let (name, meaning) = text.split_once("  ").unwrap_or((text, ""));
+                rows.push((name, sentence(meaning)));
+            }
+            _ => {
+                let more = match text.strip_prefix("- ").and_then(|value| value.split_once(':')) {
+                    Some((value, meaning)) => format!("<br>`{value}`: {}", sentence(meaning)),
+                    None => format!(" {}", sentence(text)),
+                };
+                rows.last_mut().unwrap().1 += &more;
+            }
+        }
+    }
+    let mut page = format!("\n{} pgfo {}\n", "#".repeat(command.len() + 2), command.join(" "));
+    page += &format!("\n```text\n{usage}\n```\n");
+    for paragraph in about.split("\n\n") {
+        page += &format!("\n{}\n", sentence(paragraph));
+    }
+    // The introduction describes `--help`, and `--config` where it has its usual default.
+    rows.retain(|(name, meaning)| *name != "-h, --help" && !meaning.ends_with("`/etc/pgfo/pgfo.toml`."));
+    if !rows.is_empty() {
+        page += "\n| Argument | Meaning |\n| --- | --- |\n";
+    }
+    for (name, meaning) in rows {
+        page += &format!("| `{}` | {} |\n", name.replace('|', "\\|"), meaning.trim().replace('|', "\\|"));
+    }
+    page += &notes;
+    for part in subcommands(&help) {
+        page += &section(&[command, &[part]].concat());
+    }
+    page
+}
+
 #[test]
-fn the_help_groups_the_commands_as_the_page_does() {
-    let (_, table) = DOCS.split_once("| task | commands |\n").unwrap();
-    let rows = table.lines().skip(1).take_while(|line| line.starts_with('|'));
-    let documented: Vec<(&str, Vec<&str>)> = rows
-        .map(|row| (row.split(['[', ']']).nth(1).unwrap(), row.split('`').skip(1).step_by(2).collect()))
-        .collect();
-    assert_eq!(groups(&help(&[])), documented);
+fn the_page_has_the_help_text_of_every_command() {
+    let (introduction, _) = DOCS.split_once(MARKER).unwrap();
+    let mut page =
+        format!("{introduction}{MARKER}\n## Commands by task\n\n| Task | Commands |\n| --- | --- |\n");
+    let mut sections = String::new();
+    for (task, names) in groups(&help(&[])) {
+        let links: Vec<String> = names.iter().map(|name| format!("[`{name}`](#pgfo-{name})")).collect();
+        page += &format!("| {task} | {} |\n", links.join(", "));
+        sections += &format!("\n## {task}\n");
+        sections.extend(names.iter().map(|name| section(&[name])));
+    }
+    page += &sections;
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        std::fs::write(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/commands.md"), page).unwrap();
+        return;
+    }
+    for (stored, generated) in DOCS.lines().zip(page.lines()) {
+        assert_eq!(stored, generated, "UPDATE_GOLDEN=1 rewrites docs/commands.md");
+    }
+    assert_eq!(DOCS.len(), page.len(), "UPDATE_GOLDEN=1 rewrites docs/commands.md");
 }
 
 /// The man pages are generated from the definitions of the commands, without the groups.
@@ -67,43 +147,35 @@ fn options(text: &str) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Returns the name and the text of each command's section, including the sections of its subcommands.
-fn sections() -> Vec<(&'static str, &'static str)> {
-    let sections = DOCS.split("\n### pgfo ").skip(1);
-    sections.map(|text| text.split("\n## ").next().unwrap().split_once('\n').unwrap()).collect()
-}
-
 #[test]
-fn every_command_is_documented_once_and_no_other() {
-    let all = help(&[]);
-    let documented: Vec<&str> = sections().into_iter().map(|(name, _)| name).collect();
-    assert_eq!(documented.iter().copied().collect::<BTreeSet<_>>(), listed(&all));
-    assert_eq!(documented.len(), listed(&all).len(), "{documented:?}");
-    for (name, text) in sections() {
-        for part in subcommands(&help(&[name])) {
-            assert!(text.contains(&format!("\n#### pgfo {name} {part}\n")), "pgfo {name} {part}");
+fn the_examples_of_the_manual_use_commands_and_options_that_exist() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let docs = std::fs::read_dir(root.join("docs")).unwrap().map(|entry| entry.unwrap().path());
+    let pages = docs.filter(|path| path.is_file()).chain([root.join("README.md")]);
+    let mut checked = 0;
+    for path in pages {
+        let text = std::fs::read_to_string(&path).unwrap();
+        let blocks = text.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap());
+        for line in blocks.flat_map(str::lines) {
+            // A command begins a line, or follows a prompt or `sudo`.
+            let words = line.split_whitespace().skip_while(|word| word.ends_with('#') || *word == "sudo");
+            let words: Vec<&str> = words.take_while(|word| !["#", "|", "&&"].contains(word)).collect();
+            let ["pgfo", name, rest @ ..] = words.as_slice() else { continue };
+            let mut known = help(&[name]);
+            if let Some(part) = rest.first().filter(|part| subcommands(&known).contains(part)) {
+                known = help(&[name, part]);
+            }
+            let used = rest.join(" ");
+            assert!(options(&used).is_subset(&options(&known)), "{}: {line}", path.display());
+            checked += 1;
         }
     }
-}
-
-#[test]
-fn options_that_are_named_exist() {
-    let mut named = 0;
-    for (name, text) in sections() {
-        let mut all = help(&[name]);
-        for part in subcommands(&all.clone()) {
-            all += &help(&[name, part]);
-        }
-        let (documented, there) = (options(text), options(&all));
-        assert!(documented.is_subset(&there), "pgfo {name}: {:?}", documented.difference(&there));
-        named += documented.len();
-    }
-    assert!(named > 20, "{named}");
+    assert!(checked > 50, "{checked}");
 }
 
 #[test]
 fn every_exit_code_is_documented_once() {
-    let (_, table) = DOCS.split_once("| code | meaning |\n").unwrap();
+    let (_, table) = DOCS.split_once("| Code | Meaning |\n").unwrap();
     let rows = table.lines().skip(1).take_while(|line| line.starts_with('|'));
     let documented: Vec<u8> =
         rows.map(|row| row.split('|').nth(1).unwrap().trim().parse().unwrap()).collect();

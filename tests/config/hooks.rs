@@ -1,4 +1,4 @@
-//! `[hooks]`: its commands and secrets, its import, its examples, and its tables in `docs/monitoring.md`.
+//! `[hooks]`: its commands and secrets, its import, its examples, and its tables in `docs/hooks.md`.
 
 use pgfo::api::events::EventKind;
 use pgfo::config::{Config, Hook, HookCommand, REPMGR_EVENTS, diff};
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 const BASE: &str = include_str!("../config_good.toml");
-const MONITORING: &str = include_str!("../../docs/monitoring.md");
+const HOOKS_PAGE: &str = include_str!("../../docs/hooks.md");
 const MIGRATION: &str = include_str!("../../docs/migration.md");
 
 fn parse(hooks: &str) -> Result<Config, String> {
@@ -74,9 +74,9 @@ fn first_column<'a>(page: &'a str, header: &str) -> Vec<&'a str> {
 /// The cluster test compares the variables and the JSON keys with what a hook receives.
 #[test]
 fn the_docs_list_every_hook_and_event() {
-    assert_eq!(first_column(MONITORING, "| hook | runs"), Hook::ALL.map(Hook::key));
+    assert_eq!(first_column(HOOKS_PAGE, "| hook | runs"), Hook::ALL.map(Hook::key));
     let events: Vec<&str> = EventKind::ALL.iter().map(|kind| kind.word()).collect();
-    assert_eq!(first_column(MONITORING, "| event | meaning"), events);
+    assert_eq!(first_column(HOOKS_PAGE, "| event | meaning"), events);
     assert_eq!(first_column(MIGRATION, "| repmgr's event |"), REPMGR_EVENTS);
 }
 

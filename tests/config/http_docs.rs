@@ -1,9 +1,9 @@
-//! The paths that the HTTP server answers, and their tables in `docs/monitoring.md`.
+//! The paths that the HTTP server answers, and their tables in `docs/http.md`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-const DOCS: &str = include_str!("../../docs/monitoring.md");
+const DOCS: &str = include_str!("../../docs/http.md");
 
 /// These files name paths that a member does not serve.
 const WITHOUT_ENDPOINTS: [&str; 3] = ["demo.rs", "read_only.rs", "tests.rs"];

@@ -54,3 +54,13 @@ fn links_lead_to_headings_that_exist() {
     }
     assert!(checked > 100, "{checked}");
 }
+
+#[test]
+fn the_readme_lists_every_page() {
+    let (_, index) = include_str!("../../README.md").split_once("\n## Documentation\n").unwrap();
+    let docs = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs")).unwrap();
+    for page in docs.map(|entry| entry.unwrap()).filter(|entry| entry.path().is_file()) {
+        let link = format!("](docs/{})", page.file_name().to_string_lossy());
+        assert!(index.contains(&link), "the index lacks {link}");
+    }
+}

@@ -9,6 +9,9 @@ use crate::support::{
 const QUICK_START: &str = include_str!("../../docs/quick-start.md");
 /// The hosts of the quick start.
 pub(crate) const MADE: [&str; 3] = ["node1", "node2", "witness1"];
+/// The options of the quick start that the tests omit. Their hosts use different ports, which a virtual address does not allow,
+/// and they make a primary commit without its standbys, which quorum commit does not allow.
+const OMITTED: [&str; 3] = [" --vip 10.0.0.100/24", " --replication quorum", " --keep-wal"];
 const WRITES: &str = "runuser -u postgres -- psql -d 'host=10.0.0.1,10.0.0.2,10.0.0.3 port=5433,5432,5432 \
                   user=pgfo dbname=postgres passfile=/etc/pgfo/pgpass target_session_attrs=read-write connect_timeout=2' -c 'select 1'";
 
@@ -40,6 +43,7 @@ fn set_up(hosts: &Hosts) {
                 Layout::Debian => blocks[0],
                 Layout::Rpm => blocks[blocks.len() - 1],
             };
+            let block = OMITTED.iter().fold(block.to_owned(), |block, option| block.replace(option, ""));
             for line in block.lines() {
                 // `pgfo init` asks on a terminal for confirmation, whether to accept configuration changes, whether to serve HTTP,
                 // and whether to use quorum commit.

@@ -19,7 +19,8 @@ use std::time::Duration;
     after_help = "Exit codes: 0 OK; 1 WARNING; 2 CRITICAL; 3 UNKNOWN, which includes a timeout and an invalid command line."
 )]
 pub struct CheckArgs {
-    /// Reports WARNING if a failover would lose more WAL than this, such as `1MB`. It replaces pgfo's own limit of 16 MB.
+    /// Reports WARNING if a failover would lose more WAL than this, such as `1MB`. It replaces pgfo's own limit of 16 MB. A
+    /// number without a unit means bytes.
     #[arg(long, short, value_name = "SIZE", value_parser = read_threshold)]
     warning: Option<u64>,
     /// Reports CRITICAL if a failover would lose more WAL than this.

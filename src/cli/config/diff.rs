@@ -14,8 +14,7 @@ use comfy_table::{ContentArrangement, Table, presets};
 use std::io::{self, Write};
 use std::time::Duration;
 
-pub(super) const EXIT_CODES: &str =
-    "Exit codes: 0 no difference matters; 1 a difference matters; 7 a member could not be compared.";
+pub(super) const EXIT_CODES: &str = "Exit codes: 0 no difference matters; 1 a difference matters; 2 the configuration is invalid; 7 a member could not be compared.";
 /// The daemon ends a comparison well within this time.
 const TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -18,6 +18,10 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Arguments of `pgfo haproxy`.
 #[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Exit codes: 0 printed; 5 a data member has no HTTP server that HAProxy could reach; 7 a daemon is \
+                  unreachable."
+)]
 pub struct HaproxyArgs {
     #[command(flatten)]
     target: Target,

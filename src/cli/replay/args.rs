@@ -11,24 +11,28 @@ use std::path::{Path, PathBuf};
 /// Exit codes: 0 if all decisions are identical, 1 if a decision differs, 2 for a usage error, 3 if a log is unreadable from
 /// some record on, 4 if a decision differs but another core revision recorded it.
 #[derive(Clone, Debug, Args)]
+#[command(
+    after_help = "Exit codes: 0 every decision was reproduced; 1 a decision differs; 3 a log is damaged; 4 a decision differs, \
+                  but another release recorded the log."
+)]
 pub struct ReplayArgs {
     /// Event logs to read. Each is a log directory, its events.db, an exported file, an incident file, or a directory that
     /// contains such logs. Several logs of one cluster are merged into one sequence. The default is this host's event log.
     #[arg(value_name = "LOG")]
     pub logs: Vec<PathBuf>,
-    /// Print the result as JSON.
+    /// Prints the result as JSON.
     #[arg(long)]
     pub json: bool,
-    /// Print events starting at this record number or time (UTC). The whole log is still verified.
+    /// Prints events starting at this record number or time (UTC). The whole log is still verified.
     #[arg(long, value_name = "N|TIME")]
     pub from: Option<Bound>,
-    /// Print events up to this record number or time (UTC).
+    /// Prints events up to this record number or time (UTC).
     #[arg(long, value_name = "N|TIME")]
     pub to: Option<Bound>,
-    /// Also print routine events: heartbeats, lease renewals and repetitions.
+    /// Also prints routine events: heartbeats, lease renewals and repetitions.
     #[arg(long, conflicts_with = "quiet")]
     pub all: bool,
-    /// Print only the verdict.
+    /// Prints only the verdict.
     #[arg(long)]
     pub quiet: bool,
     /// The options that simulate a different configuration.
@@ -39,7 +43,7 @@ pub struct ReplayArgs {
 /// The changes to simulate, and the incident to apply them to.
 #[derive(Clone, Debug, Default, Args)]
 pub struct WhatIfArgs {
-    /// Show what would have happened with this change. Give a configuration key with another value (`node2.failover.priority=0`
+    /// Shows what would have happened with this change. Give a configuration key with another value (`node2.failover.priority=0`
     /// changes it for one member), `drop=NAME` (all messages from that member are lost), `delay=NAME:300ms` (its messages are
     /// delayed) or `remove=NAME`. The option can be repeated.
     ///
@@ -47,17 +51,17 @@ pub struct WhatIfArgs {
     /// could not be modelled, or if the model does not reproduce the recorded outcome.
     #[arg(long = "what-if", value_name = "KEY=VALUE")]
     pub changes: Vec<String>,
-    /// With LOG, show what would have happened with this configuration file. Without LOG, read the event log of the member
+    /// With LOG, shows what would have happened with this configuration file. Without LOG, reads the event log of the member
     /// that this file configures; the default is /etc/pgfo/pgfo.toml.
     #[arg(long, short, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Apply --what-if or --config to the incident at this time (UTC), or the last one before it.
+    /// Applies --what-if or --config to the incident at this time (UTC), or the last one before it.
     #[arg(long, value_name = "TIME", conflicts_with = "term")]
     pub at: Option<Moment>,
-    /// Apply --what-if or --config to the incident that had an election in this term.
+    /// Applies --what-if or --config to the incident that had an election in this term.
     #[arg(long, value_name = "N")]
     pub term: Option<u64>,
-    /// Apply --what-if or --config to every incident. This is the default for exported files.
+    /// Applies --what-if or --config to every incident. This is the default for exported files.
     #[arg(long, conflicts_with_all = ["at", "term"])]
     pub every_incident: bool,
     /// Number of simulation runs for the modelled part of the incident. The default is 40.

@@ -5,7 +5,7 @@ use crate::runbook::Heading;
 use serde_json::json;
 use std::collections::BTreeSet;
 
-const DOCS: &str = include_str!("../../../docs/monitoring.md");
+const DOCS: &str = include_str!("../../../docs/metrics.md");
 const RUNBOOK: &str = include_str!("../../../docs/runbook.md");
 const ALERTS: &str = include_str!("../../../contrib/prometheus/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../contrib/grafana/pgfo.json");

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/patroni.json");
-const DOCS: &str = include_str!("../../../docs/monitoring.md");
+const DOCS: &str = concat!(include_str!("../../../docs/http.md"), include_str!("../../../docs/metrics.md"));
 const STATES: [&str; 10] = [
     "healthy",
     "lagging",

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 /// Arguments of `pgfo demo`.
 #[derive(clap::Args, Debug)]
+#[command(after_help = "Exit codes: 0 every check passed; 1 a check failed.")]
 pub struct DemoArgs {
     /// Prints one JSON object.
     #[arg(long, conflicts_with = "verbose")]

@@ -28,61 +28,61 @@ pub(crate) use seeds::Seeds;
 const SHRINK_MAX: Duration = Duration::from_secs(30);
 
 /// The exit codes that scripts can rely on, and a pointer to the documentation.
-const AFTER_HELP: &str = "Exit codes:\n  0  every invariant held; with --plant, every planted bug was caught\n  1  an invariant was violated, \
-     two runs differed, an expected coverage mark was not reached, or a planted bug\n     was not caught\n  2  the \
-     command line or the scenario is invalid\n\nA scenario file is JSON. `pgfo simulate --seed 6 --print-scenario` \
-     prints an example, and docs/scenarios.md\ndescribes every key and every kind of fault.";
+const AFTER_HELP: &str = "Exit codes: 0 every invariant held, or with --plant every bug was caught; 1 an invariant was violated, \
+     two runs differed, an expected coverage mark was not reached, or a planted bug was not caught; 2 the command line or \
+     the scenario is invalid.\n\nA scenario file is JSON. `pgfo simulate --seed 6 --print-scenario` prints an example, and \
+     docs/scenarios.md describes every key and every kind of fault.";
 
 /// Arguments of `pgfo simulate`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct SimulateArgs {
-    /// Run the scenario generated from one seed.
+    /// Runs the scenario generated from one seed.
     #[arg(long, conflicts_with_all = ["seeds", "scenario"], allow_negative_numbers = true, value_parser = seed)]
     pub seed: Option<u64>,
-    /// Run the scenarios of a range of seeds, such as 0..1000 (the end is excluded). With --for, give only the first seed, such
+    /// Runs the scenarios of a range of seeds, such as 0..1000 (the end is excluded). With --for, give only the first seed, such
     /// as "1000..".
     #[arg(long, value_name = "A..B", conflicts_with = "scenario", allow_hyphen_values = true)]
     pub seeds: Option<String>,
-    /// Run consecutive seeds for this long, such as 1h, or until Ctrl-C. One seed in twenty is run twice.
+    /// Runs consecutive seeds for this long, such as 1h, or until Ctrl-C. One seed in twenty is run twice.
     #[arg(long = "for", value_name = "DURATION", conflicts_with_all = ["seed", "scenario", "plant"], value_parser = humantime::parse_duration)]
     pub length: Option<Duration>,
-    /// Run a scenario file.
+    /// Runs a scenario file.
     #[arg(long, value_name = "FILE")]
     pub scenario: Option<PathBuf>,
-    /// Print every fault and everything that the members observed and decided. With --json, include both the text and the raw
+    /// Prints every fault and everything that the members observed and decided. With --json, includes both the text and the raw
     /// records.
     #[arg(long, conflicts_with_all = ["seeds", "length", "print_scenario", "shrink"])]
     pub story: bool,
-    /// Print the scenario in the format that `--scenario` reads, without running it.
+    /// Prints the scenario in the format that `--scenario` reads, without running it.
     #[arg(long, conflicts_with_all = ["seeds", "length", "shrink", "out", "twice"])]
     pub print_scenario: bool,
-    /// Remove every fault that is not needed to violate the invariant, and print the result as a scenario file.
+    /// Removes every fault that is not needed to violate the invariant, and prints the result as a scenario file.
     #[arg(long, conflicts_with_all = ["seeds", "length", "twice"])]
     pub shrink: bool,
-    /// Plant the named bug in every member, and run seeds until an invariant detects it. `all` tests every bug in turn. With
-    /// --seed or --scenario and --story, --shrink, --out or --print-scenario, use only that scenario with the bug. Requires a
+    /// Plants the named bug in every member, and runs seeds until an invariant detects it. `all` tests every bug in turn. With
+    /// --seed or --scenario and --story, --shrink, --out or --print-scenario, uses only that scenario with the bug. Requires a
     /// build with the feature `planted-bugs`.
     #[arg(long, value_name = "NAME", hide = !PLANTS_BUILT_IN, conflicts_with = "require_marks")]
     pub plant: Option<String>,
-    /// Fail unless every coverage mark (a rare state) is reached, however few seeds are run. By default, a mark is only
+    /// Fails unless every coverage mark (a rare state) is reached, however few seeds are run. By default, a mark is only
     /// required when so many seeds are run that chance cannot explain its absence.
     #[arg(long, conflicts_with_all = ["seed", "scenario"])]
     pub require_marks: bool,
-    /// Length of each seed's scenario in simulated minutes. By default, the length is derived from the seed.
+    /// Length of each seed's scenario in simulated minutes, from 4 to 1440. By default, the length is derived from the seed.
     #[arg(long, value_name = "N", conflicts_with = "scenario", value_parser = clap::value_parser!(u64).range(4..=1440))]
     pub minutes: Option<u64>,
-    /// Run every scenario twice, and check that both runs produce the same trace.
+    /// Runs every scenario twice, and checks that both runs produce the same trace.
     #[arg(long, conflicts_with = "plant")]
     pub twice: bool,
-    /// Write the members' event logs to this directory, one subdirectory per member, for use with `pgfo replay`. With --shrink,
-    /// write the scenario file there instead.
+    /// Writes the members' event logs to this directory, one subdirectory per member, for use with `pgfo replay`. With --shrink,
+    /// writes the scenario file there instead.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["seeds", "length"])]
     pub out: Option<PathBuf>,
     /// Number of threads for running many seeds. The default is the number of cores.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=256))]
     pub threads: Option<u64>,
-    /// Print one JSON object per run instead of text. For many seeds, the objects are in seed order and are followed by a
+    /// Prints one JSON object per run instead of text. For many seeds, the objects are in seed order and are followed by a
     /// summary.
     #[arg(long)]
     pub json: bool,

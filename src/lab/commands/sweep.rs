@@ -58,7 +58,7 @@ pub struct SweepArgs {
     /// Number of threads.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=256))]
     pub threads: u64,
-    /// Print JSON.
+    /// Prints JSON.
     #[arg(long)]
     pub json: bool,
 }

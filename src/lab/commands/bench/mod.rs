@@ -73,6 +73,7 @@ impl What {
 
 /// Arguments of `pgfo bench`.
 #[derive(clap::Args, Debug)]
+#[command(after_help = "Exit codes: 0 every target was met; 1 a target was missed or a check failed.")]
 pub struct BenchArgs {
     /// The benchmark to run.
     #[arg(value_enum, default_value = "all")]
