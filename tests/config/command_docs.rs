@@ -89,8 +89,10 @@ fn section(command: &[&str]) -> String {
     for paragraph in about.split("\n\n") {
         page += &format!("\n{}\n", sentence(paragraph));
     }
-    // The introduction describes `--help`, and `--config` where it has its usual default.
-    rows.retain(|(name, meaning)| *name != "-h, --help" && !meaning.ends_with("`/etc/pgfo/pgfo.toml`."));
+    // The introduction describes `--help`, and `--config` where it has its usual default. Only development builds show `--plant`.
+    rows.retain(|(name, meaning)| {
+        !["-h, --help", "--plant <NAME>"].contains(name) && !meaning.ends_with("`/etc/pgfo/pgfo.toml`.")
+    });
     if !rows.is_empty() {
         page += "\n| Argument | Meaning |\n| --- | --- |\n";
     }
