@@ -1,5 +1,6 @@
 //! The steps that `pgfo init` and `pgfo join` share: writing pgfo's files on this host and starting pgfo.
 
+use super::wait::{Progress, poll};
 use super::{ask, load};
 use crate::api::status::StatusReport;
 use crate::config::{Config, ConfigWriter, Http, PeerAddress, VipAddress};
@@ -11,12 +12,11 @@ use crate::set_up::{role, systemd};
 use serde::Deserialize as _;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The first line of a generated configuration. It shows readers who wrote the file, and shows `--undo` that the file may be
 /// removed.
 const FIRST_LINE: &str = "Written by pgfo. `pgfo init --undo` removes it.";
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Refuses unless this process runs as root.
 pub(super) fn only_root(command: &str) -> Result<(), Refusal> {
@@ -193,21 +193,15 @@ pub(super) fn await_report(
     within: Duration,
     mut is_done: impl FnMut(&StatusReport) -> Result<(), String>,
 ) -> Result<(), Refusal> {
-    let until = Instant::now() + within;
-    loop {
+    poll(within, || {
         let answer = ask(config, &Request::Status).map_err(|why| why.to_string());
         let report =
             answer.and_then(|value| StatusReport::deserialize(&value).map_err(|why| why.to_string()));
-        let why = match report.and_then(|report| is_done(&report)) {
-            Ok(()) => return Ok(()),
-            Err(why) => why,
-        };
-        if Instant::now() >= until {
-            let why = format!(
+        Ok(match report.and_then(|report| is_done(&report)) {
+            Ok(()) => Progress::Done(()),
+            Err(why) => Progress::Pending(format!(
                 "timed out, but the operation may still complete: {why}; see `pgfo status` and `journalctl -u pgfo`"
-            );
-            return Err(Refusal { exit: crate::exit::Exit::Unknown, why });
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
+            )),
+        })
+    })
 }

@@ -3,7 +3,8 @@
 use super::call::call;
 use super::init::CERTIFICATE_DAYS;
 use super::member::{self, with_port};
-use super::report::Report;
+use super::report::{Key, Report};
+use super::wait::{Progress, poll};
 use super::{Target, cert, host, keys, load, pipe};
 use crate::api::credentials::InspectCredentials;
 use crate::config::{Config, PeerAddress, read_duration, read_members};
@@ -20,10 +21,9 @@ use anyhow::Context as _;
 use rustix::fs::{FileType, Mode, fchmod, fstat};
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const AGREED_WITHIN: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `pgfo invite`.
 #[derive(clap::Args, Debug)]
@@ -72,12 +72,12 @@ pub struct InviteArgs {
 
 /// Runs the command.
 pub fn run(args: &InviteArgs) -> anyhow::Result<Exit> {
-    let mut report = Report::new(args.json, args.dry_run);
+    let mut report = Report::interactive(args.json, args.dry_run, Key::ALL);
     let invitation = match host::only_root("pgfo invite").and_then(|()| invite(args, &mut report)) {
         Ok(Some(invitation)) => invitation,
-        other => return report.finish(other.map(drop)),
+        other => return report.finish(other.map(|_| Exit::Ok)),
     };
-    let text = if args.json { invitation.text(&report) } else { invitation.text(&()) };
+    let text = if args.json { invitation.text(&report.document(None)) } else { invitation.text(&()) };
     pipe::print_document(&text?).context("could not write the invitation")?;
     if !invitation.key.is_empty() {
         let address = with_port(&args.address);
@@ -305,19 +305,17 @@ fn own_port(config: &Config) -> Option<u16> {
 
 /// Waits until the daemon has written the given edition of the member list to its file.
 fn written_list(config: &Config, edition: u32) -> Result<MemberList, Refusal> {
-    let until = Instant::now() + AGREED_WITHIN;
     let directory: &Path = &config.log.directory;
-    loop {
+    poll(AGREED_WITHIN, || {
         let list = read_members(directory).context("could not read the member list")?;
-        if let Some(list) = list.filter(|list| list.edition >= edition) {
-            return Ok(list);
-        }
-        if Instant::now() >= until {
-            let why = format!("the daemon did not write the member list to {}", directory.display());
-            return Err(Refusal { exit: Exit::Unknown, why });
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
+        Ok(match list.filter(|list| list.edition >= edition) {
+            Some(list) => Progress::Done(list),
+            None => Progress::Pending(format!(
+                "the daemon did not write the member list to {}",
+                directory.display()
+            )),
+        })
+    })
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Tries a member's new address or connection string from the other members, before `pgfo member` changes the member list.
 
-use super::call::call;
-use crate::api::call::{Call, CallError};
+use super::call::{Replies, call, call_all};
+use crate::api::call::CallError;
 use crate::api::membership::Members;
 use crate::api::trial::{OfferAddress, OwnInstance, Tried, TryAddress, TryConninfo};
 use crate::config::{Config, Conninfo, PeerAddress};
@@ -12,9 +12,6 @@ use std::time::Duration;
 
 /// The timeout for a member's reply. Its own attempt ends earlier.
 const REPLY_MAX: Duration = Duration::from_secs(8);
-
-/// The replies by member name.
-type Replies<'a, T> = Vec<(&'a str, Result<T, CallError>)>;
 
 /// One change of the member list.
 pub(super) struct Trial<'a> {
@@ -50,7 +47,7 @@ impl<'a> Trial<'a> {
                 None => None,
             };
             let trial = TryAddress { member: name.clone(), address: address.clone(), token };
-            self.judge("address", "daemon", &self.ask(self.testers(), &trial)?)?;
+            self.judge("address", "daemon", &call_all(self.config, &self.testers(), &trial, REPLY_MAX)?)?;
         }
         Ok(())
     }
@@ -70,29 +67,10 @@ impl<'a> Trial<'a> {
         testers
     }
 
-    /// Calls the members concurrently.
-    fn ask<C: Call + Sync>(
-        &self,
-        members: Vec<&'a str>,
-        request: &C,
-    ) -> Result<Replies<'a, C::Reply>, Refusal>
-    where
-        C::Reply: Send,
-    {
-        let config = self.config;
-        std::thread::scope(|scope| {
-            let ask = |name| (name, scope.spawn(move || call(config, name, request, REPLY_MAX)));
-            let asked: Vec<_> = members.into_iter().map(ask).collect();
-            let replies = asked.into_iter().map(|(name, thread)| {
-                Ok((name, thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?))
-            });
-            replies.collect()
-        })
-    }
-
     fn try_conninfo(&self, conninfo: &str) -> Result<Replies<'a, Tried>, Refusal> {
-        let found = self.ask(self.testers(), &TryConninfo { conninfo: conninfo.to_owned() })?;
-        let known = self.ask(self.joined(), &OwnInstance {})?.into_iter();
+        let trial = TryConninfo { conninfo: conninfo.to_owned() };
+        let found = call_all(self.config, &self.testers(), &trial, REPLY_MAX)?;
+        let known = call_all(self.config, &self.joined(), &OwnInstance {}, REPLY_MAX)?.into_iter();
         let known: Vec<_> = known.filter_map(|(name, own)| Some((name, own.ok()??))).collect();
         let first = found.iter().find_map(|(_, reply)| reply.clone().ok()?.ok());
         let tried = |reached: Result<Instance, String>| match reached {

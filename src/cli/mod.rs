@@ -47,6 +47,7 @@ mod standby_configuration;
 pub mod status;
 pub mod switchover;
 pub mod vip;
+mod wait;
 pub mod width;
 
 use crate::config::Config;

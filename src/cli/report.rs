@@ -1,10 +1,11 @@
-//! The result of `pgfo init`, `pgfo invite` and `pgfo join`. With `--json`, it is the only document on standard output.
+//! The result of a command that changes a host or all members. With `--json`, it is the only document on standard output.
 
 use super::pipe::{self, say};
 use crate::exit::{Exit, Refusal};
 use anyhow::Context as _;
 use serde::Serialize;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
+use std::io::Write as _;
 
 /// One change that a command makes, or would make.
 #[derive(Debug, Serialize)]
@@ -13,28 +14,53 @@ pub(super) struct Change {
     pub(super) lines: Vec<String>,
 }
 
-#[derive(Debug, Default, Serialize)]
+/// A JSON key that several commands share. Every document also has `dry_run`.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Key {
+    Changed,
+    Changes,
+    Warnings,
+    Error,
+}
+
+impl Key {
+    pub(super) const ALL: &[Self] = &[Self::Changed, Self::Changes, Self::Warnings, Self::Error];
+}
+
+#[derive(Debug, Default)]
 pub(super) struct Report {
     /// Whether the command has begun to change this host or the cluster.
     pub(super) changed: bool,
-    dry_run: bool,
     pub(super) changes: Vec<Change>,
-    warnings: Vec<String>,
-    error: Option<String>,
-    /// The keys that only one command has.
-    #[serde(flatten)]
-    pub(super) more: Map<String, Value>,
-    #[serde(skip)]
+    /// The text that is printed at the end, unless JSON replaces it.
+    pub(super) lines: Vec<String>,
+    pub(super) warnings: Vec<String>,
+    shared_keys: &'static [Key],
+    own_keys: Map<String, Value>,
     json: bool,
+    is_interactive: bool,
 }
 
 impl Report {
-    /// With `json`, all text goes to standard error from now on.
-    pub(super) fn new(json: bool, dry_run: bool) -> Self {
+    /// Starts the report of a command that prints nothing before it ends.
+    pub(super) fn new(json: bool, dry_run: bool, shared_keys: &'static [Key]) -> Self {
+        let mut report = Self { json, shared_keys, ..Self::default() };
+        report.set("dry_run", dry_run);
+        report
+    }
+
+    /// Starts the report of a command that prints its plan and its warnings as it works. With `json`, all text goes to standard
+    /// error from now on.
+    pub(super) fn interactive(json: bool, dry_run: bool, shared_keys: &'static [Key]) -> Self {
         if json {
             pipe::reserve_stdout();
         }
-        Self { dry_run, json, ..Self::default() }
+        Self { is_interactive: true, ..Self::new(json, dry_run, shared_keys) }
+    }
+
+    /// Sets a JSON key that only this command has.
+    pub(super) fn set(&mut self, key: &str, value: impl Serialize) {
+        self.own_keys.insert(key.to_owned(), json!(value));
     }
 
     pub(super) fn add(&mut self, what: impl Into<String>) {
@@ -42,7 +68,9 @@ impl Report {
     }
 
     pub(super) fn warn(&mut self, warning: String) {
-        anstream::eprintln!("warning: {warning}");
+        if self.is_interactive {
+            anstream::eprintln!("warning: {warning}");
+        }
         self.warnings.push(warning);
     }
 
@@ -53,14 +81,43 @@ impl Report {
         }
     }
 
-    /// Prints the document or the refusal, and returns the exit code.
-    pub(super) fn finish(mut self, result: Result<(), Refusal>) -> anyhow::Result<Exit> {
-        let exit = result.as_ref().map_or_else(Refusal::report, |()| Exit::Ok);
-        self.error = result.err().map(|refusal| refusal.why);
-        if self.json {
-            pipe::print_document(&serde_json::to_string(&self)?)
-                .context("could not write to standard output")?;
+    pub(super) fn document(&self, refusal: Option<&Refusal>) -> Value {
+        let shared = self.shared_keys.iter().map(|key| match key {
+            Key::Changed => ("changed", json!(self.changed)),
+            Key::Changes => ("changes", json!(self.changes)),
+            Key::Warnings => ("warnings", json!(self.warnings)),
+            Key::Error => ("error", json!(refusal.map(|it| &it.why))),
+        });
+        shared.map(|(key, value)| (key.to_owned(), value)).chain(self.own_keys.clone()).collect()
+    }
+
+    /// Prints the text or the document, and the refusal if there is one. Returns the exit code.
+    pub(super) fn finish(self, done: Result<Exit, Refusal>) -> anyhow::Result<Exit> {
+        let printed = if self.json {
+            pipe::print_document(&self.document(done.as_ref().err()).to_string())
+        } else {
+            self.lines.iter().try_for_each(|line| writeln!(pipe::stdout(), "{line}"))
+        };
+        if !self.json && !self.is_interactive {
+            self.warnings.iter().for_each(|warning| anstream::eprintln!("warning: {warning}"));
         }
-        Ok(exit)
+        let exit = done.unwrap_or_else(|refusal| refusal.report());
+        printed.map(|()| exit).context("could not write to standard output")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_document_has_only_the_keys_of_its_command() {
+        let mut report = Report::new(true, false, &[Key::Changed, Key::Error]);
+        report.warn("late".to_owned());
+        report.set("primary", "a");
+        let expected = json!({ "changed": false, "dry_run": false, "error": "no", "primary": "a" });
+        assert_eq!(report.document(Some(&Refusal::refused("no"))), expected);
+        let all = json!({ "changed": false, "changes": [], "dry_run": true, "error": null, "warnings": [] });
+        assert_eq!(Report::new(true, true, Key::ALL).document(None), all);
     }
 }

@@ -3,16 +3,14 @@
 
 use crate::api::call::CallError;
 use crate::api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME};
-use crate::cli::call::call;
+use crate::cli::call::{call, concurrently};
 use crate::cli::pause::operator;
-use crate::cli::{load, member, pipe};
+use crate::cli::report::Report;
+use crate::cli::{load, member};
 use crate::config::Config;
 use crate::exit::{Exit, Refusal};
 use crate::postgres::{SettingChange, SettingReport, SettingState};
-use anyhow::Context as _;
 use serde::Serialize;
-use serde_json::json;
-use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -108,10 +106,7 @@ fn run(
         }
     }
     if let Some(why) = changes.iter().find_map(SettingChange::refusal) {
-        if json {
-            print_json(&[], options, Some(&why))?;
-        }
-        return Err(Refusal::refused(why));
+        return finish(&[], Some(Refusal::refused(why)), options, json);
     }
     let config = load(config).map_err(|why| format!("{why:#}"))?;
     let members = member::members(&config).map_err(|why| Refusal::from(&why))?.members;
@@ -121,10 +116,7 @@ fn run(
     let mut request = SetSettings { changes, by: operator(), dry_run: true, trial: !options.no_check };
     let mut answers = ask_all(&config, &names, &request)?;
     if let Some(refusal) = refusal(&answers) {
-        if json {
-            print_json(&answers, options, Some(&refusal.why))?;
-        }
-        return Err(refusal);
+        return finish(&answers, Some(refusal), options, json);
     }
     if !options.dry_run {
         request.dry_run = false;
@@ -136,29 +128,27 @@ fn run(
             *answer = new;
         }
     }
-    if json {
-        print_json(&answers, options, None)?;
-    } else {
-        let text = table(&answers, options.dry_run) + &advice(&answers, options.dry_run);
-        write!(pipe::stdout(), "{text}").context("could not write to standard output")?;
-    }
-    Ok(exit(&answers))
+    finish(&answers, None, options, json)
 }
 
-/// Calls the members concurrently, and returns their answers in the same order.
-fn ask_all(config: &Config, names: &[&str], request: &SetSettings) -> Result<Vec<Answer>, Refusal> {
-    // The daemon accepts only a limited number of connections.
-    const AT_ONCE: usize = 8;
-    let mut answers = Vec::new();
-    for names in names.chunks(AT_ONCE) {
-        std::thread::scope(|scope| {
-            let calls: Vec<_> = names.iter().map(|name| scope.spawn(|| ask(config, name, request))).collect();
-            for call in calls {
-                answers.push(call.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
-            }
-        });
+fn finish(
+    answers: &[Answer],
+    refusal: Option<Refusal>,
+    options: &Options,
+    json: bool,
+) -> Result<Exit, Refusal> {
+    let mut report = Report::new(json, options.dry_run, &[]);
+    report.set("refused", refusal.as_ref().map(|refusal| &refusal.why));
+    report.set("restart", has(answers, SettingState::RestartPending));
+    report.set("members", answers);
+    if refusal.is_none() {
+        report.lines = [table(answers, options.dry_run), advice(answers, options.dry_run)].concat();
     }
-    answers.into_iter().collect()
+    Ok(report.finish(refusal.map_or_else(|| Ok(exit(answers)), Err))?)
+}
+
+fn ask_all(config: &Config, names: &[&str], request: &SetSettings) -> Result<Vec<Answer>, Refusal> {
+    concurrently(names, |name| ask(config, name, request)).into_iter().collect()
 }
 
 fn ask(config: &Config, member: &str, request: &SetSettings) -> Result<Answer, Refusal> {
@@ -221,13 +211,6 @@ fn exit(answers: &[Answer]) -> Exit {
     }
 }
 
-fn print_json(answers: &[Answer], options: &Options, refused: Option<&str>) -> anyhow::Result<()> {
-    let restart = has(answers, SettingState::RestartPending);
-    let all =
-        json!({ "dry_run": options.dry_run, "refused": refused, "restart": restart, "members": answers });
-    writeln!(pipe::stdout(), "{all}").context("could not write to standard output")
-}
-
 /// Values and the names of roles come from outside, and must not control the terminal.
 fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
@@ -249,7 +232,7 @@ fn effect(setting: &SettingReport, dry_run: bool) -> String {
     setting.note.iter().fold(text, |text, note| format!("{text} ({note})"))
 }
 
-fn table(answers: &[Answer], dry_run: bool) -> String {
+fn table(answers: &[Answer], dry_run: bool) -> Vec<String> {
     let mut rows = vec![["member", "setting", "running value", "result"].map(str::to_owned)];
     for Answer { member, result, why, settings } in answers {
         let row =
@@ -266,14 +249,14 @@ fn table(answers: &[Answer], dry_run: bool) -> String {
     }
     let [a, b, c] = [0, 1, 2].map(|at| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0));
     let line = |[member, name, value, result]: &[String; 4]| {
-        printable(&format!("{member:a$}  {name:b$}  {value:c$}  {result}")) + "\n"
+        printable(&format!("{member:a$}  {name:b$}  {value:c$}  {result}"))
     };
     rows.iter().map(line).collect()
 }
 
-fn advice(answers: &[Answer], dry_run: bool) -> String {
+fn advice(answers: &[Answer], dry_run: bool) -> Vec<String> {
     if dry_run {
-        return "\nThis was a dry run: nothing was changed.\n".to_owned();
+        return vec!["\nThis was a dry run: nothing was changed.".to_owned()];
     }
     let missed = answers.iter().filter(|answer| answer.result != Reach::Changed);
     let missed = missed.map(|answer| answer.member.as_str()).collect::<Vec<_>>().join(", ");
@@ -298,9 +281,8 @@ fn advice(answers: &[Answer], dry_run: bool) -> String {
             "Run `pgfo restart --all` to apply the change.".to_owned(),
         ),
     ];
-    let text: String =
-        lines.into_iter().filter(|(applies, _)| *applies).map(|(_, line)| line + "\n").collect();
-    if text.is_empty() { text } else { format!("\n{text}") }
+    let lines: Vec<_> = lines.into_iter().filter(|(applies, _)| *applies).map(|(_, line)| line).collect();
+    if lines.is_empty() { lines } else { [vec![String::new()], lines].concat() }
 }
 
 #[cfg(test)]

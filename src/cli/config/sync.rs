@@ -6,11 +6,11 @@ use crate::cli::call::call;
 use crate::cli::difference::{changes, printable};
 use crate::cli::init::agreed;
 use crate::cli::pause::operator;
-use crate::cli::pipe::{self, say};
+use crate::cli::pipe::say;
+use crate::cli::report::{Key, Report};
 use crate::cli::{load, member};
 use crate::config::Config;
 use crate::exit::{Exit, Refusal};
-use anyhow::Context as _;
 use serde::Serialize;
 use std::path::Path;
 use std::time::Duration;
@@ -57,36 +57,26 @@ struct Answer {
     synced: Synced,
 }
 
-#[derive(Debug, Default, Serialize)]
-struct Outcome {
-    dry_run: bool,
-    changed: bool,
-    primary: Option<String>,
-    members: Vec<Answer>,
-    error: Option<String>,
-}
-
 pub(super) fn run(args: &SyncArgs, config: &Path, json: bool) -> anyhow::Result<Exit> {
-    if json {
-        pipe::reserve_stdout();
-    }
-    let mut outcome = Outcome { dry_run: args.dry_run, ..Outcome::default() };
-    let done = sync(args, &load(config)?, &mut outcome);
-    let exit = done.as_ref().map_or_else(Refusal::report, |()| exit(&outcome));
-    outcome.error = done.err().map(|refusal| refusal.why);
-    if json {
-        pipe::print_document(&serde_json::to_string(&outcome)?)
-            .context("could not write to standard output")?;
-    }
-    Ok(exit)
+    let mut report = Report::interactive(json, args.dry_run, &[Key::Changed, Key::Error]);
+    report.set("primary", None::<&str>);
+    let mut answers = Vec::new();
+    let done = sync(args, &load(config)?, &mut answers, &mut report);
+    report.set("members", &answers);
+    report.finish(done.map(|()| exit(&answers)))
 }
 
-fn sync(args: &SyncArgs, config: &Config, outcome: &mut Outcome) -> Result<(), Refusal> {
+fn sync(
+    args: &SyncArgs,
+    config: &Config,
+    answers: &mut Vec<Answer>,
+    report: &mut Report,
+) -> Result<(), Refusal> {
     let members = member::members(config).map_err(|why| Refusal::from(&why))?;
     let unreachable = |why| Refusal { exit: Exit::Unreachable, why };
     let primary =
         members.primary.ok_or_else(|| unreachable("there is no primary: see `pgfo status`".to_owned()))?;
-    outcome.primary = Some(primary.clone());
+    report.set("primary", &primary);
     let snapshot = call(config, &primary, &ReadSnapshot {}, CALL_TIMEOUT)?.map_err(|why| {
         let (state, why) = failure(&why, true);
         let why = format!("could not read the configuration of {primary}: {why}");
@@ -102,14 +92,14 @@ fn sync(args: &SyncArgs, config: &Config, outcome: &mut Outcome) -> Result<(), R
         with_data.filter(|m| !m.removed && m.conninfo.is_some()).map(|m| m.name.as_str()).collect();
     // If the primary rejects its own files, no standby gets them.
     names.sort_by_key(|name| **name != primary);
-    outcome.members = names.iter().map(|name| ask(config, name, &request)).collect();
-    outcome.members.iter().for_each(|answer| print_difference(answer, &primary));
-    if !args.dry_run && outcome.members.iter().any(|answer| answer.result == State::WouldChange) {
+    *answers = names.iter().map(|name| ask(config, name, &request)).collect();
+    answers.iter().for_each(|answer| print_difference(answer, &primary));
+    if !args.dry_run && answers.iter().any(|answer| answer.result == State::WouldChange) {
         agreed(args.yes)?;
         request.dry_run = false;
-        for answer in outcome.members.iter_mut().filter(|answer| answer.result == State::WouldChange) {
+        for answer in answers.iter_mut().filter(|answer| answer.result == State::WouldChange) {
             *answer = ask(config, &answer.member, &request);
-            outcome.changed |= !matches!(answer.result, State::Refused | State::Unreachable);
+            report.changed |= !matches!(answer.result, State::Refused | State::Unreachable);
             if let Some(why) =
                 answer.why.as_ref().filter(|_| answer.member == primary && answer.result == State::Refused)
             {
@@ -119,7 +109,7 @@ fn sync(args: &SyncArgs, config: &Config, outcome: &mut Outcome) -> Result<(), R
             }
         }
     }
-    print_results(outcome);
+    print_results(answers, &primary, args.dry_run);
     Ok(())
 }
 
@@ -186,12 +176,11 @@ fn print_difference(answer: &Answer, primary: &str) {
     say("");
 }
 
-fn print_results(outcome: &Outcome) {
-    let width = outcome.members.iter().map(|answer| answer.member.len()).fold("member".len(), usize::max);
+fn print_results(answers: &[Answer], primary: &str, dry_run: bool) {
+    let width = answers.iter().map(|answer| answer.member.len()).fold("member".len(), usize::max);
     say(&format!("{:width$}  result", "member"));
-    let primary = outcome.members.iter().find(|answer| outcome.primary.as_ref() == Some(&answer.member));
-    let primary_refused = primary.is_some_and(|answer| answer.result == State::Refused);
-    for Answer { member, result, why, synced } in &outcome.members {
+    let primary_refused = answers.iter().any(|it| it.member == primary && it.result == State::Refused);
+    for Answer { member, result, why, synced } in answers {
         let label = match result {
             State::InEffect if primary_refused && !synced.has_work => "unchanged",
             State::InEffect => "in effect",
@@ -207,22 +196,18 @@ fn print_results(outcome: &Outcome) {
         let backup = synced.backup.as_ref().map(|dir| format!(" (backup in {})", dir.display()));
         say(&printable(&format!("{member:width$}  {label}{why}{}", backup.unwrap_or_default())));
     }
-    if outcome.dry_run {
+    if dry_run {
         say("\nThis was a dry run: nothing was changed.");
-    } else if outcome.members.iter().any(|answer| answer.result == State::RestartPending) {
+    } else if answers.iter().any(|answer| answer.result == State::RestartPending) {
         say("\nRun `pgfo restart --all` to apply the settings that need a restart.");
     }
 }
 
-fn exit(outcome: &Outcome) -> Exit {
-    let any = |state| outcome.members.iter().any(|answer| answer.result == state);
+fn exit(answers: &[Answer]) -> Exit {
+    let any = |state| answers.iter().any(|answer| answer.result == state);
     match any(State::Refused) {
         _ if any(State::Unknown) => Exit::Unknown,
-        true if !outcome
-            .members
-            .iter()
-            .any(|a| a.synced.backup.is_some() || a.result == State::WouldChange) =>
-        {
+        true if !answers.iter().any(|a| a.synced.backup.is_some() || a.result == State::WouldChange) => {
             Exit::Refused
         }
         refused if refused || any(State::Unreachable) || any(State::Overridden) => Exit::Degraded,

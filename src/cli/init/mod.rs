@@ -9,7 +9,7 @@ use super::host::{self, Beside, config_text, own_address};
 use super::http_option::{self, HttpOption};
 use super::member::with_port;
 use super::pipe::say;
-use super::report::{Change, Report};
+use super::report::{Change, Key, Report};
 use super::{cert, load, vip};
 use crate::config::{Http, Overrides, PeerAddress, VipAddress, copy_members, is_name};
 use crate::events::ListedMember;
@@ -102,7 +102,7 @@ impl Plan {
     /// Shows the plan, and returns whether to carry it out.
     fn confirm(self, args: &InitArgs, report: &mut Report) -> Result<bool, Refusal> {
         report.changes = self.changes;
-        report.more.insert("restart".to_owned(), self.restart.into());
+        report.set("restart", self.restart);
         report.print_changes();
         if !args.dry_run {
             agreed(args.yes)?;
@@ -137,11 +137,11 @@ struct HostState {
 
 /// Runs the command.
 pub fn run(args: &InitArgs) -> anyhow::Result<Exit> {
-    let mut report = Report::new(args.json, args.dry_run);
-    report.more.insert("restart".to_owned(), false.into());
+    let mut report = Report::interactive(args.json, args.dry_run, Key::ALL);
+    report.set("restart", false);
     let command = if args.undo { undo::undo } else { init };
     let done = host::only_root("pgfo init").and_then(|()| command(args, &mut report));
-    report.finish(done)
+    report.finish(done.map(|()| Exit::Ok))
 }
 
 fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {

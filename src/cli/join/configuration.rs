@@ -103,9 +103,7 @@ impl PrimaryConfiguration {
         ];
         let lists = lists.into_iter().filter(|(_, lines)| !lines.is_empty());
         report.changes.extend(lists.map(|(what, lines)| Change { what, lines }));
-        report
-            .more
-            .insert("configuration".to_owned(), serde_json::to_value(&difference).context("invalid text")?);
+        report.set("configuration", serde_json::to_value(&difference).context("invalid text")?);
         let accepted = difference.missing.iter().filter(|_| allow_missing);
         difference.notes.iter().chain(accepted).for_each(|note| report.warn(difference::printable(note)));
         let Some(mut why) = difference.refusal(allow_missing) else { return Ok(()) };

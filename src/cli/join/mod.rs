@@ -12,7 +12,8 @@ use super::host::{self, Beside, config_text, own_address};
 use super::http_option::{self, HttpOption};
 use super::init::renew;
 use super::pipe::{self, say};
-use super::report::Report;
+use super::report::{Key, Report};
+use super::wait::{Progress, poll};
 use super::{keys, load, member};
 use crate::api::membership::Members;
 use crate::api::status::{State, StatusReport};
@@ -35,12 +36,11 @@ use configuration::PrimaryConfiguration;
 use place::{Data, LocalInstallation, Search};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const AGREED_WITHIN: Duration = Duration::from_secs(60);
 /// A standby with compatible data streams within seconds, unless it has much WAL to replay.
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `pgfo join`.
 #[derive(clap::Args, Debug)]
@@ -76,9 +76,9 @@ pub struct JoinArgs {
 
 /// Runs the command.
 pub fn run(args: &JoinArgs) -> anyhow::Result<Exit> {
-    let mut report = Report::new(args.json, args.dry_run);
+    let mut report = Report::interactive(args.json, args.dry_run, Key::ALL);
     let joined = host::only_root("pgfo join").and_then(|()| join(args, &mut report));
-    report.finish(joined)
+    report.finish(joined.map(|()| Exit::Ok))
 }
 
 fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
@@ -374,27 +374,16 @@ fn bring_data(
 /// Waits until the other members have registered this member's event log, which takes the longest lease duration. Before that,
 /// a vote would raise the quorum but could not be cast.
 fn registered(config: &Config, me: &str) -> Result<Members, Refusal> {
-    let until = Instant::now() + AGREED_WITHIN;
-    loop {
-        let now = member::members(config);
-        if let Ok(now) = &now
-            && now.settled
-            && now.find(me).is_none_or(|own| own.registered)
-        {
-            return Ok(now.clone());
-        }
-        if Instant::now() >= until {
-            let why = now.err().map_or_else(
-                || "the other members have not registered its event log yet".to_owned(),
-                |why| why.to_string(),
-            );
-            return Err(Refusal {
-                exit: Exit::Unknown,
-                why: format!("{me} has no vote yet: {why}; run this command again"),
-            });
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
+    poll(AGREED_WITHIN, || {
+        let why = match member::members(config) {
+            Ok(now) if now.settled && now.find(me).is_none_or(|own| own.registered) => {
+                return Ok(Progress::Done(now));
+            }
+            Ok(_) => "the other members have not registered its event log yet".to_owned(),
+            Err(why) => why.to_string(),
+        };
+        Ok(Progress::Pending(format!("{me} has no vote yet: {why}; run this command again")))
+    })
 }
 
 /// Waits until the member is operational, and then gives it its vote. `was_here` means that the data existed before this run.

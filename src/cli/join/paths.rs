@@ -1,7 +1,7 @@
 //! Tests the network between this host and the other members, for `pgfo join`.
 
 use crate::api::trial::TryConninfo;
-use crate::cli::call::call;
+use crate::cli::call::call_all;
 use crate::cli::member;
 use crate::cli::report::Report;
 use crate::config::{Config, PeerAddress};
@@ -63,10 +63,11 @@ pub(super) fn test_own_postgres(config: &Config, report: &mut Report) -> Result<
     let Some(conninfo) = members.find(me).and_then(|own| own.member.conninfo.clone()) else { return Ok(()) };
     let Some((host, port)) = network::server_of(&conninfo) else { return Ok(()) };
     let trial = TryConninfo { conninfo };
-    for other in members.members.iter().filter(|m| m.heard && !m.member.removed && m.member.name != *me) {
-        let name = &other.member.name;
+    let others = members.members.iter().filter(|m| m.heard && !m.member.removed && m.member.name != *me);
+    let others: Vec<_> = others.map(|m| m.member.name.as_str()).collect();
+    for (name, reply) in call_all(config, &others, &trial, REPLY_MAX)? {
         // The readiness checks of a member that does not reply report the same problem in `pgfo status`.
-        if let Ok(Err(why)) = call(config, name, &trial, REPLY_MAX)? {
+        if let Ok(Err(why)) = reply {
             let why = crate::events::printable(why);
             report.warn(format!(
                 "{name} cannot connect to this host at {host}, port {port} (PostgreSQL): {why}"

@@ -4,39 +4,34 @@ use super::AGREED_WITHIN;
 use super::place::LocalInstallation;
 use crate::api::membership::Members;
 use crate::cli::pipe::say;
+use crate::cli::wait::{Progress, poll};
 use crate::cli::{host, load, member};
 use crate::config::Config;
 use crate::events::ListedMember;
-use crate::exit::{Exit, Refusal};
+use crate::exit::Refusal;
 use crate::postgres::ConnInfo;
 use crate::set_up::files::CONFIG;
 use crate::set_up::instance::{self, Instance};
 use crate::set_up::{network, systemd};
 use anyhow::Context as _;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const STARTS_WITHIN: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the instance once it has opened its sockets.
 pub(super) fn started(place: &LocalInstallation) -> Result<Instance, Refusal> {
-    let until = Instant::now() + STARTS_WITHIN;
-    loop {
+    poll(STARTS_WITHIN, || {
         let found = instance::chosen(&instance::running()?, Some(&place.data_dir))?;
         if let Some(instance) = found.filter(Instance::has_socket) {
-            return Ok(instance);
+            return Ok(Progress::Done(instance));
         }
-        if Instant::now() >= until {
-            let why = format!(
-                "PostgreSQL does not run in {}, or has no Unix socket: see its log and `journalctl -u {}`, and run this command again",
-                place.data_dir.display(),
-                place.unit
-            );
-            return Err(Refusal { exit: Exit::Unknown, why });
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
+        Ok(Progress::Pending(format!(
+            "PostgreSQL does not run in {}, or has no Unix socket: see its log and `journalctl -u {}`, and run this command again",
+            place.data_dir.display(),
+            place.unit
+        )))
+    })
 }
 
 /// Returns `conninfo` with these parameters, or `None` if it already has them.

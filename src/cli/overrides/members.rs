@@ -1,75 +1,37 @@
-//! Asks all members about their overrides, gives them new ones, and prints the result.
+//! Asks all members about their overrides, and gives them new ones.
 
 use crate::api::call::{Call, CallError};
 use crate::api::overrides::{InForce, Inspect, Inspected, Offer};
-use crate::cli::call::call;
-use crate::cli::pipe;
+use crate::cli::call::{call, call_all};
+use crate::cli::report::{Key, Report};
 use crate::config::{Config, Member, Overrides};
 use crate::exit::{Exit, Refusal};
-use serde_json::{Map, Value, json};
-use std::io::Write as _;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 const OFFER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What a command has found and done.
-#[derive(Default)]
-pub(super) struct Outcome {
-    pub(super) changed: bool,
-    pub(super) lines: Vec<String>,
-    pub(super) warnings: Vec<String>,
-    /// The command's own keys in the JSON output.
-    pub(super) more: Map<String, Value>,
-}
-
-impl Outcome {
-    /// Prints the outcome and returns the exit code.
-    pub(super) fn finish(
-        mut self,
-        done: Result<Exit, Refusal>,
-        json: bool,
-        dry_run: bool,
-    ) -> anyhow::Result<Exit> {
-        let mut out = pipe::stdout();
-        if json {
-            let error = done.as_ref().err().map(|refusal| &refusal.why);
-            let common = [
-                ("changed", json!(self.changed)),
-                ("dry_run", json!(dry_run)),
-                ("warnings", json!(self.warnings)),
-                ("error", json!(error)),
-            ];
-            self.more.extend(common.map(|(key, value)| (key.to_owned(), value)));
-            writeln!(out, "{}", Value::Object(self.more))?;
-        } else {
-            self.lines.iter().try_for_each(|line| writeln!(out, "{line}"))?;
-            self.warnings.iter().for_each(|warning| anstream::eprintln!("warning: {warning}"));
-        }
-        Ok(done.unwrap_or_else(|refusal| refusal.report()))
-    }
-}
+/// The shared JSON keys of `pgfo timing` and `pgfo replication`.
+pub(super) const KEYS: &[Key] = &[Key::Changed, Key::Warnings, Key::Error];
 
 /// The replies of all members.
 pub(super) struct Replies<'a>(pub(super) Vec<(&'a Member, Result<Inspected, CallError>)>);
 
 type Outcomes<'a, T> = Vec<(&'a Member, Result<T, CallError>)>;
 
-/// Calls the members at the same time.
-fn call_all<'a, C: Call<Reply: Send> + Sync>(
+/// Calls the members that have not been removed.
+fn call_members<'a, C: Call<Reply: Send> + Sync>(
     config: &'a Config,
     request: &C,
     within: Duration,
 ) -> Result<Outcomes<'a, C::Reply>, Refusal> {
-    std::thread::scope(|scope| {
-        let members = config.membership.members().iter().filter(|member| !member.removed);
-        let calls: Vec<_> =
-            members.map(|it| (it, scope.spawn(move || call(config, &it.name, request, within)))).collect();
-        let replies = calls.into_iter().map(|(member, thread)| {
-            Ok((member, thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?))
-        });
-        replies.collect()
-    })
+    let members = config.membership.members().iter().filter(|member| !member.removed);
+    let names: Vec<_> = members.clone().map(|member| member.name.as_str()).collect();
+    Ok(members
+        .zip(call_all(config, &names, request, within)?)
+        .map(|(member, (_, reply))| (member, reply))
+        .collect())
 }
 
 /// Asks one member how it is.
@@ -80,7 +42,7 @@ pub(super) fn inspect_one(config: &Config, member: &str) -> Result<Result<Inspec
 impl<'a> Replies<'a> {
     /// Asks all members how they are, or how they would be with `proposed`.
     pub(super) fn collect(config: &'a Config, proposed: Option<Overrides>) -> Result<Self, Refusal> {
-        call_all(config, &Inspect { proposed }, INSPECT_TIMEOUT).map(Self)
+        call_members(config, &Inspect { proposed }, INSPECT_TIMEOUT).map(Self)
     }
 
     pub(super) fn answered(&self) -> impl Iterator<Item = (&'a Member, &Inspected)> {
@@ -126,7 +88,7 @@ impl<'a> Replies<'a> {
     /// Adds a table with one row for each member, and the key `members` with `value` for each of them.
     pub(super) fn list<const N: usize>(
         &self,
-        outcome: &mut Outcome,
+        report: &mut Report,
         header: [&str; N],
         cells: impl Fn(&Inspected) -> [String; N],
         value: impl Fn(&Inspected) -> Value,
@@ -150,21 +112,21 @@ impl<'a> Replies<'a> {
                 }
                 Err(why) => format!("({why})"),
             };
-            outcome.lines.push(format!("{name:name_width$}  {}", rest.trim_end()));
+            report.lines.push(format!("{name:name_width$}  {}", rest.trim_end()));
         }
-        outcome.more.insert("members".to_owned(), members.into());
+        report.set("members", members);
     }
 }
 
 /// Gives all members the overrides, and returns whether each member that is running has applied them.
-pub(super) fn offer(config: &Config, overrides: Overrides, outcome: &mut Outcome) -> Result<bool, Refusal> {
+pub(super) fn offer(config: &Config, overrides: Overrides, report: &mut Report) -> Result<bool, Refusal> {
     let unknown = |why: String| Refusal { exit: Exit::Unknown, why };
-    let replies = call_all(config, &Offer { overrides }, OFFER_TIMEOUT)
+    let replies = call_members(config, &Offer { overrides }, OFFER_TIMEOUT)
         .map_err(|refusal| unknown(format!("{}; run the command again", refusal.why)))?;
     let mut is_complete = true;
     for (member, reply) in &replies {
         let name = &member.name;
-        outcome.warnings.extend(reply.as_ref().err().map(|why| match why {
+        report.warnings.extend(reply.as_ref().err().map(|why| match why {
             CallError::Unreachable => {
                 format!("{name} is unreachable, and receives the change when it connects")
             }

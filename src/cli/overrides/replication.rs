@@ -1,8 +1,10 @@
 //! `pgfo replication`: shows the replication mode, and switches the running cluster to quorum commit and back.
 
-use super::members::{Outcome, Replies, inspect_one, offer, source};
+use super::members::{KEYS, Replies, inspect_one, offer, source};
 use crate::api::overrides::{InForce, Inspected};
 use crate::cli::difference::printable;
+use crate::cli::report::Report;
+use crate::cli::wait::{Progress, poll};
 use crate::cli::{Target, load};
 use crate::config::{
     Config, Override, Overrides, Replication, ReplicationMode, ReplicationPolicy, STANDBYS_MAX, read_duration,
@@ -10,9 +12,7 @@ use crate::config::{
 use crate::core::Nanos;
 use crate::exit::{Exit, Refusal};
 use serde_json::json;
-use std::time::{Duration, Instant};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+use std::time::Duration;
 
 /// Arguments of `pgfo replication`.
 #[derive(clap::Args, Debug)]
@@ -60,12 +60,12 @@ pub fn run(args: &ReplicationArgs) -> anyhow::Result<Exit> {
         "--standbys and --policy apply only to `pgfo replication quorum`"
     );
     let config = load(&args.target.config)?;
-    let mut outcome = Outcome::default();
+    let mut report = Report::new(args.json, args.dry_run, KEYS);
     let done = Replies::collect(&config, None).and_then(|before| match args.mode {
-        Some(choice) => change(&config, &before, choice, args, &mut outcome),
-        None => Ok(show(&before, &mut outcome)),
+        Some(choice) => change(&config, &before, choice, args, &mut report),
+        None => Ok(show(&before, &mut report)),
     });
-    outcome.finish(done, args.json, args.dry_run)
+    report.finish(done)
 }
 
 fn change(
@@ -73,7 +73,7 @@ fn change(
     before: &Replies<'_>,
     choice: Choice,
     args: &ReplicationArgs,
-    outcome: &mut Outcome,
+    report: &mut Report,
 ) -> Result<Exit, Refusal> {
     let Some((primary, on_primary, in_force)) = before.primary() else {
         return Err(Refusal::refused(
@@ -100,20 +100,20 @@ fn change(
     let overrides = Overrides { replication: Override { edition, value }, ..newest };
     let preview = Replies::collect(config, Some(overrides))?;
     preview.require_no_obstacle()?;
-    warn(&preview, old, wanted, outcome);
-    outcome.more.insert("wanted".to_owned(), json!(wanted));
+    warn(&preview, old, wanted, report);
+    report.set("wanted", wanted);
     if args.dry_run {
-        outcome.lines.push(match old == wanted {
+        report.lines.push(match old == wanted {
             true => format!("The replication mode would remain {wanted}."),
             false => format!("The replication mode would change from {old} to {wanted}."),
         });
-        list(&preview, outcome);
+        list(&preview, report);
         return Ok(Exit::Ok);
     }
-    outcome.changed = is_new;
-    let is_complete = offer(config, overrides, outcome)?;
+    report.changed = is_new;
+    let is_complete = offer(config, overrides, report)?;
     let waited = await_in_force(config, &primary.name, wanted, Duration::from_nanos(args.timeout.0));
-    let shown = show(&Replies::collect(config, None)?, outcome);
+    let shown = show(&Replies::collect(config, None)?, report);
     waited?;
     // A new policy is often the answer to a missing standby, so that standby does not fail the command.
     Ok(match (is_complete, old.is_quorum()) {
@@ -186,13 +186,13 @@ fn check_members(replies: &Replies<'_>, in_force: &InForce, wanted: Replication)
 }
 
 /// Adds what the operator may not expect of this change.
-fn warn(preview: &Replies<'_>, old: Replication, wanted: Replication, outcome: &mut Outcome) {
+fn warn(preview: &Replies<'_>, old: Replication, wanted: Replication, report: &mut Report) {
     for (member, inspected) in preview.answered() {
-        outcome.warnings.extend(inspected.replication.superseded.as_ref().map(|names| {
+        report.warnings.extend(inspected.replication.superseded.as_ref().map(|names| {
             let (name, names) = (&member.name, printable(names));
             format!("{name}: pgfo supersedes synchronous_standby_names = '{names}' for as long as quorum mode is on")
         }));
-        outcome.warnings.extend(inspected.replication.restored.as_ref().map(|names| {
+        report.warnings.extend(inspected.replication.restored.as_ref().map(|names| {
             let (name, names) = (&member.name, printable(names));
             format!(
                 "{name}: your synchronous_standby_names = '{names}' applies again, so commits on it wait for as long as those \
@@ -201,7 +201,7 @@ fn warn(preview: &Replies<'_>, old: Replication, wanted: Replication, outcome: &
         }));
     }
     if old.is_quorum() && !wanted.is_quorum() {
-        outcome.warnings.push("in asynchronous mode, a failover may lose the latest commits".to_owned());
+        report.warn("in asynchronous mode, a failover may lose the latest commits".to_owned());
     }
 }
 
@@ -212,16 +212,16 @@ fn await_in_force(
     wanted: Replication,
     within: Duration,
 ) -> Result<(), Refusal> {
-    let (until, mut primary) = (Instant::now() + within, primary.to_owned());
+    let mut primary = primary.to_owned();
     let unknown = |why: &str| Refusal {
         exit: Exit::Unknown,
         why: format!("the change is stored, but {why}; pgfo keeps trying: see `pgfo status`"),
     };
     let lost = |refusal: Refusal| unknown(&format!("its result is unknown ({})", refusal.why));
-    loop {
+    poll(within, || {
         let missing = match inspect_one(config, &primary).map_err(lost)?.ok().and_then(|it| it.in_force) {
             Some(in_force) if in_force.replication != wanted => "it is not in force yet",
-            Some(in_force) if in_force.is_settled => return Ok(()),
+            Some(in_force) if in_force.is_settled => return Ok(Progress::Done(())),
             Some(_) if wanted.is_quorum() => "the standbys do not confirm commits yet",
             Some(_) => "PostgreSQL does not use it yet",
             None => {
@@ -231,44 +231,39 @@ fn await_in_force(
                 "no primary answers"
             }
         };
-        if Instant::now() >= until {
-            return Err(unknown(missing));
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
+        Ok(Progress::Pending(unknown(missing).why))
+    })
 }
 
-fn list(replies: &Replies<'_>, outcome: &mut Outcome) {
+fn list(replies: &Replies<'_>, report: &mut Report) {
     let cells = |Inspected { replication, overrides, .. }: &Inspected| {
         [replication.effective.to_string(), source(overrides.replication.value.is_some(), replication.file)]
     };
-    replies.list(outcome, ["MODE", "SET BY"], cells, |it| json!(it.replication));
-    outcome.more.insert("override".to_owned(), json!(replies.overrides().replication));
-    outcome.more.insert("in_force".to_owned(), json!(replies.primary().map(|(.., in_force)| in_force)));
+    replies.list(report, ["MODE", "SET BY"], cells, |it| json!(it.replication));
+    report.set("override", replies.overrides().replication);
+    report.set("in_force", replies.primary().map(|(.., in_force)| in_force));
 }
 
-fn show(replies: &Replies<'_>, outcome: &mut Outcome) -> Exit {
-    let earlier_warnings = outcome.warnings.len();
+fn show(replies: &Replies<'_>, report: &mut Report) -> Exit {
+    let earlier_warnings = report.warnings.len();
     match replies.primary() {
-        None => outcome.warnings.push("no primary answers, so the mode in force is unknown".to_owned()),
+        None => report.warn("no primary answers, so the mode in force is unknown".to_owned()),
         Some((primary, _, in_force)) => {
             let mode = in_force.replication;
-            outcome.lines.push(format!("The mode in force on {} is {mode}.", primary.name));
+            report.lines.push(format!("The mode in force on {} is {mode}.", primary.name));
             if in_force.confirmations > 0 && !in_force.confirming.is_empty() {
                 let (count, names) = (in_force.confirmations, in_force.confirming.join(", "));
-                outcome.lines.push(format!("Each commit waits for {count} of these standbys: {names}."));
+                report.lines.push(format!("Each commit waits for {count} of these standbys: {names}."));
             }
             let data = replies.answered().filter(|(member, _)| member.conninfo.is_some());
             for (member, _) in data.filter(|(_, it)| normalized(it.replication.effective) != mode) {
-                outcome
-                    .warnings
-                    .push(format!("{} is configured for another mode than the one in force", member.name));
+                report.warn(format!("{} is configured for another mode than the one in force", member.name));
             }
-            outcome.warnings.extend(shortfall(in_force));
+            report.warnings.extend(shortfall(in_force));
         }
     }
-    list(replies, outcome);
-    if outcome.warnings.len() == earlier_warnings { Exit::Ok } else { Exit::Degraded }
+    list(replies, report);
+    if report.warnings.len() == earlier_warnings { Exit::Ok } else { Exit::Degraded }
 }
 
 /// Returns how the cluster falls short of its quorum mode.

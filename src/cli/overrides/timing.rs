@@ -1,8 +1,9 @@
 //! `pgfo timing`: shows the timing preset of all members, and changes it while the cluster runs.
 
-use super::members::{Outcome, Replies, offer, source};
+use super::members::{KEYS, Replies, offer, source};
 use crate::api::call::CallError;
 use crate::api::overrides::Inspected;
+use crate::cli::report::Report;
 use crate::cli::{Target, load};
 use crate::config::{Config, Override, Overrides, Preset};
 use crate::exit::{Exit, Refusal};
@@ -42,18 +43,18 @@ enum Choice {
 /// Runs the command.
 pub fn run(args: &TimingArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
-    let mut outcome = Outcome::default();
+    let mut report = Report::new(args.json, args.dry_run, KEYS);
     let done = Replies::collect(&config, None).and_then(|before| {
         let wanted = match args.preset {
-            None => return Ok(show(&before, &mut outcome)),
+            None => return Ok(show(&before, &mut report)),
             Some(Choice::Default) => Some(Preset::Default),
             Some(Choice::Fast) => Some(Preset::Fast),
             Some(Choice::Tolerant) => Some(Preset::Tolerant),
             Some(Choice::Reset) => None,
         };
-        change(&config, &before, wanted, args.dry_run, &mut outcome)
+        change(&config, &before, wanted, args.dry_run, &mut report)
     });
-    outcome.finish(done, args.json, args.dry_run)
+    report.finish(done)
 }
 
 fn change(
@@ -61,7 +62,7 @@ fn change(
     before: &Replies<'_>,
     value: Option<Preset>,
     dry_run: bool,
-    outcome: &mut Outcome,
+    report: &mut Report,
 ) -> Result<Exit, Refusal> {
     // Members with different heartbeat intervals would take each other for unreachable.
     if let Some((member, _)) = before.0.iter().find(|(_, reply)| matches!(reply, Err(CallError::Unsupported)))
@@ -87,13 +88,13 @@ fn change(
     let what =
         value.map_or_else(|| "the preset of their files".to_owned(), |it| format!("the preset \"{it}\""));
     if dry_run {
-        outcome.lines.push(format!("The members would use {what}:"));
-        return Ok(show(&preview, outcome));
+        report.lines.push(format!("The members would use {what}:"));
+        return Ok(show(&preview, report));
     }
-    outcome.changed = is_new;
-    let is_complete = offer(config, overrides, outcome)?;
-    outcome.lines.push(format!("The members {} {what}:", if is_new { "now use" } else { "already use" }));
-    let shown = show(&Replies::collect(config, None)?, outcome);
+    report.changed = is_new;
+    let is_complete = offer(config, overrides, report)?;
+    report.lines.push(format!("The members {} {what}:", if is_new { "now use" } else { "already use" }));
+    let shown = show(&Replies::collect(config, None)?, report);
     Ok(if is_complete { shown } else { Exit::Degraded })
 }
 
@@ -120,7 +121,7 @@ fn seconds(millis: u64) -> String {
     }
 }
 
-fn show(replies: &Replies<'_>, outcome: &mut Outcome) -> Exit {
+fn show(replies: &Replies<'_>, report: &mut Report) -> Exit {
     let cells = |Inspected { timing, overrides, .. }: &Inspected| {
         [
             timing.preset.to_string(),
@@ -131,22 +132,22 @@ fn show(replies: &Replies<'_>, outcome: &mut Outcome) -> Exit {
         ]
     };
     let header = ["PRESET", "LEASE", "HEARTBEAT", "TOLERATED STALL", "SET BY"];
-    replies.list(outcome, header, cells, |it| json!(it.timing));
-    outcome.more.insert("override".to_owned(), json!(replies.overrides().timing));
+    replies.list(report, header, cells, |it| json!(it.timing));
+    report.set("override", replies.overrides().timing);
     for (member, Inspected { timing, .. }) in replies.answered() {
         let name = &member.name;
         if let Some(conflict) = &timing.conflict {
-            outcome.warnings.push(format!("{name}: {conflict}"));
+            report.warn(format!("{name}: {conflict}"));
         } else if !timing.hiding_keys.is_empty() {
             let keys = timing.hiding_keys.join(", ");
-            outcome.warnings.push(format!("{name}: these keys in its file hide the preset: {keys}"));
+            report.warn(format!("{name}: these keys in its file hide the preset: {keys}"));
         }
     }
     let values = |Inspected { timing, .. }: &Inspected| {
         format!("{} {} {}", timing.preset, timing.lease_ms, timing.heartbeat_ms)
     };
     let differs = !differing(replies, values).is_empty();
-    outcome
+    report
         .warnings
         .extend(differs.then(|| "the members have different timing; see `pgfo config diff`".to_owned()));
     let has_conflict = replies.answered().any(|(_, it)| it.timing.conflict.is_some());

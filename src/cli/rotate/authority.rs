@@ -2,7 +2,7 @@
 //! authority. Every member can reach every other member after each step.
 
 use super::certificate::{chosen, renew};
-use super::cluster::{Cluster, Report, unfinished};
+use super::cluster::{Cluster, Rotation, unfinished};
 use crate::api::credentials::TrustAuthority;
 use crate::cli::cert::{self, CaArgs};
 use crate::exit::Refusal;
@@ -17,7 +17,7 @@ const AUTHORITY_DAYS: u32 = 3650;
 /// The subdirectory that holds the new authority until all members trust only it. A repeated command continues with it.
 const NEXT: &str = "next";
 
-pub(super) fn rotate(cluster: &Cluster<'_>, directory: &Path) -> Result<Report, Refusal> {
+pub(super) fn rotate(cluster: &Cluster<'_>, directory: &Path) -> Result<Rotation, Refusal> {
     let if_down = "start its daemon, or remove it with `pgfo member remove`; without the new authority it would be locked out";
     let mut members = chosen(cluster, |_| true, if_down)?;
     let existing = directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
@@ -31,14 +31,14 @@ pub(super) fn rotate(cluster: &Cluster<'_>, directory: &Path) -> Result<Report, 
         return Err(Refusal::refused(format!("{why}: choose another directory with --authority")));
     }
     let verb = if cluster.is_dry_run { "would be" } else { "was" };
-    let mut report = cluster.report(format!(
+    let mut rotation = Rotation::new(format!(
         "the certificate authority {verb} replaced with a new one in {}",
         directory.display()
     ));
-    report
+    rotation
         .notes
         .push(format!("back up {}; copies of the previous authority are useless", directory.display()));
-    report.notes.extend(cluster.void_invitations());
+    rotation.notes.extend(cluster.void_invitations());
     if !cluster.is_dry_run {
         let next = directory.join(NEXT);
         let certificate = create(name, &next)?;
@@ -60,8 +60,8 @@ pub(super) fn rotate(cluster: &Cluster<'_>, directory: &Path) -> Result<Report, 
         members.iter().try_for_each(|member| trust(&member.name, true))?;
         fs::remove_dir_all(&next).with_context(|| format!("could not remove {}", next.display()))?;
     }
-    report.members = members;
-    Ok(report)
+    rotation.members = members;
+    Ok(rotation)
 }
 
 /// Creates the new authority, unless an interrupted run has left a usable one. Returns its certificate.

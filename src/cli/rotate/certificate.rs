@@ -1,6 +1,6 @@
 //! `pgfo rotate certificate`. Each daemon creates its own private key, and this command signs the public key.
 
-use super::cluster::{Changed, Cluster, Report, cannot_take_part, unfinished};
+use super::cluster::{Changed, Cluster, Rotation, cannot_take_part, unfinished};
 use crate::api::credentials::{CreateKey, InstallCertificate};
 use crate::cli::cert;
 use crate::cli::init::CERTIFICATE_DAYS;
@@ -13,7 +13,7 @@ pub(super) fn rotate(
     names: &[String],
     all: bool,
     authority: &Path,
-) -> Result<Report, Refusal> {
+) -> Result<Rotation, Refusal> {
     if let Some(unknown) = names.iter().find(|name| cluster.members.iter().all(|(known, _)| known != *name)) {
         return Err(format!("there is no member {unknown} that has joined: see `pgfo member list`").into());
     }
@@ -44,9 +44,9 @@ pub(super) fn rotate(
         }
     }
     let verb = if cluster.is_dry_run { "would get" } else { "have" };
-    let mut report = cluster.report(format!("these members {verb} a new key and certificate"));
-    report.members = members;
-    Ok(report)
+    let mut rotation = Rotation::new(format!("these members {verb} a new key and certificate"));
+    rotation.members = members;
+    Ok(rotation)
 }
 
 /// Returns the chosen members, after checking that each can replace its files.

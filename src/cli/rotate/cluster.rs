@@ -1,17 +1,17 @@
-//! The members as a rotation sees them, and the report of a rotation.
+//! The members as a rotation sees them, and the result of a rotation.
 
 use crate::api::call::{Call, CallError};
 use crate::api::credentials::{CredentialState, InspectCredentials};
-use crate::cli::call::call;
+use crate::cli::call::{call, call_all};
 use crate::cli::member;
+use crate::cli::report::Report;
+use crate::cli::wait::{Progress, poll};
 use crate::config::Config;
 use crate::exit::{Exit, Refusal};
 use crate::peer::Fingerprint;
 use serde::Serialize;
-use std::fmt;
 use std::time::{Duration, Instant};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Cluster<'a> {
@@ -34,16 +34,15 @@ impl<'a> Cluster<'a> {
                 "{me} was removed from the cluster: run the command on a member"
             )));
         }
-        let (mut members, mut invited) = (Vec::new(), Vec::new());
-        for listed in list.members.into_iter().filter(|listed| !listed.member.removed) {
-            let name = listed.member.name;
-            if listed.heard || listed.registered || listed.member.votes {
-                let state = call(config, &name, &InspectCredentials {}, timeout)?;
-                members.push((name, state));
-            } else {
-                invited.push(name);
+        let (mut joined, mut invited) = (Vec::new(), Vec::new());
+        for listed in list.members.iter().filter(|listed| !listed.member.removed) {
+            match listed.heard || listed.registered || listed.member.votes {
+                true => joined.push(listed.member.name.as_str()),
+                false => invited.push(listed.member.name.clone()),
             }
         }
+        let states = call_all(config, &joined, &InspectCredentials {}, timeout)?;
+        let members = states.into_iter().map(|(name, state)| (name.to_owned(), state)).collect();
         Ok(Self { config, timeout, is_dry_run, primary: list.primary, members, invited })
     }
 
@@ -59,15 +58,12 @@ impl<'a> Cluster<'a> {
 
     /// Performs a step that may be repeated. A renewal replaces connections, and a request or its reply can be lost with them.
     pub(super) fn step<C: Call>(&self, member: &str, step: &C) -> Result<C::Reply, Refusal> {
-        let until = Instant::now() + self.timeout;
-        loop {
-            match call(self.config, member, step, ATTEMPT_TIMEOUT) {
-                Ok(Err(CallError::TimedOut | CallError::Unreachable)) if Instant::now() < until => {
-                    std::thread::sleep(POLL_INTERVAL);
-                }
-                reply => return outcome(member, reply),
+        poll(self.timeout, || match call(self.config, member, step, ATTEMPT_TIMEOUT) {
+            Ok(Err(why @ (CallError::TimedOut | CallError::Unreachable))) => {
+                Ok(pending(member, &why.to_string()))
             }
-        }
+            reply => outcome(member, reply).map(Progress::Done),
+        })
     }
 
     /// Waits until `is_done` accepts the state of every member that was reachable.
@@ -77,21 +73,14 @@ impl<'a> Cluster<'a> {
     ) -> Result<(), Refusal> {
         let until = Instant::now() + self.timeout;
         for (name, _) in self.reachable() {
-            loop {
+            poll(until.saturating_duration_since(Instant::now()), || {
                 let state = call(self.config, name, &InspectCredentials {}, ATTEMPT_TIMEOUT)
                     .map_err(|refusal| refusal.why);
-                match state.and_then(|state| is_done(&state.map_err(|why| why.to_string())?)) {
-                    Ok(()) => break,
-                    Err(why) if Instant::now() >= until => return Err(unfinished(&format!("{name}: {why}"))),
-                    Err(_) => std::thread::sleep(POLL_INTERVAL),
-                }
-            }
+                let done = state.and_then(|state| is_done(&state.map_err(|why| why.to_string())?));
+                Ok(done.map_or_else(|why| pending(name, &why), Progress::Done))
+            })?;
         }
         Ok(())
-    }
-
-    pub(super) const fn report(&self, summary: String) -> Report {
-        Report { dry_run: self.is_dry_run, summary, members: Vec::new(), notes: Vec::new() }
     }
 
     /// Returns the note about the invitations that a rotation makes useless.
@@ -108,6 +97,10 @@ fn outcome<T>(member: &str, reply: Result<Result<T, CallError>, Refusal>) -> Res
     })
 }
 
+fn pending<T>(member: &str, why: &str) -> Progress<T> {
+    Progress::Pending(unfinished(&format!("{member}: {why}")).why)
+}
+
 pub(super) fn unfinished(why: &str) -> Refusal {
     Refusal { exit: Exit::Unknown, why: format!("the rotation is unfinished: {why}; run the command again") }
 }
@@ -122,10 +115,9 @@ pub(super) fn cannot_take_part(name: &str, why: &CallError, if_down: &str) -> Re
     Refusal::refused(format!("{name} cannot take part, because {why}: {remedy}"))
 }
 
-/// The result of a rotation. `--json` prints it.
-#[derive(Debug, Serialize)]
-pub(super) struct Report {
-    dry_run: bool,
+/// The result of a rotation.
+#[derive(Debug)]
+pub(super) struct Rotation {
     summary: String,
     pub(super) members: Vec<Changed>,
     pub(super) notes: Vec<String>,
@@ -140,15 +132,22 @@ pub(super) struct Changed {
     pub(super) key: Option<Fingerprint>,
 }
 
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.summary)?;
+impl Rotation {
+    pub(super) const fn new(summary: String) -> Self {
+        Self { summary, members: Vec::new(), notes: Vec::new() }
+    }
+
+    pub(super) fn describe(self, report: &mut Report) {
+        report.set("summary", &self.summary);
+        report.set("members", &self.members);
+        report.set("notes", &self.notes);
+        report.lines.push(self.summary);
         let width = self.members.iter().map(|member| member.name.len()).max().unwrap_or(0);
         for Changed { name, files, key } in &self.members {
             let key = key.map_or_else(String::new, |key| format!("key {key}  "));
             let files = if files.is_empty() { "unreachable".to_owned() } else { files.join(", ") };
-            write!(f, "\n  {name:width$}  {key}{files}")?;
+            report.lines.push(format!("  {name:width$}  {key}{files}"));
         }
-        self.notes.iter().try_for_each(|note| write!(f, "\nnote: {note}"))
+        report.lines.extend(self.notes.iter().map(|note| format!("note: {note}")));
     }
 }

@@ -5,14 +5,14 @@ mod certificate;
 mod cluster;
 mod password;
 
-use super::{host, load, pipe};
+use super::report::Report;
+use super::{host, load};
 use crate::api::credentials::CHECK;
 use crate::config::read_duration;
 use crate::core::Nanos;
 use crate::exit::Exit;
 use crate::set_up::files::AUTHORITY;
 use cluster::Cluster;
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -77,26 +77,19 @@ pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
                 RotateCommand::Authority { authority } => authority::rotate(&cluster, authority),
             }
         });
-    let report = match rotated {
-        Ok(report) => report,
+    let mut report = Report::new(args.json, args.dry_run, &[]);
+    match rotated {
+        Ok(rotation) => rotation.describe(&mut report),
         Err(refusal) => {
-            if args.json {
-                writeln!(
-                    pipe::stdout(),
-                    "{}",
-                    serde_json::json!({ "dry_run": args.dry_run, "error": refusal.why })
-                )?;
-            }
-            return Ok(refusal.report());
+            report.set("error", &refusal.why);
+            return report.finish(Err(refusal));
         }
-    };
+    }
     if !args.dry_run {
         // The members' findings follow within moments, and a script may run `pgfo status` next.
         let _shown_by_status = host::await_report(&config, FINDINGS_WAIT_MAX, |status| {
             status.findings.iter().all(|finding| finding.check != CHECK).then_some(()).ok_or_else(String::new)
         });
     }
-    let text = if args.json { serde_json::to_string(&report)? } else { report.to_string() };
-    writeln!(pipe::stdout(), "{text}")?;
-    Ok(Exit::Ok)
+    report.finish(Ok(Exit::Ok))
 }

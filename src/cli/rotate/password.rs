@@ -1,41 +1,41 @@
 //! `pgfo rotate password`. The primary's daemon creates the password, and the other daemons fetch it, so this command never sees it.
 
-use super::cluster::{Changed, Cluster, Report, cannot_take_part};
+use super::cluster::{Changed, Cluster, Rotation, cannot_take_part};
 use crate::api::call::CallError;
 use crate::api::credentials::ChangePassword;
 use crate::exit::Refusal;
 
-pub(super) fn rotate(cluster: &Cluster<'_>) -> Result<Report, Refusal> {
+pub(super) fn rotate(cluster: &Cluster<'_>) -> Result<Rotation, Refusal> {
     let primary =
         cluster.primary.as_deref().filter(|primary| cluster.reachable().any(|(name, _)| name == *primary));
     let verb = if cluster.is_dry_run { "would be" } else { "was" };
-    let mut report = cluster.report(format!("the role's password {verb} changed"));
+    let mut rotation = Rotation::new(format!("the role's password {verb} changed"));
     for (name, state) in &cluster.members {
         let files = match state {
             Ok(state) => {
                 state.password_files.clone().map_err(|why| Refusal::refused(format!("{name}: {why}")))?
             }
             Err(CallError::Unreachable) => {
-                report.notes.push(format!(
+                rotation.notes.push(format!(
                     "{name} fetches the password from the other members when its daemon connects"
                 ));
                 Vec::new()
             }
             Err(why) => return Err(cannot_take_part(name, why, "try again")),
         };
-        report.members.push(Changed { name: name.clone(), files, key: None });
+        rotation.members.push(Changed { name: name.clone(), files, key: None });
     }
     let primary = primary.ok_or_else(|| {
         Refusal::refused("only the primary can change the password, and none is reachable: see `pgfo status`")
     })?;
     if !cluster.config.poolers.is_empty() {
-        report
+        rotation
             .notes
             .push("PgBouncer's admin console keeps its own password, and pgfo keeps using it".to_owned());
     }
-    report.notes.extend(cluster.void_invitations());
+    rotation.notes.extend(cluster.void_invitations());
     if cluster.is_dry_run {
-        return Ok(report);
+        return Ok(rotation);
     }
     let above = cluster.reachable().map(|(_, state)| state.password_generation).max().unwrap_or(0);
     let generation = cluster.step_once(primary, &ChangePassword { above })?;
@@ -46,5 +46,5 @@ pub(super) fn rotate(cluster: &Cluster<'_>) -> Result<Report, Refusal> {
         }
         None => Ok(()),
     })?;
-    Ok(report)
+    Ok(rotation)
 }
