@@ -3,7 +3,7 @@
 //! disk of the data directory, because a hung disk must not delay the kill.
 
 use super::protocol::{Postmaster, ProcessId, StartTicks};
-use crate::os::{cwd_inode, has_ended, if_there, is_short, names_postgres};
+use crate::os::{ProcessStat, cwd_inode, has_ended, if_there, is_short, names_postgres};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::io;
@@ -154,56 +154,14 @@ pub struct Process {
     pub uninterruptible: bool,
 }
 
-/// The kernel's information about a process.
-pub(crate) struct Stat {
-    /// The name of its program, at most 15 bytes.
-    pub(crate) name: String,
-    state: u8,
-    pub(crate) parent: ProcessId,
-    pub(crate) start: StartTicks,
-}
-
-impl Stat {
-    const fn is_dead(&self) -> bool {
-        matches!(self.state, b'Z' | b'X' | b'x')
-    }
-
-    /// Returns whether it is in uninterruptible sleep: SIGKILL reaches it only when it wakes.
-    pub(crate) const fn is_uninterruptible(&self) -> bool {
-        self.state == b'D'
-    }
-
-    /// Returns whether it is runnable or in uninterruptible sleep.
-    pub(crate) const fn is_busy(&self) -> bool {
-        matches!(self.state, b'R' | b'D')
-    }
-}
-
-/// Parses `/proc/PID/stat`. The command name may contain spaces and parentheses, so fields are counted from the last
-/// parenthesis.
-fn parse_stat(text: &str) -> Option<Stat> {
-    let (head, tail) = text.rsplit_once(')')?;
-    let name = head.split_once('(')?.1.to_owned();
-    let mut fields = tail.split_ascii_whitespace();
-    let state = *fields.next()?.as_bytes().first()?;
-    let parent = ProcessId(fields.next()?.parse().ok()?);
-    // The state is field 3 and the start time is field 22. Two fields have already been consumed.
-    let start = StartTicks(fields.nth(17)?.parse().ok()?);
-    Some(Stat { name, state, parent, start })
-}
-
 /// Returns the kernel's information about a running process. Returns `None` if the process is gone or is a zombie, which holds
 /// no socket and acknowledges nothing.
 ///
 /// # Errors
 /// Returns an error if the state cannot be determined, for example because too many files are open. The process may still be
 /// running.
-pub(crate) fn live_stat(pid: ProcessId) -> io::Result<Option<Stat>> {
-    let Some(text) = if_there(std::fs::read(format!("/proc/{pid}/stat")))? else { return Ok(None) };
-    let stat = parse_stat(&String::from_utf8_lossy(&text));
-    let stat =
-        stat.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "could not parse /proc/PID/stat"))?;
-    Ok(Some(stat).filter(|s| !s.is_dead()))
+pub(crate) fn live_stat(pid: ProcessId) -> io::Result<Option<ProcessStat>> {
+    Ok(ProcessStat::read(pid)?.filter(|stat| !stat.is_dead()))
 }
 
 /// Returns the name of a process that belongs to this user, has a PostgreSQL name, and whose working directory the kernel
@@ -279,8 +237,8 @@ fn process_in(dir: &DataDir, pid: ProcessId) -> io::Result<Option<Process>> {
     }
     Ok(live_stat(pid)?.map(|stat| Process {
         pid,
-        parent: stat.parent,
-        start: stat.start,
+        parent: ProcessId(stat.parent),
+        start: StartTicks(stat.start_ticks),
         uninterruptible: stat.is_uninterruptible(),
     }))
 }
@@ -321,7 +279,7 @@ pub(crate) fn open(pid: ProcessId) -> io::Result<Option<OwnedFd>> {
 
 /// Returns the name and the parent of a live process; `None` if it is gone.
 pub fn name_and_parent(pid: ProcessId) -> io::Result<Option<(String, ProcessId)>> {
-    Ok(live_stat(pid)?.map(|stat| (stat.name, stat.parent)))
+    Ok(live_stat(pid)?.map(|stat| (stat.name, ProcessId(stat.parent))))
 }
 
 /// A postmaster that was found, verified, and is watched.
@@ -350,7 +308,7 @@ pub fn hold(pid: ProcessId) -> io::Result<Option<Watched>> {
     if has_ended(&pidfd)? {
         return Ok(None);
     }
-    Ok(Some(Watched { postmaster: Postmaster { pid, start: stat.start }, pidfd }))
+    Ok(Some(Watched { postmaster: Postmaster { pid, start: StartTicks(stat.start_ticks) }, pidfd }))
 }
 
 impl Watched {
@@ -375,13 +333,6 @@ mod tests {
 
     fn sleeper(dir: &Path) -> Child {
         Command::new("sleep").arg("60").current_dir(dir).spawn().unwrap()
-    }
-
-    #[test]
-    fn stat_survives_a_hostile_name() {
-        let stat = parse_stat("7 (a) b) R 1) D 42 7 7 0 -1 0 1 2 3 4 5 6 7 8 20 0 1 0 9911 0 0").unwrap();
-        assert_eq!((stat.state, stat.parent, stat.start), (b'D', ProcessId(42), StartTicks(9911)));
-        assert!(parse_stat("7 (x").is_none());
     }
 
     #[test]

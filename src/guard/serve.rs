@@ -198,12 +198,9 @@ fn harden(log: &mut Log) {
     }
 }
 
-/// Reads the scheduling policy, which is field 41 of `/proc/self/stat`. The second field may contain any characters.
 fn is_real_time() -> bool {
-    const POLICY: usize = 41;
     /// SCHED_FIFO, SCHED_RR, SCHED_DEADLINE.
-    const REAL_TIME: [&str; 3] = ["1", "2", "6"];
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
-    fields.split(' ').nth(POLICY - 3).is_some_and(|policy| REAL_TIME.contains(&policy))
+    const REAL_TIME: [u32; 3] = [1, 2, 6];
+    let policy = crate::os::ProcessStat::read("self").ok().and_then(|stat| stat?.policy);
+    policy.is_some_and(|policy| REAL_TIME.contains(&policy))
 }

@@ -82,8 +82,13 @@ pub fn nodes_of_rows(rows: &[BTreeMap<String, String>]) -> Result<Vec<Node>, Str
 pub fn nodes_of_text(text: &str) -> Result<Vec<Node>, Unfit> {
     let start = text.len() - text.trim_start().len();
     let first = text[start..].lines().next().unwrap_or_default();
-    let separator = ['|', '\t', ';'].into_iter().find(|c| first.contains(*c)).unwrap_or(',');
-    let mut records = if separator == '|' { drawn(text) } else { separated(text, separator) }.into_iter();
+    let mut records = match b"|\t;".iter().find(|byte| first.as_bytes().contains(byte)).unwrap_or(&b',') {
+        b'|' => drawn(text),
+        other => {
+            separated(text, *other).map_err(|why| Unfit::at(SourceLocation::line(1), why.to_string()))?
+        }
+    }
+    .into_iter();
     let (line, header) = records.next().unwrap_or_default();
     let columns: Vec<String> = header.iter().map(|name| column(name)).collect();
     if !columns.iter().any(|column| column == "node_name") {
@@ -126,31 +131,22 @@ fn drawn(text: &str) -> Vec<Record> {
     .collect()
 }
 
-/// Parses CSV. A quoted value may contain separators, line breaks and doubled quotes.
-fn separated(text: &str, separator: char) -> Vec<Record> {
-    let (mut records, mut cells, mut cell) = (Vec::new(), Vec::new(), String::new());
-    let (mut line, mut begun, mut quoted) = (1, 1, false);
-    let mut chars = text.chars().peekable();
-    while let Some(c) = chars.next() {
-        line += usize::from(c == '\n');
-        match c {
-            '"' if quoted && chars.next_if_eq(&'"').is_some() => cell.push('"'),
-            '"' => quoted = !quoted,
-            _ if quoted => cell.push(c),
-            '\n' => {
-                cells.push(std::mem::take(&mut cell));
-                records.push((begun, std::mem::take(&mut cells)));
-                begun = line;
-            }
-            '\r' => {}
-            _ if c == separator => cells.push(std::mem::take(&mut cell)),
-            _ => cell.push(c),
+/// Parses CSV, and skips the records that have only empty values.
+fn separated(text: &str, separator: u8) -> Result<Vec<Record>, csv::Error> {
+    let mut format = csv::ReaderBuilder::new();
+    format.delimiter(separator).has_headers(false).flexible(true);
+    let mut records = Vec::new();
+    for record in format.from_reader(text.as_bytes()).records() {
+        let record = record?;
+        // The position of a record precedes the empty lines before it.
+        let (line, at) = record.position().map_or((1, 0), |it| (it.line() as usize, it.byte() as usize));
+        let skipped = text.bytes().skip(at).take_while(|byte| b"\r\n".contains(byte));
+        if record.iter().any(|cell| !cell.trim().is_empty()) {
+            let line = line + skipped.filter(|byte| *byte == b'\n').count();
+            records.push((line, record.iter().map(str::to_owned).collect()));
         }
     }
-    cells.push(cell);
-    records.push((begun, cells));
-    records.retain(|(_, cells)| cells.iter().any(|cell| !cell.trim().is_empty()));
-    records
+    Ok(records)
 }
 
 #[cfg(test)]

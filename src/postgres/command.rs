@@ -280,10 +280,7 @@ mod tests {
     }
 
     fn await_end_of(pid: i32) {
-        let ended = || match std::fs::read_to_string(format!("/proc/{pid}/stat")) {
-            Ok(stat) => stat.contains(") Z ") || stat.contains(") X "),
-            Err(_) => true,
-        };
+        let ended = || crate::os::ProcessStat::read(pid).unwrap().is_none_or(|stat| stat.is_dead());
         let end = std::time::Instant::now() + Duration::from_secs(10);
         while !ended() {
             assert!(std::time::Instant::now() < end, "process {pid} outlived its group's kill");

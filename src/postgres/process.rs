@@ -93,7 +93,7 @@ fn inspect_process(pid: i32, dir: Inode, owner: u32) -> Result<Option<LiveProces
     match cwd_inode(pid) {
         Ok(cwd) if cwd == dir => Ok(stat()?.map(|stat| LiveProcess {
             pid,
-            parent: stat.parent.0,
+            parent: stat.parent,
             state: match stat.is_uninterruptible() {
                 true => ProcessState::Uninterruptible,
                 false => ProcessState::Normal,
@@ -126,7 +126,7 @@ pub(super) fn title(pid: i32) -> io::Result<String> {
 /// Returns how long ago a process was started, or zero if it has exited.
 pub(super) fn age(pid: i32) -> io::Result<Duration> {
     let Some(stat) = live_stat(ProcessId(pid))? else { return Ok(Duration::ZERO) };
-    let started = stat.start.0.saturating_mul(TICK_NANOS);
+    let started = stat.start_ticks.saturating_mul(TICK_NANOS);
     Ok(Duration::from_nanos(boot_now().0.saturating_sub(started)))
 }
 
@@ -140,7 +140,7 @@ pub(super) fn children(pid: i32) -> io::Result<Vec<i32>> {
     let mut found = Vec::new();
     for child in pids() {
         let child = child?;
-        found.extend(live_stat(child)?.filter(|stat| stat.parent.0 == pid).map(|_| child.0));
+        found.extend(live_stat(child)?.filter(|stat| stat.parent == pid).map(|_| child.0));
     }
     Ok(found)
 }
@@ -227,7 +227,7 @@ impl Postmaster {
         let pidfd = opened?.ok_or_else(not_running)?;
         let unreadable = |source| PostmasterError::Unreadable { path: proc_path(pid, "stat"), source };
         let stat = live_stat(ProcessId(pid)).map_err(unreadable)?.ok_or_else(not_running)?;
-        Ok(Self { pid, start_ticks: stat.start.0, pidfd })
+        Ok(Self { pid, start_ticks: stat.start_ticks, pidfd })
     }
 
     pub const fn pid(&self) -> i32 {

@@ -115,7 +115,5 @@ fn done_by(pid: i32) -> Option<u64> {
 }
 
 pub(super) fn cpu_ticks(pid: i32) -> Option<u64> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
-    Some(ticks.filter_map(|t| t.parse::<u64>().ok()).sum())
+    Some(crate::os::ProcessStat::read(pid).ok()??.cpu_ticks)
 }

@@ -3,6 +3,7 @@
 use crate::core::Nanos;
 use crate::daemon::event_feed::feed::on_thread;
 use crate::events::HookEnd;
+use crate::os::ProcessStat;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, waitpid};
@@ -50,8 +51,7 @@ pub(super) struct Leader {
 
 impl Leader {
     fn of(pid: i32) -> Option<Self> {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        Some(Self { pid, started: stat.rsplit_once(") ")?.1.split(' ').nth(19)?.parse().ok()? })
+        Some(Self { pid, started: ProcessStat::read(pid).ok()??.start_ticks })
     }
 
     /// Kills the group of a hook that the previous daemon left running. This function blocks.
@@ -203,8 +203,7 @@ mod tests {
     }
 
     async fn await_exit(pid: &str) {
-        let runs =
-            || std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|it| !it.contains(") Z "));
+        let runs = || ProcessStat::read(pid).unwrap().is_some_and(|stat| !stat.is_dead());
         let exited = async {
             while runs() {
                 tokio::time::sleep(POLL_INTERVAL).await;

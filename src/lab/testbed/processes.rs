@@ -3,6 +3,7 @@
 
 use super::error::{DemoError, Result};
 use super::wait::{Deadline, poll};
+use crate::os::ProcessStat;
 use rustix::process::{Pid, WaitId, WaitIdOptions, WaitOptions};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -40,18 +41,15 @@ impl Process {
     /// Reads one process. Returns `None` if the process is gone.
     pub(crate) fn read(pid: i32) -> Option<Self> {
         let dir = PathBuf::from(format!("/proc/{pid}"));
-        let stat = crate::limited::read_to_string(dir.join("stat")).ok()?;
-        // The name in parentheses may contain any character, so count from the last parenthesis.
-        let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-        let number = |index: usize| fields.get(index)?.parse::<i32>().ok();
+        let ProcessStat { state, parent, group, session, .. } = ProcessStat::read(pid).ok()??;
         let cmdline = crate::limited::read(dir.join("cmdline")).unwrap_or_default();
         let arguments = cmdline.split(|b| *b == 0).map(|a| String::from_utf8_lossy(a).into_owned());
         Some(Self {
             pid: Pid::from_raw(pid)?,
-            state: fields.first()?.chars().next()?,
-            parent: number(1)?,
-            group: number(2)?,
-            session: number(3)?,
+            state,
+            parent,
+            group,
+            session,
             cwd: std::fs::read_link(dir.join("cwd")).ok(),
             arguments: arguments.collect(),
         })

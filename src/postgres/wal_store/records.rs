@@ -2,6 +2,7 @@
 //! that of `access/xlog_internal.h` and `access/xlogrecord.h`.
 
 use crate::events::Lsn;
+use crc32c::crc32c_append;
 
 const CONTINUES: u8 = 0x01;
 const OVERWRITES: u8 = 0x08;
@@ -76,7 +77,7 @@ impl RecordScanner {
                 self.at += length;
                 in_page + length < header_bytes || self.enter_page(self.at - header_bytes)
             } else {
-                let record = self.record.get_or_insert(Record { checksum: Some(!0), ..Record::default() });
+                let record = self.record.get_or_insert(Record { checksum: Some(0), ..Record::default() });
                 let (part, length) = take(record.wants().min(self.page_bytes - in_page));
                 self.at += length;
                 record.add(part) && self.finish_record()
@@ -111,7 +112,7 @@ impl RecordScanner {
         let Some(Record { header, checksum, .. }) = self.record.take_if(|record| record.wants() == 0) else {
             return true;
         };
-        if checksum.is_some_and(|sum| u64::from(!crc32c(sum, &header[..20])) != number(&header[20..])) {
+        if checksum.is_some_and(|sum| u64::from(crc32c_append(sum, &header[..20])) != number(&header[20..])) {
             return false;
         }
         let switches = header[16] & 0xF0 == SWITCH && header[17] == 0;
@@ -131,7 +132,7 @@ impl Record {
         let seen = self.seen;
         self.seen += part.len() as u64;
         if seen >= RECORD_HEADER_BYTES {
-            self.checksum = self.checksum.map(|sum| crc32c(sum, part));
+            self.checksum = self.checksum.map(|sum| crc32c_append(sum, part));
             return true;
         }
         self.header[seen as usize..][..part.len()].copy_from_slice(part);
@@ -142,34 +143,4 @@ impl Record {
 
 fn number(little_endian: &[u8]) -> u64 {
     little_endian.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
-}
-
-/// The tables for computing CRC-32C eight bytes at a time.
-static TABLES: [[u32; 256]; 8] = {
-    let (mut tables, mut index) = ([[0; 256]; 8], 0);
-    while index < 8 * 256 {
-        let (mut sum, mut shifts) = ((index % 256) as u32, 8 * (index / 256 + 1));
-        while shifts > 0 {
-            (sum, shifts) = (sum >> 1 ^ if sum & 1 == 1 { 0x82F6_3B78 } else { 0 }, shifts - 1);
-        }
-        tables[index / 256][index % 256] = sum;
-        index += 1;
-    }
-    tables
-};
-
-pub(super) fn crc32c(mut sum: u32, mut bytes: &[u8]) -> u32 {
-    while let [a, b, c, d, e, f, g, h, rest @ ..] = bytes {
-        let low = sum.to_le_bytes();
-        sum = TABLES[7][(low[0] ^ *a) as usize]
-            ^ TABLES[6][(low[1] ^ *b) as usize]
-            ^ TABLES[5][(low[2] ^ *c) as usize]
-            ^ TABLES[4][(low[3] ^ *d) as usize]
-            ^ TABLES[3][*e as usize]
-            ^ TABLES[2][*f as usize]
-            ^ TABLES[1][*g as usize]
-            ^ TABLES[0][*h as usize];
-        bytes = rest;
-    }
-    bytes.iter().fold(sum, |sum, byte| sum >> 8 ^ TABLES[0][usize::from(sum.to_le_bytes()[0] ^ byte)])
 }

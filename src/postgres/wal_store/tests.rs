@@ -1,6 +1,5 @@
 //! Tests of the store's files with generated WAL.
 
-use super::records::crc32c;
 use super::{ImportStart, StoreError, TimelineSpan, WalFiles, WalImport, WalLayout};
 use crate::events::{Lineage, Lsn, Position, SystemId, Term, Timeline};
 use std::collections::BTreeMap;
@@ -37,7 +36,7 @@ impl Wal {
         let mut record = vec![0xEE; total];
         record[..4].copy_from_slice(&(total as u32).to_le_bytes());
         record[16..18].copy_from_slice(&[info, 0]);
-        let sum = !crc32c(crc32c(!0, &record[24..]), &record[..20]);
+        let sum = crc32c::crc32c(&[&record[24..], &record[..20]].concat());
         record[20..24].copy_from_slice(&sum.to_le_bytes());
         for (index, byte) in record.into_iter().enumerate() {
             if self.end().is_multiple_of(PAGE) {
@@ -80,11 +79,6 @@ fn started(dir: &Path) -> WalFiles {
 
 fn end(files: &WalFiles) -> Option<u64> {
     files.range().map(|(_, end)| end.lsn.0)
-}
-
-#[test]
-fn the_checksum_is_crc32c() {
-    assert_eq!(!crc32c(!0, b"123456789"), 0xE306_9283);
 }
 
 #[test]

@@ -144,11 +144,9 @@ pub(super) fn stop(node: &Node) -> anyhow::Result<()> {
 pub(super) fn count(pid: u32) -> anyhow::Result<Counted> {
     let dir = format!("/proc/{pid}");
     let dir = Path::new(&dir);
-    let stat = crate::limited::read_to_string(dir.join("stat"))?;
-    // Count the fields from the last parenthesis, because the process name may contain any character. utime is field 14.
-    let fields: Vec<&str> = stat.rsplit_once(')').map_or("", |(_, tail)| tail).split_whitespace().collect();
-    let field = |number: usize| fields.get(number - 3).and_then(|f| f.parse::<u64>().ok()).unwrap_or(0);
-    let mut counted = Counted { cpu_ticks: field(14) + field(15), ..Counted::default() };
+    let stat =
+        crate::os::ProcessStat::read(pid)?.ok_or_else(|| anyhow::anyhow!("process {pid} has ended"))?;
+    let mut counted = Counted { cpu_ticks: stat.cpu_ticks, ..Counted::default() };
     let status = crate::limited::read_to_string(dir.join("status"))?;
     counted.resident_kib = named(&status, "VmRSS:");
     counted.descriptors = std::fs::read_dir(dir.join("fd"))?.count();
