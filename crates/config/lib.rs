@@ -9,4 +9,4 @@ pub mod set_up;
 
 use pgfo_core::{core, events};
 use pgfo_postgres::{guard, pooler, postgres, rejoin};
-use pgfo_system::{limited, os, restore_command, runbook, text};
+use pgfo_system::{limited, os, raw_text, restore_command, runbook, text};

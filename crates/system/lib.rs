@@ -12,6 +12,8 @@ pub mod limited;
 pub mod names;
 #[path = "../../src/os.rs"]
 pub mod os;
+#[path = "../../src/raw_text.rs"]
+pub mod raw_text;
 #[path = "../../src/restore_command.rs"]
 pub mod restore_command;
 #[path = "../../src/runbook.rs"]

@@ -3,6 +3,7 @@
 //! overwritten in place. That works on a full disk, and a running server sees a valid line both before and after.
 
 use crate::os::if_there;
+use crate::raw_text;
 use crate::restore_command::sealed;
 use std::fs::OpenOptions;
 use std::io;
@@ -70,7 +71,7 @@ pub(crate) fn shut_archive(data_dir: &Path) -> io::Result<()> {
     let end = text.len() as u64;
     let file = OpenOptions::new().write(true).open(&path)?;
     let line = format!("{begin}restore_command = '{quoted}'\n");
-    let written = file.write_all_at(line.as_bytes(), end).and_then(|()| file.sync_all());
+    let written = file.write_all_at(&raw_text::encode(&line), end).and_then(|()| file.sync_all());
     if written.is_err() {
         // PostgreSQL does not start with an incomplete line.
         file.set_len(end)?;
@@ -93,7 +94,8 @@ pub(crate) fn setting(line: &[u8]) -> (&[u8], &[u8]) {
 
 /// Unquotes a value in the format that `ALTER SYSTEM` writes.
 pub(crate) fn unquoted(value: &[u8]) -> Option<String> {
-    let inner = std::str::from_utf8(value).ok()?.strip_prefix('\'')?.strip_suffix('\'')?;
+    let value = raw_text::decode(value);
+    let inner = value.strip_prefix('\'')?.strip_suffix('\'')?;
     let mut out = String::new();
     let mut chars = inner.chars();
     while let Some(c) = chars.next() {

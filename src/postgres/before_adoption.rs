@@ -3,6 +3,7 @@
 use super::link::Connector;
 use super::outcome::Outcome;
 use super::session::Session;
+use super::sql;
 use std::path::Path;
 use tokio::time::Instant;
 
@@ -27,6 +28,6 @@ pub async fn before_adoption(connector: Connector, deadline: Instant) -> Outcome
     Ok(BeforeAdoption {
         in_recovery: row.try_get(0)?,
         last_commit: row.try_get(1)?,
-        synchronous_standby_names: row.try_get(2)?,
+        synchronous_standby_names: sql::text(&row, 2)?,
     })
 }

@@ -97,7 +97,7 @@ impl Reader<'_> {
 async fn run(line: &str, env: &[(&str, &str)], deadline: Instant, reader: &mut Reader<'_>) -> CommandReport {
     let started = Instant::now();
     let mut command = Command::new("/bin/sh");
-    command.arg("-c").arg(line).envs(env.iter().copied()).current_dir("/");
+    command.arg("-c").arg(crate::raw_text::os_string(line)).envs(env.iter().copied()).current_dir("/");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.process_group(0).kill_on_drop(true);
     let (end, tail) = match command.spawn() {

@@ -3,6 +3,7 @@
 
 mod relay;
 mod replication;
+mod rows;
 
 pub use relay::Relay;
 pub use replication::{ReplicationLink, ServerIdentity, WalBatch};
@@ -13,7 +14,6 @@ use super::passwords::Passwords;
 use super::tls::{self, StepCell, Traced};
 use crate::names;
 use crate::os::is_short;
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::config::{ChannelBinding, SslMode as WireSslMode};
 use tokio_postgres::tls::MakeTlsConnect;
-use tokio_postgres::{Client, Config, Connection, NoTls, SimpleQueryMessage, SimpleQueryRow};
+use tokio_postgres::{Client, Config, Connection, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// How long to wait for the reason of a lost connection. The reason arrives together with the loss, or never.
@@ -241,10 +241,14 @@ impl Connector {
         Err(last)
     }
 
-    /// Sets what the options of the login cannot, because the server's version is not known before.
+    /// Sets what the options of the login cannot, because the server's version and encoding are not known before.
     async fn finish_opening(&self, link: Link, deadline: Instant) -> Result<Link, LinkError> {
         if !self.plain && link.major >= Some(TRANSACTION_TIMEOUT_SINCE) {
             link.within(link.client.batch_execute("SET transaction_timeout = 0"), deadline).await?;
+        }
+        // Such a database converts nothing, but would refuse to send a setting that is not UTF-8.
+        if link.is_sql_ascii {
+            link.within(link.client.batch_execute("SET client_encoding = 'SQL_ASCII'"), deadline).await?;
         }
         Ok(link)
     }
@@ -400,6 +404,8 @@ pub struct Link {
     pub(super) opened: Instant,
     /// The major version of the server.
     major: Option<u32>,
+    /// Whether the encoding of the database is `SQL_ASCII`.
+    is_sql_ascii: bool,
     /// Present if the session runs through a WAL sender.
     relay: Option<Relay>,
 }
@@ -419,6 +425,7 @@ impl Link {
     {
         let version = connection.parameter("server_version").unwrap_or_default();
         let major = version.split(|c: char| !c.is_ascii_digit()).next().and_then(|major| major.parse().ok());
+        let is_sql_ascii = connection.parameter("server_encoding") == Some("SQL_ASCII");
         let (sender, end) = watch::channel(None);
         let driver = tokio::spawn(async move {
             let reason = match connection.await {
@@ -427,7 +434,7 @@ impl Link {
             };
             sender.send_replace(Some(reason));
         });
-        Self { client, driver, end, opened: Instant::now(), major, relay: None }
+        Self { client, driver, end, opened: Instant::now(), major, is_sql_ascii, relay: None }
     }
 
     /// Returns whether the session occupies a WAL sender instead of an ordinary connection.
@@ -448,39 +455,6 @@ impl Link {
     /// Returns a channel that holds the reason for this connection's end, once it has ended.
     pub(super) fn end(&self) -> watch::Receiver<Option<LinkError>> {
         self.end.clone()
-    }
-
-    /// Runs statements, and returns their rows as text.
-    pub async fn rows(&self, sql: &str, deadline: Instant) -> Result<Vec<Vec<Option<String>>>, LinkError> {
-        let cells = |row: &SimpleQueryRow| (0..row.len()).map(|n| row.get(n).map(str::to_owned)).collect();
-        self.read(sql, cells, deadline).await
-    }
-
-    /// Runs a statement, and returns its rows as maps from column name to value.
-    pub async fn table(
-        &self,
-        sql: &str,
-        deadline: Instant,
-    ) -> Result<Vec<BTreeMap<String, String>>, LinkError> {
-        let cells = |row: &SimpleQueryRow| {
-            let names = row.columns().iter().enumerate();
-            names.filter_map(|(at, c)| Some((c.name().to_owned(), row.get(at)?.to_owned()))).collect()
-        };
-        self.read(sql, cells, deadline).await
-    }
-
-    async fn read<T>(
-        &self,
-        sql: &str,
-        cells: impl Fn(&SimpleQueryRow) -> T,
-        deadline: Instant,
-    ) -> Result<Vec<T>, LinkError> {
-        let answer = self.within(self.client.simple_query(sql), deadline).await?;
-        let row = |message: &SimpleQueryMessage| match message {
-            SimpleQueryMessage::Row(row) => Some(cells(row)),
-            _ => None,
-        };
-        Ok(answer.iter().filter_map(row).collect())
     }
 
     pub fn is_closed(&self) -> bool {

@@ -5,6 +5,7 @@ mod answer;
 mod archive;
 mod archive_commands;
 mod archive_gap;
+mod auto_conf;
 mod before_adoption;
 mod certificates;
 mod command;
@@ -69,6 +70,7 @@ pub use answer::{
 };
 pub use archive_commands::archived_history;
 pub use archive_gap::{ArchiveCommands, ArchiveGap};
+pub use auto_conf::write_raw_bytes;
 pub use before_adoption::{BeforeAdoption, before_adoption};
 pub use command::{CommandEnd, CommandReport, OUTPUT_TAIL_BYTES, run_command, run_watched};
 pub use commit_queue::{Awaited, CommitQueue};

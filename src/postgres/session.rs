@@ -2,19 +2,23 @@
 //! repeats an action on its own: an action that timed out is reported as unknown.
 
 use super::answer::{Answer, ProbeOutcome, ReceiverStatus, StartupWait, WalReceiver};
+use super::auto_conf::write_raw_bytes;
 use super::link::{Connector, Link, LinkError};
 use super::outcome::{OperationError, Outcome};
 use super::sql;
 use super::statements::{PROMOTION, RECOVERY_TARGET, UPSTREAM_SETTINGS, WHILE_PAUSED};
 use crate::core::Nanos;
 use crate::events::{Lsn, Timeline};
+use crate::raw_text;
 use std::collections::HashMap;
 use std::future::poll_fn;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Row, Statement};
 
@@ -72,10 +76,10 @@ impl StandbyState {
         Ok(Self {
             in_recovery: row.try_get("in_recovery")?,
             load_time: row.try_get("load_time")?,
-            primary_conninfo: row.try_get("primary_conninfo")?,
+            primary_conninfo: sql::text(row, "primary_conninfo")?,
             retry_interval: row.try_get("retry_interval")?,
             slot: row.try_get("slot")?,
-            restore_command: row.try_get("restore_command")?,
+            restore_command: sql::text(row, "restore_command")?,
             receive: sql::lsn(row, "receive_lsn")?,
             replay: sql::lsn(row, "replay_lsn")?,
             checkpoint_timeline: sql::timeline(row, "checkpoint_tli")?.unwrap_or_default(),
@@ -220,18 +224,33 @@ impl Session {
         Ok(StandbyState::decode(&self.row(STATE_QUERY, &[], deadline).await?)?)
     }
 
-    /// Runs `statements`, which change settings, one by one and then a reload, all in one round trip.
+    /// Runs `statements`, which change settings, one by one and then a reload. That takes one round trip, unless a value is not
+    /// UTF-8.
     pub(super) async fn alter(&mut self, statements: &[String], deadline: Instant) -> Outcome<()> {
+        let statements: Vec<&str> = statements.iter().map(String::as_str).collect();
+        if !statements.iter().any(|statement| raw_text::has_raw_bytes(statement)) {
+            return self.pipeline(&[&statements[..], &[RELOAD]].concat(), deadline).await;
+        }
+        // Some statements may have taken effect although another one failed.
+        let (altered, data_dir) = (self.pipeline(&statements, deadline).await, self.data_dir.clone());
+        let written = timeout_at(deadline, spawn_blocking(move || write_raw_bytes(&data_dir))).await;
+        written
+            .unwrap_or_else(|_| Ok(Err(io::ErrorKind::TimedOut.into())))
+            .unwrap_or_else(|why| Err(why.into()))
+            .map_err(|why| {
+                OperationError::Unknown(format!(
+                    "could not write a value that is not UTF-8 to postgresql.auto.conf: {why}"
+                ))
+            })?;
+        altered.and(self.pipeline(&[RELOAD], deadline).await)
+    }
+
+    async fn pipeline(&mut self, statements: &[&str], deadline: Instant) -> Outcome<()> {
         let link = self.link.as_ref().ok_or_else(|| OperationError::Failed("no open session".to_owned()))?;
         // Each statement is sent when it is first polled, and the server runs them in this order, so there is no waiting in
         // between. They cannot be joined, because the server refuses ALTER SYSTEM in the implicit transaction of a
         // multi-statement query.
-        let all = statements
-            .iter()
-            .map(String::as_str)
-            .chain([RELOAD])
-            .map(|s| Box::pin(link.client.simple_query(s)))
-            .collect();
+        let all = statements.iter().map(|s| Box::pin(link.client.simple_query(s))).collect();
         let together = async { answers(all).await.into_iter().collect::<Result<Vec<_>, _>>() };
         let result = link.within(together, deadline).await.map(drop);
         self.checked(result, "a change of settings")

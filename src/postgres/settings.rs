@@ -122,7 +122,7 @@ impl Session {
         let mut found = 0;
         for row in self.rows(UPSTREAM_SETTINGS, deadline).await? {
             let setting =
-                Setting { value: row.try_get("value")?, set_by_alter_system: row.try_get("automatic")? };
+                Setting { value: sql::text(&row, "value")?, set_by_alter_system: row.try_get("automatic")? };
             out.received_timeline = sql::timeline(&row, "received_tli")?;
             match row.try_get::<_, &str>("name")? {
                 "primary_conninfo" => out.primary_conninfo = setting,
@@ -152,7 +152,7 @@ impl Session {
             Err(OperationError::Failed(_)) => return Ok(None),
             other => other?,
         };
-        Ok(rows.first().map(|row| row.try_get(0)).transpose()?)
+        Ok(rows.first().map(|row| sql::text(row, 0)).transpose()?)
     }
 
     /// Returns the operator's `restore_command`, even if pgfo's own command has replaced it in `settings`. Returns `None` if

@@ -2,8 +2,12 @@
 
 use super::answer::{Answer, PostmasterStart, ReceiverStatus, StartupWait, WalReceiver};
 use crate::events::{Lsn, SystemId, Timeline};
+use crate::raw_text;
+use std::error::Error;
+use std::fmt::Display;
 use tokio_postgres::Row;
-use tokio_postgres::types::PgLsn;
+use tokio_postgres::row::RowIndex;
+use tokio_postgres::types::{FromSql, PgLsn, Type};
 
 /// The full probe. Functions that raise an error on the wrong side of recovery are inside a CASE. A promotion during the query
 /// raises 55000, and the probe is then repeated once. A role without `pg_read_all_settings` gets NULLs.
@@ -31,6 +35,32 @@ FROM (SELECT pg_is_in_recovery() AS in_recovery OFFSET 0) r \
  LEFT JOIN pg_stat_wal_receiver w ON true \
  LEFT JOIN pg_stat_activity a ON a.backend_type = 'startup' \
 LIMIT 1";
+
+/// A text value that may contain bytes that are not UTF-8, as any setting may.
+struct Text(String);
+
+impl FromSql<'_> for Text {
+    fn from_sql(_: &Type, bytes: &[u8]) -> Result<Self, Box<dyn Error + Sync + Send>> {
+        Ok(Self(raw_text::decode(bytes)))
+    }
+
+    fn accepts(of: &Type) -> bool {
+        <&str as FromSql>::accepts(of)
+    }
+}
+
+/// Returns the text in a column, whatever its bytes are.
+pub(super) fn text(row: &Row, column: impl RowIndex + Display) -> Result<String, tokio_postgres::Error> {
+    Ok(row.try_get::<_, Text>(column)?.0)
+}
+
+/// Like [`text`], for a column that may be NULL.
+pub(super) fn optional_text(
+    row: &Row,
+    column: impl RowIndex + Display,
+) -> Result<Option<String>, tokio_postgres::Error> {
+    Ok(row.try_get::<_, Option<Text>>(column)?.map(|text| text.0))
+}
 
 pub(super) fn lsn(row: &Row, column: &str) -> Result<Option<Lsn>, tokio_postgres::Error> {
     Ok(row.try_get::<_, Option<PgLsn>>(column)?.map(|l| Lsn(l.into())))
@@ -65,7 +95,7 @@ pub(super) fn receiver(row: &Row) -> Result<Option<WalReceiver>, tokio_postgres:
             _ => ReceiverStatus::Other,
         },
         received_tli: timeline(row, "received_tli")?,
-        sender_host: row.try_get("sender_host")?,
+        sender_host: optional_text(row, "sender_host")?,
         sender_port: port.and_then(|p| u16::try_from(p).ok()),
         sender_lsn: lsn(row, "sender_lsn")?,
         pid,
@@ -93,7 +123,7 @@ pub(super) fn answer(row: &Row) -> Result<Answer, tokio_postgres::Error> {
         postmaster_start: PostmasterStart(row.try_get("postmaster_start")?),
         primary_conninfo_empty: row.try_get("conninfo_empty")?,
         restore_command_empty: row.try_get("restore_empty")?,
-        synchronous_standby_names: row.try_get("sync_names")?,
+        synchronous_standby_names: text(row, "sync_names")?,
         standbys: u32::try_from(row.try_get::<_, i64>("standbys")?).unwrap_or(u32::MAX),
         backend_pid: row.try_get("backend_pid")?,
     })

@@ -4,6 +4,7 @@ use super::conninfo::ConnInfo;
 use super::outcome::{OperationError, Outcome};
 use super::readiness::lists;
 use super::session::{Session, alter_set};
+use super::sql;
 use super::synchronous::BLOCKED;
 use tokio::time::Instant;
 
@@ -56,7 +57,7 @@ impl Session {
         self.open(deadline).await?;
         let query = "SELECT current_setting('cluster_name'), current_setting('synchronous_standby_names')";
         let row = self.row(query, &[], deadline).await?;
-        Ok(Naming { cluster_name: row.try_get(0)?, synchronous_standby_names: row.try_get(1)? })
+        Ok(Naming { cluster_name: row.try_get(0)?, synchronous_standby_names: sql::text(&row, 1)? })
     }
 
     /// Sets `application_name` in `primary_conninfo`. The WAL receiver reconnects at once.

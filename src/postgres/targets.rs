@@ -4,6 +4,7 @@
 
 use super::outcome::Outcome;
 use super::session::{Session, alter_reset, alter_set};
+use super::sql;
 use super::statements::RECOVERY_TARGET;
 use tokio::time::Instant;
 
@@ -35,7 +36,7 @@ impl Session {
         self.open(deadline).await?;
         let row = self.row(RECOVERY_TARGET, &[], deadline).await?;
         let in_recovery = row.try_get("in_recovery")?;
-        let target = row.try_get::<_, Option<String>>("target")?;
+        let target = sql::optional_text(&row, "target")?;
         Ok((in_recovery, target.filter(|_| in_recovery)))
     }
 
@@ -66,8 +67,9 @@ impl Session {
         for _ in 0..2 {
             let mut changes = Vec::new();
             for row in self.rows(IN_FILES, deadline).await? {
-                let text = |column| row.try_get::<_, &str>(column);
-                let (name, setting, place) = (text("name")?, text("setting")?, text("place")?);
+                let text = |column| sql::text(&row, column);
+                let (name, setting, place) =
+                    (row.try_get::<_, &str>("name")?, text("setting")?, text("place")?);
                 let automatic: bool = row.try_get("automatic")?;
                 if only_timeline && name != TIMELINE {
                     continue;

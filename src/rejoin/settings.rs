@@ -4,6 +4,7 @@
 use super::error::{RejoinError, at};
 use crate::guard::{setting, unquoted};
 use crate::os::if_there;
+use crate::raw_text;
 use std::path::Path;
 
 const AUTO_CONF: &str = "postgresql.auto.conf";
@@ -30,7 +31,7 @@ pub fn set(data_dir: &Path, settings: &[(&str, Option<&str>)]) -> Result<(), Rej
         }
     }
     let path = data_dir.join(AUTO_CONF);
-    super::copy::write(&path, text.as_bytes()).map_err(at("could not write", &path))
+    super::copy::write(&path, &raw_text::encode(&text)).map_err(at("could not write", &path))
 }
 
 fn is(key: &[u8], name: &str) -> bool {
@@ -39,8 +40,8 @@ fn is(key: &[u8], name: &str) -> bool {
 
 fn read(data_dir: &Path) -> Result<String, RejoinError> {
     let path = data_dir.join(AUTO_CONF);
-    let text = if_there(crate::limited::read_to_string(&path)).map_err(at("could not read", &path))?;
-    Ok(text.unwrap_or_default())
+    let text = if_there(crate::limited::read(&path)).map_err(at("could not read", &path))?;
+    Ok(raw_text::decode(&text.unwrap_or_default()))
 }
 
 #[cfg(test)]

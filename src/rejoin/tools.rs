@@ -77,7 +77,7 @@ impl Tools {
         let report =
             self.run(program, arguments, &[], &mut |bytes| text.extend_from_slice(bytes), &mut |_| {});
         succeeded(program, &report)?;
-        Ok(String::from_utf8_lossy(&text).into_owned())
+        Ok(crate::raw_text::decode(&text))
     }
 
     /// Connects to a server.

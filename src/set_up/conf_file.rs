@@ -2,6 +2,7 @@
 
 use crate::limited;
 use crate::os::if_there;
+use crate::raw_text;
 use anyhow::{Context as _, ensure};
 use std::path::{Path, PathBuf};
 
@@ -33,7 +34,7 @@ fn collect(file: &Path, depth: usize, found: &mut Vec<Assignment>) -> anyhow::Re
     let text = limited::read(file).with_context(|| format!("could not read {}", file.display()))?;
     for (index, line) in lines(&text).enumerate() {
         let Some((name, value)) = parse(line) else { continue };
-        let named = file.with_file_name(&value);
+        let named = file.with_file_name(raw_text::os_string(&value));
         let included = match name.as_str() {
             "include" => vec![named],
             "include_if_exists" => named.exists().then_some(named).into_iter().collect(),
@@ -95,7 +96,7 @@ fn is_include(name: &str) -> bool {
 
 /// Returns the lower-case name and the unquoted value of a line, unless it is empty or a comment.
 pub fn parse(line: &[u8]) -> Option<(String, String)> {
-    let line = String::from_utf8_lossy(line);
+    let line = raw_text::decode(line);
     let line = line.trim();
     let (name, rest) = line.split_at(line.find(|c| !is_name_character(c))?);
     let rest = rest.trim_start();
@@ -128,7 +129,7 @@ fn unquoted(text: &[u8]) -> String {
             other => other,
         });
     }
-    String::from_utf8_lossy(&value).into_owned()
+    raw_text::decode(&value)
 }
 
 /// Returns the line that sets a setting, without a line end.

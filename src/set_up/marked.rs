@@ -2,6 +2,7 @@
 //! replaced or removed. All other bytes are preserved.
 
 use super::conf_file;
+use crate::raw_text;
 
 /// The marker that precedes pgfo's lines.
 const BEGIN: &str = "# Written by pgfo: `pgfo init --undo` takes these lines back.";
@@ -25,7 +26,7 @@ pub fn renewed(text: &[u8], lines: &[String], place: BlockPosition) -> Vec<u8> {
     if lines.is_empty() {
         return others;
     }
-    let block = format!("{BEGIN}\n{}\n{END}\n", lines.join("\n")).into_bytes();
+    let block = raw_text::encode(&format!("{BEGIN}\n{}\n{END}\n", lines.join("\n")));
     match place {
         BlockPosition::Top => [block, others].concat(),
         BlockPosition::BeforeIncludes => match find(text) {
@@ -44,7 +45,7 @@ pub fn line_numbers(text: &[u8]) -> std::ops::Range<usize> {
 /// Returns the lines that pgfo wrote, if any.
 pub fn lines(text: &[u8]) -> Vec<String> {
     let Some((from, to)) = find(text) else { return Vec::new() };
-    let text = String::from_utf8_lossy(&text[from..to]);
+    let text = raw_text::decode(&text[from..to]);
     text.lines().skip(1).take_while(|line| line.trim_end() != END).map(str::to_owned).collect()
 }
 

@@ -4,6 +4,7 @@
 mod once;
 mod postgres_archive;
 mod postgres_control;
+mod postgres_encoding;
 mod postgres_import;
 mod postgres_pressure;
 mod postgres_probe;

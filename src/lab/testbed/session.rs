@@ -75,7 +75,12 @@ async fn drive(mut connection: Connection<Socket, NoTlsStream>, warnings: Arc<At
 
 fn row(message: &SimpleQueryMessage) -> Option<Vec<Option<String>>> {
     let SimpleQueryMessage::Row(row) = message else { return None };
-    Some((0..row.len()).map(|column| row.get(column).map(str::to_owned)).collect())
+    // The library does not expose the bytes of a value that is not UTF-8.
+    Some(
+        (0..row.len())
+            .map(|column| row.try_get(column).unwrap_or(Some("\u{fffd}")).map(str::to_owned))
+            .collect(),
+    )
 }
 
 fn postgres_error(node: &str, doing: &'static str, error: &tokio_postgres::Error) -> DemoError {

@@ -97,8 +97,9 @@ pub(super) fn referenced(settings: &Settings, data_dir: &Path) -> Vec<Property> 
     let mut found = Vec::new();
     for name in PATHS {
         let Some(path) = value_of(name).map(|path| path.trim_start_matches("FILE:")) else { continue };
-        let value = match access(data_dir.join(path), Access::READ_OK) {
-            Ok(()) => contents(name, &data_dir.join(path)),
+        let file = data_dir.join(crate::raw_text::os_string(path));
+        let value = match access(&file, Access::READ_OK) {
+            Ok(()) => contents(name, &file),
             Err(_) => Some(Value::identified(format!("{path} is missing or unreadable"), "missing")),
         };
         found.extend(value.map(|value| Property::new(Kind::File, name, value)));

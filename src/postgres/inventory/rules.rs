@@ -177,7 +177,7 @@ impl Reader {
         if self.bytes > BYTES_MAX {
             return Err(io::Error::other(format!("the rules have more than {BYTES_MAX} bytes")));
         }
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
+        Ok(crate::raw_text::decode(&bytes))
     }
 }
 

@@ -16,6 +16,7 @@ use super::outcome::{OperationError, Outcome};
 use super::service::COMMIT;
 use super::session::{POLL_INTERVAL, Session, alter_reset, alter_set, pause};
 use crate::events::{MemberId, SyncOrder, SyncReport, SyncRule};
+use crate::postgres::sql;
 use admission::Admission;
 use apply::ApplyWatch;
 use status::Status;
@@ -253,7 +254,7 @@ impl SyncSession {
     async fn first_marker(&mut self, status: &Status, deadline: Instant) -> Outcome<SyncMarker> {
         let mut marker = SyncMarker::default();
         for row in self.session.rows(ORIGINALS, deadline).await? {
-            marker.original.insert(row.try_get(0)?, row.try_get(1)?);
+            marker.original.insert(row.try_get(0)?, sql::text(&row, 1)?);
         }
         // The settings may have been copied without the marker.
         marker.original.retain(|_, value| value != BLOCKED);

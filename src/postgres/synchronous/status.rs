@@ -78,9 +78,9 @@ impl Status {
             load_time: row.try_get("load_time")?,
             naming: Naming {
                 cluster_name: row.try_get("cluster_name")?,
-                synchronous_standby_names: row.try_get("names")?,
+                synchronous_standby_names: sql::text(row, "names")?,
             },
-            primary_conninfo: row.try_get("primary_conninfo")?,
+            primary_conninfo: sql::text(row, "primary_conninfo")?,
             restarts_after_crash: row.try_get("restarts")?,
             fsync: row.try_get("fsync")?,
             delayed: row.try_get("delayed")?,

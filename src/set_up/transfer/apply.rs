@@ -7,7 +7,7 @@ use super::target::Target;
 use super::values::{alter_system, literal};
 use crate::events::StartCheck;
 use crate::os::{if_there, write_whole_for};
-use crate::postgres::{ConnInfo, Connector, Postmaster, check_start};
+use crate::postgres::{ConnInfo, Connector, Postmaster, check_start, write_raw_bytes};
 use crate::set_up::conf_file::read_if_there;
 use crate::set_up::files::Owner;
 use anyhow::{Context as _, anyhow, bail, ensure};
@@ -97,7 +97,7 @@ fn perform(
     }
     if let Some(Running { server, .. }) = running {
         for alteration in &plan.alterations {
-            alter(server, &alteration.name, alteration.to.as_deref())?;
+            alter(target, server, &alteration.name, alteration.to.as_deref())?;
             done.alterations += 1;
         }
         if server.value(MAY_READ_IDENT)? == "t" {
@@ -142,7 +142,7 @@ fn roll_back(
     }
     let Some(Running { server, .. }) = running else { return result };
     for alteration in &plan.alterations[..done.alterations] {
-        result = result.and(alter(server, &alteration.name, alteration.from.as_deref()));
+        result = result.and(alter(&plan.target, server, &alteration.name, alteration.from.as_deref()));
     }
     // Another process may have reloaded the new files, even if this one did not.
     if done.files + done.alterations > 0 {
@@ -151,7 +151,7 @@ fn roll_back(
     result
 }
 
-fn alter(server: &Server, name: &str, value: Option<&str>) -> anyhow::Result<()> {
+fn alter(target: &Target, server: &Server, name: &str, value: Option<&str>) -> anyhow::Result<()> {
     if name.contains('.') {
         // Before PostgreSQL 17, ALTER SYSTEM accepts a custom setting only if the session knows it.
         let name = literal(name);
@@ -159,10 +159,11 @@ fn alter(server: &Server, name: &str, value: Option<&str>) -> anyhow::Result<()>
             "SELECT set_config({name}, '', false) WHERE current_setting({name}, true) IS NULL"
         ))?;
     }
-    server
-        .value(&alter_system(name, value))
-        .map(drop)
-        .with_context(|| format!("ALTER SYSTEM failed for {name}"))
+    server.value(&alter_system(name, value)).with_context(|| format!("ALTER SYSTEM failed for {name}"))?;
+    if value.is_some_and(crate::raw_text::has_raw_bytes) {
+        write_raw_bytes(&target.data_dir).with_context(|| format!("could not write the value of {name}"))?;
+    }
+    Ok(())
 }
 
 /// Reloads, and waits until the postmaster has done so. It signals its sessions and reads its rules before it accepts a client.

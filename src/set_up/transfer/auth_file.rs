@@ -88,13 +88,7 @@ impl Reader<'_> {
     fn text(&mut self, file: &Path, depth: usize) -> anyhow::Result<Option<String>> {
         ensure!(depth <= DEPTH_MAX, "the includes that lead to {} are nested too deeply", file.display());
         let Some(bytes) = self.files.read(file)? else { return Ok(None) };
-        let text = String::from_utf8_lossy(&bytes).into_owned();
-        let is_garbled = |line: &&str| fields(line).concat().concat().contains(char::REPLACEMENT_CHARACTER);
-        ensure!(
-            !text.lines().any(|line| is_garbled(&line)),
-            "{} has a rule that is not UTF-8 text: copy that file yourself",
-            file.display()
-        );
+        let text = crate::raw_text::decode(&bytes);
         self.read.insert(file.to_path_buf(), text.clone());
         Ok(Some(text))
     }

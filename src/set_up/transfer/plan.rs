@@ -10,6 +10,7 @@ use super::target::{AutoConf, Target};
 use super::values::{truth, with_standby_renamed};
 use crate::config::Sharing;
 use crate::postgres::{MANAGED_SETTINGS, RETRY_INTERVAL, SettingScope, SyncMarker, is_secret_setting};
+use crate::raw_text;
 use crate::set_up::conf_file::{self, Assignment, read_if_there};
 use crate::set_up::marked::{self, BlockPosition};
 use crate::set_up::no_archive;
@@ -149,6 +150,7 @@ impl Plan {
         let (hba_file, ident_file) = (plan.target.hba_file.clone(), plan.target.ident_file.clone());
         let hba = plan.copy_rules("pg_hba.conf", &hba_file, primary.hba.as_ref(), sharing, &lines)?;
         plan.copy_rules("pg_ident.conf", &ident_file, primary.ident.as_ref(), sharing, &lines)?;
+        plan.files.values_mut().for_each(|text| *text = raw_text::encode_within(text));
         plan.check_logins(&primary.member, logins, &hba, tls);
         plan.check_requirements(primary, purpose, &before)?;
         Ok(plan)
@@ -384,7 +386,7 @@ impl Plan {
             let path = file.with_file_name(part);
             let is_own_part = own.iter().flat_map(|own| &own.parts).any(|parts| parts.contains_key(part));
             let is_free =
-                is_own_part || !path.exists() || read_if_there(&path)?.as_deref() == Some(text.as_bytes());
+                is_own_part || !path.exists() || read_if_there(&path)? == Some(raw_text::encode(text));
             let is_setting =
                 lines.iter().any(|line| line.file.parent() == path.parent()) && part.contains('/');
             fits &= auth_file::is_below(part) && is_free && !is_setting;

@@ -5,6 +5,7 @@ use super::target::Target;
 use super::values::{list, truth};
 use crate::limited;
 use crate::postgres::start_error;
+use crate::raw_text::os_string;
 use crate::set_up::conf_file;
 use anyhow::Context as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -162,7 +163,7 @@ impl Requirements<'_> {
         let tls = TLS_FILES.into_iter().filter(|_| self.is_on("ssl"));
         for (name, default) in tls.chain([("krb_server_keyfile", "")]) {
             let value = self.settings.get(name).map_or(default, String::as_str);
-            let file = target.data_dir.join(value.trim_start_matches("FILE:"));
+            let file = target.data_dir.join(os_string(value.trim_start_matches("FILE:")));
             if !value.is_empty() && !target.test("-r", &file)? {
                 missing.push(format!(
                     "{}, which {name} names, is missing or not readable by PostgreSQL's user: install this host's file \
@@ -172,7 +173,7 @@ impl Requirements<'_> {
                 ));
             }
         }
-        let logs = Path::new(self.value("log_directory"));
+        let logs = &PathBuf::from(os_string(self.value("log_directory")));
         // PostgreSQL creates the directory, but not its parent.
         let needed = if logs.exists() { logs } else { logs.parent().unwrap_or(logs) };
         if self.is_on("logging_collector") && logs.is_absolute() && !target.test("-w", needed)? {
@@ -197,7 +198,7 @@ impl Requirements<'_> {
             let paths = words.iter().filter(|word| LOCAL_PROGRAMS.contains(&short) && word.contains("%f"));
             for dir in paths.filter_map(|word| word.rsplit_once('/')).map(|(dir, _)| dir) {
                 let option = if name == "archive_command" { "-w" } else { "-x" };
-                let place = self.target.data_dir.join(dir);
+                let place = self.target.data_dir.join(os_string(dir));
                 let is_plain = !dir.contains(['$', '`', '%', '~', ':', '*']) && !dir.starts_with("pg_wal");
                 if is_plain && !self.target.test(option, &place)? {
                     missing.insert(no_directory(&place, name));
@@ -209,7 +210,7 @@ impl Requirements<'_> {
 
     fn has_program(&self, program: &str) -> anyhow::Result<bool> {
         if program.contains('/') {
-            return self.target.test("-x", &self.target.data_dir.join(program));
+            return self.target.test("-x", &self.target.data_dir.join(os_string(program)));
         }
         // The shell also knows its keywords and built-in commands.
         let own = std::env::var("PATH").unwrap_or_default();
