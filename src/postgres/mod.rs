@@ -16,6 +16,7 @@ mod death_watch;
 mod expand;
 mod first_segment;
 mod follow;
+pub mod format;
 mod freeze;
 mod host_specific;
 mod instance;

@@ -4,6 +4,7 @@
 
 use super::command::{CommandEnd, run_command};
 use super::expand::shell_quote;
+use super::format::control_data::{STANDBY_MINIMUMS, field};
 use super::outcome::{OperationError, Outcome};
 use super::session::Session;
 use super::statements::WHILE_PAUSED;
@@ -35,10 +36,7 @@ impl Session {
 /// Returns the first setting that is lower than the primary's value in the control file.
 fn lower(settings: &[(String, i64)], control: &str) -> Option<String> {
     settings.iter().find_map(|(name, own)| {
-        // The control file uses older names.
-        let old = name.replace("_transactions", "_xacts").replace("_transaction", "_xact");
-        let line = control.lines().find_map(|line| line.strip_prefix(&old)?.strip_prefix(" setting:"));
-        let there: i64 = line?.trim().parse().ok()?;
+        let there: i64 = field(control, STANDBY_MINIMUMS.iter().find(|(it, _)| it == name)?.1)?;
         (*own < there).then(|| format!("{name} = {own} is lower than its primary's value of {there}"))
     })
 }

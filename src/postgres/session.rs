@@ -3,6 +3,7 @@
 
 use super::answer::{Answer, ProbeOutcome, ReceiverStatus, StartupWait, WalReceiver};
 use super::auto_conf::write_raw_bytes;
+use super::format::values::literal;
 use super::link::{Connector, Link, LinkError};
 use super::outcome::{OperationError, Outcome};
 use super::sql;
@@ -354,8 +355,7 @@ fn after_sending(error: &LinkError, what: &str) -> OperationError {
 
 /// Returns an `ALTER SYSTEM SET` statement whose value has the same meaning with `standard_conforming_strings` on or off.
 pub(super) fn alter_set(name: &str, value: &str) -> String {
-    let escaped = value.replace('\\', r"\\").replace('\'', "''");
-    format!("ALTER SYSTEM SET {name} = E'{escaped}'")
+    format!("ALTER SYSTEM SET {name} = {}", literal(value))
 }
 
 pub(super) fn alter_reset(name: &str) -> String {

@@ -1,8 +1,8 @@
 //! One requested change of a PostgreSQL setting: its syntax, the changes that pgfo refuses on any server, and its forms as a
 //! statement and as a line of `postgresql.auto.conf`. A value is always written as in `postgresql.conf`, without the quotes.
 
+use super::format::values::{LIBRARY_LISTS, alter_system, boolean, escaped, has_quoted_elements, list};
 use super::host_specific::{SettingScope, is_secret_setting};
-use super::session::alter_reset;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -11,14 +11,6 @@ const HIDDEN: &str = "(hidden)";
 /// The longest part of a name. SQL truncates a longer identifier.
 const NAME_BYTES_MAX: usize = 63;
 const VALUE_BYTES_MAX: usize = 8192;
-/// The lists whose elements `ALTER SYSTEM` quotes one by one, so that `'a,b'` would become a single element.
-const LIBRARY_LISTS: [&str; 4] = [
-    "shared_preload_libraries",
-    "session_preload_libraries",
-    "local_preload_libraries",
-    "oauth_validator_libraries",
-];
-const IDENTIFIER_LISTS: [&str; 2] = ["search_path", "temp_tablespaces"];
 
 /// A new value for a setting, or its removal from `postgresql.auto.conf`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,7 +97,7 @@ impl SettingChange {
             (_, "transaction_isolation" | "transaction_read_only" | "transaction_deferrable") => {
                 format!("{name} belongs to a single transaction; change default_{name} instead")
             }
-            (_, "hot_standby") if is_off(&value) => {
+            (_, "hot_standby") if boolean(&value) == Some(false) => {
                 "with hot_standby off, pgfo cannot query a standby; use pg_hba.conf to keep clients out"
                     .to_owned()
             }
@@ -122,12 +114,11 @@ impl SettingChange {
 
     /// Returns the elements of the value, if the setting is a list whose elements `ALTER SYSTEM` quotes.
     pub(super) fn elements(&self) -> Result<Option<Vec<String>>, String> {
-        let (name, are_identifiers) = (self.name.as_str(), IDENTIFIER_LISTS.contains(&self.name.as_str()));
-        let Some(value) = self.value.as_ref().filter(|_| are_identifiers || LIBRARY_LISTS.contains(&name))
-        else {
-            return Ok(None);
-        };
-        let elements = split_list(value, are_identifiers);
+        let name = self.name.as_str();
+        let Some(value) = self.value.as_ref().filter(|_| has_quoted_elements(name)) else { return Ok(None) };
+        // PostgreSQL would take single quotes as part of an element.
+        let has_single_quotes = value.split('"').step_by(2).any(|unquoted| unquoted.contains('\''));
+        let elements = list(name, value).filter(|_| !has_single_quotes);
         elements.map(Some).ok_or_else(|| {
             format!(
                 "the value of {name} is not a list; write it as a,b without single quotes or empty elements"
@@ -144,33 +135,8 @@ impl SettingChange {
 
     /// Returns the statement that makes the change. The syntax must have been checked.
     pub(super) fn statement(&self) -> String {
-        let name = format!("\"{}\"", self.name.replace('.', "\".\""));
-        let Some(value) = self.value.as_ref().filter(|_| !self.empties_libraries()) else {
-            return alter_reset(&name);
-        };
-        let elements = self.elements().ok().flatten().filter(|elements| !elements.is_empty());
-        let elements = elements.unwrap_or_else(|| vec![value.clone()]);
-        let literals: Vec<String> = elements.iter().map(|element| literal(element)).collect();
-        format!("ALTER SYSTEM SET {name} = {}", literals.join(", "))
+        alter_system(&self.name, self.value.as_deref().filter(|_| !self.empties_libraries()))
     }
-}
-
-/// Returns whether PostgreSQL reads the value as the Boolean `off`.
-pub(super) fn is_off(value: &str) -> bool {
-    let value = value.trim().to_ascii_lowercase();
-    value == "0"
-        || ["off", "false", "no"]
-            .iter()
-            .any(|word| !value.is_empty() && value != "o" && word.starts_with(&value))
-}
-
-/// Returns an SQL string that has the same meaning with `standard_conforming_strings` on or off.
-pub(super) fn literal(text: &str) -> String {
-    format!("E'{}'", escaped(text))
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('\\', r"\\").replace('\'', "''")
 }
 
 /// Returns the contents that `postgresql.auto.conf` would have after the changes.
@@ -187,28 +153,6 @@ pub(super) fn auto_conf_after(before: &[u8], changes: &[SettingChange]) -> Vec<u
         after.extend(value.iter().flat_map(|value| format!("{name} = '{}'\n", escaped(value)).into_bytes()));
     }
     after
-}
-
-/// Splits a list as PostgreSQL does when it reads the setting. Unquoted identifiers are folded to lower case.
-fn split_list(value: &str, are_identifiers: bool) -> Option<Vec<String>> {
-    if value.trim().is_empty() {
-        return Some(Vec::new());
-    }
-    let mut is_quoted = false;
-    let parts = value.split(|c| {
-        is_quoted ^= c == '"';
-        c == ',' && !is_quoted
-    });
-    let element = |part: &str| match part.strip_prefix('"') {
-        Some(rest) => {
-            let inner = rest.strip_suffix('"').filter(|inner| !inner.replace("\"\"", "").contains('"'))?;
-            (are_identifiers || !inner.is_empty()).then(|| inner.replace("\"\"", "\""))
-        }
-        None if part.is_empty() || part.contains(['"', '\'']) => None,
-        None if are_identifiers => (!part.contains(char::is_whitespace)).then(|| part.to_ascii_lowercase()),
-        None => Some(part.to_owned()),
-    };
-    parts.map(str::trim).map(element).collect()
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Changes settings of the local PostgreSQL instance with `ALTER SYSTEM`, and reads back what became of them.
 
+use super::format::values::{boolean, literal};
 use super::inventory::has_hostssl_rule;
 use super::link::{Connector, Link, LinkError};
-use super::setting_change::{SettingChange, is_off, literal};
+use super::setting_change::SettingChange;
 use super::start_options::StartOptions;
 use crate::text::closest;
 use serde::{Deserialize, Serialize};
@@ -104,7 +105,10 @@ impl<'a> SettingEditor<'a> {
             ));
         }
         let wanted = change.value.as_ref().or_else(|| facts.get("after_reset"));
-        if change.name == "ssl" && is(&facts, "setting", "on") && wanted.is_some_and(|value| is_off(value)) {
+        if change.name == "ssl"
+            && is(&facts, "setting", "on")
+            && wanted.is_some_and(|value| boolean(value.trim()) == Some(false))
+        {
             self.require_no_hostssl_rule().await?;
         }
         let mut report = self.report(change, &facts).await?;

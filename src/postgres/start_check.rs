@@ -6,6 +6,7 @@
 //! ends as soon as the postmaster has launched its startup process. It never accepts a session, and never writes to the real
 //! data directory.
 
+use super::format::control_data::{STANDBY_MINIMUMS, field};
 use super::setting_change::{SettingChange, auto_conf_after};
 use super::start_errors::start_error;
 use super::start_options::StartOptions;
@@ -32,14 +33,6 @@ const REACHED_RECOVERY: &str = "startup process";
 pub const BELOW_PRIMARY: &str = "a standby needs at least the primary's value";
 const AUTO_CONF: &str = "postgresql.auto.conf";
 const DEFAULT_PORT: &str = "5432";
-/// Settings that a standby needs at least as high as its primary, with their names in the output of `pg_controldata`.
-const STANDBY_MINIMUMS: [(&str, &str); 5] = [
-    ("max_connections", "max_connections setting:"),
-    ("max_worker_processes", "max_worker_processes setting:"),
-    ("max_wal_senders", "max_wal_senders setting:"),
-    ("max_prepared_transactions", "max_prepared_xacts setting:"),
-    ("max_locks_per_transaction", "max_locks_per_xact setting:"),
-];
 /// The offsets of a replication slot's database and persistency in its state file (`ReplicationSlotOnDisk`).
 const SLOT_DATABASE: std::ops::Range<usize> = 80..84;
 const SLOT_PERSISTENCY: std::ops::Range<usize> = 84..88;
@@ -320,8 +313,7 @@ impl<'a> Trial<'a> {
         })?;
         let control = self.run("pg_controldata", vec!["-D".into(), self.data_dir.into()])?;
         for (name, label) in STANDBY_MINIMUMS {
-            let logged =
-                control.stdout.lines().find_map(|line| line.strip_prefix(label)?.trim().parse().ok());
+            let logged = field(&control.stdout, label);
             let unread =
                 || io::Error::other(format!("pg_controldata does not show {name}: {}", control.stderr));
             let (least, value): (u64, u64) = (logged.ok_or_else(unread)?, self.number(name)?);

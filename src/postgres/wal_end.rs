@@ -2,27 +2,17 @@
 //! end inside a record whose remainder no server has. Replay and promotion stop before that record, and so must every
 //! comparison of positions (E3). The files show immediately what replay would show only when it has finished. This module only
 //! reads.
-//!
-//! The layout is that of `access/xlog_internal.h` and `access/xlogrecord.h`, unchanged since PostgreSQL 9.3.
 
+use super::format::wal::{
+    self, LONG_HEADER, LONG_HEADER_BYTES, OVERWRITES, PAGE_BYTES, PageHeader, RECORD_BYTES_MAX,
+    RECORD_HEADER_BYTES, SHORT_HEADER_BYTES, SWITCH,
+};
 use crate::events::Lsn;
 use crate::os::if_there;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-
-const CONTINUES: u16 = 0x01;
-const LONG_HEADER: u16 = 0x02;
-const OVERWRITES: u16 = 0x08;
-const SHORT_BYTES: u64 = 24;
-const LONG_BYTES: u64 = 40;
-/// The size of a record's header.
-const RECORD_MIN: u64 = 24;
-/// The maximum length of a record (`XLogRecordMaxSize`).
-const RECORD_MAX: u64 = 1_020 * 1_024 * 1_024;
-/// `xl_info` and `xl_rmid` of a record after which the rest of its segment is empty: `XLOG_SWITCH` of `RM_XLOG_ID`.
-const SWITCH: [u8; 2] = [0x40, 0];
 
 /// Returns the end of the last complete record up to `received`. The result is at least `replayed`, which is the end of a
 /// record. Returns `None` if the files do not show the end.
@@ -67,7 +57,7 @@ impl Page {
     }
 
     const fn header(&self) -> u64 {
-        if self.flags & LONG_HEADER == 0 { SHORT_BYTES } else { LONG_BYTES }
+        if self.flags & LONG_HEADER == 0 { SHORT_HEADER_BYTES } else { LONG_HEADER_BYTES }
     }
 
     fn end(&self) -> u64 {
@@ -109,11 +99,11 @@ impl Wal {
         timelines.sort_unstable_by(|a, b| b.cmp(a));
         timelines.dedup();
         let file = File::open(sample)?;
-        let mut header = [0; 40];
+        let mut header = [0; LONG_HEADER_BYTES as usize];
         file.read_exact_at(&mut header, 0)?;
-        let page_bytes = u64::from(u32::from_le_bytes([header[36], header[37], header[38], header[39]]));
+        let page_bytes = wal::number(&header[36..]);
         // A preallocated file that was never written is empty.
-        let page_bytes = if page_bytes.is_power_of_two() { page_bytes } else { 8_192 };
+        let page_bytes = if page_bytes.is_power_of_two() { page_bytes } else { PAGE_BYTES };
         let segment_bytes = file.metadata()?.len();
         let fits = segment_bytes.is_power_of_two() && (4_096..=segment_bytes).contains(&page_bytes);
         let dir = dir.to_path_buf();
@@ -138,14 +128,8 @@ impl Wal {
             let Some(file) = if_there(File::open(path))? else { continue };
             let mut bytes = vec![0; usize::try_from(self.page_bytes).unwrap_or(8_192)];
             file.read_exact_at(&mut bytes, start % self.segment_bytes)?;
-            let mut page = Page { start, flags: 0, left: 0, bytes };
-            let (flags, address) = (page.number(2), page.number(8));
-            if address.map(u64::from_le_bytes) == Some(start) {
-                page.flags = flags.map_or(0, u16::from_le_bytes);
-                if page.flags & CONTINUES != 0 {
-                    page.left = page.number(16).map_or(0, |n| u64::from(u32::from_le_bytes(n)));
-                }
-                return Ok(Some(page));
+            if let Some(PageHeader { flags, left }) = PageHeader::parse(&bytes, start) {
+                return Ok(Some(Page { start, flags, left, bytes }));
             }
         }
         Ok(None)
@@ -210,7 +194,7 @@ impl Wal {
             return Ok(Record::Cut);
         }
         let total = page.number(at - start).map_or(0, |n| u64::from(u32::from_le_bytes(n)));
-        if !(RECORD_MIN..=RECORD_MAX).contains(&total) {
+        if !(RECORD_HEADER_BYTES..=RECORD_BYTES_MAX).contains(&total) {
             return Ok(Record::Cut);
         }
         let (mut left, mut kind) = (total, None);
@@ -242,7 +226,7 @@ impl Wal {
         if at > received {
             return Ok(Record::Cut);
         }
-        let switches = total == RECORD_MIN && kind == Some(SWITCH);
+        let switches = total == RECORD_HEADER_BYTES && kind == Some(SWITCH);
         let end = if switches { at.next_multiple_of(self.segment_bytes) } else { aligned(at) };
         Ok(Record::Whole { end })
     }
@@ -269,6 +253,7 @@ const fn aligned(at: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use super::wal::CONTINUES;
     use super::*;
 
     const SEGMENT: u64 = 1 << 20;
@@ -301,7 +286,7 @@ mod tests {
                 self.put(self.at + 32, &u32::try_from(SEGMENT).unwrap().to_le_bytes());
                 self.put(self.at + 36, &u32::try_from(PAGE).unwrap().to_le_bytes());
             }
-            self.at += if long { LONG_BYTES } else { SHORT_BYTES };
+            self.at += if long { LONG_HEADER_BYTES } else { SHORT_HEADER_BYTES };
         }
 
         /// Writes a record and returns its end, as PostgreSQL reports it.

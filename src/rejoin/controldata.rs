@@ -1,20 +1,10 @@
-//! Parses the output of `pg_controldata`. PostgreSQL may be running or stopped.
+//! Runs `pg_controldata` for a rejoin. PostgreSQL may be running or stopped.
 
 use super::error::RejoinError;
 use super::tools::Tools;
 use crate::events::{Lsn, SystemId, Timeline};
-use std::collections::BTreeMap;
+use crate::postgres::format::control_data::{STANDBY_MINIMUMS, field};
 use std::path::Path;
-
-/// The settings that must be at least as high on a standby as the values recorded in its WAL, with their labels in the
-/// `pg_controldata` output.
-const SIZES: [(&str, &str); 5] = [
-    ("max_connections", "max_connections setting"),
-    ("max_worker_processes", "max_worker_processes setting"),
-    ("max_wal_senders", "max_wal_senders setting"),
-    ("max_prepared_transactions", "max_prepared_xacts setting"),
-    ("max_locks_per_transaction", "max_locks_per_xact setting"),
-];
 
 /// The control file fields that a rejoin needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +21,7 @@ pub(super) struct ControlData {
     pub(super) restores_backup: bool,
     /// Whether `pg_rewind` can determine which blocks were changed.
     pub(super) tracks_changes: bool,
-    /// The settings in `SIZES`, with their values.
+    /// The settings in [`STANDBY_MINIMUMS`], with their values.
     pub(super) sizes: Vec<(&'static str, String)>,
 }
 
@@ -43,23 +33,20 @@ impl ControlData {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let fields: BTreeMap<&str, &str> =
-            text.lines().filter_map(|line| line.split_once(':').map(|(k, v)| (k.trim(), v.trim()))).collect();
-        let timeline = |key| Some(Timeline(fields.get(key)?.parse().ok()?));
         Some(Self {
-            system_id: SystemId(fields.get("Database system identifier")?.parse().ok()?),
-            state: (*fields.get("Database cluster state")?).to_owned(),
-            checkpoint: fields.get("Latest checkpoint location")?.parse().ok()?,
-            timeline: timeline("Latest checkpoint's TimeLineID")?,
-            replayed: fields.get("Minimum recovery ending location")?.parse().ok()?,
-            replayed_timeline: timeline("Min recovery ending loc's timeline")?,
-            segment_bytes: fields.get("Bytes per WAL segment")?.parse().ok().filter(|n| *n > 0)?,
-            restores_backup: fields.get("Backup start location")?.parse::<Lsn>().ok()? > Lsn(0),
-            tracks_changes: *fields.get("wal_log_hints setting")? == "on"
-                || *fields.get("Data page checksum version")? != "0",
-            sizes: SIZES
+            system_id: SystemId(field(text, "Database system identifier")?),
+            state: field(text, "Database cluster state")?,
+            checkpoint: field(text, "Latest checkpoint location")?,
+            timeline: Timeline(field(text, "Latest checkpoint's TimeLineID")?),
+            replayed: field(text, "Minimum recovery ending location")?,
+            replayed_timeline: Timeline(field(text, "Min recovery ending loc's timeline")?),
+            segment_bytes: field(text, "Bytes per WAL segment").filter(|n| *n > 0)?,
+            restores_backup: field::<Lsn>(text, "Backup start location")? > Lsn(0),
+            tracks_changes: field::<String>(text, "wal_log_hints setting")? == "on"
+                || field::<u32>(text, "Data page checksum version")? != 0,
+            sizes: STANDBY_MINIMUMS
                 .iter()
-                .filter_map(|(name, key)| Some((*name, (*fields.get(key)?).to_owned())))
+                .filter_map(|(name, label)| Some((*name, field(text, label)?)))
                 .collect(),
         })
     }

@@ -13,6 +13,7 @@ use super::tools::Tools;
 use crate::control_file::ControlFile;
 use crate::events::{Announcement, Lsn, Timeline};
 use crate::os::if_there;
+use crate::postgres::format::wal::{LONG_HEADER_BYTES, PAGE_BYTES, PageHeader};
 use crate::postgres::last_whole_record;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -22,11 +23,6 @@ use std::path::Path;
 /// The mark file. It is in one of PostgreSQL's own directories, so that every way of moving, copying or deleting the data
 /// includes it. `base` and `global` are unsuitable, because `pg_checksums` fails on unknown files there.
 const MARK_FILE: &str = "pg_logical/pgfo.diverged";
-/// `XLOG_BLCKSZ` of every packaged PostgreSQL build. With a different size, no page has the expected address, and nothing is
-/// compared.
-const PAGE_BYTES: u64 = 8192;
-/// The longer of the two WAL page headers.
-const PAGE_HEADER_MAX: u64 = 40;
 /// Offsets in a checkpoint record: `xl_info`, `xl_rmid`, and the redo pointer after the record's two headers.
 const INFO_AT: usize = 16;
 const RESOURCE_MANAGER_AT: usize = 17;
@@ -222,7 +218,7 @@ fn contradiction(
             .map_err(at("could not read the WAL in", &job.data_dir))?;
         let ends_there = |end: Lsn| {
             end == replayed
-                || end.0.is_multiple_of(PAGE_BYTES) && replayed.bytes_since(end) <= PAGE_HEADER_MAX
+                || end.0.is_multiple_of(PAGE_BYTES) && replayed.bytes_since(end) <= LONG_HEADER_BYTES
         };
         if whole.is_some_and(|end| !ends_there(end)) {
             return found(format!(
@@ -290,7 +286,8 @@ impl Pages<'_> {
     }
 }
 
-/// Returns whether these bytes are the WAL page at `start`, rather than old contents of a recycled file.
+/// Returns whether these bytes are the WAL page at `start`, rather than old contents of a recycled file. With another
+/// page size, no page has the expected address, and nothing is compared.
 fn is_page(page: &[u8], start: u64) -> bool {
-    page.len() as u64 == PAGE_BYTES && page[8..16] == start.to_ne_bytes()
+    page.len() as u64 == PAGE_BYTES && PageHeader::parse(page, start).is_some()
 }

@@ -4,6 +4,7 @@
 use super::error::{RejoinError, at};
 use crate::guard::{setting, unquoted};
 use crate::os::if_there;
+use crate::postgres::format::values::escaped;
 use crate::raw_text;
 use std::path::Path;
 
@@ -26,7 +27,7 @@ pub fn set(data_dir: &Path, settings: &[(&str, Option<&str>)]) -> Result<(), Rej
     let mut text: String = others.flat_map(|line| [line, "\n"]).collect();
     for (name, value) in settings {
         if let Some(value) = value {
-            let value = value.replace('\\', r"\\").replace('\'', "''");
+            let value = escaped(value);
             text.push_str(&format!("{name} = '{value}'\n"));
         }
     }

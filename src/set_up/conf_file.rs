@@ -1,15 +1,14 @@
 //! Reads and edits files in the syntax of `postgresql.conf` without a running server. Edits preserve all other bytes.
 
 use crate::limited;
-use crate::os::if_there;
+use crate::postgres::format::files::{DEPTH_MAX, Files as _, LocalFiles};
+use crate::postgres::format::values::escaped;
 use crate::raw_text;
 use anyhow::{Context as _, ensure};
 use std::path::{Path, PathBuf};
 
 /// The file that `ALTER SYSTEM` writes. PostgreSQL reads it last.
 pub const AUTO_CONF: &str = "postgresql.auto.conf";
-/// PostgreSQL's limit for nested includes.
-pub const DEPTH_MAX: usize = 10;
 
 /// A line that sets a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,10 +37,7 @@ fn collect(file: &Path, depth: usize, found: &mut Vec<Assignment>) -> anyhow::Re
         let included = match name.as_str() {
             "include" => vec![named],
             "include_if_exists" => named.exists().then_some(named).into_iter().collect(),
-            "include_dir" => {
-                let names = file_names(&named).with_context(|| format!("could not read {}", named.display()));
-                included_names(names?).iter().map(|name| named.join(name)).collect()
-            }
+            "include_dir" => LocalFiles.included(&named)?,
             _ => {
                 found.push(Assignment { file: file.to_path_buf(), line: index + 1, name, value });
                 continue;
@@ -52,28 +48,9 @@ fn collect(file: &Path, depth: usize, found: &mut Vec<Assignment>) -> anyhow::Re
     Ok(())
 }
 
-/// Returns the names of a directory's entries, except for its subdirectories.
-pub fn file_names(dir: &Path) -> std::io::Result<Vec<String>> {
-    let mut names = Vec::new();
-    for entry in std::fs::read_dir(dir)? {
-        let entry = entry?;
-        if !entry.path().is_dir() {
-            names.push(entry.file_name().to_string_lossy().into_owned());
-        }
-    }
-    Ok(names)
-}
-
-/// Returns the names that `include_dir` reads, in its order.
-pub fn included_names(mut names: Vec<String>) -> Vec<String> {
-    names.retain(|name| name.strip_suffix(".conf").is_some() && !name.starts_with('.'));
-    names.sort();
-    names
-}
-
 /// Returns the contents of a file, or `None` if it does not exist.
 pub fn read_if_there(file: &Path) -> anyhow::Result<Option<Vec<u8>>> {
-    if_there(limited::read(file)).with_context(|| format!("could not read {}", file.display()))
+    Ok(LocalFiles.read(file)?)
 }
 
 /// Returns the lines with their line ends.
@@ -134,7 +111,7 @@ fn unquoted(text: &[u8]) -> String {
 
 /// Returns the line that sets a setting, without a line end.
 pub fn line(name: &str, value: &str) -> String {
-    let value = value.replace('\\', r"\\").replace('\'', "''").replace('\n', r"\n").replace('\r', r"\r");
+    let value = escaped(value).replace('\n', r"\n").replace('\r', r"\r");
     format!("{name} = '{value}'")
 }
 

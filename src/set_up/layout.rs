@@ -4,6 +4,7 @@
 use super::files::{self, Owner, USER};
 use super::service::same_file;
 use super::{no_archive, starters, systemd};
+use crate::postgres::format::control_data::field;
 use crate::postgres::program_major;
 use anyhow::{Context as _, ensure};
 use std::fs;
@@ -125,10 +126,8 @@ impl Programs {
     pub fn is_unused(&self, data_dir: &Path) -> anyhow::Result<bool> {
         let control =
             output("pg_controldata", self.command("pg_controldata").env("LC_ALL", "C").arg(data_dir))?;
-        let value = |key: &str| control.lines().find_map(|line| line.strip_prefix(key)).map(str::trim);
-        let next_oid = value("Latest checkpoint's NextOID:").and_then(|oid| oid.parse::<u64>().ok());
-        Ok(value("Database cluster state:") == Some("shut down")
-            && next_oid.is_some_and(|oid| oid < FIRST_USER_OID))
+        Ok(field::<String>(&control, "Database cluster state").is_some_and(|state| state == "shut down")
+            && field::<u64>(&control, "Latest checkpoint's NextOID").is_some_and(|oid| oid < FIRST_USER_OID))
     }
 
     /// Creates an empty instance, on `port` if that is free. An existing configuration is kept.

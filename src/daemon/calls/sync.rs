@@ -5,10 +5,11 @@ use crate::api::sync::{ApplySnapshot, NO_ANSWER, Synced};
 use crate::config::{Config, Postgres};
 use crate::control::ControlError;
 use crate::limited;
+use crate::postgres::format::files::LocalFiles;
 use crate::postgres::{ConnInfo, Connector, Environment, Postmaster, PostmasterError};
 use crate::set_up::files::Owner;
 use crate::set_up::transfer::{
-    AutoConf, LocalFiles, Login, Plan, Purpose, Running, Server, Snapshot, Target, apply, backup_directory,
+    AutoConf, Login, Plan, Purpose, Running, Server, Snapshot, Target, apply, backup_directory,
     needed_logins, sections,
 };
 use anyhow::Context as _;

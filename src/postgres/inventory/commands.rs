@@ -1,6 +1,7 @@
 //! Finds the programs and paths that a shell command names and that this host lacks. The command never runs. The result is a
 //! guess, so it counts only if it differs between members.
 
+use crate::postgres::format::shell::simple_commands;
 use rustix::fs::{Access, access};
 use std::path::{Path, PathBuf};
 
@@ -9,7 +10,7 @@ const PREFIXES: [&str; 9] = ["if", "then", "else", "elif", "!", "{", "exec", "en
 
 /// Returns a phrase for each program or path that is missing. If the command `stores` WAL, its directories must be writable.
 pub(super) fn lacks(command: &str, data_dir: &Path, stores: bool) -> Vec<String> {
-    let commands = split(command);
+    let commands = simple_commands(command);
     let creates_directories = commands.iter().flatten().any(|word| word.ends_with("mkdir"));
     let mut lacks = Vec::new();
     for words in &commands {
@@ -76,34 +77,6 @@ fn is_program(program: &str, data_dir: &Path) -> bool {
         std::env::split_paths(&search).collect()
     };
     directories.iter().any(|directory| access(directory.join(program), Access::EXEC_OK).is_ok())
-}
-
-/// Splits a command line into simple commands, and those into words without quotes. A redirection is the word `>`.
-fn split(line: &str) -> Vec<Vec<String>> {
-    let (mut commands, mut words, mut word) = (Vec::new(), Vec::new(), String::new());
-    let mut quote = None;
-    let mut characters = line.chars().chain([';']);
-    while let Some(c) = characters.next() {
-        match (quote, c) {
-            (Some(open), _) if c == open => quote = None,
-            (None, '\'' | '"') => quote = Some(c),
-            (None | Some('"'), '\\') => word.extend(characters.next()),
-            (None, '#') if word.is_empty() => break,
-            (None, ' ' | '\t' | '<' | '>' | ';' | '&' | '|' | '(' | ')' | '\n') => {
-                words.extend(Some(std::mem::take(&mut word)).filter(|word| !word.is_empty()));
-                let redirects = words.last().is_some_and(|last| last == ">");
-                match c {
-                    '>' => words.push(">".to_owned()),
-                    ' ' | '\t' | '<' => {}
-                    '&' if redirects => {}
-                    _ => commands.push(std::mem::take(&mut words)),
-                }
-            }
-            _ => word.push(c),
-        }
-    }
-    commands.push(words);
-    commands
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ mod property;
 mod rules;
 mod settings;
 mod usage;
-mod values;
 
 pub use property::{Inventory, Kind, Problem, Property, Value, digest};
 pub use rules::has_hostssl_rule;

@@ -1,25 +1,12 @@
-//! Reads the rules of `pg_hba.conf` and `pg_ident.conf`, with everything that they include. PostgreSQL's views need a superuser,
-//! and PostgreSQL 14 has no view of `pg_ident.conf`.
+//! Lists the rules of `pg_hba.conf` and `pg_ident.conf` as properties. PostgreSQL's views need a superuser, and PostgreSQL 14 has
+//! no view of `pg_ident.conf`.
 
 use super::property::{Kind, Property, Value, digest};
-use crate::limited;
-use crate::postgres::host_specific::is_secret_hba_option;
+use crate::postgres::format::auth_file::{AuthFile, Rule, hide_secrets};
+use crate::postgres::format::files::{LocalFiles, unreadable};
 use std::collections::BTreeSet;
-use std::io::{self, ErrorKind};
-use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::SystemTime;
-
-/// PostgreSQL's limit for nested includes.
-const DEPTH_MAX: usize = 10;
-/// Includes can multiply, so the total is limited too.
-const BYTES_MAX: usize = 4 << 20;
-/// The words that lose their special meaning in quotes.
-const KEYWORDS: [&str; 7] =
-    ["all", "sameuser", "samerole", "samegroup", "replication", "samehost", "samenet"];
-
-/// The comma-separated items of one column. An item has quotes only if they change its meaning.
-type Field = Vec<String>;
 
 /// The rules in one file and its includes.
 pub(super) struct Rules {
@@ -47,8 +34,7 @@ impl LoadedRules {
 
 /// Reads the rules of the given kind. As in PostgreSQL, a missing `pg_ident.conf` has no mappings.
 pub(super) fn read(kind: Kind, path: &Path) -> Result<Rules, String> {
-    let mut reader = Reader { modified: SystemTime::UNIX_EPOCH, bytes: 0 };
-    let lines = reader.lines(path, kind == Kind::Ident, 0)?;
+    let (lines, modified) = load(kind, path).map_err(|why| why.to_string())?;
     let lines = lines.into_iter().filter(|fields| kind == Kind::Ident || !admits_members(fields));
     let mut list: Vec<Property> = lines.map(|fields| rule(kind, &fields)).collect();
     // A repeated rule never matches.
@@ -57,171 +43,40 @@ pub(super) fn read(kind: Kind, path: &Path) -> Result<Rules, String> {
     if kind == Kind::Ident {
         list.sort_by(|a, b| a.name.cmp(&b.name));
     }
-    Ok(Rules { list, modified: reader.modified })
+    Ok(Rules { list, modified })
+}
+
+/// Returns the rules, and when one of their files was last written.
+fn load(kind: Kind, path: &Path) -> std::io::Result<(Vec<Rule>, SystemTime)> {
+    let (file, mut paths) = AuthFile::read_with_paths(&LocalFiles, path)?;
+    paths.extend((kind == Kind::Hba).then(|| path.to_owned()));
+    let mut modified = SystemTime::UNIX_EPOCH;
+    for path in &paths {
+        modified =
+            modified.max(path.metadata().and_then(|it| it.modified()).map_err(|why| unreadable(path, why))?);
+    }
+    Ok((file.rules(), modified))
 }
 
 /// Returns whether `pg_hba.conf` or one of its includes has a `hostssl` rule. pgfo's own rules count too.
 pub fn has_hostssl_rule(path: &Path) -> Result<bool, String> {
-    let mut reader = Reader { modified: SystemTime::UNIX_EPOCH, bytes: 0 };
-    let lines = reader.lines(path, false, 0)?;
+    let (lines, _) = load(Kind::Hba, path).map_err(|why| why.to_string())?;
     Ok(lines.iter().filter_map(|fields| fields.first()).any(|kind| *kind == ["hostssl"]))
 }
 
 /// Returns whether a rule concerns only pgfo's own connections, which the daemons and the readiness checks try out.
-fn admits_members(fields: &[Field]) -> bool {
+fn admits_members(fields: &[Vec<String>]) -> bool {
     let [kind, databases, users, ..] = fields else { return false };
     let is_between_members = databases.iter().all(|name| name == "postgres" || name == "replication");
     *users == ["pgfo"] && (*kind == ["local"] || is_between_members)
 }
 
-fn rule(kind: Kind, fields: &[Field]) -> Property {
+fn rule(kind: Kind, fields: &[Vec<String>]) -> Property {
     let mut columns: Vec<String> = fields.iter().map(|items| items.join(",")).collect();
-    let mut value = Value::plain("present");
-    if kind == Kind::Hba {
-        if let Some(network) = columns.get(3..5).and_then(|pair| network(&pair[0], &pair[1])) {
-            columns[3] = network;
-            columns.remove(4);
-        }
-        // The rest of the line is hidden as well, because a misquoted password continues in the next column.
-        if let Some((at, option)) =
-            columns.iter().enumerate().find_map(|(at, it)| Some((at, secret_option(at, it)?)))
-        {
-            value = Value::identified("present", digest(columns[at..].join(" ").as_bytes()));
-            columns.truncate(at);
-            columns.push(format!("{option}=(hidden)"));
-        }
-    }
+    let secret = (kind == Kind::Hba).then(|| hide_secrets(&mut columns, "(hidden)")).flatten();
+    let value =
+        secret.map_or(Value::plain("present"), |it| Value::identified("present", digest(it.as_bytes())));
     Property::new(kind, columns.join(" "), value)
-}
-
-/// Returns the name of the option in this column if it can hold a secret, even if the name is misspelled.
-fn secret_option(at: usize, column: &str) -> Option<String> {
-    let name = column.trim_start_matches('"').split('=').next()?.to_ascii_lowercase();
-    let is_option = at > 2 && column.contains('=') || at > 3 && name.starts_with("ldap");
-    let is_suspect = is_option && ["pass", "secret"].iter().any(|word| name.contains(word));
-    (is_secret_hba_option(&name) || is_suspect).then_some(name)
-}
-
-/// Returns an address and a netmask in CIDR notation.
-fn network(address: &str, mask: &str) -> Option<String> {
-    let bits = match mask.parse().ok()? {
-        IpAddr::V4(mask) => mask.to_bits().leading_ones(),
-        IpAddr::V6(mask) => mask.to_bits().leading_ones(),
-    };
-    Some(format!("{}/{bits}", address.parse::<IpAddr>().ok()?))
-}
-
-struct Reader {
-    modified: SystemTime,
-    bytes: usize,
-}
-
-impl Reader {
-    fn lines(&mut self, path: &Path, is_optional: bool, depth: usize) -> Result<Vec<Vec<Field>>, String> {
-        let text = match self.text(path, depth) {
-            Err(why) if is_optional && why.kind() == ErrorKind::NotFound => String::new(),
-            other => other.map_err(|why| format!("could not read {}: {why}", path.display()))?,
-        };
-        let beside = |name: &str| path.with_file_name("").join(name.trim_matches('"'));
-        let mut lines = Vec::new();
-        for fields in text.replace("\r\n", "\n").replace("\\\n", "").lines().map(fields) {
-            let words: Vec<&str> = fields.iter().flatten().map(String::as_str).collect();
-            match words[..] {
-                [] => {}
-                ["include", name] => lines.extend(self.lines(&beside(name), false, depth + 1)?),
-                ["include_if_exists", name] => lines.extend(self.lines(&beside(name), true, depth + 1)?),
-                ["include_dir", name] => {
-                    let directory = beside(name);
-                    let files = files_in(&directory);
-                    for file in
-                        files.map_err(|why| format!("could not read {}: {why}", directory.display()))?
-                    {
-                        lines.extend(self.lines(&file, false, depth + 1)?);
-                    }
-                }
-                _ => {
-                    let expanded = fields.iter().map(|field| self.expand(field, &beside, depth));
-                    lines.push(expanded.collect::<Result<_, _>>()?);
-                }
-            }
-        }
-        Ok(lines)
-    }
-
-    /// Replaces each `@file` with the names in that file.
-    fn expand(
-        &mut self,
-        field: &Field,
-        beside: &dyn Fn(&str) -> PathBuf,
-        depth: usize,
-    ) -> Result<Field, String> {
-        let mut items = Field::new();
-        for item in field {
-            match item.strip_prefix('@').filter(|name| !name.is_empty()) {
-                Some(name) => {
-                    items.extend(self.lines(&beside(name), false, depth + 1)?.into_iter().flatten().flatten())
-                }
-                None => items.push(item.clone()),
-            }
-        }
-        Ok(items)
-    }
-
-    fn text(&mut self, path: &Path, depth: usize) -> io::Result<String> {
-        if depth > DEPTH_MAX {
-            return Err(io::Error::other("the includes are nested too deeply"));
-        }
-        let bytes = limited::read(path)?;
-        self.modified = self.modified.max(path.metadata()?.modified()?);
-        self.bytes += bytes.len();
-        if self.bytes > BYTES_MAX {
-            return Err(io::Error::other(format!("the rules have more than {BYTES_MAX} bytes")));
-        }
-        Ok(crate::raw_text::decode(&bytes))
-    }
-}
-
-/// Returns the files that `include_dir` reads, in their order.
-fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut files = Vec::new();
-    for entry in directory.read_dir()? {
-        let path = entry?.path();
-        let is_hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
-        if !is_hidden && path.extension().is_some_and(|it| it == "conf") && !path.is_dir() {
-            files.push(path);
-        }
-    }
-    files.sort();
-    Ok(files)
-}
-
-/// Splits a line into columns. A comma directly after an item continues the column, even across white space.
-fn fields(line: &str) -> Vec<Field> {
-    let is_separator = |c: &char| matches!(c, ' ' | '\t' | '\r' | ',');
-    let mut fields: Vec<Field> = Vec::new();
-    let mut characters = line.chars().peekable();
-    let mut continues = false;
-    loop {
-        while characters.next_if(is_separator).is_some() {}
-        let Some(first) = characters.peek().copied().filter(|c| *c != '#') else { return fields };
-        let (mut item, mut in_quotes) = (String::new(), false);
-        while let Some(c) = characters.next_if(|c| in_quotes || !is_separator(c) && *c != '#') {
-            match c {
-                '"' if in_quotes && characters.next_if_eq(&'"').is_some() => item.push('"'),
-                '"' => in_quotes = !in_quotes,
-                _ => item.push(c),
-            }
-        }
-        let is_special = KEYWORDS.contains(&item.as_str()) || item.starts_with(['+', '@']);
-        if first == '"' && is_special || !item.starts_with('@') && item.contains([' ', ',']) {
-            item = format!("\"{item}\"");
-        }
-        match fields.last_mut().filter(|_| continues) {
-            Some(field) => field.push(item),
-            None => fields.push(vec![item]),
-        }
-        continues = characters.peek() == Some(&',');
-    }
 }
 
 #[cfg(test)]

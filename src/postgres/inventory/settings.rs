@@ -3,8 +3,8 @@
 
 use super::observable::is_harmless;
 use super::property::{Kind, Property, Value};
-use super::values::Type;
 use super::{Row, text};
+use crate::postgres::format::values::Type;
 use crate::postgres::host_specific::{SettingScope, is_secret_setting};
 use crate::postgres::readiness::synchronous_words;
 use crate::restore_command::{is_pgfos, original};

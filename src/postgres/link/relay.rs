@@ -6,6 +6,7 @@
 use super::replication::{ReplicationLink, framed, terminated};
 use super::{Connector, Link, LinkError};
 use crate::postgres::answer::{ProbeOutcome, Step};
+use crate::postgres::format::values;
 use std::collections::HashMap;
 use std::io;
 use std::os::linux::net::SocketAddrExt as _;
@@ -298,7 +299,7 @@ fn bound(sql: &str, mut fields: Fields<'_>) -> Result<String, LinkError> {
             }
             Ok(length) => {
                 let text = std::str::from_utf8(fields.take(length)?).map_err(|_| unsupported())?;
-                format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
+                values::literal(text)
             }
         });
     }

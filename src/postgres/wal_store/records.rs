@@ -1,18 +1,11 @@
-//! Follows a stream of WAL, verifies the checksum of each record, and knows where the last complete record ends. The layout is
-//! that of `access/xlog_internal.h` and `access/xlogrecord.h`.
+//! Follows a stream of WAL, verifies the checksum of each record, and knows where the last complete record ends.
 
 use crate::events::Lsn;
+use crate::postgres::format::wal::{
+    CONTINUES, LONG_HEADER_BYTES, OVERWRITES, PageHeader, RECORD_BYTES_MAX, RECORD_HEADER_BYTES,
+    SHORT_HEADER_BYTES, SWITCH, number,
+};
 use crc32c::crc32c_append;
-
-const CONTINUES: u8 = 0x01;
-const OVERWRITES: u8 = 0x08;
-const SHORT_HEADER_BYTES: u64 = 24;
-const LONG_HEADER_BYTES: u64 = 40;
-const RECORD_HEADER_BYTES: u64 = 24;
-/// `XLogRecordMaxSize`.
-const RECORD_BYTES_MAX: u64 = 1_020 << 20;
-/// `xl_info` of `XLOG_SWITCH`, after which the rest of the segment is empty.
-const SWITCH: u8 = 0x40;
 
 /// The stream contains something other than the next WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -90,21 +83,20 @@ impl RecordScanner {
     }
 
     fn enter_page(&mut self, start: u64) -> bool {
-        let header = std::mem::take(&mut self.page_header);
-        let (flags, left) = (header[2], number(&header[16..20]));
+        let header = PageHeader::parse(&std::mem::take(&mut self.page_header), start);
         let may_continue = std::mem::take(&mut self.may_continue);
-        number(&header[8..16]) == start
-            && match (&self.record, flags & CONTINUES != 0) {
-                (None, false) => true,
-                (Some(record), true) => left == record.total - record.seen,
-                // The primary crashed in the middle of a record, and continued on this page.
-                (Some(_), false) => self.record.take().is_some() && flags & OVERWRITES != 0,
-                (None, true) => {
-                    let seen = RECORD_HEADER_BYTES;
-                    self.record = Some(Record { seen, total: seen + left, ..Record::default() });
-                    may_continue && left > 0
-                }
+        let Some(PageHeader { flags, left }) = header else { return false };
+        match (&self.record, flags & CONTINUES != 0) {
+            (None, false) => true,
+            (Some(record), true) => left == record.total - record.seen,
+            // The primary crashed in the middle of a record, and continued on this page.
+            (Some(_), false) => self.record.take().is_some() && flags & OVERWRITES != 0,
+            (None, true) => {
+                let seen = RECORD_HEADER_BYTES;
+                self.record = Some(Record { seen, total: seen + left, ..Record::default() });
+                may_continue && left > 0
             }
+        }
     }
 
     /// Returns false if the current record is complete and has the wrong checksum.
@@ -115,7 +107,7 @@ impl RecordScanner {
         if checksum.is_some_and(|sum| u64::from(crc32c_append(sum, &header[..20])) != number(&header[20..])) {
             return false;
         }
-        let switches = header[16] & 0xF0 == SWITCH && header[17] == 0;
+        let switches = [header[16] & 0xF0, header[17]] == SWITCH;
         self.end = self.at.next_multiple_of(if switches { self.segment_bytes } else { 8 });
         true
     }
@@ -139,8 +131,4 @@ impl Record {
         self.total = number(&self.header[..4]);
         self.seen < 4 || (RECORD_HEADER_BYTES..=RECORD_BYTES_MAX).contains(&self.total)
     }
-}
-
-fn number(little_endian: &[u8]) -> u64 {
-    little_endian.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
 }

@@ -4,9 +4,9 @@
 use super::plan::Plan;
 use super::server::Server;
 use super::target::Target;
-use super::values::{alter_system, literal};
 use crate::events::StartCheck;
 use crate::os::{if_there, write_whole_for};
+use crate::postgres::format::values::{alter_system, literal};
 use crate::postgres::{ConnInfo, Connector, Postmaster, check_start, write_raw_bytes};
 use crate::set_up::conf_file::read_if_there;
 use crate::set_up::files::Owner;

@@ -1,7 +1,7 @@
 //! The logins that pgfo and replication need on a member, and the `pg_hba.conf` rule that decides each of them.
 
-use super::auth_file::{Rule, unquoted};
 use crate::config::Config;
+use crate::postgres::format::auth_file::{Rule, unquoted};
 use crate::postgres::{ConnInfo, Environment};
 use std::net::{IpAddr, ToSocketAddrs as _};
 
@@ -60,7 +60,7 @@ impl Login {
     /// Returns whether the match is certain, and the rule's method, unless the rule certainly does not match.
     fn matches(&self, rule: &Rule, encrypted: bool) -> Option<(bool, String)> {
         let word = |at: usize| rule.get(at).map(|field| unquoted(&field[0]));
-        let applies = match (word(0)?.as_str(), self.address) {
+        let applies = match (word(0)?, self.address) {
             ("local", None) | ("host" | "hostnogssenc", Some(_)) => true,
             ("hostssl", Some(_)) => encrypted,
             ("hostnossl", Some(_)) => !encrypted,
@@ -79,18 +79,15 @@ impl Login {
             _ if token.starts_with('+') => Some(false),
             _ => names(token, &self.user),
         })?;
-        let Some(client) = self.address else { return Some((database && user, word(3)?)) };
+        let Some(client) = self.address else { return Some((database && user, word(3)?.to_owned())) };
         let address = word(3)?;
-        let (network, bits) = address.split_once('/').unwrap_or((&address, ""));
-        let (is_inside, method) = match network.parse::<IpAddr>() {
-            Ok(network) if bits.is_empty() => {
-                (contains(network, number(word(4)?.parse().ok()?).count_ones(), client)?, 5)
-            }
-            Ok(network) => (contains(network, bits.parse().ok()?, client)?, 4),
+        let (network, bits) = address.split_once('/').unwrap_or((address, ""));
+        let is_inside = match network.parse::<IpAddr>() {
+            Ok(network) => contains(network, bits.parse().ok()?, client)?,
             // Host names, `samehost` and `samenet` depend on the state of the network.
-            Err(_) => (address == "all", 4),
+            Err(_) => address == "all",
         };
-        Some((database && user && is_inside, word(method)?))
+        Some((database && user && is_inside, word(4)?.to_owned()))
     }
 
     /// Returns a rule that admits this login.
@@ -131,8 +128,8 @@ fn contains(network: IpAddr, bits: u32, client: IpAddr) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::auth_file::AuthFile;
     use super::*;
+    use crate::postgres::format::auth_file::AuthFile;
 
     #[test]
     fn the_first_matching_rule_decides() {

@@ -4,7 +4,6 @@
 //! configuration, and [`apply`] performs them or leaves everything as it was.
 
 mod apply;
-mod auth_file;
 mod logins;
 mod plan;
 mod requirements;
@@ -15,9 +14,8 @@ mod target;
 mod values;
 
 pub use apply::{Running, apply, backup_directory};
-pub use auth_file::AuthFile;
 pub use logins::{Login, needed_logins};
 pub use plan::{Difference, LeftOut, Plan, Purpose, RuleChange, ValueChange};
-pub use server::{Files, LocalFiles, Server};
+pub use server::Server;
 pub use snapshot::Snapshot;
 pub use target::{AutoConf, Target};

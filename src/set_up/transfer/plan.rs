@@ -1,14 +1,15 @@
 //! Determines the edits that give a member the primary's configuration. Planning changes nothing.
 
-use super::auth_file::{self, AuthFile, Rule};
 use super::logins::Login;
 use super::requirements::Requirements;
 use super::sections;
-use super::server::{Files, LocalFiles};
 use super::snapshot::{Snapshot, Value, restore_originals};
 use super::target::{AutoConf, Target};
-use super::values::{truth, with_standby_renamed};
+use super::values::with_standby_renamed;
 use crate::config::Sharing;
+use crate::postgres::format::auth_file::{self, AuthFile, Rule};
+use crate::postgres::format::files::{Files, LocalFiles};
+use crate::postgres::format::values::boolean;
 use crate::postgres::{MANAGED_SETTINGS, RETRY_INTERVAL, SettingScope, SyncMarker, is_secret_setting};
 use crate::raw_text;
 use crate::set_up::conf_file::{self, Assignment, read_if_there};
@@ -16,6 +17,7 @@ use crate::set_up::marked::{self, BlockPosition};
 use crate::set_up::no_archive;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// Debian's package configures this self-signed certificate, which no client trusts.
@@ -146,7 +148,8 @@ impl Plan {
         let before: BTreeMap<String, String> = own.iter().filter_map(effective).collect();
         plan.settings.clone_from(&before);
         plan.copy_settings(primary, purpose, sharing, &lines, &own)?;
-        let tls = [&before, &plan.settings].map(|all| all.get("ssl").and_then(|on| truth(on)) == Some(true));
+        let tls =
+            [&before, &plan.settings].map(|all| all.get("ssl").and_then(|on| boolean(on)) == Some(true));
         let (hba_file, ident_file) = (plan.target.hba_file.clone(), plan.target.ident_file.clone());
         let hba = plan.copy_rules("pg_hba.conf", &hba_file, primary.hba.as_ref(), sharing, &lines)?;
         plan.copy_rules("pg_ident.conf", &ident_file, primary.ident.as_ref(), sharing, &lines)?;
@@ -189,7 +192,7 @@ impl Plan {
         own: &BTreeMap<String, Value>,
     ) -> anyhow::Result<()> {
         let wanted = self.wanted(primary, purpose);
-        let has_tls = wanted.get("ssl").and_then(Value::effective).and_then(truth) == Some(true);
+        let has_tls = wanted.get("ssl").and_then(Value::effective).and_then(boolean) == Some(true);
         let (unset, mut in_files) = (Value::default(), BTreeMap::new());
         for name in primary.of_host.keys() {
             self.leave_out(name, SettingScope::of(name).reason().unwrap_or_default());
@@ -197,7 +200,7 @@ impl Plan {
         for name in wanted.keys().chain(own.keys()).collect::<BTreeSet<_>>() {
             let (have, want) = (own.get(name).unwrap_or(&unset), wanted.get(name).unwrap_or(&unset));
             let (from, to) = (have.effective(), want.effective());
-            if from.zip(to).map_or(from == to, |(from, to)| primary.kind(name).same(name, from, to)) {
+            if from.zip(to).map_or(from == to, |(from, to)| primary.kind(name).of(name).same(from, to)) {
                 continue;
             }
             let is_chosen = from.is_some_and(|value| !has_tls || !value.contains(PACKAGE_CERTIFICATE));
@@ -451,11 +454,11 @@ impl Plan {
 struct Planned(BTreeMap<PathBuf, Vec<u8>>);
 
 impl Files for Planned {
-    fn read(&self, file: &Path) -> anyhow::Result<Option<Vec<u8>>> {
+    fn read(&self, file: &Path) -> io::Result<Option<Vec<u8>>> {
         self.0.get(file).map_or_else(|| LocalFiles.read(file), |text| Ok(Some(text.clone())))
     }
 
-    fn list(&self, dir: &Path) -> anyhow::Result<Vec<String>> {
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let planned = self.0.keys().filter(|file| file.parent() == Some(dir));
         let mut names: BTreeSet<String> =
             planned.filter_map(|file| Some(file.file_name()?.to_str()?.to_owned())).collect();
@@ -472,7 +475,11 @@ impl Files for Planned {
 
 /// Returns the removed and the added rules in the order of the files. The rules that are not listed keep their order.
 fn rule_changes(file: &str, before: &[Rule], after: &[Rule]) -> Vec<RuleChange> {
-    let change = |added, rule| RuleChange { file: file.to_owned(), added, rule: auth_file::shown(rule) };
+    let change = |added, rule: &Rule| {
+        let mut columns: Vec<String> = rule.iter().map(|items| items.join(",")).collect();
+        auth_file::hide_secrets(&mut columns, "********");
+        RuleChange { file: file.to_owned(), added, rule: columns.join(" ") }
+    };
     let (mut changes, mut left) = (Vec::new(), before);
     for rule in after {
         match left.iter().position(|old| old == rule) {

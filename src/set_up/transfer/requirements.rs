@@ -2,8 +2,9 @@
 
 use super::snapshot::Snapshot;
 use super::target::Target;
-use super::values::{list, truth};
 use crate::limited;
+use crate::postgres::format::shell::simple_commands;
+use crate::postgres::format::values::{boolean, list};
 use crate::postgres::start_error;
 use crate::raw_text::os_string;
 use crate::set_up::conf_file;
@@ -53,7 +54,7 @@ impl Requirements<'_> {
     }
 
     fn is_on(&self, name: &str) -> bool {
-        !self.value(name).is_empty() && truth(self.value(name)) != Some(false)
+        !self.value(name).is_empty() && boolean(self.value(name)) != Some(false)
     }
 
     /// Returns what the settings need.
@@ -136,7 +137,7 @@ impl Requirements<'_> {
         };
         let path = self.settings.get("dynamic_library_path").map_or("$libdir", String::as_str);
         for setting in LIBRARIES {
-            for library in list(self.value(setting)).into_iter().filter(|library| !library.is_empty()) {
+            for library in list(setting, self.value(setting)).unwrap_or_default() {
                 let places: Vec<String> = match setting {
                     _ if library.contains('/') => vec![library.clone()],
                     "local_preload_libraries" => vec![format!("$libdir/plugins/{library}")],
@@ -192,7 +193,7 @@ impl Requirements<'_> {
             if ["cd", "mkdir", "mount", "export", ".", "source", "case", "for"].contains(&short) {
                 break;
             }
-            if !program.contains(['$', '`', '%', '~']) && !self.has_program(program)? {
+            if !program.contains(['$', '`', '%', '~', '>']) && !self.has_program(program)? {
                 missing.insert(format!("the program {program}, which {name} runs, is missing: install it"));
             }
             let paths = words.iter().filter(|word| LOCAL_PROGRAMS.contains(&short) && word.contains("%f"));
@@ -203,6 +204,9 @@ impl Requirements<'_> {
                 if is_plain && !self.target.test(option, &place)? {
                     missing.insert(no_directory(&place, name));
                 }
+            }
+            if words.iter().any(|word| word.contains("$(") || word.contains('`')) {
+                break;
             }
         }
         Ok(missing)
@@ -228,13 +232,13 @@ impl Requirements<'_> {
         };
         let own = "or give this host its own value and list the setting in may_differ of pgfo.toml";
         let (buffers, mut missing) = (self.value("shared_buffers"), Vec::new());
-        let bytes = self.primary.kind("shared_buffers").quantity(buffers);
+        let bytes = self.primary.kind("shared_buffers").of("shared_buffers").quantity(buffers);
         if bytes > Some((number("MemTotal:") + number("SwapTotal:")) * 1024.0) {
             missing.push(format!(
                 "shared_buffers is {buffers}, which exceeds this host's memory: add memory, {own}"
             ));
         }
-        if truth(self.value("huge_pages")) == Some(true) && number("HugePages_Total:") < 1.0 {
+        if boolean(self.value("huge_pages")) == Some(true) && number("HugePages_Total:") < 1.0 {
             missing.push(format!("huge_pages is on, but this host has none: set vm.nr_hugepages, {own}"));
         }
         Ok(missing)
@@ -268,32 +272,6 @@ fn no_directory(dir: &Path, name: &str) -> String {
         "the directory {dir}, which {name} names, is missing or not accessible to PostgreSQL's user: mount it, or run \
          `install -d -o postgres {dir}`"
     )
-}
-
-/// Splits a command line into its simple commands, and those into words without quotes.
-fn simple_commands(line: &str) -> Vec<Vec<String>> {
-    let (mut commands, mut words, mut word) = (Vec::new(), Vec::new(), String::new());
-    let (mut quote, mut last) = (None, ' ');
-    for c in line.chars().chain([';']) {
-        match c {
-            _ if quote == Some(c) => quote = None,
-            _ if quote.is_some() || last == '\\' => word.push(c),
-            '\'' | '"' => quote = Some(c),
-            '\\' => {}
-            // A substitution or a comment follows.
-            '`' | '#' => break,
-            '(' if last == '$' => break,
-            ' ' | '\t' | '<' | '>' | ';' | '&' | '|' | '(' | ')' | '\n' => {
-                words.extend((!word.is_empty()).then(|| std::mem::take(&mut word)));
-                if !matches!(c, ' ' | '\t' | '<' | '>') && !matches!(last, '<' | '>') {
-                    commands.push(std::mem::take(&mut words));
-                }
-            }
-            _ => word.push(c),
-        }
-        last = c;
-    }
-    commands
 }
 
 /// Returns the locales of this host, or `None` if it has no `locale` program.

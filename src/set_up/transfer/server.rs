@@ -1,12 +1,11 @@
 //! Blocking access to a PostgreSQL server, and to the files of its host.
 
-use super::values::literal;
 use crate::limited;
-use crate::os::if_there;
+use crate::postgres::format::files::{Files, unreadable};
+use crate::postgres::format::values::literal;
 use crate::postgres::{Connector, Link};
-use crate::set_up::conf_file::file_names;
-use anyhow::{Context as _, anyhow};
-use std::os::unix::fs::MetadataExt as _;
+use anyhow::anyhow;
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 use tokio::runtime::Runtime;
@@ -51,53 +50,27 @@ impl Server {
     }
 }
 
-/// The files of the host whose configuration is read.
-pub trait Files {
-    /// Returns the contents of a file, or `None` if it does not exist.
-    fn read(&self, file: &Path) -> anyhow::Result<Option<Vec<u8>>>;
-    /// Returns the names of the files in a directory.
-    fn list(&self, dir: &Path) -> anyhow::Result<Vec<String>>;
-    /// Returns when a file last changed, in seconds since 1970, if that can be determined.
-    fn changed_at(&self, file: &Path) -> Option<f64>;
-}
-
-/// The files of this host.
-pub struct LocalFiles;
-
-impl Files for LocalFiles {
-    fn read(&self, file: &Path) -> anyhow::Result<Option<Vec<u8>>> {
-        if_there(limited::read(file)).with_context(|| format!("could not read {}", file.display()))
-    }
-
-    fn list(&self, dir: &Path) -> anyhow::Result<Vec<String>> {
-        file_names(dir).with_context(|| format!("could not read {}", dir.display()))
-    }
-
-    fn changed_at(&self, file: &Path) -> Option<f64> {
-        let meta = std::fs::metadata(file).ok()?;
-        Some(Duration::new(meta.ctime().try_into().ok()?, meta.ctime_nsec().try_into().ok()?).as_secs_f64())
-    }
-}
-
 /// The files of the server's host. Outside the data directory, the role needs `pg_read_server_files`.
 impl Files for Server {
-    fn read(&self, file: &Path) -> anyhow::Result<Option<Vec<u8>>> {
+    fn read(&self, file: &Path) -> io::Result<Option<Vec<u8>>> {
         let (path, most) = (literal(&file.to_string_lossy()), limited::BYTES_MAX);
         let sql = format!("SELECT 'x' || encode(pg_read_binary_file({path}, 0, {most} + 1, true), 'hex')");
-        let hex = self.value(&sql).with_context(|| format!("could not read {}", file.display()))?;
+        let hex = self.value(&sql).map_err(|why| unreadable(file, why))?;
         let Some(hex) = hex.strip_prefix('x') else { return Ok(None) };
-        anyhow::ensure!(hex.len() as u64 / 2 <= most, "{} is larger than {most} bytes", file.display());
+        if hex.len() as u64 / 2 > most {
+            return Err(io::Error::other(format!("{} is larger than {most} bytes", file.display())));
+        }
         let byte = |pair: &[u8]| u8::from_str_radix(&String::from_utf8_lossy(pair), 16);
-        Ok(Some(hex.as_bytes().chunks(2).map(byte).collect::<Result<_, _>>()?))
+        hex.as_bytes().chunks(2).map(byte).collect::<Result<_, _>>().map(Some).map_err(io::Error::other)
     }
 
-    fn list(&self, dir: &Path) -> anyhow::Result<Vec<String>> {
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let path = literal(&dir.to_string_lossy());
         let sql = format!(
             "SELECT name FROM pg_ls_dir({path}, false, false) name \
              WHERE NOT (pg_stat_file({path} || '/' || name, true)).isdir"
         );
-        self.column(&sql).with_context(|| format!("could not read {}", dir.display()))
+        self.column(&sql).map_err(|why| unreadable(dir, why))
     }
 
     fn changed_at(&self, file: &Path) -> Option<f64> {

@@ -1,10 +1,11 @@
 //! The configuration of one member at one moment, as it travels to the other members. It contains secrets.
 
-use super::auth_file::AuthFile;
 use super::sections;
-use super::server::{Files, Server};
+use super::server::Server;
 use super::values::Kind;
 use crate::config::Sharing;
+use crate::postgres::format::auth_file::AuthFile;
+use crate::postgres::format::files::Files;
 use crate::postgres::{Connector, MANAGED_SETTINGS, SettingScope, SyncMarker};
 use crate::restore_command::{is_of_other_file, is_pgfos, original};
 use crate::set_up::conf_file::{self, AUTO_CONF};
@@ -113,7 +114,7 @@ impl Snapshot {
         let marker = files.read(&place("data_directory")?.join(SyncMarker::FILE)).ok().flatten();
         let [_, hba_file, ident_file] = &snapshot.files;
         let mut read =
-            |file| AuthFile::read(files, file).map_err(|why| snapshot.unread = Some(format!("{why:#}")));
+            |file| AuthFile::read(files, file).map_err(|why| snapshot.unread = Some(why.to_string()));
         (snapshot.hba, snapshot.ident) = (read(hba_file).ok(), read(ident_file).ok());
         let not_applied = snapshot.read_files(server, files)?;
         for row in running {
@@ -149,7 +150,7 @@ impl Snapshot {
         let differs = |name: &&String| {
             let [own, theirs] = [self, primary].map(|of| of.settings.get(*name).and_then(Value::effective));
             let is_same =
-                own.zip(theirs).is_some_and(|(own, theirs)| self.kind(name).same(name, own, theirs));
+                own.zip(theirs).is_some_and(|(own, theirs)| self.kind(name).of(name).same(own, theirs));
             !is_same && SettingScope::of(name) == SettingScope::Shared && !sharing.lets_differ(name)
         };
         self.command_line.iter().filter(differs).cloned().collect()
@@ -220,7 +221,7 @@ impl Snapshot {
             ("configuration file", None) => true,
             ("configuration file" | "default" | "environment variable", Some(configured)) => {
                 let may_differ = self.needs_reload && !kind.restart;
-                not_applied.contains(&name) || may_differ && !kind.same(&name, configured, &running)
+                not_applied.contains(&name) || may_differ && !kind.of(&name).same(configured, &running)
             }
             // The session's role or database has its own value, or PostgreSQL computes the value.
             _ => false,

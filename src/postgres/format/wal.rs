@@ -1,0 +1,40 @@
+//! The headers of WAL pages and records. The layout is that of `access/xlog_internal.h` and `access/xlogrecord.h`, unchanged
+//! since PostgreSQL 9.3.
+
+/// The page begins with the rest of a record.
+pub(crate) const CONTINUES: u16 = 0x01;
+pub(crate) const LONG_HEADER: u16 = 0x02;
+/// A primary crashed in the middle of a record, and continued on this page.
+pub(crate) const OVERWRITES: u16 = 0x08;
+pub(crate) const SHORT_HEADER_BYTES: u64 = 24;
+/// The first page of a segment has the long header.
+pub(crate) const LONG_HEADER_BYTES: u64 = 40;
+/// `XLOG_BLCKSZ` of every packaged PostgreSQL build.
+pub(crate) const PAGE_BYTES: u64 = 8192;
+pub(crate) const RECORD_HEADER_BYTES: u64 = 24;
+/// `XLogRecordMaxSize`.
+pub(crate) const RECORD_BYTES_MAX: u64 = 1_020 << 20;
+/// `xl_info` and `xl_rmid` of a record after which the rest of its segment is empty: `XLOG_SWITCH` of `RM_XLOG_ID`.
+pub(crate) const SWITCH: [u8; 2] = [0x40, 0];
+
+/// The fields that both kinds of page header have.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PageHeader {
+    pub(crate) flags: u16,
+    /// The remaining length of the record that began on an earlier page, or 0.
+    pub(crate) left: u64,
+}
+
+impl PageHeader {
+    /// Reads the header of the page at the position `start`. Returns `None` if the bytes are not that page, as in a recycled file.
+    pub(crate) fn parse(page: &[u8], start: u64) -> Option<Self> {
+        let header = page.get(..SHORT_HEADER_BYTES as usize)?;
+        let flags = u16::from_le_bytes([header[2], header[3]]);
+        let left = if flags & CONTINUES == 0 { 0 } else { number(&header[16..20]) };
+        (number(&header[8..16]) == start).then_some(Self { flags, left })
+    }
+}
+
+pub(crate) fn number(little_endian: &[u8]) -> u64 {
+    little_endian.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
+}
