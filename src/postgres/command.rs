@@ -97,7 +97,7 @@ impl Reader<'_> {
 async fn run(line: &str, env: &[(&str, &str)], deadline: Instant, reader: &mut Reader<'_>) -> CommandReport {
     let started = Instant::now();
     let mut command = Command::new("/bin/sh");
-    command.arg("-c").arg(line).envs(env.iter().copied()).current_dir("/");
+    command.arg("-c").arg(crate::raw_text::os_string(line)).envs(env.iter().copied()).current_dir("/");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.process_group(0).kill_on_drop(true);
     let (end, tail) = match command.spawn() {
@@ -280,10 +280,7 @@ mod tests {
     }
 
     fn await_end_of(pid: i32) {
-        let ended = || match std::fs::read_to_string(format!("/proc/{pid}/stat")) {
-            Ok(stat) => stat.contains(") Z ") || stat.contains(") X "),
-            Err(_) => true,
-        };
+        let ended = || crate::os::ProcessStat::read(pid).unwrap().is_none_or(|stat| stat.is_dead());
         let end = std::time::Instant::now() + Duration::from_secs(10);
         while !ended() {
             assert!(std::time::Instant::now() < end, "process {pid} outlived its group's kill");
