@@ -15,6 +15,6 @@ pub use pgfo_postgres::{guard, pooler, postgres, rejoin};
 pub use pgfo_simulator::simulator;
 pub use pgfo_story::story;
 pub use pgfo_system::{
-    control, control_file, journal, limited, names, os, restore_command, runbook, tcp, text,
+    control, control_file, finding, journal, limited, names, os, restore_command, runbook, tcp, text,
 };
 pub use pgfo_vip::vip;

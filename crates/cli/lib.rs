@@ -10,5 +10,5 @@ use pgfo_log::{analysis, detection, log, retention};
 use pgfo_member::{allocator, api, cluster_events, exit, host, peer};
 use pgfo_postgres::{guard, postgres, rejoin};
 use pgfo_story::story;
-use pgfo_system::{control, control_file, journal, limited, os, runbook, text};
+use pgfo_system::{control, control_file, finding, journal, limited, os, runbook, text};
 use pgfo_vip::vip;

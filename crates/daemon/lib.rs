@@ -11,4 +11,4 @@ use pgfo_log::{analysis, log, retention};
 use pgfo_member::{allocator, api, cluster_events, exit, host, peer};
 use pgfo_postgres::{guard, pooler, postgres, rejoin};
 use pgfo_story::story;
-use pgfo_system::{control, journal, limited, names, os, restore_command, runbook, text};
+use pgfo_system::{control, finding, journal, limited, names, os, restore_command, runbook, text};

@@ -21,4 +21,4 @@ use pgfo_core::{core, events};
 use pgfo_log::{analysis, detection, log};
 use pgfo_postgres::{guard, postgres, rejoin};
 use pgfo_story::story;
-use pgfo_system::{control, journal, limited, names, os, runbook, tcp, text};
+use pgfo_system::{control, finding, journal, limited, names, os, runbook, tcp, text};

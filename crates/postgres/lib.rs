@@ -11,4 +11,4 @@ pub mod rejoin;
 
 use pgfo_core::{core, events};
 use pgfo_story::story;
-use pgfo_system::{control, control_file, journal, limited, names, os, restore_command, tcp, text};
+use pgfo_system::{control, control_file, finding, journal, limited, names, os, restore_command, tcp, text};

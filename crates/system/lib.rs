@@ -4,6 +4,8 @@
 pub mod control;
 #[path = "../../src/control_file.rs"]
 pub mod control_file;
+#[path = "../../src/finding/mod.rs"]
+pub mod finding;
 #[path = "../../src/journal.rs"]
 pub mod journal;
 #[path = "../../src/limited.rs"]

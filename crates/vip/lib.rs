@@ -6,4 +6,4 @@ pub mod vip;
 use pgfo_config::config;
 use pgfo_core::{core, events};
 use pgfo_member::{api, subscription};
-use pgfo_system::{control, journal, os};
+use pgfo_system::{control, finding, journal, os};

@@ -31,7 +31,6 @@ mod role_shell;
 mod sequencer;
 mod service;
 mod storage;
-mod task_findings;
 mod unidentified;
 mod watchdog;
 
@@ -54,18 +53,14 @@ pub use observer::{Observe, Observer};
 pub use peers::{Envelope, listen_to_peers};
 pub use periodic::sleep_about;
 pub use pooler_drivers::{PoolerDrivers, PoolersSeen};
-pub use poolers::{POOLER_AHEAD, POOLER_FILE_REMEDY, Poolers, could_lead};
+pub use poolers::{POOLER_FILE_REMEDY, Poolers, could_lead};
 pub use postmaster::watch_postmaster;
 pub use prober::{ChangeTargets, HeartbeatProber, Massage, ProbeTargets, Retime, WatchPrimary};
-pub use readiness::{
-    COMMITS_WAIT, InstanceOf, LOCAL_UNREACHED, LOWER_SETTING, ReadinessConfig, WRONG_INSTANCE,
-    WRONG_UPSTREAM, misses_postgres_of, run_readiness_checks,
-};
+pub use readiness::{InstanceOf, ReadinessConfig, run_readiness_checks};
 pub use receiver::ReceiverWatch;
 pub use records::{Delivery, DurableRecords, RecordStream};
 pub use role_shell::{Answer, Deliver, Ping, Rebuild, RoleShell};
 pub use sequencer::{GetLog, GetView, RecordLogger, Sequencer, SequencerConfig};
 pub use service::ServiceLimits;
 pub use storage::StorageWatch;
-pub use task_findings::TaskFindings;
 pub use watchdog::Watchdog;

@@ -6,9 +6,9 @@ mod lookout;
 use super::observer::Observer;
 use super::poolers::{Order, Poolers};
 use super::sequencer::{GetView, Sequencer};
-use super::task_findings::TaskFindings;
 use crate::core::{BootNanos, MemberView, Nanos};
 use crate::events::{Observation, PoolerAction, PoolerReport};
+use crate::finding::Findings;
 use crate::pooler::{
     Console, Mandate, Mark, Paused, Pooler, Sight, Trouble, left_behind, pause, point_here, settle, try_file,
 };
@@ -47,7 +47,7 @@ pub struct PoolerDrivers {
     pub sequencer: Addr<Sequencer>,
     pub observer: Observer,
     pub seen: watch::Sender<PoolersSeen>,
-    pub findings: TaskFindings,
+    pub findings: Findings,
     pub logger: Logger,
 }
 
@@ -230,7 +230,10 @@ impl Driver {
         self.waiting = (sight.mark == Mark::Paused).then_some(waiting);
         if sight.mark == Mark::Paused || is_begun || !sight.has_loaded(&self.pooler) {
             let led = point_here(console, &self.pooler, mandate, waiting + LOADED_MAX).await;
-            if matches!(led, Ok(_) | Err(Trouble::Declined(_) | Trouble::Elsewhere(_))) {
+            if matches!(
+                led,
+                Ok(_) | Err(Trouble::Declined(_) | Trouble::Elsewhere(_) | Trouble::LacksDatabase { .. })
+            ) {
                 self.moved = Some((Instant::now(), sight.login_retry.0));
             }
             return led.map(Some);

@@ -2,6 +2,7 @@
 
 use crate::core::MemberView;
 use crate::events::{MemberId, Unelectable};
+use crate::pooler::Trouble;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,8 +18,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The time that paused clients wait for the poolers to load the successor's file.
 const TRIAL_MAX: Duration = Duration::from_secs(1);
 
-/// The check that a pooler would follow the next primary, and is not paused.
-pub const POOLER_AHEAD: &str = "pooler-failover";
 /// The remedy for a member's file that a pooler does not load.
 pub const POOLER_FILE_REMEDY: &str = "write that file on PgBouncer's host, with the host and port of the member's conninfo; \
     pgfo tries it again when PgBouncer is idle, and `systemctl reload pgfo` on the primary discards this result";
@@ -52,7 +51,7 @@ pub struct Poolers {
     /// Shared with every mandate that was issued since the last revocation.
     revoked: Rc<RefCell<Rc<Cell<bool>>>>,
     /// For each pooler, the problem with each member's file that it did not load correctly.
-    wrong_files: Rc<RefCell<BTreeMap<String, BTreeMap<String, String>>>>,
+    wrong_files: Rc<RefCell<BTreeMap<String, BTreeMap<String, Trouble>>>>,
     /// When an operator last asked for the status.
     asked_at: Rc<Cell<Option<Instant>>>,
 }
@@ -60,10 +59,19 @@ pub struct Poolers {
 impl Poolers {
     /// Returns the problem with each member's file that the pooler at `address` did not load correctly.
     pub fn wrong_files(&self, address: &str) -> BTreeMap<String, String> {
-        self.wrong_files.borrow().get(address).cloned().unwrap_or_default()
+        let describe = |(member, wrong): (&String, &Trouble)| {
+            (member.clone(), format!("PgBouncer {address} cannot be redirected to {member}: {wrong}"))
+        };
+        self.wrong_files.borrow().get(address).into_iter().flatten().map(describe).collect()
     }
 
-    pub(super) fn note_file(&self, address: &str, member: &str, problem: Option<String>) {
+    /// Returns whether a member's file lacked one of the cluster's databases when the pooler at `address` last loaded it.
+    pub(super) fn lacks_database(&self, address: &str, member: &str) -> bool {
+        let all = self.wrong_files.borrow();
+        matches!(all.get(address).and_then(|files| files.get(member)), Some(Trouble::LacksDatabase { .. }))
+    }
+
+    pub(super) fn note_file(&self, address: &str, member: &str, problem: Option<Trouble>) {
         let mut all = self.wrong_files.borrow_mut();
         let of_pooler = all.entry(address.to_owned()).or_default();
         match problem {

@@ -5,8 +5,7 @@ mod others;
 mod passing;
 mod upstream;
 
-pub use others::{InstanceOf, LOWER_SETTING, WRONG_INSTANCE, misses_postgres_of};
-pub use upstream::WRONG_UPSTREAM;
+pub use others::InstanceOf;
 
 use super::controller::config::ControllerConfig;
 use super::observer::Observer;
@@ -15,9 +14,9 @@ use super::prober::ProbeTargets;
 use super::sequencer::{GetView, Sequencer};
 use crate::core::MemberView;
 use crate::core::instances::postgres_of;
-use crate::events::{
-    MemberId, Observation, ProbeReport, ReachCheck, Readiness, ReadinessFinding, SyncRule, Verdict,
-};
+use crate::events::{MemberId, Observation, ProbeReport, ReachCheck, Readiness, SyncRule, Verdict};
+use crate::finding::fixed_words::{COMMITS_WAIT, LOCAL_UNREACHED};
+use crate::finding::{Check, Finding, Findings};
 use crate::postgres::{
     self, ConnInfo, Connector, InstanceReadiness, Naming, Needs, Quorum, ReadinessChecker, Refused,
 };
@@ -30,11 +29,6 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use upstream::Upstream;
-
-/// How the finding begins that the local PostgreSQL instance is not at the address in `postgres.conninfo`.
-pub const LOCAL_UNREACHED: &str = "PostgreSQL is running, but cannot be reached";
-/// The beginning of the finding about a primary whose commits wait because of the operator's `synchronous_standby_names`.
-pub const COMMITS_WAIT: &str = "every commit waits";
 
 /// The interval between full rounds of checks.
 const ROUND: Duration = Duration::from_secs(60);
@@ -62,15 +56,16 @@ pub struct ReadinessConfig {
 }
 
 /// Runs the readiness checks for as long as the daemon runs. A round starts early when `asked` is notified or the configuration
-/// changes. The findings about the daemon's `own` components are reported together with the results, also during a failover.
+/// changes. The `findings` of the daemon's other tasks are reported together with the results, also during a failover.
 pub async fn run_readiness_checks(
     mut config: watch::Receiver<ReadinessConfig>,
-    mut own: watch::Receiver<Vec<ReadinessFinding>>,
+    findings: Findings,
     asked: Arc<Notify>,
     instance_of: InstanceOf,
     sequencer: Addr<Sequencer>,
     observer: Observer,
 ) {
+    let mut own = findings.subscribe();
     let mut reported: Option<Readiness> = None;
     let mut seen = Readiness::default();
     let mut missed = Vec::new();
@@ -87,7 +82,8 @@ pub async fn run_readiness_checks(
                     observer.report(Observation::ReachChecked(ReachCheck::Missed(missed.clone()))).await;
                 }
             }
-            let found = own.borrow_and_update().iter().chain(&seen.found).cloned().collect();
+            let mut found = seen.found.clone();
+            found.extend(own.borrow_and_update().values().flatten().cloned().map(Into::into));
             let readiness = Readiness::new(seen.loaded, &seen.streams_as, found);
             if reported.as_ref() != Some(&readiness) {
                 reported = Some(readiness.clone());
@@ -100,7 +96,7 @@ pub async fn run_readiness_checks(
                     Ok(()) => break,
                     Err(_) => return,
                 },
-                changed = own.changed() => if changed.is_err() { return },
+                Ok(()) = own.changed() => {}
                 () = asked.notified() => {
                     everything = true;
                     sleep(ASKED.min(pause)).await;
@@ -119,11 +115,6 @@ fn is_calm(view: &MemberView) -> bool {
     !frozen && primary.is_none_or(|p| view.primary_status.verdict == Verdict::Reachable || leads(p))
 }
 
-/// Creates a finding of the given check.
-fn new_finding(check: &str, hint: bool, what: String, remedy: impl Into<String>) -> ReadinessFinding {
-    ReadinessFinding { hint, check: check.to_owned(), what, remedy: remedy.into() }
-}
-
 /// The state of the readiness checks under one configuration.
 struct Ahead {
     config: ReadinessConfig,
@@ -133,7 +124,7 @@ struct Ahead {
     /// When the local PostgreSQL instance refused pgfo's login, and whether it was still answering the prober over an older
     /// session at that time.
     refused: Option<(Instant, bool)>,
-    found: Vec<ReadinessFinding>,
+    found: Vec<Finding>,
     passing: Passing,
     others: Others,
     upstream: Upstream,
@@ -174,9 +165,9 @@ impl Ahead {
         let elsewhere = self.others.round(view, own).await;
         let upstream = self.upstream.round(view, &self.config, own).await;
         let commits = own.and_then(|check| self.commits(view, check));
-        let found = self.found.iter().cloned().chain(elsewhere).chain(upstream).chain(commits).collect();
+        let found = self.found.iter().cloned().chain(elsewhere).chain(upstream).chain(commits);
         let name = own.map(|check| self.streams_as(check)).unwrap_or_default();
-        Readiness::new(own.map_or(0, |check| check.loaded), &name, found)
+        Readiness::new(own.map_or(0, |check| check.loaded), &name, found.map(Into::into).collect())
     }
 
     /// Returns the name under which this member streams now, or else the name that it gets with its next upstream.
@@ -199,7 +190,7 @@ impl Ahead {
 
     /// Checks whether commits would complete if this member were the primary. The check runs only when all other members have
     /// reported the names under which they stream, and only while the setting is the operator's.
-    fn commits(&self, view: &MemberView, own: &InstanceReadiness) -> Option<ReadinessFinding> {
+    fn commits(&self, view: &MemberView, own: &InstanceReadiness) -> Option<Finding> {
         let is_handed_back = view.quorum_commit.applied() == Some(&SyncRule::Unmanaged);
         if view.sync_state().is_some() || view.quorum_commit.state.is_some() && !is_handed_back {
             return None;
@@ -229,7 +220,7 @@ impl Ahead {
         );
         let remedy = "list these names in synchronous_standby_names and require fewer standbys than there are; or give the \
              standbys the listed names, with application_name in primary_conninfo";
-        Some(new_finding("synchronous", hint, what, remedy))
+        Some(Finding::new(Check::Synchronous, what, remedy).hint_if(hint))
     }
 
     async fn check_local(&mut self, view: &MemberView, everything: bool) {
@@ -288,19 +279,20 @@ impl Ahead {
                     Refused::ForGood { words, remedy } => {
                         self.refused = Some((Instant::now(), answers));
                         let what = format!("pgfo cannot log in to PostgreSQL: {words}");
-                        vec![new_finding("login", false, what, remedy)]
+                        vec![Finding::new(Check::Login, what, remedy)]
                     }
                     Refused::NotReached(words) if view.local.runs == Some(true) => {
                         let what = format!("{LOCAL_UNREACHED} with \"{conninfo}\": {words}");
                         let remedy = "correct conninfo in [postgres], or PostgreSQL's listen_addresses, port and unix_socket_directories";
-                        self.passing.lasting(vec![new_finding("login", false, what, remedy)], Instant::now())
+                        self.passing
+                            .lasting(vec![Finding::new(Check::LocalUnreached, what, remedy)], Instant::now())
                     }
                     Refused::NotReached(_) => Vec::new(),
                     Refused::NotReady(words) => {
                         let what = format!("could not run the readiness checks on PostgreSQL: {words}");
                         let remedy =
                             "failover readiness is unknown until PostgreSQL accepts connections from pgfo";
-                        self.passing.lasting(vec![new_finding("unseen", true, what, remedy)], Instant::now())
+                        self.passing.lasting(vec![Finding::new(Check::Unseen, what, remedy)], Instant::now())
                     }
                 };
             }
@@ -309,7 +301,7 @@ impl Ahead {
 }
 
 /// Checks the certificates of the local PostgreSQL instance and of this member's connections.
-fn certificates(targets: &ProbeTargets, data_dir: &Path, server: &str) -> Vec<ReadinessFinding> {
+fn certificates(targets: &ProbeTargets, data_dir: &Path, server: &str) -> Vec<Finding> {
     let conninfos = || targets.connectors.values().map(Connector::conninfo);
     let verified = conninfos().any(|c| c.get("sslmode").is_some_and(|mode| mode.starts_with("verify-")));
     let server = Some(server).filter(|file| !file.is_empty()).map(|file| data_dir.join(file));
@@ -321,7 +313,7 @@ fn certificates(targets: &ProbeTargets, data_dir: &Path, server: &str) -> Vec<Re
 }
 
 /// Checks the free disk space. A hung disk yields no finding, and must not block the other checks.
-async fn no_room(data_dir: &Path) -> Option<ReadinessFinding> {
+async fn no_room(data_dir: &Path) -> Option<Finding> {
     let dir = data_dir.to_path_buf();
     let check = tokio::task::spawn_blocking(move || postgres::no_room(&dir));
     tokio::time::timeout(QUERY_TIMEOUT, check).await.ok()?.ok()?
@@ -344,23 +336,23 @@ fn needs(view: &MemberView) -> Needs {
 }
 
 /// Finds the settings of quorum commit in a cluster that has never used it, as after the restore of another cluster's backup.
-fn left_settings(view: &MemberView, data_dir: &Path) -> Option<ReadinessFinding> {
+fn left_settings(view: &MemberView, data_dir: &Path) -> Option<Finding> {
     let is_unused = view.quorum_commit.state.is_none() && !view.settings.extensions.sync_policy.is_quorum();
     (is_unused && postgres::SyncMarker::exists(data_dir)).then(|| {
         let what = "this data directory has the settings of an earlier cluster in quorum mode, so commits may wait indefinitely";
         let remedy = "run `pgfo replication quorum` to use them, and then `pgfo replication asynchronous` to remove them";
-        new_finding("quorum-commit-left", false, what.to_owned(), remedy)
+        Finding::new(Check::QuorumCommitLeft, what, remedy)
     })
 }
 
 /// In quorum mode, the controller gives the standby its member name. This finding remains if it cannot.
-fn wrong_name(view: &MemberView, own: &InstanceReadiness) -> Option<ReadinessFinding> {
+fn wrong_name(view: &MemberView, own: &InstanceReadiness) -> Option<Finding> {
     let me = view.settings.name(view.me());
     let name = postgres::receiver_name(&own.primary_conninfo.value, &own.cluster_name);
     let is_wrong = view.sync_state().is_some() && own.sender.is_some() && !name.eq_ignore_ascii_case(me);
     is_wrong.then(|| {
         let what = format!("this member cannot confirm commits, because it streams as \"{name}\", and pgfo could not change that");
         let remedy = format!("set application_name={me} in its primary_conninfo; the daemon's log has the reason");
-        new_finding("standby-name", false, what, remedy)
+        Finding::new(Check::StandbyName, what, remedy)
     })
 }

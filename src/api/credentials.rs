@@ -4,9 +4,6 @@ use super::call::Call;
 use crate::peer::{Fingerprint, KeyList};
 use serde::{Deserialize, Serialize};
 
-/// The name of the readiness check for an unfinished rotation in `pgfo status --json`.
-pub const CHECK: &str = "rotation";
-
 macro_rules! calls {
     ($($call:ty = $name:literal -> $reply:ty;)*) => {$(
         impl Call for $call {

@@ -5,9 +5,6 @@ use super::events::RunSeen;
 use crate::config::Hook;
 use serde::{Deserialize, Serialize};
 
-/// The check that the hooks can be run, and that their last runs succeeded.
-pub const CHECK: &str = "hook";
-
 /// Makes a member run one of its hooks, or forget that the hook failed. The reply is the result of the run, if there was one.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct OperateHook {

@@ -1,6 +1,6 @@
 //! The request for a reload, and its result.
 
-use crate::config::{Change, Config};
+use crate::config::{Applies, Config, ReloadRefused};
 use crate::control::ControlError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -16,15 +16,30 @@ pub struct Reloaded {
 /// A request for a reload: the channel for its result.
 pub type ReloadRequest = oneshot::Sender<Result<Reloaded, ControlError>>;
 
-/// The name of the readiness check that reports a refused reload.
-pub const REFUSED_RELOAD: &str = "reload";
+/// Why a reload, or a change that a command made for the cluster, was not applied.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NotApplied {
+    pub why: String,
+    /// Whether a restart would apply a change that was refused.
+    pub needs_restart: bool,
+    /// Whether the change came from a command. The next such change then replaces this refusal.
+    pub of_command: bool,
+}
 
-/// Returns the remedy for a reload that was refused for the reason `why`.
-pub fn refusal_remedy(why: &str) -> &'static str {
-    if why.contains(Change::NEEDS_RESTART) {
-        "to apply the file, run `systemctl restart pgfo`"
-    } else {
-        "correct that, and run `systemctl reload pgfo`"
+impl NotApplied {
+    /// Returns the refusal for an error, whose text follows `context`.
+    pub fn new(context: &str, error: &anyhow::Error) -> Self {
+        let mut refused = error.downcast_ref::<ReloadRefused>().into_iter().flat_map(|refused| &refused.0);
+        let needs_restart = refused.any(|change| change.applies == Applies::NeedsRestart);
+        Self { why: format!("{context}: {error:#}"), needs_restart, of_command: false }
+    }
+
+    pub const fn remedy(&self) -> &'static str {
+        if self.needs_restart {
+            "to apply the file, run `systemctl restart pgfo`"
+        } else {
+            "correct that, and run `systemctl reload pgfo`"
+        }
     }
 }
 
@@ -51,8 +66,9 @@ mod tests {
     #[test]
     fn a_key_that_needs_a_restart_is_not_answered_with_a_reload() {
         let refused = reload_changes(&config(""), &config("log.directory = '/elsewhere'")).unwrap_err();
-        assert!(refusal_remedy(&refused.to_string()).contains("systemctl restart"));
-        assert!(refusal_remedy("invalid TOML").contains("systemctl reload"));
+        let remedy = |error| NotApplied::new("not reloaded", &error).remedy();
+        assert!(remedy(refused.into()).contains("systemctl restart"));
+        assert!(remedy(anyhow::anyhow!("invalid TOML near (needs a restart)")).contains("systemctl reload"));
     }
 
     #[test]

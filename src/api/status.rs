@@ -5,13 +5,11 @@ use super::replication::Replication;
 use crate::core::TAKEOVER_GAP_MAX;
 use crate::events::Verdict;
 use crate::events::rejoin::Step;
+use crate::finding::Check;
 use crate::runbook::Heading;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The hint while voters wait out the lease after a change of the member list.
-pub const SETTLING: &str =
-    "the member list has just changed: the restarted daemons can vote again within one lease duration";
 /// A standby with more WAL than this to replay ranks after the others in an election.
 pub const REPLAY_BACKLOG_LARGE: u64 = crate::core::TAKEOVER_GAP_MAX;
 
@@ -290,6 +288,9 @@ pub struct HealthFault {
     /// The member whose state the fault describes. Faults of the cluster and readiness findings have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
+    /// The check whose finding the fault reports. Only the daemon knows it.
+    #[serde(skip)]
+    pub check: Option<Check>,
 }
 
 impl HealthFault {
@@ -299,6 +300,7 @@ impl HealthFault {
             what: what.into(),
             runbook: heading.text().to_owned(),
             member: None,
+            check: None,
         }
     }
 

@@ -4,9 +4,6 @@ use crate::config::Config;
 use crate::set_up::network::server_of;
 use serde::{Deserialize, Serialize};
 
-/// The start of the problem that a standby reports if the primary does not answer for the address.
-pub const UNANSWERED: &str = "no host answers for the virtual address";
-
 /// The settings that a daemon has loaded. `pgfo vip` reads the configuration file again when they differ from its own. It never
 /// takes an address from the daemon, because the daemon's user has no right to configure the network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,12 +2,12 @@
 //! it, so a command that is interrupted or killed leaves none behind. In asynchronous mode, nothing is excluded.
 
 use super::request::submit;
-use crate::api::exclusion::{EXCLUDED_FOR, Impact, STRICT_REMEDY};
+use crate::api::exclusion::{EXCLUDED_FOR, Impact};
 use crate::api::requests::Submitted;
 use crate::config::Config;
 use crate::control::{CONTROL_SOCKET, Client, ClientError, Command, Request};
 use crate::core::Nanos;
-use crate::exit::{Exit, Refusal};
+use crate::exit::Refusal;
 use anyhow::Context as _;
 use serde::de::IgnoredAny;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -90,9 +90,6 @@ impl<'a> Exclusion<'a> {
         exclusion.extender = Some(keep_extending(config.clone(), name.to_owned()));
         match submission.outcome() {
             Ok(IgnoredAny) => Ok(exclusion),
-            Err(Refusal { exit: Exit::Refused, why }) if why.contains("strict") => {
-                Err(Refusal::refused(format!("{why}: {STRICT_REMEDY}")))
-            }
             // The exclusion ends here, and the work has not begun.
             Err(Refusal { why, .. }) => {
                 Err(Refusal::refused(format!("{name} was left as it is: {why}; see `pgfo status`")))

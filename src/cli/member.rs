@@ -6,12 +6,13 @@ use super::request::submit;
 use super::{ask, host, keys, load, pipe};
 use crate::api::membership::{Listed, Members};
 use crate::api::requests::WithdrawalReceipt;
-use crate::api::status::{SETTLING, State, StatusReport};
+use crate::api::status::{State, StatusReport};
 use crate::config::{Config, PRIORITY_MAX, read_duration};
 use crate::control::{ClientError, Command, Request};
 use crate::core::Nanos;
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
+use crate::finding::fixed_words::is_settling;
 use crate::peer::unix_now;
 use crate::text::closest;
 use serde::de::IgnoredAny;
@@ -222,7 +223,7 @@ fn await_reconnected(config: &Config, before: &Members, now: &Members) {
 
 /// Waits until the daemons that restarted for a change can vote again, because the operator's next command may need the votes.
 pub(super) fn await_votes(config: &Config, within: Duration) {
-    await_status(config, within, |report| !report.hints.iter().any(|hint| hint == SETTLING));
+    await_status(config, within, |report| !is_settling(&report.hints));
 }
 
 /// Waits at most `within` for a status. The change is committed even if that status does not come.

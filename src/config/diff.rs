@@ -22,11 +22,6 @@ pub struct Change {
     pub applies: Applies,
 }
 
-impl Change {
-    /// What the text of a change ends with if the change needs a restart.
-    pub const NEEDS_RESTART: &'static str = " (needs a restart)";
-}
-
 impl Config {
     /// Adjusts a newly loaded file to the daemon that runs with `running`, so that only real changes remain between the two.
     #[must_use]
@@ -66,7 +61,7 @@ impl fmt::Display for Change {
         }
         match self.applies {
             Applies::Live => Ok(()),
-            Applies::NeedsRestart => f.write_str(Self::NEEDS_RESTART),
+            Applies::NeedsRestart => f.write_str(" (needs a restart)"),
             Applies::NeedsAllStopped => {
                 write!(f, " (use `pgfo member` to change it: see {})", Heading::MembersChanged)
             }

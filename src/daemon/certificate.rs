@@ -34,8 +34,6 @@ pub(crate) fn reload(peers: &Peers, logger: &Logger) -> Result<(), String> {
     Ok(())
 }
 
-/// The name of the certificate's readiness check.
-pub(crate) const CHECK: &str = "certificate";
 /// The remedy for an expiring certificate.
 pub(crate) const REMEDY: &str =
     "renew it with `pgfo rotate certificate NAME` on the host that has the authority";

@@ -1,11 +1,12 @@
 //! Asks other members whether they could redirect the poolers: continuously, and before a switchover.
 
 use super::calls::Calls;
-use crate::actors::{POOLER_AHEAD, POOLER_FILE_REMEDY, Poolers, TaskFindings, could_lead, sleep_about};
+use crate::actors::{POOLER_FILE_REMEDY, Poolers, could_lead, sleep_about};
 use crate::api::call::{Call, CallError};
 use crate::api::switchover::Check;
 use crate::core::MemberView;
-use crate::events::{MemberId, ReadinessFinding};
+use crate::events::MemberId;
+use crate::finding::{self, Finding, Findings};
 use crate::pooler::{Pooler, Trouble, prove};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -79,7 +80,7 @@ pub(super) async fn compare(
     calls: Calls,
     mut configured: watch::Receiver<Vec<Pooler>>,
     view: watch::Receiver<MemberView>,
-    findings: TaskFindings,
+    findings: Findings,
 ) {
     loop {
         let own: Vec<String> = configured.borrow_and_update().iter().map(|p| p.address.clone()).collect();
@@ -90,12 +91,7 @@ pub(super) async fn compare(
         };
         let mut found = Vec::new();
         let mut add = |hint, what, remedy: &str| {
-            found.push(ReadinessFinding {
-                hint,
-                check: POOLER_AHEAD.to_owned(),
-                what,
-                remedy: remedy.to_owned(),
-            });
+            found.push(Finding::new(finding::Check::PoolerFailover, what, remedy).hint_if(hint));
         };
         for (member, name) in others {
             match calls.ask(member, &ListPoolers { prove: false }, REPLY_MAX).await {

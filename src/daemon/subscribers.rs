@@ -1,11 +1,11 @@
 //! Reports a process that routes clients if it is configured but missing, silent or has a problem. A load balancer or a virtual address
 //! would then lose this member after a failover, so the cluster is not healthy.
 
-use crate::actors::TaskFindings;
 use crate::config::Config;
 use crate::control::{Subscriber, SubscriberProblem};
 use crate::daemon::routing::SubscriberState;
-use crate::events::{ClientAccess, ReadinessFinding};
+use crate::events::ClientAccess;
+use crate::finding::{Check, Finding, Findings};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -19,8 +19,7 @@ const GRACE: Duration = Duration::from_secs(4);
 /// A subscriber that a configuration may call for.
 pub(crate) struct Expected {
     pub(crate) subscriber: Subscriber,
-    /// The name of the check, which selects the runbook's heading.
-    pub(crate) check: &'static str,
+    pub(crate) check: Check,
     pub(crate) is_configured: fn(&Config) -> bool,
     /// The problem if the process is not subscribed.
     pub(crate) missing: SubscriberProblem,
@@ -34,7 +33,7 @@ impl Expected {
         self,
         mut config: watch::Receiver<Config>,
         subscribers: watch::Sender<BTreeMap<Subscriber, SubscriberState>>,
-        findings: TaskFindings,
+        findings: Findings,
         on_access: impl Fn(ClientAccess),
     ) {
         let mut states = subscribers.subscribe();
@@ -55,13 +54,8 @@ impl Expected {
                     (true, None) => state.access,
                     (true, Some(_)) => ClientAccess::NotReady,
                 });
-                let finding = |SubscriberProblem { what, remedy }| ReadinessFinding {
-                    hint: false,
-                    check: self.check.to_owned(),
-                    what,
-                    remedy,
-                };
-                findings.set(self.check, problems.into_iter().map(finding).collect());
+                let finding = |SubscriberProblem { what, remedy }| Finding::new(self.check, what, remedy);
+                findings.set(self.check.name(), problems.into_iter().map(finding).collect());
             }
             tokio::select! {
                 Ok(()) = config.changed() => {}
@@ -102,7 +96,7 @@ mod tests {
         let problem = |what: &str| SubscriberProblem { what: what.to_owned(), remedy: String::new() };
         let expected = Expected {
             subscriber: Subscriber::Http,
-            check: "http",
+            check: Check::Http,
             is_configured: |_| true,
             missing: problem("missing"),
             silent: problem("silent"),

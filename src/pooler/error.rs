@@ -25,6 +25,9 @@ pub enum Trouble {
     /// The pooler points at another server, although pgfo told it to load this member's file.
     #[error("{0}")]
     Elsewhere(String),
+    /// Like `Elsewhere`, for a file that lacks one of the cluster's databases.
+    #[error("{file} does not define database {database}")]
+    LacksDatabase { file: String, database: String },
     /// This many clients are still active on connections to the former primary, which does not close them.
     #[error("{0} connections are still waiting for the former primary")]
     LeftBehind(usize),
@@ -72,7 +75,14 @@ impl Trouble {
     /// Returns whether the console connection is unusable, or still owes a response that would be mistaken for the response to
     /// the next command.
     pub const fn is_deaf(&self) -> bool {
-        !matches!(self, Self::Declined(_) | Self::Elsewhere(_) | Self::LeftBehind(_) | Self::NotLeading)
+        !matches!(
+            self,
+            Self::Declined(_)
+                | Self::Elsewhere(_)
+                | Self::LacksDatabase { .. }
+                | Self::LeftBehind(_)
+                | Self::NotLeading
+        )
     }
 
     /// Returns whether the pooler does not respond at all.
@@ -89,7 +99,7 @@ impl Trouble {
             Self::TimedOut(_) => "timed out",
             Self::Unknown(_) => "unknown",
             Self::Declined(_) => "declined",
-            Self::Elsewhere(_) => "leads elsewhere",
+            Self::Elsewhere(_) | Self::LacksDatabase { .. } => "leads elsewhere",
             Self::LeftBehind(_) => "clients left behind",
             Self::SeveralProcesses => "several processes",
             Self::NotLeading => "not leading",
@@ -108,7 +118,7 @@ impl Trouble {
                  or add another password for database pgbouncer to ~/.pgpass on this host"
             }
             Self::Declined(_) => "see PgBouncer's log for details",
-            Self::Elsewhere(_) => {
+            Self::Elsewhere(_) | Self::LacksDatabase { .. } => {
                 "make sure that PgBouncer can read the file and that the file has the same host and port as conninfo \
                  in [[member]], then run RELOAD; databases in [[pooler]] selects which databases are checked"
             }

@@ -14,7 +14,7 @@ pub use actions::{Paused, left_behind, pause, point_here, release, settle};
 pub use console::{Console, Mandate};
 pub use error::Trouble;
 pub use proof::{Activity, is_paused_as_a_whole, prove, try_file};
-pub use state::{Database, LACKS_DATABASE, Mark, Sight};
+pub use state::{Database, Mark, Sight};
 
 use crate::postgres::{ConnInfo, Connector};
 use std::collections::BTreeMap;

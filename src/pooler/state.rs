@@ -7,9 +7,6 @@ use super::error::Trouble;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The words that report a file without one of the cluster's databases.
-pub const LACKS_DATABASE: &str = "does not define database";
-
 /// The action that pgfo has not finished at a pooler. The mark is encoded in the spelling of the configuration file's path, and
 /// all spellings name the same file. The next primary can therefore read the mark even if the member that began the action is
 /// gone.
@@ -100,7 +97,7 @@ impl Sight {
     pub fn elsewhere(&self, pooler: &Pooler) -> Option<Trouble> {
         let missing = pooler.databases.iter().find(|name| !self.databases.iter().any(|d| d.name == **name));
         if let Some(name) = missing {
-            return Some(Trouble::Elsewhere(format!("{} {LACKS_DATABASE} {name}", self.file)));
+            return Some(Trouble::LacksDatabase { file: self.file.clone(), database: name.clone() });
         }
         let other = self.databases.iter().find(|d| !pooler.here.has_server(&d.host, d.port));
         let other =

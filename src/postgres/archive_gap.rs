@@ -8,7 +8,8 @@
 use super::archive_commands::{archive_file, archive_has};
 use super::promotion::{parse_history, read_history};
 use super::timelines::{is_segment_name, segment_name, segment_start};
-use crate::events::{Lsn, ReadinessFinding, Timeline};
+use crate::events::{Lsn, Timeline};
+use crate::finding::{Check, Finding};
 use crate::os::{if_there, write_whole};
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -175,22 +176,19 @@ impl ArchiveGap {
     }
 
     /// Returns the finding for `pgfo status`, if segments are still missing after an attempt.
-    pub fn finding(data_dir: &Path) -> Option<ReadinessFinding> {
+    pub fn finding(data_dir: &Path) -> Option<Finding> {
         let gap = Self::load(data_dir).ok()?;
         let (first, last, why) = (gap.missing.first()?, gap.missing.last()?, gap.failure.as_ref()?);
-        Some(ReadinessFinding {
-            hint: true,
-            check: "archive-gap".to_owned(),
-            what: format!(
-                "the WAL archive may lack {} segments from before the failover, {first} to {last}, so point-in-time \
-                 recovery would stop there ({why})",
-                gap.missing.len()
-            ),
-            remedy: format!(
-                "pgfo keeps trying; if the archive has them, or once you have a new base backup, delete {}",
-                data_dir.join(Self::FILE).display()
-            ),
-        })
+        let what = format!(
+            "the WAL archive may lack {} segments from before the failover, {first} to {last}, so point-in-time \
+             recovery would stop there ({why})",
+            gap.missing.len()
+        );
+        let remedy = format!(
+            "pgfo keeps trying; if the archive has them, or once you have a new base backup, delete {}",
+            data_dir.join(Self::FILE).display()
+        );
+        Some(Finding::new(Check::ArchiveGap, what, remedy))
     }
 }
 

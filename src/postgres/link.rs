@@ -87,6 +87,11 @@ impl LinkError {
         }
     }
 
+    /// Returns whether the server refused a statement because the role lacks a privilege.
+    pub fn is_denied(&self) -> bool {
+        self.sqlstate() == Some(SqlState(*b"42501"))
+    }
+
     fn io(error: &io::Error) -> Self {
         let outcome = match error.kind() {
             _ if is_short(error) => ProbeOutcome::NotAsked,

@@ -96,9 +96,8 @@ pub use probe::{Probe, Prober};
 pub use process::{LiveProcess, Postmaster, PostmasterError, ProcessState, ScanError, postmaster_pid, scan};
 pub use promotion::{Promoted, Promotion, parse_history};
 pub use readiness::{
-    InstanceReadiness, Needs, Quorum, REPLAY_DELAYED, ReadinessChecker, Refused, Stream, Streamed,
-    clients_certificate, fixed_settings, no_room, quorum, refused, refused_replication, servers_certificate,
-    too_low, unarchived,
+    InstanceReadiness, Needs, Quorum, ReadinessChecker, Refused, Stream, Streamed, clients_certificate,
+    fixed_settings, no_room, quorum, refused, refused_replication, servers_certificate, too_low, unarchived,
 };
 pub use receivers::BEHIND_BYTES_MAX;
 pub use remains::{Remains, unit_of};
@@ -113,7 +112,7 @@ pub use setting_editor::{EditError, SettingEditor, SettingReport, SettingState};
 pub use settings::{Setting, UpstreamSettings};
 pub use shutdown::{Shutdown, ShutdownLimits};
 pub use standby_name::{Naming, receiver_name};
-pub use start_check::{BELOW_PRIMARY, START_CHECK_MAX, check_start, check_start_with};
+pub use start_check::{START_CHECK_MAX, check_start, check_start_with};
 pub use start_errors::{ServerLog, start_error};
 pub use start_options::{ALONE, NoConfigFile, StartOptions, keep_last_start, restore_last_start};
 pub use stop_progress::{Pace, Stopping};

@@ -4,6 +4,7 @@
 use super::answer::PostmasterStart;
 use super::archive;
 use super::conflict::CONFLICT_GRACE;
+use super::link::LinkError;
 use super::outcome::{OperationError, Outcome};
 use super::session::{POLL_INTERVAL, Session, pause, since};
 use super::sql;
@@ -22,9 +23,6 @@ const WAKE_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest interval between reloads. A standby with much WAL to replay is not asleep, and every reload reaches all of its
 /// sessions and its log.
 const WAKE_INTERVAL_MAX: Duration = Duration::from_millis(250);
-/// The ending of an error for a statement that was not executed at all, for example because a privilege is missing:
-/// PostgreSQL's class 42.
-const NOT_RUN: &str = "(SQLSTATE 42";
 const REPLAYED: &str = "SELECT pg_last_wal_replay_lsn() AS replayed";
 /// A timeline history file grows by one line per promotion. This limit allows a million lines.
 const HISTORY_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -67,6 +65,11 @@ pub enum Promotion {
     OtherPostmaster { found: PostmasterStart },
 }
 
+/// Returns whether a statement was not executed at all, for example because a privilege is missing: PostgreSQL's class 42.
+fn was_not_run(error: &LinkError) -> bool {
+    error.sqlstate().is_some_and(|state| state.0.starts_with(b"42"))
+}
+
 impl Session {
     /// Promotes the local standby, and waits until it is out of recovery. The operation is idempotent. Only the postmaster
     /// `named` is promoted. `None` means whichever postmaster is running.
@@ -75,7 +78,9 @@ impl Session {
         self.open(deadline).await?;
         let mut already = !self.in_recovery(deadline).await?;
         if !already {
-            match self.row(PROMOTE, &[&named.map(|start| start.0)], deadline).await {
+            let result = self.query_one(PROMOTE, &[&named.map(|start| start.0)], deadline).await;
+            let is_not_run = result.as_ref().is_err_and(was_not_run);
+            match self.checked(result, PROMOTE) {
                 Ok(row) => match row.try_get::<_, Option<bool>>(1)? {
                     Some(true) => {}
                     Some(false) => {
@@ -88,9 +93,7 @@ impl Session {
                         return Ok(Promotion::OtherPostmaster { found });
                     }
                 },
-                Err(OperationError::Failed(why)) if why.contains(NOT_RUN) => {
-                    return Err(OperationError::Failed(why));
-                }
+                Err(why) if is_not_run => return Err(why),
                 // The signal is sent before the statement ends, so a cancelled statement may still have promoted the server.
                 // The statement also fails if recovery has just ended.
                 Err(why) => {
@@ -236,9 +239,9 @@ mod tests {
 
     #[test]
     fn a_statement_without_its_privilege_was_not_run() {
-        let said = |code| super::super::link::LinkError::of_server(code, "no").to_string();
-        assert!(said("42501").contains(NOT_RUN));
-        assert!(!said("57014").contains(NOT_RUN) && !said("55000").contains(NOT_RUN));
+        let is_not_run = |code| was_not_run(&LinkError::of_server(code, "no"));
+        assert!(is_not_run("42501"));
+        assert!(!is_not_run("57014") && !is_not_run("55000"));
     }
 
     #[test]

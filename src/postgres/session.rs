@@ -251,13 +251,20 @@ impl Session {
         parameters: &[&(dyn ToSql + Sync)],
         deadline: Instant,
     ) -> Outcome<Row> {
-        let result = async {
-            let statement = self.statement(query, deadline).await?;
-            let link = self.link.as_ref().ok_or_else(|| LinkError::timed_out(super::Step::Query))?;
-            link.within(link.client.query_one(&statement, parameters), deadline).await
-        }
-        .await;
+        let result = self.query_one(query, parameters, deadline).await;
         self.checked(result, query)
+    }
+
+    /// Like [`Self::row`], for a caller that needs the SQLSTATE. It must pass the result to [`Self::checked`].
+    pub(super) async fn query_one(
+        &mut self,
+        query: &'static str,
+        parameters: &[&(dyn ToSql + Sync)],
+        deadline: Instant,
+    ) -> Result<Row, LinkError> {
+        let statement = self.statement(query, deadline).await?;
+        let link = self.link.as_ref().ok_or_else(|| LinkError::timed_out(super::Step::Query))?;
+        link.within(link.client.query_one(&statement, parameters), deadline).await
     }
 
     pub(super) async fn rows(&mut self, query: &'static str, deadline: Instant) -> Outcome<Vec<Row>> {
@@ -271,7 +278,7 @@ impl Session {
     }
 
     /// Keeps the session only as long as the server answers on it.
-    fn checked<T>(&mut self, result: Result<T, LinkError>, what: &str) -> Outcome<T> {
+    pub(super) fn checked<T>(&mut self, result: Result<T, LinkError>, what: &str) -> Outcome<T> {
         result.map_err(|e| {
             if !e.by_server {
                 self.close();

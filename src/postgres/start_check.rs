@@ -10,6 +10,7 @@ use super::setting_change::{SettingChange, auto_conf_after};
 use super::start_errors::start_error;
 use super::start_options::StartOptions;
 use crate::events::StartCheck;
+use crate::finding::fixed_words::BELOW_PRIMARY;
 use crate::os::{as_user, if_there};
 use rustix::fs::{Access, access};
 use std::ffi::OsString;
@@ -28,8 +29,6 @@ const RELEASE_MAX: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The postmaster logs this once it has accepted all of its configuration and its startup process has found no WAL.
 const REACHED_RECOVERY: &str = "startup process";
-/// The words by which a failed check says that only a standby's limits are too low.
-pub const BELOW_PRIMARY: &str = "a standby needs at least the primary's value";
 const AUTO_CONF: &str = "postgresql.auto.conf";
 const DEFAULT_PORT: &str = "5432";
 /// Settings that a standby needs at least as high as its primary, with their names in the output of `pg_controldata`.
@@ -66,7 +65,7 @@ pub fn check_start_with(
             trial.check_log_directory()?;
             trial.check_memory()?;
             trial.check_slots()?;
-            // This check comes last: see `BELOW_PRIMARY`.
+            // This check comes last, so that `BELOW_PRIMARY` means that everything else is in order.
             if changes.is_empty() { trial.check_standby() } else { Ok(()) }
         });
     match checked {

@@ -36,12 +36,9 @@ impl<'t> Primary<'t> {
     }
 
     pub(super) fn rows(&self, sql: &str) -> Result<Vec<Vec<Option<String>>>, RejoinError> {
-        self.tools.rows(&self.link, sql).map_err(|why| {
-            let remedy = if why.contains("42501") {
-                "; see docs/privileges.md for the required privileges"
-            } else {
-                ""
-            };
+        self.tools.query(&self.link, sql).map_err(|why| {
+            let remedy =
+                if why.is_denied() { "; see docs/privileges.md for the required privileges" } else { "" };
             RejoinError::Unreachable(format!("could not query the primary {}: {why}{remedy}", self.name))
         })
     }

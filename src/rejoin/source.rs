@@ -8,11 +8,9 @@ use super::primary::Primary;
 use super::room::is_data;
 use super::tools::{Tools, last_words};
 use crate::events::rejoin::Method;
-use crate::postgres::{CommandEnd, ConnInfo, Link, ProbeOutcome, SqlState};
+use crate::postgres::{CommandEnd, ConnInfo, Link};
 use std::fmt::Write as _;
 
-/// PostgreSQL also reports `insufficient_privilege` for a file that it may not open.
-const DENIED: ProbeOutcome = ProbeOutcome::OtherServerError(SqlState(*b"42501"));
 /// Matches the paths that neither program reads.
 const NEVER_READ: &str =
     "(^|/)(pgsql_tmp|[.]s[.]PGSQL[.])|^pg_(dynshmem|notify|replslot|serial|snapshots|stat_tmp|subtrans)/";
@@ -137,7 +135,7 @@ impl<'s> Source<'s> {
              WHERE NOT isdir AND size >= {size_min} AND path !~ '{NEVER_READ}' AND path || '/' !~ '{unlisted}'"
         );
         match self.tools.query(self.link(), &sql) {
-            Err(error) if error.outcome == DENIED => Err(RejoinError::Refused(format!(
+            Err(error) if error.is_denied() => Err(RejoinError::Refused(format!(
                 "PostgreSQL on {} cannot read all of its data directory ({}): give PostgreSQL's user access there, or move \
                  that entry away",
                 self.name(),

@@ -27,7 +27,7 @@ pub struct Source {
 pub struct Sources {
     pub heard: Vec<Source>,
     /// The members that did not respond, each with the reason.
-    pub silent: Vec<String>,
+    pub silent: Vec<(String, String)>,
 }
 
 /// Queries each member, given as name and connection string, on behalf of the member `me`.
@@ -37,7 +37,7 @@ pub fn inspect(members: &[(String, String)], me: &str) -> anyhow::Result<Sources
     for (name, conninfo) in members.iter().filter(|(name, _)| name != me) {
         match runtime.block_on(ask(name, conninfo, me)) {
             Ok(source) => sources.heard.push(source),
-            Err(why) => sources.silent.push(format!("{name}: {why}")),
+            Err(why) => sources.silent.push((name.clone(), why)),
         }
     }
     Ok(sources)
@@ -81,12 +81,9 @@ impl Sources {
         match leaders.as_slice() {
             [only] => Ok(only),
             [] => {
-                let silent = if self.silent.is_empty() {
-                    String::new()
-                } else {
-                    format!("; {}", self.silent.join("; "))
-                };
-                Err(format!("could not find a primary to copy from among the members{silent}"))
+                let mut parts = vec!["could not find a primary to copy from among the members".to_owned()];
+                parts.extend(self.silent.iter().map(|(name, why)| format!("{name}: {why}")));
+                Err(parts.join("; "))
             }
             several => {
                 let names: Vec<&str> = several.iter().map(|source| source.name.as_str()).collect();
@@ -105,8 +102,8 @@ impl Sources {
             return self.heard.iter().find(|source| source.in_recovery).map_or_else(|| self.primary(), Ok);
         };
         self.heard.iter().find(|source| source.name == name).ok_or_else(|| {
-            let silent = self.silent.iter().find(|why| why.starts_with(&format!("{name}: ")));
-            silent.cloned().unwrap_or_else(|| {
+            let silent = self.silent.iter().find(|(silent, _)| silent == name);
+            silent.map(|(_, why)| format!("{name}: {why}")).unwrap_or_else(|| {
                 let names: Vec<&str> = self.heard.iter().map(|source| source.name.as_str()).collect();
                 format!("cannot copy from {name}; the available members are: {}", names.join(", "))
             })

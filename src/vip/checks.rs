@@ -4,11 +4,12 @@ use super::frames::{Mac, mac_text};
 use super::holder::log;
 use super::link;
 use super::monitor::Observed;
-use crate::api::vip::{UNANSWERED, VipSettings};
+use crate::api::vip::VipSettings;
 use crate::config::Vip;
 use crate::control::SubscriberProblem;
 use crate::core::Nanos;
 use crate::events::ClientAccess;
+use crate::finding::fixed_words::VIP_UNANSWERED;
 use crate::journal::Priority;
 use crate::os::boot_now;
 use crate::subscription::LocalRole;
@@ -160,7 +161,7 @@ impl Checks<'_> {
             Ok(Some(_)) => None,
             Ok(None) => Some(SubscriberProblem {
                 what: format!(
-                    "{UNANSWERED} {} on {}, so the primary lacks the address or is on another network segment",
+                    "{VIP_UNANSWERED} {} on {}, so the primary lacks the address or is on another network segment",
                     address.ip, interface.name
                 ),
                 remedy: "check `ip address` on the primary, and connect both members to one Ethernet segment or correct \

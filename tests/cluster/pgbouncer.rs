@@ -354,7 +354,10 @@ fn no_member_waits_for_ever_or_reconnects_in_vain() {
         bouncer.read("./node1.ini");
         for (patience, mark) in [(QUERY_MAX, "/./gone.ini"), (Duration::ZERO, "//gone.ini")] {
             let (led, loaded) = lead(1, databases, "gone.ini", patience);
-            assert!(matches!(led, Err(Trouble::Elsewhere(_))) && !loaded, "{led:?}");
+            assert!(
+                matches!(led, Err(Trouble::Elsewhere(_) | Trouble::LacksDatabase { .. })) && !loaded,
+                "{led:?}"
+            );
             assert!(bouncer.file().ends_with(mark), "{}", bouncer.file());
         }
         client.query("SELECT 1", QUERY_MAX).unwrap();

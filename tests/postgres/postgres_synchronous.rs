@@ -235,8 +235,8 @@ async fn the_readiness_checks_name_what_breaks_the_guarantee() {
         let mut checker = ReadinessChecker::new(Connector::new(cluster.conninfo("user=pgfo")).unwrap());
         let needs = Needs { quorum_commit, ..Needs::default() };
         let found = checker.check_readiness(needs, deadline(20_000)).await.unwrap().found.into_iter();
-        let found = found.filter(|finding| finding.check.contains("commit"));
-        found.map(|f| (f.hint, format!("{}; {}", f.what, f.remedy))).collect::<Vec<_>>()
+        let found = found.filter(|finding| finding.check.name().contains("commit"));
+        found.map(|f| (f.is_hint(), f.to_string())).collect::<Vec<_>>()
     };
     cluster.sql("ALTER ROLE pgfo SET synchronous_commit = 'TRUE'");
     assert_eq!(findings(true).await, []);

@@ -1,15 +1,15 @@
 //! Watches one pooler on behalf of the next failover, on the primary and on the standbys. It reports what would keep this
 //! member from redirecting the pooler, and ends a pause of pgfo that the primary does not end.
 
-use crate::actors::poolers::{POOLER_AHEAD, POOLER_FILE_REMEDY, Poolers, could_lead};
-use crate::actors::task_findings::TaskFindings;
+use crate::actors::poolers::{POOLER_FILE_REMEDY, Poolers, could_lead};
 use crate::core::instances::takes_writes;
 use crate::core::{BootNanos, MemberView};
-use crate::events::{ReadinessFinding, Term};
+use crate::events::Term;
+use crate::finding::{Check, Finding, Findings};
 use crate::os;
 use crate::pooler::{
-    Activity, Console, LACKS_DATABASE, Mandate, Mark, Paused, Pooler, Sight, Trouble, is_paused_as_a_whole,
-    pause, point_here, prove, release, settle, try_file,
+    Activity, Console, Mandate, Mark, Paused, Pooler, Sight, Trouble, is_paused_as_a_whole, pause,
+    point_here, prove, release, settle, try_file,
 };
 use slog::{Logger, warn};
 use std::collections::BTreeSet;
@@ -39,7 +39,7 @@ type PauseSeen = (Term, Option<String>, String);
 pub(super) struct Lookout {
     pooler: Pooler,
     poolers: Poolers,
-    findings: TaskFindings,
+    findings: Findings,
     logger: Logger,
     /// The connection of the last proof, and the time of that proof.
     console: Option<(Console, Instant)>,
@@ -67,7 +67,7 @@ struct Problem {
 }
 
 impl Lookout {
-    pub(super) fn new(pooler: Pooler, poolers: Poolers, findings: TaskFindings, logger: Logger) -> Self {
+    pub(super) fn new(pooler: Pooler, poolers: Poolers, findings: Findings, logger: Logger) -> Self {
         Self {
             pooler,
             poolers,
@@ -103,14 +103,13 @@ impl Lookout {
     /// Records the result of loading the file of `member`, and returns the problem as a sentence.
     pub(super) fn note_trial(&mut self, member: &str, wrong: Option<Trouble>) -> Option<String> {
         let address = &self.pooler.address;
-        let why = wrong.map(|wrong| format!("PgBouncer {address} cannot be redirected to {member}: {wrong}"));
-        if why.is_none() {
+        if wrong.is_none() {
             self.tried.insert(member.to_owned());
         } else {
             self.tried.remove(member);
         }
-        self.poolers.note_file(address, member, why.clone());
-        why
+        self.poolers.note_file(address, member, wrong);
+        self.poolers.wrong_files(address).remove(member)
     }
 
     /// Looks at the pooler, if that is due. `mandate` is set while this member is the primary and the pooler points to it.
@@ -139,12 +138,7 @@ impl Lookout {
         let lasting = lasting.map(|problem| (problem.what, problem.remedy));
         let files = self.poolers.wrong_files(&self.pooler.address).into_values();
         let found = lasting.into_iter().chain(files.map(|why| (why, POOLER_FILE_REMEDY)));
-        let found = found.map(|(what, remedy)| ReadinessFinding {
-            hint: false,
-            check: POOLER_AHEAD.to_owned(),
-            what,
-            remedy: remedy.to_owned(),
-        });
+        let found = found.map(|(what, remedy)| Finding::new(Check::PoolerFailover, what, remedy));
         self.findings.set(&self.pooler.address, found.collect());
     }
 
@@ -285,11 +279,9 @@ impl Lookout {
         sight: &Sight,
         mandate: &Mandate,
     ) -> Result<(), Trouble> {
-        let wrong_files = self.poolers.wrong_files(&self.pooler.address);
         let has_clients = self.activity.is_some_and(|(activity, _)| activity.active_clients > 0);
         // PgBouncer disconnects the idle clients of a database that the loaded file lacks.
-        let disconnects =
-            |name: &str| has_clients && wrong_files.get(name).is_some_and(|why| why.contains(LACKS_DATABASE));
+        let disconnects = |name: &str| has_clients && self.poolers.lacks_database(&self.pooler.address, name);
         let mut untried = Vec::new();
         for member in view.settings.others() {
             let name = view.settings.name(member);

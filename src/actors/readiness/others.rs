@@ -4,9 +4,11 @@
 //! restart, which may have changed its port or whom it admits.
 
 use super::passing::Passing;
-use super::{ROUND, ReadinessConfig, SOON, new_finding, postgres_of};
+use super::{ROUND, ReadinessConfig, SOON, postgres_of};
 use crate::core::MemberView;
-use crate::events::{MemberId, ReadinessFinding};
+use crate::events::MemberId;
+use crate::finding::fixed_words::{cannot_query, leads_to};
+use crate::finding::{Check, Finding};
 use crate::postgres::{
     self, ConnInfo, Connector, Instance, InstanceReadiness, ProbeOutcome, ReadinessChecker, Refused, Stream,
     Streamed,
@@ -18,38 +20,12 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The name of the check that finds a local setting lower than on another standby.
-pub const LOWER_SETTING: &str = "lower-setting";
-
-/// The name of the check that finds a member's connection string that leads to another instance.
-pub const WRONG_INSTANCE: &str = "wrong-instance";
-
-/// The name of the check that finds no connection to another member's running PostgreSQL.
-const UNREACHED: &str = "unreached";
-
 /// The checks that find no usable connection to another member's PostgreSQL.
-const NO_CONNECTION: [&str; 5] =
-    [UNREACHED, WRONG_INSTANCE, "other-cluster", "login-elsewhere", "replication"];
+const NO_CONNECTION: [Check; 5] =
+    [Check::Unreached, Check::WrongInstance, Check::OtherCluster, Check::LoginElsewhere, Check::Replication];
 
 /// How long a standby's port must refuse connections while its daemon gets answers. Unlike a timeout, load does not cause that.
 const CLOSED_FOR: Duration = Duration::from_secs(5);
-
-/// Returns whether a finding says that the connection string of the member `name` does not lead to its PostgreSQL.
-pub fn misses_postgres_of(name: &str, finding: &ReadinessFinding) -> bool {
-    match finding.check.as_str() {
-        UNREACHED => finding.what.starts_with(&cannot_query(name, "")),
-        WRONG_INSTANCE => finding.what.starts_with(&leads_to(name, "")),
-        _ => false,
-    }
-}
-
-fn cannot_query(name: &str, words: &str) -> String {
-    format!("this member cannot query PostgreSQL on {name}: {words}")
-}
-
-fn leads_to(name: &str, target: &str) -> String {
-    format!("the conninfo of {name} leads to {target}")
-}
 
 /// Asks a member's daemon which instance it operates. The result is `None` if that is unknown.
 pub type InstanceOf = Rc<dyn Fn(MemberId) -> Pin<Box<dyn Future<Output = Option<Instance>>>>>;
@@ -79,7 +55,7 @@ struct Tried {
     loaded: i64,
     /// Whether the check could be run. If not, it may be retried soon.
     seen: bool,
-    found: Vec<ReadinessFinding>,
+    found: Vec<Finding>,
     passing: Passing,
     /// Whether the port was closed, but not for long enough to report it.
     is_suspect: bool,
@@ -116,11 +92,11 @@ pub(super) struct Others {
 
 /// The result of one check.
 enum Answer {
-    Checked(Vec<ReadinessFinding>),
+    Checked(Vec<Finding>),
     /// The finding to report if the condition persists.
-    NotYet(ReadinessFinding),
+    NotYet(Finding),
     /// Like `NotYet`, for a standby that answers its own daemon while its port refuses the connection.
-    Closed(ReadinessFinding),
+    Closed(Finding),
 }
 
 impl Others {
@@ -163,16 +139,12 @@ impl Others {
 
     /// Returns the members that this member could not monitor or follow, according to the last checks.
     pub(super) fn missed(&self) -> Vec<MemberId> {
-        let is_missed = |one: &ReadinessFinding| !one.hint && NO_CONNECTION.contains(&one.check.as_str());
+        let is_missed = |one: &Finding| !one.is_hint() && NO_CONNECTION.contains(&one.check);
         self.tried.iter().filter(|(_, tried)| tried.found.iter().any(is_missed)).map(|(m, _)| *m).collect()
     }
 
     /// Checks the members that are due, and returns the current findings for all members.
-    pub(super) async fn round(
-        &mut self,
-        view: &MemberView,
-        own: Option<&InstanceReadiness>,
-    ) -> Vec<ReadinessFinding> {
+    pub(super) async fn round(&mut self, view: &MemberView, own: Option<&InstanceReadiness>) -> Vec<Finding> {
         let runs = |m: &MemberId| postgres_of(view, *m).is_some_and(|p| p.alive);
         // Nothing is known about an instance that is not running, and the status already reports it.
         self.tried.retain(|m, _| runs(m));
@@ -211,7 +183,7 @@ impl Other {
                 let because = postgres::refused(&error, self.connector.conninfo());
                 let what = |words: &str| cannot_query(name, words);
                 let is_closed = stands_by && matches!(error.outcome, ProbeOutcome::Refused);
-                return match self.answered(because, "login-elsewhere", what, false) {
+                return match self.answered(because, Check::LoginElsewhere, what, false) {
                     Answer::NotYet(finding) if is_closed => Answer::Closed(finding),
                     answer => answer,
                 };
@@ -225,12 +197,8 @@ impl Other {
         // A setting that is lower than on the primary has already paused replay, and is reported as that.
         for low in own.filter(|_| !leads).map(|own| postgres::too_low(own, &there)).unwrap_or_default() {
             let what = format!("if {name} became the primary, this member could not follow it: {low}");
-            found.push(new_finding(
-                LOWER_SETTING,
-                false,
-                what,
-                "raise the setting on this member and restart PostgreSQL",
-            ));
+            let remedy = "raise the setting on this member and restart PostgreSQL";
+            found.push(Finding::new(Check::LowerSetting, what, remedy));
         }
         let slot =
             own.filter(|own| leads && own.in_recovery).map_or("", |own| own.primary_slot_name.as_str());
@@ -243,7 +211,7 @@ impl Other {
                 "run SELECT pg_create_physical_replication_slot('{slot}') on {name}, or run ALTER SYSTEM RESET \
                  primary_slot_name on this member and reload PostgreSQL"
             );
-            found.push(new_finding("slot-missing", false, what, remedy));
+            found.push(Finding::new(Check::SlotMissing, what, remedy));
         }
         // The primary's last free WAL sender is left for a standby that reconnects.
         let free = there.senders_left > i64::from(leads);
@@ -262,28 +230,20 @@ impl Other {
                         "the conninfo of {name} points to a PostgreSQL instance of another cluster: its system \
                          identifier is {system_id}, but this member's is {mine}"
                     );
-                    found.push(new_finding(
-                        "other-cluster",
-                        false,
-                        what,
-                        format!("correct it with `pgfo member set {name} conninfo=…`"),
-                    ));
+                    let remedy = format!("correct it with `pgfo member set {name} conninfo=…`");
+                    found.push(Finding::new(Check::OtherCluster, what, remedy));
                 }
             }
             Streamed::Refused(because) => {
-                match self.answered(because, "replication", what, self.follows_by_command) {
+                match self.answered(because, Check::Replication, what, self.follows_by_command) {
                     Answer::Checked(more) => found.extend(more),
                     not_yet => return not_yet,
                 }
             }
             Streamed::NotTried(why) => {
                 let what = format!("could not test whether this member can stream from {name}: {why}");
-                found.push(new_finding(
-                    "untried",
-                    true,
-                    what,
-                    "install PostgreSQL's client programs in bin_directory",
-                ));
+                let remedy = "install PostgreSQL's client programs in bin_directory";
+                found.push(Finding::new(Check::Untried, what, remedy));
             }
         }
         Answer::Checked(found)
@@ -298,7 +258,7 @@ impl Other {
             let remedy = format!(
                 "run `pgfo member set {name} conninfo=…` with a host and port that lead to {name} from every host"
             );
-            new_finding(WRONG_INSTANCE, false, what, remedy)
+            Finding::new(Check::WrongInstance, what, remedy)
         };
         if own.is_some_and(|own| own.instance == found) {
             return Some(Answer::Checked(vec![finding("this member's own PostgreSQL")]));
@@ -317,10 +277,10 @@ impl Other {
         Some(Answer::NotYet(finding("another PostgreSQL instance")))
     }
 
-    fn answered(&self, because: Refused, check: &str, what: impl Fn(&str) -> String, hint: bool) -> Answer {
+    fn answered(&self, because: Refused, check: Check, what: impl Fn(&str) -> String, hint: bool) -> Answer {
         match because {
             Refused::ForGood { words, remedy } => {
-                Answer::Checked(vec![new_finding(check, hint, what(&words), remedy)])
+                Answer::Checked(vec![Finding::new(check, what(&words), remedy).hint_if(hint)])
             }
             Refused::NotReached(words) => {
                 let remedy = format!(
@@ -329,12 +289,12 @@ impl Other {
                      listen_addresses on that host",
                     name = self.name
                 );
-                Answer::NotYet(new_finding(UNREACHED, hint, what(&words), remedy))
+                Answer::NotYet(Finding::new(Check::Unreached, what(&words), remedy).hint_if(hint))
             }
             Refused::NotReady(words) => {
                 let remedy =
                     "failover readiness is unknown until that instance accepts connections from pgfo";
-                Answer::NotYet(new_finding("unseen", true, what(&words), remedy))
+                Answer::NotYet(Finding::new(Check::Unseen, what(&words), remedy))
             }
         }
     }
@@ -344,8 +304,8 @@ impl Other {
 mod tests {
     use super::*;
 
-    fn unreached(name: &str) -> ReadinessFinding {
-        new_finding(UNREACHED, false, cannot_query(name, "Connection refused"), "correct it")
+    fn unreached(name: &str) -> Finding {
+        Finding::new(Check::Unreached, cannot_query(name, "Connection refused"), "correct it")
     }
 
     #[test]
@@ -357,7 +317,7 @@ mod tests {
 
     #[test]
     fn a_closed_port_is_confirmed_sooner_than_a_timeout() {
-        let twice = |answer: fn(ReadinessFinding) -> Answer| {
+        let twice = |answer: fn(Finding) -> Answer| {
             let start = Instant::now();
             let first = Tried::new(answer(unreached("a")), Passing::default(), 7, start);
             assert!(first.found.is_empty());
@@ -368,15 +328,5 @@ mod tests {
         };
         assert_eq!(twice(Answer::Closed), (true, vec![unreached("a")]));
         assert_eq!(twice(Answer::NotYet), (false, Vec::new()));
-    }
-
-    #[test]
-    fn a_finding_names_the_member_that_was_missed() {
-        assert!(misses_postgres_of("node1", &unreached("node1")));
-        assert!(!misses_postgres_of("node1", &unreached("node10")));
-        let wrong = new_finding(WRONG_INSTANCE, false, leads_to("node1", "another instance"), "");
-        assert!(misses_postgres_of("node1", &wrong) && !misses_postgres_of("node", &wrong));
-        let rejected = new_finding("login-elsewhere", false, cannot_query("node1", "no entry"), "");
-        assert!(!misses_postgres_of("node1", &rejected));
     }
 }

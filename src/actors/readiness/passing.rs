@@ -1,7 +1,7 @@
 //! Tracks conditions that may be transient, and reports them only if they persist. A single restart or slow response is not a
 //! finding.
 
-use crate::events::ReadinessFinding;
+use crate::finding::{Check, Finding};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -11,7 +11,7 @@ const LASTS: Duration = Duration::from_secs(15);
 
 /// For each check, the time since which its condition has been seen without interruption.
 #[derive(Debug, Default)]
-pub(super) struct Passing(BTreeMap<String, (Instant, ReadinessFinding)>);
+pub(super) struct Passing(BTreeMap<Check, (Instant, Finding)>);
 
 impl Passing {
     /// Whether no condition is being tracked.
@@ -20,20 +20,15 @@ impl Passing {
     }
 
     /// Records all conditions seen `now`, and returns the persistent ones.
-    pub(super) fn lasting(&mut self, seen: Vec<ReadinessFinding>, now: Instant) -> Vec<ReadinessFinding> {
+    pub(super) fn lasting(&mut self, seen: Vec<Finding>, now: Instant) -> Vec<Finding> {
         self.lasting_for(LASTS, seen, now)
     }
 
     /// Records all conditions seen `now`, and returns those that have been seen over `span`.
-    pub(super) fn lasting_for(
-        &mut self,
-        span: Duration,
-        seen: Vec<ReadinessFinding>,
-        now: Instant,
-    ) -> Vec<ReadinessFinding> {
+    pub(super) fn lasting_for(&mut self, span: Duration, seen: Vec<Finding>, now: Instant) -> Vec<Finding> {
         self.0.retain(|check, _| seen.iter().any(|one| one.check == *check));
         for one in seen {
-            let (_, known) = self.0.entry(one.check.clone()).or_insert_with(|| (now, one.clone()));
+            let (_, known) = self.0.entry(one.check).or_insert_with(|| (now, one.clone()));
             // Numbers change all the time. Reporting the finding again for each change would be noise.
             if without_numbers(&known.what) != without_numbers(&one.what) {
                 *known = one;
@@ -54,7 +49,7 @@ mod tests {
 
     #[test]
     fn what_passes_is_never_reported() {
-        let seen = |what: &str| vec![super::super::new_finding("unseen", true, what.to_owned(), "wait")];
+        let seen = |what: &str| vec![Finding::new(Check::Unseen, what, "wait")];
         let (mut passing, start) = (Passing::default(), Instant::now());
         assert!(passing.lasting(seen("full"), start).is_empty());
         let later = start + LASTS;

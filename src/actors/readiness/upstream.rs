@@ -2,14 +2,12 @@
 //! instance that answers at its address, because several names may lead to one server, and one name to different servers.
 
 use super::passing::Passing;
-use super::{QUERY_TIMEOUT, ROUND, ReadinessConfig, new_finding};
+use super::{QUERY_TIMEOUT, ROUND, ReadinessConfig};
 use crate::core::MemberView;
-use crate::events::{MemberId, ReadinessFinding};
+use crate::events::MemberId;
+use crate::finding::{Check, Finding};
 use crate::postgres::{Instance, InstanceReadiness, Sender};
 use tokio::time::Instant;
-
-/// The name of the check that finds a standby that streams from the wrong server.
-pub const WRONG_UPSTREAM: &str = "wrong-upstream";
 
 /// What the local standby streams from.
 enum Source {
@@ -39,7 +37,7 @@ impl Upstream {
         view: &MemberView,
         config: &ReadinessConfig,
         own: Option<&InstanceReadiness>,
-    ) -> Vec<ReadinessFinding> {
+    ) -> Vec<Finding> {
         let primary = view.primary().filter(|primary| *primary != view.me());
         let (Some(own), Some(sender), Some(primary)) =
             (own, own.and_then(|own| own.sender.as_ref()), primary)
@@ -58,7 +56,7 @@ impl Upstream {
         );
         let wrong = |from: &str, remedy: String| {
             let what = format!("this member streams from {from} ({at}) instead of the primary {leader}");
-            vec![new_finding(WRONG_UPSTREAM, false, what, remedy)]
+            Finding::new(Check::WrongUpstream, what, remedy)
         };
         let (certain, passing) = match source {
             Source::Expected => {
@@ -68,24 +66,22 @@ impl Upstream {
             Source::Undecided => (Vec::new(), Vec::new()),
             Source::Itself => {
                 let first = format!("correct the conninfo of {leader} with `pgfo member set` if it is wrong");
-                (wrong("itself", format!("{first}, {repoint}")), Vec::new())
+                (vec![wrong("itself", format!("{first}, {repoint}"))], Vec::new())
             }
-            Source::NonMember => (wrong("a server that is not a member", repoint), Vec::new()),
+            Source::NonMember => (vec![wrong("a server that is not a member", repoint)], Vec::new()),
             // A standby streams from another one for a moment after a failover or a change of its upstream.
             Source::Member(other) => {
                 let other = view.settings.name(other);
                 let remedy =
                     format!("run `pgfo member set {me} upstream={other}` if that is intended; or {repoint}");
-                let mut found = wrong(other, remedy);
                 // In shadow mode, another tool manages the cascade.
-                found.iter_mut().for_each(|one| one.hint = view.settings.is_shadow());
-                (Vec::new(), found)
+                (Vec::new(), vec![wrong(other, remedy).hint_if(view.settings.is_shadow())])
             }
             Source::Unknown(why) => {
                 let what =
                     format!("could not verify that {at}, from which this member streams, is {leader}: {why}");
                 let remedy = format!("let pgfo log in at that address; or {repoint}");
-                (Vec::new(), vec![new_finding("upstream-unverified", true, what, remedy)])
+                (Vec::new(), vec![Finding::new(Check::UpstreamUnverified, what, remedy)])
             }
         };
         [certain, self.passing.lasting(passing, Instant::now())].concat()

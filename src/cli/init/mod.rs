@@ -14,7 +14,8 @@ use super::{cert, load, vip};
 use crate::config::{Http, Overrides, PeerAddress, VipAddress, copy_members, is_name};
 use crate::events::ListedMember;
 use crate::exit::{Exit, Refusal};
-use crate::host::unit::{Units, monitor};
+use crate::finding::Check;
+use crate::host::unit::Units;
 use crate::postgres::MAJOR_MIN;
 use crate::rejoin::free_bytes;
 use crate::set_up::access::Access;
@@ -193,7 +194,7 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
         report
             .findings
             .iter()
-            .all(|finding| finding.check != monitor::CHECK)
+            .all(|finding| finding.check != Check::Unit.name())
             .then_some(())
             .ok_or_else(String::new)
     });

@@ -13,7 +13,7 @@ use crate::cli::request::submit;
 use crate::config::Config;
 use crate::control::{ClientError, Command, Request};
 use crate::exit::Refusal;
-use crate::postgres::BELOW_PRIMARY;
+use crate::finding::fixed_words::is_below_primary;
 use anyhow::Context as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -168,7 +168,7 @@ pub(super) fn check_start(config: &Config, name: &str, after_primary: bool) -> R
             }
             Ok(())
         }
-        Err(ClientError::Refused(why)) if after_primary && why.message.contains(BELOW_PRIMARY) => Ok(()),
+        Err(ClientError::Refused(why)) if after_primary && is_below_primary(&why.message) => Ok(()),
         Err(why) => Err(Refusal::from(&why)),
     }
 }

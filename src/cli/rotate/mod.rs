@@ -6,10 +6,10 @@ mod cluster;
 mod password;
 
 use super::{host, load, pipe};
-use crate::api::credentials::CHECK;
 use crate::config::read_duration;
 use crate::core::Nanos;
 use crate::exit::Exit;
+use crate::finding::Check;
 use crate::set_up::files::AUTHORITY;
 use cluster::Cluster;
 use std::io::Write as _;
@@ -93,7 +93,12 @@ pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
     if !args.dry_run {
         // The members' findings follow within moments, and a script may run `pgfo status` next.
         let _shown_by_status = host::await_report(&config, FINDINGS_WAIT_MAX, |status| {
-            status.findings.iter().all(|finding| finding.check != CHECK).then_some(()).ok_or_else(String::new)
+            status
+                .findings
+                .iter()
+                .all(|finding| finding.check != Check::Rotation.name())
+                .then_some(())
+                .ok_or_else(String::new)
         });
     }
     let text = if args.json { serde_json::to_string(&report)? } else { report.to_string() };

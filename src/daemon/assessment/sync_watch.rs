@@ -3,17 +3,17 @@
 //!
 //! The heartbeats drive the task, so it has no timer, and it never runs in a cluster that has not used quorum commit.
 
-use crate::actors::TaskFindings;
 use crate::api::call::Call;
 use crate::core::instances::{is_primary, postgres_of};
 use crate::core::{BootNanos, MemberView, Nanos};
 use crate::daemon::calls::Calls;
 use crate::daemon::health::replication::commits::has_wrong_setting;
-use crate::daemon::health::replication::faults::{NAME_CHECK, SETTING_CHECK, SyncSeen, with_primary};
+use crate::daemon::health::replication::faults::{SyncSeen, with_primary};
 use crate::events::{
-    Decision, Event, Heartbeat, MemberId, Message, NoElection, Observation, ReadinessFinding, Record,
-    SyncDecision, SyncObservation,
+    Decision, Event, Heartbeat, MemberId, Message, NoElection, Observation, Record, SyncDecision,
+    SyncObservation,
 };
+use crate::finding::{Check, Finding, Findings};
 use crate::runbook::Heading;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
@@ -158,17 +158,17 @@ impl SyncWatch {
     }
 
     /// Evaluates the view after each heartbeat, for as long as the daemon runs.
-    pub(crate) async fn run(self, calls: Calls, view: watch::Receiver<MemberView>, findings: TaskFindings) {
+    pub(crate) async fn run(self, calls: Calls, view: watch::Receiver<MemberView>, findings: Findings) {
         loop {
             self.0.due.notified().await;
             let view = view.borrow();
-            findings.set(SETTING_CHECK, self.update(&view));
+            findings.set("quorum commit", self.update(&view));
             self.share_exclusions(&view, &calls);
         }
     }
 
     /// Updates the durations, and returns this member's findings.
-    fn update(&self, view: &MemberView) -> Vec<ReadinessFinding> {
+    fn update(&self, view: &MemberView) -> Vec<Finding> {
         let (me, own) = (view.me(), &view.quorum_commit);
         let primary = view.primary().filter(|primary| is_primary(view, *primary));
         self.0.refused.borrow_mut().take_if(|_| primary.is_some());
@@ -220,7 +220,7 @@ impl SyncWatch {
     }
 }
 
-fn setting_finding(view: &MemberView, failure: Option<&str>) -> ReadinessFinding {
+fn setting_finding(view: &MemberView, failure: Option<&str>) -> Finding {
     let consequence = match view.sync_state() {
         None => "commits may go on waiting for a standby, now or after a failover to this member",
         Some(_) if view.is_writable() => "the synchronous standbys cannot be changed",
@@ -228,27 +228,18 @@ fn setting_finding(view: &MemberView, failure: Option<&str>) -> ReadinessFinding
         Some(_) => "this member would begin with only one copy of each commit after a failover",
     };
     let why = failure.unwrap_or("PostgreSQL was not seen to use the new value");
-    ReadinessFinding {
-        hint: false,
-        check: SETTING_CHECK.to_owned(),
-        what: format!("pgfo cannot set or verify synchronous_standby_names ({why}), so {consequence}"),
-        remedy: "allow ALTER SYSTEM for that setting, remove it from PostgreSQL's command line, and check that the \
-                 checkpointer is running"
-            .to_owned(),
-    }
+    let what = format!("pgfo cannot set or verify synchronous_standby_names ({why}), so {consequence}");
+    let remedy = "allow ALTER SYSTEM for that setting, remove it from PostgreSQL's command line, and check that the \
+                 checkpointer is running";
+    Finding::new(Check::SyncSetting, what, remedy)
 }
 
-fn name_finding(name: &str) -> ReadinessFinding {
-    ReadinessFinding {
-        hint: false,
-        check: NAME_CHECK.to_owned(),
-        what: format!(
-            "several WAL receivers use the name {name}, so the confirmations of {name} do not count"
-        ),
-        remedy:
-            "find the other receiver in pg_stat_replication on the primary, and change its application_name"
-                .to_owned(),
-    }
+fn name_finding(name: &str) -> Finding {
+    let what =
+        format!("several WAL receivers use the name {name}, so the confirmations of {name} do not count");
+    let remedy =
+        "find the other receiver in pg_stat_replication on the primary, and change its application_name";
+    Finding::new(Check::SyncName, what, remedy)
 }
 
 #[cfg(test)]

@@ -9,14 +9,15 @@ mod password;
 use crate::actors::{PostgresController, ReadinessConfig};
 use crate::api::call::{Call, CallError};
 use crate::api::credentials::{
-    CHECK, ChangePassword, CreateKey, CredentialState, ExchangeKeys, FetchPassword, InspectCredentials,
+    ChangePassword, CreateKey, CredentialState, ExchangeKeys, FetchPassword, InspectCredentials,
     InstallCertificate, Password, SetKey, TrustAuthority,
 };
 use crate::config::Config;
 use crate::control::ControlError;
 use crate::daemon::calls::Calls;
 use crate::daemon::certificate::Peers;
-use crate::events::{MemberId, ReadinessFinding};
+use crate::events::MemberId;
+use crate::finding::{Check, Finding};
 use crate::host::credential_files::{self as files, KEYS, PASSWORD, off_thread};
 use crate::peer::tls::key_in;
 use crate::peer::{KeyList, unix_now};
@@ -100,13 +101,8 @@ impl Credentials {
     }
 
     /// Returns the findings about unfinished rotations.
-    pub(crate) fn findings(&self) -> Vec<ReadinessFinding> {
-        let finding = |what: String, remedy: &str| ReadinessFinding {
-            hint: false,
-            check: CHECK.to_owned(),
-            what,
-            remedy: remedy.to_owned(),
-        };
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        let finding = |what: String, remedy: &str| Finding::new(Check::Rotation, what, remedy);
         let authority = self.parts.peers.tls().filter(|tls| tls.is_replacing_authority()).map(|_| {
             let what = "the replacement of the certificate authority is unfinished, so the previous authority is still trusted";
             finding(what.to_owned(), "run `pgfo rotate authority` again")
@@ -298,7 +294,8 @@ impl Credentials {
         let this = Rc::clone(self);
         self.parts.calls.serve(move |_, call| {
             let this = Rc::clone(&this);
-            let refusal = |why| ControlError::new(CHECK, format!("{why:#}"), "then run the command again");
+            let refusal =
+                |why| ControlError::new("rotation", format!("{why:#}"), "then run the command again");
             async move { handler(&this, call).await.map_err(refusal) }
         });
     }

@@ -5,18 +5,18 @@ use super::saved_config::SavedConfig;
 use super::{command_checks, duplicates};
 use crate::actors::{GetView, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch, sleep_about};
 use crate::api::http_endpoint::HttpEndpoint;
-use crate::api::reload::{REFUSED_RELOAD, refusal_remedy};
+use crate::api::reload::NotApplied;
 use crate::config::{Config, FencingMode};
 use crate::core::RoleFailures;
 use crate::daemon::certificate;
 use crate::daemon::credentials::Credentials;
-use crate::events::{Actor, GuardReport, Observation, ReadinessFinding};
+use crate::events::{Actor, GuardReport, Observation};
+use crate::finding::{Check, Finding, Findings};
 use crate::guard::protocol::{GuardState, Reply, Request};
 use crate::guard::{GuardClient, GuardError};
 use crate::host::unit::{Units, monitor};
 use crate::set_up::systemd;
 use actix::Addr;
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -41,16 +41,12 @@ const LATELY_S: u64 = 3600;
 pub(crate) struct OwnParts {
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) guard: watch::Receiver<GuardSeen>,
-    pub(crate) refused_reload: watch::Receiver<Option<String>>,
+    pub(crate) refused_reload: watch::Receiver<Option<NotApplied>>,
     pub(crate) saved_config: SavedConfig,
     pub(crate) upkeep: watch::Receiver<Option<String>>,
     pub(crate) storage: StorageWatch,
     /// The state of the connection poolers, while this member is the primary.
     pub(crate) poolers: watch::Receiver<PoolersSeen>,
-    /// The findings of the background tasks, by subject.
-    pub(crate) tasks: watch::Receiver<BTreeMap<String, Vec<ReadinessFinding>>>,
-    /// The findings about the systemd units that start PostgreSQL (L11).
-    pub(crate) units: watch::Receiver<Vec<ReadinessFinding>>,
     pub(crate) peers: certificate::Peers,
     pub(crate) credentials: Rc<Credentials>,
     pub(crate) sequencer: Addr<Sequencer>,
@@ -60,23 +56,17 @@ pub(crate) struct OwnParts {
 
 impl OwnParts {
     /// Runs the checks for as long as the daemon runs.
-    pub(crate) async fn watch(mut self, reported: watch::Sender<Vec<ReadinessFinding>>) {
+    pub(crate) async fn watch(mut self, findings: Findings) {
         // A witness has no guard.
         let mut has_guard = true;
         loop {
             let found = self.check().await;
             let pause = if found.is_empty() { POLL_INTERVAL } else { RECHECK_INTERVAL };
-            reported.send_if_modified(|before| {
-                let other = *before != found;
-                *before = found;
-                other
-            });
+            findings.set("own parts", found);
             tokio::select! {
                 changed = self.config.changed() => if changed.is_err() { return },
                 changed = self.poolers.changed() => if changed.is_err() { return },
-                Ok(()) = self.units.changed() => {}
                 () = self.credentials.changed.notified() => {}
-                Ok(()) = self.tasks.changed() => {}
                 changed = self.guard.changed(), if has_guard => match changed {
                     Ok(()) => tokio::time::sleep(GUARD_BACK).await,
                     Err(_) => has_guard = false,
@@ -86,52 +76,42 @@ impl OwnParts {
         }
     }
 
-    async fn check(&mut self) -> Vec<ReadinessFinding> {
+    async fn check(&mut self) -> Vec<Finding> {
         let config = self.config.borrow_and_update().clone();
         let seen = self.guard.borrow_and_update().clone();
         if let GuardSeen::Connected(guard) = &seen {
             self.ask(guard).await;
         }
-        let mut found: Vec<ReadinessFinding> = unguarded(&seen, &config).into_iter().collect();
+        let mut found: Vec<Finding> = unguarded(&seen, &config).into_iter().collect();
         found.extend(
             certificate::problem_in_use(&self.peers)
-                .map(|problem| new_finding(certificate::CHECK, problem, certificate::REMEDY.to_owned())),
+                .map(|problem| Finding::new(Check::Certificate, problem, certificate::REMEDY)),
         );
         let data = config.postgres.as_ref().map(|postgres| &postgres.data_directory);
         found.extend(data.filter(|data| self.storage.poll(data).is_some()).map(|data| {
             let what = format!("a file system used by PostgreSQL in {} hangs", data.display());
-            new_finding(
-                "storage",
-                what,
-                "check its storage and the kernel log, or thaw it with `fsfreeze -u`".to_owned(),
-            )
+            let remedy = "check its storage and the kernel log, or thaw it with `fsfreeze -u`";
+            Finding::new(Check::Storage, what, remedy)
         }));
         found.extend(duplicates::findings(&self.peers));
         found.extend(self.credentials.findings());
-        if config.fencing.mode != FencingMode::Off {
-            found.extend(self.units.borrow_and_update().iter().cloned());
-        }
         let saved = self.saved_config.finding(&config).await;
-        let refused = self.refused_reload.borrow().clone().map(|why| {
-            let remedy = format!("{} there", refusal_remedy(&why));
-            new_finding(REFUSED_RELOAD, why, remedy)
-        });
+        let refused =
+            self.refused_reload.borrow().clone().map(|refused| {
+                Finding::new(Check::Reload, &refused.why, format!("{} there", refused.remedy()))
+            });
         found.extend(refused.or(saved));
         found.extend(http_lacks_ipv6(&config));
         let upkeep = self.upkeep.borrow_and_update().clone();
         found.extend(upkeep.map(|why| {
             let what = format!("event log maintenance has failed, so no incident files are written and old records are not removed: {why}");
-            new_finding(
-                "upkeep",
-                what,
-                format!("check {}, then restart the daemon there", config.log.directory.display()),
-            )
+            let remedy = format!("check {}, then restart the daemon there", config.log.directory.display());
+            Finding::new(Check::Upkeep, what, remedy)
         }));
-        found.extend(self.tasks.borrow_and_update().values().flatten().cloned());
         let poolers = self.poolers.borrow_and_update().clone();
         found.extend(poolers.into_iter().filter_map(|(pooler, trouble)| {
             let trouble = trouble?;
-            Some(new_finding(POOLER, format!("PgBouncer {pooler}: {trouble}"), trouble.remedy().to_owned()))
+            Some(Finding::new(Check::Pooler, format!("PgBouncer {pooler}: {trouble}"), trouble.remedy()))
         }));
         if let Ok(view) = self.sequencer.send(GetView).await {
             let age_s = |f: &RoleFailures| view.now.nanos_since(f.last_at) / 1_000_000_000;
@@ -142,14 +122,9 @@ impl OwnParts {
         }
         // If the check times out, nothing is reported.
         let check_task = tokio::task::spawn_blocking(move || command_checks::missing(&config));
-        let missing =
-            tokio::time::timeout(HOOKS_MAX, check_task).await.ok().and_then(Result::ok).unwrap_or_default();
-        found.extend(missing.into_iter().map(|(key, why)| {
-            new_finding(
-                if key.starts_with("hooks.") { crate::api::hooks::CHECK } else { COMMAND },
-                format!("{key} cannot be run: {why}"),
-                command_checks::remedy(&why).to_owned(),
-            )
+        let missing = tokio::time::timeout(HOOKS_MAX, check_task).await.ok().and_then(Result::ok);
+        found.extend(missing.into_iter().flatten().map(|(check, key, problem)| {
+            Finding::new(check, format!("{key} cannot be run: {}", problem.why), problem.remedy)
         }));
         found
     }
@@ -180,30 +155,18 @@ impl OwnParts {
     }
 }
 
-/// Starts the check of the systemd units that start PostgreSQL. A witness, a shadow and a host without systemd have no findings.
-pub(crate) fn check_units(
-    config: &Config,
-    path: &Path,
-) -> anyhow::Result<watch::Receiver<Vec<ReadinessFinding>>> {
-    match config.postgres.as_ref().filter(|_| !config.shadow && systemd::is_there()) {
-        Some(postgres) => monitor::spawn(Units::of(postgres, path)),
-        None => Ok(watch::channel(Vec::new()).1),
+/// Starts the check of the systemd units that start PostgreSQL (L11). A witness, a shadow, a member without fencing and a host
+/// without systemd need none.
+pub(crate) fn check_units(config: &Config, path: &Path, findings: &Findings) -> anyhow::Result<()> {
+    let is_fenced = !config.shadow && config.fencing.mode != FencingMode::Off;
+    match config.postgres.as_ref().filter(|_| is_fenced && systemd::is_there()) {
+        Some(postgres) => monitor::spawn(Units::of(postgres, path), findings.clone()),
+        None => Ok(()),
     }
 }
 
-fn new_finding(check: &str, what: String, remedy: String) -> ReadinessFinding {
-    ReadinessFinding { hint: false, check: check.to_owned(), what, remedy }
-}
-
-/// The check that a guard is there.
-pub(crate) const GUARD: &str = "guard";
-/// The check that each pooler points to the primary.
-pub(crate) const POOLER: &str = "pooler";
-/// The check that the configured commands can be run.
-pub(crate) const COMMAND: &str = "command";
-
 /// Returns a finding if no guard would stop the local PostgreSQL should the daemon fail.
-pub(crate) fn unguarded(seen: &GuardSeen, config: &Config) -> Option<ReadinessFinding> {
+pub(crate) fn unguarded(seen: &GuardSeen, config: &Config) -> Option<Finding> {
     if config.shadow {
         return None;
     }
@@ -220,11 +183,11 @@ pub(crate) fn unguarded(seen: &GuardSeen, config: &Config) -> Option<ReadinessFi
         // The guard runs inside the daemon.
         (FencingMode::Daemon | FencingMode::Off, _) => "restart the daemon there".to_owned(),
     };
-    Some(new_finding(GUARD, what, remedy))
+    Some(Finding::new(Check::Guard, what, remedy))
 }
 
 /// Returns a hint if this member has an IPv6 address, at which its HTTP server does not listen.
-fn http_lacks_ipv6(config: &Config) -> Option<ReadinessFinding> {
+fn http_lacks_ipv6(config: &Config) -> Option<Finding> {
     let address = HttpEndpoint::of(config).filter(|http| http.lacks_ipv6)?.address;
     let port = config.http.as_ref()?.listen.port();
     let what = format!(
@@ -233,11 +196,11 @@ fn http_lacks_ipv6(config: &Config) -> Option<ReadinessFinding> {
     let remedy = format!(
         "set http.listen to \"[::]:{port}\", or set http.connect_address, and run `systemctl reload pgfo` there"
     );
-    Some(ReadinessFinding { hint: true, ..new_finding("http", what, remedy) })
+    Some(Finding::new(Check::Http, what, remedy).hint_if(true))
 }
 
 /// Reports that a role has failed, even though it was rebuilt each time.
-fn failing(failures: &RoleFailures) -> Option<ReadinessFinding> {
+fn failing(failures: &RoleFailures) -> Option<Finding> {
     let role = Actor::from_number(failures.role)?.name();
     let hint = failures.count <= FAILURES_MAX;
     let times = if failures.count == 1 { "once".to_owned() } else { format!("{} times", failures.count) };
@@ -246,9 +209,8 @@ fn failing(failures: &RoleFailures) -> Option<ReadinessFinding> {
          rebuilt from the event log"
     );
     let remedy =
-        "please report this as a bug and include the daemon's log; restarting the daemon resets the count"
-            .to_owned();
-    Some(ReadinessFinding { hint, ..new_finding("role", what, remedy) })
+        "please report this as a bug and include the daemon's log; restarting the daemon resets the count";
+    Some(Finding::new(Check::Role, what, remedy).hint_if(hint))
 }
 
 #[cfg(test)]
@@ -261,8 +223,8 @@ mod tests {
         let of = |count| {
             failing(&RoleFailures { role: Actor::Voter.number(), count, last_at: BootNanos(1) }).unwrap()
         };
-        assert!(of(1).hint && of(1).what.contains("(most recently the voter) failed once"), "{}", of(1));
-        assert!(of(3).hint && !of(4).hint);
+        assert!(of(1).is_hint() && of(1).what.contains("(most recently the voter) failed once"), "{}", of(1));
+        assert!(of(3).is_hint() && !of(4).is_hint());
     }
 
     #[test]
@@ -270,7 +232,7 @@ mod tests {
         let of =
             |own, listen| http_lacks_ipv6(&Config::example(own, "b:1", &format!("http.listen = '{listen}'")));
         let found = of("[fd00::1]:1", "0.0.0.0:8008").unwrap();
-        assert!(found.hint && found.what.ends_with("[fd00::1]:8008"), "{found}");
+        assert!(found.is_hint() && found.what.ends_with("[fd00::1]:8008"), "{found}");
         assert_eq!((of("[fd00::1]:1", "[::]:8008"), of("10.0.0.1:1", "0.0.0.0:8008")), (None, None));
     }
 }

@@ -2,24 +2,21 @@
 //! shows them.
 
 use crate::daemon::certificate::Peers;
-use crate::events::ReadinessFinding;
+use crate::finding::{Check, Finding};
 use crate::peer::Duplicate;
 
-/// The name of the check in `pgfo status --json`.
-pub(crate) const CHECK: &str = "duplicate-member";
-
 /// Returns a finding for each process that this member refuses.
-pub(crate) fn findings(peers: &Peers) -> Vec<ReadinessFinding> {
-    let unstored = peers.origins_error().map(|error| ReadinessFinding {
-        hint: true,
-        check: "peer-origins".to_owned(),
-        what: format!("after a restart, this daemon may not recognize a clone of another member: {error}"),
-        remedy: "check that file system".to_owned(),
+pub(crate) fn findings(peers: &Peers) -> Vec<Finding> {
+    let unstored = peers.origins_error().map(|error| {
+        let what =
+            format!("after a restart, this daemon may not recognize a clone of another member: {error}");
+        let remedy = "check that file system";
+        Finding::new(Check::PeerOrigins, what, remedy)
     });
     peers.duplicates().into_iter().map(finding).chain(unstored).collect()
 }
 
-fn finding(Duplicate { member, address, source, original_runs }: Duplicate) -> ReadinessFinding {
+fn finding(Duplicate { member, address, source, original_runs }: Duplicate) -> Finding {
     let (what, remedy) = if original_runs {
         (
             format!(
@@ -37,5 +34,5 @@ fn finding(Duplicate { member, address, source, original_runs }: Duplicate) -> R
             ),
         )
     };
-    ReadinessFinding { hint: false, check: CHECK.to_owned(), what, remedy }
+    Finding::new(Check::DuplicateMember, what, remedy)
 }

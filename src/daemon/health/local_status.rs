@@ -7,7 +7,8 @@ use crate::actors::{CommitsWaiting, PoolersSeen};
 use crate::api::comparison::Comparison;
 use crate::core::MemberView;
 use crate::daemon::listen::Listening;
-use crate::events::{MemberId, ReadinessFinding, Refusal};
+use crate::events::{MemberId, Refusal};
+use crate::finding::Finding;
 use crate::postgres::Obstacle;
 use crate::rejoin::RejoinState;
 use std::collections::BTreeMap;
@@ -25,7 +26,7 @@ pub(crate) struct Beside {
     /// Why another member refuses this member's key, with the remedy.
     pub(crate) key_refusal: Option<String>,
     /// The finding about a missing guard, if any.
-    pub(crate) unguarded: Option<ReadinessFinding>,
+    pub(crate) unguarded: Option<Finding>,
     /// Why a member is not connected.
     pub(crate) unconnected: BTreeMap<MemberId, String>,
     /// Obstacles to the promotion of each standby that the roles do not know about.

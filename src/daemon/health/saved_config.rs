@@ -1,9 +1,8 @@
 //! Notices that the configuration file was saved with an error, so that the daemon would not start again, or with
 //! changes that the daemon has not loaded.
 
-use crate::api::reload::REFUSED_RELOAD;
 use crate::config::{Applies, Change, Config, diff};
-use crate::events::ReadinessFinding;
+use crate::finding::{Check, Finding};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -30,10 +29,10 @@ pub(crate) struct SavedConfig {
     valid: Modified,
     /// The current version if it has a finding, and when it was first seen.
     suspect: Option<(Modified, Instant)>,
-    reported: Option<ReadinessFinding>,
+    reported: Option<Finding>,
     checked_at: Instant,
     /// The check in progress. A hung disk blocks only one thread.
-    running: Option<JoinHandle<(Modified, Option<ReadinessFinding>)>>,
+    running: Option<JoinHandle<(Modified, Option<Finding>)>>,
 }
 
 impl SavedConfig {
@@ -50,7 +49,7 @@ impl SavedConfig {
     }
 
     /// Returns a finding if the file is invalid, or differs from `config`, with which the daemon runs.
-    pub(super) async fn finding(&mut self, config: &Config) -> Option<ReadinessFinding> {
+    pub(super) async fn finding(&mut self, config: &Config) -> Option<Finding> {
         if self.suspect.is_none() && self.checked_at.elapsed() < INTERVAL {
             return None;
         }
@@ -67,7 +66,7 @@ impl SavedConfig {
         self.reported.clone()
     }
 
-    fn record(&mut self, version: Modified, found: Option<ReadinessFinding>, now: Instant) {
+    fn record(&mut self, version: Modified, found: Option<Finding>, now: Instant) {
         if found.is_none() {
             self.valid = version;
             self.suspect = None;
@@ -87,7 +86,7 @@ fn modified(path: &Path) -> Modified {
 }
 
 /// Returns the version of the file, and its finding unless it is the version `valid`.
-fn examine(path: &Path, valid: Modified, running: &Config) -> (Modified, Option<ReadinessFinding>) {
+fn examine(path: &Path, valid: Modified, running: &Config) -> (Modified, Option<Finding>) {
     let version = modified(path);
     if version == valid {
         return (version, None);
@@ -98,17 +97,14 @@ fn examine(path: &Path, valid: Modified, running: &Config) -> (Modified, Option<
     }
 }
 
-fn invalid(errors: &dyn std::fmt::Display) -> ReadinessFinding {
-    ReadinessFinding {
-        hint: false,
-        check: REFUSED_RELOAD.to_owned(),
-        what: format!("the saved configuration is invalid, so the daemon would not start again: {errors}"),
-        remedy: "correct that, and run `systemctl reload pgfo` there".to_owned(),
-    }
+fn invalid(errors: &dyn std::fmt::Display) -> Finding {
+    let what = format!("the saved configuration is invalid, so the daemon would not start again: {errors}");
+    let remedy = "correct that, and run `systemctl reload pgfo` there";
+    Finding::new(Check::Reload, what, remedy)
 }
 
 /// Returns a finding with the keys that a reload would change. It names no value, because all members receive it.
-fn not_loaded(running: &Config, saved: Config) -> Option<ReadinessFinding> {
+fn not_loaded(running: &Config, saved: Config) -> Option<Finding> {
     let saved = saved.replacing(running);
     let mut changes = diff(running, &saved);
     // The daemon applies a member list that commands maintain by itself, and that list can set the priority.
@@ -134,15 +130,9 @@ fn not_loaded(running: &Config, saved: Config) -> Option<ReadinessFinding> {
         0 => String::new(),
         count => format!(" and {count} more"),
     };
-    Some(ReadinessFinding {
-        hint: !changes.iter().any(is_fault),
-        check: REFUSED_RELOAD.to_owned(),
-        what: format!(
-            "the saved configuration has changes that are not in effect: {}{more}",
-            keys.join(", ")
-        ),
-        remedy: remedy.to_owned(),
-    })
+    let what =
+        format!("the saved configuration has changes that are not in effect: {}{more}", keys.join(", "));
+    Some(Finding::new(Check::Reload, what, remedy).hint_if(!changes.iter().any(is_fault)))
 }
 
 #[cfg(test)]
@@ -157,10 +147,10 @@ mod tests {
     fn a_forgotten_reload_is_reported_with_its_keys_and_its_command() {
         let (running, vip) = (config(""), "vip.address = '10.0.0.100/24'");
         let fault = not_loaded(&running, config(vip)).unwrap();
-        assert!(!fault.hint && fault.what.ends_with(": vip.address"), "{fault}");
+        assert!(!fault.is_hint() && fault.what.ends_with(": vip.address"), "{fault}");
         assert!(fault.remedy.contains("systemctl reload"), "{fault}");
         let hint = not_loaded(&running, config("log.directory = '/elsewhere'")).unwrap();
-        assert!(hint.hint && hint.remedy.contains("systemctl restart"), "{hint}");
+        assert!(hint.is_hint() && hint.remedy.contains("systemctl restart"), "{hint}");
         assert_eq!(not_loaded(&config(vip), config(vip)), None);
         assert_eq!(not_loaded(&config(vip).into_shadow(), config(vip)), None);
     }

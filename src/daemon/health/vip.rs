@@ -1,16 +1,13 @@
 //! The checks of the virtual address that need facts about other members. `pgfo vip` checks everything else.
 
 use crate::api::status::HealthFault;
-use crate::api::vip::UNANSWERED;
 use crate::config::Config;
 use crate::core::{KeepsRole, MemberView};
-use crate::events::{ClientAccess, MemberId, ReadinessFinding, Verdict};
+use crate::events::{ClientAccess, MemberId, Verdict};
+use crate::finding::{Check, Finding};
 use crate::runbook::Heading;
 use crate::set_up::network::server_of;
 use crate::story::no_switchover;
-
-/// The name of the checks of the virtual address.
-pub(crate) const CHECK: &str = "vip";
 
 /// Returns whether another member is a running primary that reports no problem with the virtual address.
 pub(crate) fn should_be_held_by_other(view: &MemberView) -> bool {
@@ -18,12 +15,9 @@ pub(crate) fn should_be_held_by_other(view: &MemberView) -> bool {
     let postgres = view.heartbeat(primary).and_then(|heartbeat| heartbeat.postgres);
     view.primary_status.verdict == Verdict::Reachable
         && postgres.is_some_and(|it| it.alive && it.in_recovery == Some(false))
-        && view.readiness_of(primary).is_some_and(|it| it.found.iter().all(|one| one.check != CHECK))
-}
-
-/// Returns whether a standby's finding may be the primary's fault. If two members are on different segments, either can be the wrong one.
-pub(crate) fn may_blame_primary(finding: &ReadinessFinding) -> bool {
-    finding.what.starts_with(UNANSWERED)
+        && view
+            .readiness_of(primary)
+            .is_some_and(|it| it.found.iter().all(|one| one.check != Check::Vip.name()))
 }
 
 /// G6: reports a primary that clients cannot reach, and a former primary that has switched over for that reason.
@@ -81,7 +75,7 @@ fn outlook(view: &MemberView) -> String {
 }
 
 /// Returns a finding if a failover would change the port at which clients reach PostgreSQL through the virtual address.
-pub(crate) fn port_finding(config: &Config) -> Option<ReadinessFinding> {
+pub(crate) fn port_finding(config: &Config) -> Option<Finding> {
     let ip = config.active_vip().filter(|_| !config.sharing.lets_differ("port"))?.address.ip;
     let current = config.membership.members().iter().filter(|member| !member.removed);
     let ports: Vec<(&str, u16)> = current
@@ -89,15 +83,12 @@ pub(crate) fn port_finding(config: &Config) -> Option<ReadinessFinding> {
         .collect();
     ports.windows(2).any(|pair| pair[0].1 != pair[1].1).then(|| {
         let ports: Vec<String> = ports.iter().map(|(name, port)| format!("{port} on {name}")).collect();
-        ReadinessFinding {
-            hint: false,
-            check: CHECK.to_owned(),
-            what: format!(
-                "PostgreSQL's port differs ({}), so clients of the virtual address {ip} would not find the next primary",
-                ports.join(", ")
-            ),
-            remedy: "use one port on all members (see \"Change a member's port\" in docs/members.md); if clients try each port, add \"port\" to config.may_differ".to_owned(),
-        }
+        let what = format!(
+            "PostgreSQL's port differs ({}), so clients of the virtual address {ip} would not find the next primary",
+            ports.join(", ")
+        );
+        let remedy = "use one port on all members (see \"Change a member's port\" in docs/members.md); if clients try each port, add \"port\" to config.may_differ";
+        Finding::new(Check::Vip, what, remedy)
     })
 }
 

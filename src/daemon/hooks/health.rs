@@ -2,8 +2,7 @@
 //! and those must alert no operator.
 
 use crate::api::status::{Health, HealthFault};
-use crate::config::Hook;
-use crate::runbook::Heading;
+use crate::finding::Check;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -29,8 +28,7 @@ impl Default for Reported {
 
 /// Returns whether a fault counts. The failure of a hook that reports the health does not, because it would trigger that hook again.
 pub(super) fn counts(fault: &HealthFault) -> bool {
-    let is_about = |hook: Hook| fault.what.contains(&format!("{} failed", hook.path()));
-    fault.kind != Heading::HookFails.kind() || !is_about(Hook::Health) && !is_about(Hook::All)
+    fault.check != Some(Check::HealthHook)
 }
 
 pub(super) struct Settling {

@@ -10,13 +10,14 @@ mod state;
 use super::calls::Calls;
 use super::event_feed::feed::{Feed, on_thread};
 use super::handle::Daemon;
-use crate::actors::{Observer, TaskFindings};
+use crate::actors::Observer;
 use crate::api::events::{ClusterEvent, EventKind};
 use crate::api::status::Health;
 use crate::cluster_events::history::Found;
 use crate::config::{Config, Hook};
 use crate::core::MemberView;
 use crate::events::Event;
+use crate::finding::Findings;
 use crate::log::EventLog;
 use crate::{limited, os};
 use health::{Reported, Settling};
@@ -49,7 +50,7 @@ pub(crate) struct HookParts {
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) view: watch::Receiver<MemberView>,
     pub(crate) observer: Observer,
-    pub(crate) findings: TaskFindings,
+    pub(crate) findings: Findings,
     pub(crate) logger: Logger,
 }
 

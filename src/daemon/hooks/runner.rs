@@ -3,7 +3,7 @@
 use super::invocation::invocation;
 use super::process::{self, Ran};
 use super::state::{Job, Lane, QUEUE_MAX, State};
-use crate::actors::{Observer, TaskFindings};
+use crate::actors::Observer;
 use crate::api::events::{ClusterEvent, EventKind, RunSeen};
 use crate::api::hooks::{HookAction, OperateHook};
 use crate::cluster_events::derive::new_event;
@@ -13,6 +13,7 @@ use crate::core::routing::{LeaseEnd, Route};
 use crate::core::{MemberView, Nanos};
 use crate::daemon::settings::length;
 use crate::events::{HookEnd, HookRun, Observation, printable};
+use crate::finding::Findings;
 use crate::os;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -38,7 +39,7 @@ pub(super) struct Runner {
     pub(super) config: watch::Receiver<Config>,
     pub(super) view: watch::Receiver<MemberView>,
     pub(super) observer: Observer,
-    pub(super) findings: TaskFindings,
+    pub(super) findings: Findings,
     pub(super) state: RefCell<State>,
     /// Notified when the state has to be saved.
     pub(super) changed: Notify,

@@ -4,9 +4,10 @@ use super::health::Reported;
 use super::process::Leader;
 use super::repmgr;
 use crate::api::events::{ClusterEvent, EventKind, RunSeen};
-use crate::api::hooks::CHECK;
 use crate::config::{Hook, Hooks};
-use crate::events::{Incarnation, ReadinessFinding};
+use crate::events::Incarnation;
+use crate::finding::fixed_words::HOOK_FAILED;
+use crate::finding::{Check, Finding};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use tokio::sync::oneshot;
@@ -124,22 +125,19 @@ pub(super) struct State {
 impl State {
     /// Returns a finding for each hook whose last run failed. Monitors read findings without a login, and a script can print a
     /// secret that pgfo cannot recognize, so the finding omits the output.
-    pub(super) fn findings(&self) -> Vec<ReadinessFinding> {
+    pub(super) fn findings(&self) -> Vec<Finding> {
         let finding = |(hook, lane): (&Hook, &Lane)| {
             let Failure { job, run } = lane.failure.as_ref()?;
             let (path, key, member) = (hook.path(), hook.key(), &job.event.member);
-            Some(ReadinessFinding {
-                hint: false,
-                check: CHECK.to_owned(),
-                what: format!(
-                    "{path} failed for the event {} of {}: it {}",
-                    run.event, job.event.time, run.outcome
-                ),
-                remedy: format!(
-                    "read its output with `pgfo events` on {member}, fix the cause and run `pgfo hook retry {key} --member \
-                     {member}`, or dismiss the failure with `pgfo hook clear {key} --member {member}`"
-                ),
-            })
+            let what = format!(
+                "{path} {HOOK_FAILED} for the event {} of {}: it {}",
+                run.event, job.event.time, run.outcome
+            );
+            let remedy = format!(
+                "read its output with `pgfo events` on {member}, fix the cause and run `pgfo hook retry {key} --member \
+                 {member}`, or dismiss the failure with `pgfo hook clear {key} --member {member}`"
+            );
+            Some(Finding::new(Check::Hook, what, remedy))
         };
         self.lanes.iter().filter_map(finding).collect()
     }

@@ -6,6 +6,7 @@ use super::goal::{Delivery, Goal, Step};
 use super::pending::{Pending, PendingFile};
 use crate::actors::Observer;
 use crate::api::adoption::TRANSIENT;
+use crate::api::exclusion::STRICT_REMEDY;
 use crate::api::requests::{Outcome, Progress, Receipt};
 use crate::control::ControlError;
 use crate::core::MemberView;
@@ -152,7 +153,13 @@ impl Follower {
             self.shared.file.store(&self.request);
             return None;
         };
-        let text = request_refusal(&view.settings, by, &why);
+        let mut text = request_refusal(&view.settings, by, &why);
+        if matches!(
+            (&why, &self.request.goal),
+            (RequestRefusal::NeededForCommits { .. }, Goal::Exclusion { .. })
+        ) {
+            text = format!("{text}: {STRICT_REMEDY}");
+        }
         let is_lasting = matches!(
             why,
             RequestRefusal::NoPostgres

@@ -5,9 +5,7 @@ use super::exclusion::Standbys;
 use super::goal::{self, Delivery, Goal, Prepared, Step};
 use super::switchover_checks;
 use super::switchover_facts::Facts;
-use crate::actors::{LOWER_SETTING, POOLER_AHEAD};
 use crate::api::comparison::Comparison;
-use crate::api::reload::REFUSED_RELOAD;
 use crate::api::requests::{Done, Receipt};
 use crate::api::status::SwitchoverSeen;
 use crate::api::switchover::{Answer, Check};
@@ -16,13 +14,12 @@ use crate::control::ControlError;
 use crate::core::{BootNanos, MemberView, Nanos};
 use crate::daemon::calls::Calls;
 use crate::daemon::comparison::{Comparer, Patience, sentences};
-use crate::daemon::health::components::POOLER;
 use crate::daemon::health::instances::is_primary;
 use crate::daemon::health::readiness::has_wrong_upstream;
-use crate::daemon::health::vip;
 use crate::daemon::member_list::unknown;
 use crate::daemon::poolers;
 use crate::events::{Heartbeat, MemberId, NoSwitchover, OperatorRequest, Preference, Term, Unelectable};
+use crate::finding::{self, Effect};
 use crate::story::{no_switchover, went_on};
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -260,26 +257,18 @@ fn begun(view: &MemberView) -> Option<SwitchoverSeen> {
 fn add_readiness_findings(view: &MemberView, primary: MemberId, to: MemberId, checks: &mut Vec<Check>) {
     for member in [to, primary] {
         let all = view.readiness_of(member).into_iter().flat_map(|f| &f.found);
-        // Settings are compared separately, against the values that the former primary will restart with.
-        // The successor proves again that it can redirect the poolers.
-        for found in
-            all.filter(|found| !found.hint && ![LOWER_SETTING, POOLER_AHEAD].contains(&&*found.check))
-        {
-            if found.check == REFUSED_RELOAD {
-                // The daemon keeps running with a configuration that works.
-                checks.push(Check::note(REFUSED_RELOAD, format!("{}: {found}", view.settings.name(member))));
-                continue;
-            }
+        for found in all.filter(|found| !found.hint) {
+            let check = finding::Check::of(found);
             let text = format!("{}: {found}", view.settings.name(member));
             // A switchover is a remedy for a primary that cannot hold the virtual address.
-            if found.check == vip::CHECK && (member == primary || vip::may_blame_primary(found)) {
-                checks.push(Check::note(vip::CHECK, text));
-                continue;
+            let is_remedy = check == finding::Check::Vip && member == primary;
+            match if is_remedy { Effect::Noted } else { check.effect() } {
+                Effect::NoPromotion(_) | Effect::NoSwitchover => {
+                    checks.push(Check::forbids("foreseen", text));
+                }
+                Effect::Noted => checks.push(Check::note(check.name(), text)),
+                Effect::Ignored => {}
             }
-            // The clients of a failing pooler are cut off with or without a switchover, and the clients of the other poolers
-            // need not be affected.
-            let forbids = found.check != POOLER;
-            checks.push(if forbids { Check::forbids("foreseen", text) } else { Check::note("pooler", text) });
         }
     }
 }

@@ -33,7 +33,7 @@ use crate::retention::Keeper;
 use slog::{Logger, warn};
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 /// Connects to the guard and watches the postmaster. A witness has neither.
 pub(super) async fn watch_postgres(
@@ -84,7 +84,7 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     spawn_vital("peer link", logger, listening);
     let announcing = parts.notices.clone().announce_own(parts.calls.clone(), parts.view.clone());
     spawn_vital("announcement of planned work", logger, announcing);
-    let findings = parts.task_findings.clone();
+    let findings = parts.findings.clone();
     let watching = parts.notices.sync.clone().run(parts.calls.clone(), parts.view.clone(), findings);
     spawn_vital("quorum commit monitor", logger, watching);
     if !config.shadow {
@@ -102,8 +102,7 @@ pub(super) fn keep_wal(parts: &Parts, config: &Config, orders: mpsc::UnboundedRe
     let Some(store) = config.active_wal_store() else { return };
     let files = SharedFiles::new(WalFiles::new(&store.directory, &config.log.directory));
     wal_store::serve(&parts.calls, &files);
-    let (config, view, findings) =
-        (parts.configured.subscribe(), parts.view.clone(), parts.task_findings.clone());
+    let (config, view, findings) = (parts.configured.subscribe(), parts.view.clone(), parts.findings.clone());
     let checks = LoginChecks { config: config.clone(), view: view.clone(), findings: findings.clone() };
     spawn_vital("WAL store login checks", &parts.logger, checks.run());
     let (observer, logger) = (parts.observer(Actor::PostgresController), parts.logger.clone());
@@ -118,11 +117,11 @@ pub(super) fn drive_poolers(parts: &Parts) {
         sequencer: parts.sequencer.clone(),
         observer: parts.observer(Actor::PostgresController),
         seen: parts.poolers_seen.clone(),
-        findings: parts.task_findings.clone(),
+        findings: parts.findings.clone(),
         logger: parts.logger.clone(),
     };
     spawn_vital("pooler drivers", &parts.logger, drivers.run(parts.driven.subscribe()));
-    let (calls, findings) = (parts.calls.clone(), parts.task_findings.clone());
+    let (calls, findings) = (parts.calls.clone(), parts.findings.clone());
     let comparing =
         crate::daemon::poolers::compare(calls, parts.driven.subscribe(), parts.view.clone(), findings);
     spawn_vital("pooler comparison", &parts.logger, comparing);
@@ -135,7 +134,7 @@ pub(super) fn keep_http_server(parts: &Parts) {
         config: parts.configured.subscribe(),
         refused_reload: parts.refused_reload.subscribe(),
         publisher: parts.publisher.clone(),
-        findings: parts.task_findings.clone(),
+        findings: parts.findings.clone(),
         logger: parts.logger.clone(),
     };
     spawn_vital("HTTP server monitor", &parts.logger, keeper.run());
@@ -143,7 +142,7 @@ pub(super) fn keep_http_server(parts: &Parts) {
 
 /// Reports the problems of the process that holds the virtual address.
 pub(super) fn watch_vip(parts: &Parts) {
-    let (findings, observer) = (parts.task_findings.clone(), parts.observer(Actor::Daemon));
+    let (findings, observer) = (parts.findings.clone(), parts.observer(Actor::Daemon));
     let watching = vip::watch(parts.publisher.clone(), findings, observer, parts.logger.clone());
     spawn_vital("virtual address monitor", &parts.logger, watching);
 }
@@ -159,18 +158,16 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
         upkeep: keeper.trouble(),
         storage: StorageWatch::default(),
         poolers: parts.poolers_seen.subscribe(),
-        tasks: parts.task_findings.subscribe(),
-        units: check_units(config, &parts.path)?,
         peers: parts.peers.clone(),
         credentials: Rc::clone(&parts.credentials),
         sequencer: parts.sequencer.clone(),
         observer: parts.observer(Actor::PostgresController),
     };
-    let (own_in, own) = watch::channel(Vec::new());
-    spawn_vital("self-checks", logger, own_parts.watch(own_in));
+    check_units(config, &parts.path, &parts.findings)?;
+    spawn_vital("self-checks", logger, own_parts.watch(parts.findings.clone()));
     let checking = run_readiness_checks(
         parts.readiness.subscribe(),
-        own,
+        parts.findings.clone(),
         parts.check_now.clone(),
         crate::daemon::trial::instance_of(parts.calls.clone()),
         parts.sequencer.clone(),
@@ -241,7 +238,7 @@ pub(super) fn maintain_postgres(
     let slots = MemberSlots {
         config: configured.subscribe(),
         view: parts.view.clone(),
-        findings: parts.task_findings.clone(),
+        findings: parts.findings.clone(),
         logger: logger.clone(),
     };
     spawn_vital("member slots", logger, slots.run());
@@ -260,7 +257,7 @@ pub(super) fn run_hooks(parts: &Parts, config: &Config, api: Daemon) {
         config: parts.configured.subscribe(),
         view: parts.view.clone(),
         observer: parts.observer(Actor::HookRunner),
-        findings: parts.task_findings.clone(),
+        findings: parts.findings.clone(),
         logger: parts.logger.clone(),
     };
     spawn_vital("hook runner", &parts.logger, hooks.run());

@@ -8,7 +8,8 @@ use super::retiming;
 use crate::actors::{ChangeTargets, end_at_once};
 use crate::config::{Config, Member, PeerAddress};
 use crate::daemon::{listen, member_list, settings};
-use crate::events::{MemberList, ReadinessFinding};
+use crate::events::MemberList;
+use crate::finding::{Check, Finding};
 use anyhow::Context as _;
 use slog::{info, warn};
 use std::sync::Arc;
@@ -17,7 +18,6 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout};
 
-const CHECK: &str = "members";
 /// The delay before a failed step is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The timeout for storing the list. The main loop handles no signal meanwhile.
@@ -34,7 +34,7 @@ pub(super) struct MemberChanges<'a> {
     /// The thread that stores a list holds this lock, so that a hung disk blocks only one thread, and no list overtakes another.
     disk: Arc<Mutex<()>>,
     /// The problems of the last attempt, and the time of the next one.
-    failure: Option<(Vec<ReadinessFinding>, Instant)>,
+    failure: Option<(Vec<Finding>, Instant)>,
 }
 
 impl<'a> MemberChanges<'a> {
@@ -187,19 +187,16 @@ impl<'a> MemberChanges<'a> {
     /// Shows the failed steps in the status, each with its remedy, and schedules the next attempt.
     fn report(&mut self, steps: [(anyhow::Result<()>, &str); 3]) {
         let finding = |(outcome, remedy): (anyhow::Result<()>, &str)| {
-            Some(ReadinessFinding {
-                hint: false,
-                check: CHECK.to_owned(),
-                what: format!("the new member list is not fully applied: {:#}", outcome.err()?),
-                remedy: format!("{remedy}; the daemon keeps trying"),
-            })
+            let what = format!("the new member list is not fully applied: {:#}", outcome.err()?);
+            let remedy = format!("{remedy}; the daemon keeps trying");
+            Some(Finding::new(Check::Members, what, remedy))
         };
         let found: Vec<_> = steps.into_iter().filter_map(finding).collect();
         let known = self.failure.take().map(|(known, _)| known).unwrap_or_default();
         for new in found.iter().filter(|finding| !known.contains(finding)) {
-            warn!(self.parts.logger, "{}; {}", new.what, new.remedy);
+            warn!(self.parts.logger, "{}", new);
         }
-        self.parts.task_findings.set(CHECK, found.clone());
+        self.parts.findings.set("member list", found.clone());
         self.failure = (!found.is_empty()).then(|| (found, Instant::now() + RETRY_INTERVAL));
     }
 }

@@ -6,9 +6,9 @@ use crate::actors::{
     Clock, CommitWatch, ControllerConfig, ControllerShared, DaemonOrder, DurableRecords, EffectDispatcher,
     Envelope, GuardSeen, HeartbeatProber, Held, IdentityWatch, Notes, Observer, Poolers, PoolersSeen,
     PostgresController, ProbeTargets, ReadinessConfig, ReceiverWatch, Reconfigure, RoleShell, Sequencer,
-    SequencerConfig, TaskFindings,
+    SequencerConfig,
 };
-use crate::api::reload::ReloadRequest;
+use crate::api::reload::{NotApplied, ReloadRequest};
 use crate::config::Config;
 use crate::core::{MemberView, Nanos, RejoinJob, WalStoreOrder};
 use crate::daemon::assessment::notices::Notices;
@@ -29,6 +29,7 @@ use crate::daemon::tasks::start_checks::StartChecks;
 use crate::daemon::trial::OfferedAddress;
 use crate::events::rejoin::RejoinRequest;
 use crate::events::{Actor, Announcement, Event, Observation, Term};
+use crate::finding::Findings;
 use crate::log::{EventLog, LogCondition};
 use crate::peer::{LinkConfig, PeerEvent, PeerLink};
 use crate::pooler::Pooler;
@@ -70,7 +71,7 @@ pub(super) struct Parts {
     pub(super) commits: CommitWatch,
     pub(super) poolers: Poolers,
     pub(super) poolers_seen: watch::Sender<PoolersSeen>,
-    pub(super) task_findings: TaskFindings,
+    pub(super) findings: Findings,
     pub(super) rejoins: Rejoins,
     pub(super) notices: Notices,
     pub(super) start_checks: StartChecks,
@@ -84,7 +85,7 @@ pub(super) struct Parts {
     /// Offers this member's overrides to the other members.
     pub(super) spread_overrides: Arc<Notify>,
     /// Why the last reload was refused, if it was.
-    pub(super) refused_reload: watch::Sender<Option<String>>,
+    pub(super) refused_reload: watch::Sender<Option<NotApplied>>,
     /// The current configuration. A reload or a new member list replaces it and the settings below.
     pub(super) configured: watch::Sender<Config>,
     pub(super) interval: watch::Sender<Nanos>,
@@ -269,7 +270,7 @@ impl Parts {
             notes,
             commits,
             poolers,
-            task_findings: TaskFindings::default(),
+            findings: Findings::default(),
             poolers_seen: watch::Sender::new(PoolersSeen::new()),
             rejoins,
             notices,

@@ -283,8 +283,7 @@ fn commands(config: &Config, check: &mut HostCheck) {
             check.warn(key, format!("the command cannot be run: {error}"), "correct the command");
         }
     }
-    for (key, why) in command_checks::missing(config) {
-        let remedy = command_checks::remedy(&why);
-        check.warn(key, why, remedy);
+    for (_, key, problem) in command_checks::missing(config) {
+        check.warn(key, problem.why, problem.remedy);
     }
 }

@@ -7,7 +7,7 @@ use super::retiming;
 use super::shutdown::ask_to_end;
 use crate::actors::{DaemonOrder, Retime, end_at_once};
 use crate::api::assessment::WorkKind;
-use crate::api::reload::{REFUSED_RELOAD, ReloadRequest, Reloaded, moved_checks_warning, refusal_remedy};
+use crate::api::reload::{NotApplied, ReloadRequest, Reloaded, moved_checks_warning};
 use crate::config::{Config, Overrides, reload_changes};
 use crate::control::ControlError;
 use crate::core::MemberView;
@@ -16,6 +16,7 @@ use crate::daemon::logging::LogFlusher;
 use crate::daemon::overrides::Offered;
 use crate::daemon::{certificate, settings};
 use crate::exit::Exit;
+use crate::finding::Check;
 use crate::host::http_files;
 use crate::log::HEAD_NAME;
 use crate::retention::Keeper;
@@ -30,9 +31,6 @@ use tokio::time::timeout;
 const SECOND_SIGNAL_WITHIN: Duration = Duration::from_secs(120);
 /// How long the reply to a reload waits for the status to show its result.
 const STATUS_WAIT_MAX: Duration = Duration::from_secs(3);
-
-/// The start of the reason why overrides were stored but not applied.
-const NOT_APPLIED: &str = "the change that a command made for the cluster was not applied";
 
 /// The parts of a running member that signal handling needs.
 pub(super) struct Running<'a> {
@@ -131,9 +129,10 @@ impl Running<'_> {
     }
 
     /// Reloads the certificates and the configuration. A refusal stays in the status until a reload succeeds.
-    async fn reload_all(&self, config: &mut Config, logger: &Logger) -> Result<Reloaded, String> {
+    async fn reload_all(&self, config: &mut Config, logger: &Logger) -> Result<Reloaded, NotApplied> {
         let mut refusals = Vec::from_iter(certificate::reload(&self.parts.peers, logger).err());
         let mut reloaded = Reloaded::default();
+        let mut needs_restart = false;
         let unchanged = |what: &str, why: anyhow::Error| {
             let why =
                 format!("could not reload the {what} settings; the previous ones remain in use: {why:#}");
@@ -150,14 +149,23 @@ impl Running<'_> {
                 }
                 (*config, reloaded) = (new, result);
             }
-            Err(why) => refusals.push(why),
+            Err(error) => {
+                let refused = NotApplied::new("the configuration was not reloaded", &error);
+                warn!(logger, "{}", refused.why);
+                needs_restart = refused.needs_restart;
+                refusals.push(refused.why);
+            }
         }
         // An operator who fixed something wants to know whether it helped, so all checks run again.
         match settings::readiness_config(config) {
             Ok(new) => _ = self.parts.readiness.send_replace(new),
             Err(why) => refusals.push(unchanged("readiness check", why)),
         }
-        let refused = Some(refusals.join("\n")).filter(|why| !why.is_empty());
+        let refused = (!refusals.is_empty()).then(|| NotApplied {
+            why: refusals.join("\n"),
+            needs_restart,
+            of_command: false,
+        });
         self.parts.refused_reload.send_replace(refused.clone());
         self.parts.configured.send_replace(config.clone());
         refused.map_or(Ok(reloaded), Err)
@@ -185,17 +193,19 @@ impl Running<'_> {
                 result = self.apply_overrides(config, overrides, logger).await;
             }
         }
-        let result = result.map_err(|why| format!("{NOT_APPLIED}: {why:#}"));
+        let context = "the change that a command made for the cluster was not applied";
+        let result =
+            result.map_err(|error| NotApplied { of_command: true, ..NotApplied::new(context, &error) });
         self.parts.refused_reload.send_if_modified(|refused| {
-            let is_own = refused.as_ref().is_none_or(|why| why.starts_with(NOT_APPLIED));
+            let is_own = refused.as_ref().is_none_or(|refused| refused.of_command);
             let changes = is_own && refused.as_ref() != result.as_ref().err();
             if changes {
                 *refused = result.clone().err();
-                refused.iter().for_each(|why| warn!(logger, "{}", why));
+                refused.iter().for_each(|refused| warn!(logger, "{}", refused.why));
             }
             changes
         });
-        result
+        result.map_err(|refused| refused.why)
     }
 
     async fn apply_overrides(
@@ -217,25 +227,20 @@ impl Running<'_> {
         Ok(())
     }
 
-    /// Reloads the configuration, either completely or not at all, and logs the changes or the reason for the refusal.
-    async fn reload(&self, old: &Config, logger: &Logger) -> Result<(Config, Reloaded), String> {
-        let refuse = |why: &dyn std::fmt::Display| {
-            let why = format!("the configuration was not reloaded: {why:#}");
-            warn!(logger, "{}", why);
-            why
-        };
-        let (new, warnings) = Config::load(&self.parts.path).map_err(|errors| refuse(&errors))?;
+    /// Reloads the configuration, either completely or not at all, and logs the changes.
+    async fn reload(&self, old: &Config, logger: &Logger) -> anyhow::Result<(Config, Reloaded)> {
+        let (new, warnings) = Config::load(&self.parts.path)?;
         for warning in &warnings {
             warn!(logger, "{}", warning);
         }
         let mut new = new.replacing(old);
         // The list in effect stays so, even if its file is outdated or lost.
         if let Some(list) = old.membership.list() {
-            new = new.with_members(Some(list)).map_err(|why| refuse(&why))?;
+            new = new.with_members(Some(list)).map_err(anyhow::Error::msg)?;
         }
-        let changes = reload_changes(old, &new).map_err(|refused| refuse(&refused))?;
+        let changes = reload_changes(old, &new)?;
         if new.http != old.http {
-            http_files::check(&new, &self.parts.path).map_err(|errors| refuse(&errors))?;
+            http_files::check(&new, &self.parts.path)?;
         }
         let mut reloaded = Reloaded {
             changes: changes.iter().map(ToString::to_string).collect(),
@@ -246,7 +251,7 @@ impl Running<'_> {
             // The configuration can still differ in the members that count until a membership change is settled.
             return Ok((new, reloaded));
         }
-        self.apply(old, &new, &changes, logger).await.map_err(|why| refuse(&why))?;
+        self.apply(old, &new, &changes, logger).await?;
         if let Some(warning) = moved_checks_warning(old, &new) {
             warn!(logger, "{}", warning);
             reloaded.warnings.push(warning);
@@ -283,20 +288,20 @@ impl Running<'_> {
 /// Sends the result of a reload once the status agrees with it, so that the operator's next command shows the same.
 async fn reply(
     request: ReloadRequest,
-    result: Result<Reloaded, String>,
+    result: Result<Reloaded, NotApplied>,
     view: watch::Receiver<MemberView>,
     mut records: watch::Receiver<()>,
 ) {
     let agrees = || {
         let view = view.borrow();
         let mut found = view.readiness_of(view.me()).into_iter().flat_map(|own| &own.found);
-        found.any(|finding| finding.check == REFUSED_RELOAD) == result.is_err()
+        found.any(|finding| Check::of(finding) == Check::Reload) == result.is_err()
     };
     // The view changes without a notification, so each record stands in for one.
     let agreed = async { while !agrees() && records.changed().await.is_ok() {} };
     // The result holds even if the checks are slow.
     drop(timeout(STATUS_WAIT_MAX, agreed).await);
-    let remedy = result.as_ref().err().map_or("", |why| refusal_remedy(why));
+    let refusal = |refused: NotApplied| ControlError::new("reload-refused", &refused.why, refused.remedy());
     // The client may have stopped waiting.
-    _ = request.send(result.map_err(|why| ControlError::new("reload-refused", why, remedy)));
+    _ = request.send(result.map_err(refusal));
 }

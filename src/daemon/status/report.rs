@@ -3,7 +3,7 @@
 use super::snapshot::{Snapshot, reported_lease_end};
 use crate::actors::postgres_of;
 use crate::api::status::{
-    FailoverLoss, Health, Member, Pooler, RejoinSeen, Role, SETTLING, SeesPrimary, State, StatusReport,
+    FailoverLoss, Health, Member, Pooler, RejoinSeen, Role, SeesPrimary, State, StatusReport,
 };
 use crate::config::{Config, Conninfo, MemberRole};
 use crate::core::{MemberView, Nanos};
@@ -21,6 +21,7 @@ use crate::daemon::health::replication;
 use crate::daemon::health::sites::{sites, words};
 use crate::daemon::requests::{pause, switchover};
 use crate::events::{Fencing, Heartbeat, MemberId, PostgresState, Verdict};
+use crate::finding::fixed_words::SETTLING;
 use crate::pooler::Trouble;
 use crate::set_up::network::ports_hint;
 use crate::story::refusal;

@@ -1,12 +1,12 @@
 //! Keeps an HTTP server running while `[http]` is configured. The packaged systemd unit has `pgfo-http.service` for that; everywhere
 //! else the daemon starts the server itself. Nothing here may delay or end the daemon.
 
-use crate::actors::TaskFindings;
+use crate::api::reload::NotApplied;
 use crate::config::Config;
 use crate::control::{Subscriber, SubscriberProblem};
 use crate::daemon::routing::Publisher;
 use crate::daemon::subscribers::Expected;
-use crate::events::ReadinessFinding;
+use crate::finding::{Check, Finding, Findings};
 use crate::host::http_lock::HttpLock;
 use crate::os::if_there;
 use crate::set_up::systemd;
@@ -20,8 +20,6 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-/// The name of the check that the server works.
-const CHECK: &str = "http";
 /// `pgfo.service` sets this variable to a file. `pgfo-http.path` starts the server's unit whenever that file is written.
 const TRIGGER_VARIABLE: &str = "PGFO_HTTP_TRIGGER";
 /// The configuration file of the packaged units.
@@ -34,9 +32,9 @@ pub(crate) struct HttpKeeper {
     pub(crate) path: PathBuf,
     pub(crate) config: watch::Receiver<Config>,
     /// Why the last reload was refused. It is set before `config` announces that reload.
-    pub(crate) refused_reload: watch::Receiver<Option<String>>,
+    pub(crate) refused_reload: watch::Receiver<Option<NotApplied>>,
     pub(crate) publisher: Publisher,
-    pub(crate) findings: TaskFindings,
+    pub(crate) findings: Findings,
     pub(crate) logger: Logger,
 }
 
@@ -81,7 +79,7 @@ impl HttpKeeper {
         };
         Expected {
             subscriber: Subscriber::Http,
-            check: CHECK,
+            check: Check::Http,
             is_configured: |config| config.http.is_some(),
             missing: problem("is not running", start),
             silent: problem("hangs", restart),
@@ -174,13 +172,10 @@ fn start(exe: &Path, config: &Path, run_dir: &Path) -> anyhow::Result<Option<Chi
 }
 
 /// Returns a hint rather than a fault, because a monitoring agent on the same host needs no other address.
-fn loopback_hint(config: &Config) -> Option<ReadinessFinding> {
-    (config.postgres.is_some() && config.http_is_loopback_only()).then(|| ReadinessFinding {
-        hint: true,
-        check: CHECK.to_owned(),
-        what: "http.listen is a loopback address, so a load balancer on another host cannot check this member"
-            .to_owned(),
-        remedy: "listen on an address that other hosts reach, or set http.connect_address if a proxy forwards to it"
-            .to_owned(),
+fn loopback_hint(config: &Config) -> Option<Finding> {
+    (config.postgres.is_some() && config.http_is_loopback_only()).then(|| {
+        let what = "http.listen is a loopback address, so a load balancer on another host cannot check this member";
+        let remedy = "listen on an address that other hosts reach, or set http.connect_address if a proxy forwards to it";
+        Finding::new(Check::Http, what, remedy).hint_if(true)
     })
 }

@@ -2,11 +2,12 @@
 //! if it becomes the primary. A standby copies the positions of the primary's slots. The primary advances the slots of members
 //! that stream without them. A cluster in which no member uses a slot gets none.
 
-use crate::actors::{TaskFindings, postgres_of, sleep_about};
+use crate::actors::{postgres_of, sleep_about};
 use crate::config::{Config, Member};
 use crate::core::MemberView;
 use crate::daemon::settings;
-use crate::events::{Announcement, Lsn, MemberId, ReadinessFinding};
+use crate::events::{Announcement, Lsn, MemberId};
+use crate::finding::{Check, Finding, Findings};
 use crate::postgres::{Link, ServerSlots, SlotChange, primary_slot_name, streamed_up_to, valid_slot_name};
 use crate::rejoin::slot_name;
 use crate::{limited, os};
@@ -27,7 +28,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 const FAILURES_REPORTED: u32 = 3;
 /// The file in the log directory that holds [`Saved`].
 const FILE_NAME: &str = "member-slots.json";
-const CHECK: &str = "member-slots";
 
 /// What outlasts the daemon. A member that is down cannot be asked for its slot name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ struct Saved {
 pub(crate) struct MemberSlots {
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) view: watch::Receiver<MemberView>,
-    pub(crate) findings: TaskFindings,
+    pub(crate) findings: Findings,
     pub(crate) logger: Logger,
 }
 
@@ -83,15 +83,13 @@ impl MemberSlots {
             if failure.is_some() {
                 state.links.clear();
             }
-            let finding = failure.filter(|_| failures >= FAILURES_REPORTED).map(|why| ReadinessFinding {
-                hint: false,
-                check: CHECK.to_owned(),
-                what: format!("this member may not retain the WAL that the others need after a failover: {why:#}"),
-                remedy: "if all replication slots are in use, raise max_replication_slots and restart PostgreSQL, or \
-                         drop unused slots; otherwise see PostgreSQL's log"
-                    .to_owned(),
+            let finding = failure.filter(|_| failures >= FAILURES_REPORTED).map(|why| {
+                let what = format!("this member may not retain the WAL that the others need after a failover: {why:#}");
+                let remedy = "if all replication slots are in use, raise max_replication_slots and restart PostgreSQL, or \
+                         drop unused slots; otherwise see PostgreSQL's log";
+                Finding::new(Check::MemberSlots, what, remedy)
             });
-            self.findings.set(CHECK, finding.into_iter().collect());
+            self.findings.set("member slots", finding.into_iter().collect());
         }
     }
 

@@ -1,13 +1,14 @@
 //! Starts `pgfo-vip.service` when a reload adds `[vip]`, reports the problems of its process, and records whether clients can reach
 //! this member (G6). The daemon cannot start that process itself, because it lacks the capabilities.
 
-use crate::actors::{Observer, TaskFindings};
+use crate::actors::Observer;
 use crate::config::Config;
 use crate::control::{Subscriber, SubscriberProblem};
-use crate::daemon::health::vip::{CHECK, port_finding};
+use crate::daemon::health::vip::port_finding;
 use crate::daemon::routing::Publisher;
 use crate::daemon::subscribers::Expected;
 use crate::events::{ClientAccess, Observation, ReachCheck};
+use crate::finding::{Check, Findings};
 use crate::set_up::systemd;
 use slog::{Logger, warn};
 use tokio::sync::watch;
@@ -15,7 +16,7 @@ use tokio::sync::watch;
 /// `pgfo.service` sets this variable to a file. `pgfo-vip.path` starts the unit whenever that file is written.
 const TRIGGER_VARIABLE: &str = "PGFO_VIP_TRIGGER";
 
-pub(crate) async fn watch(publisher: Publisher, findings: TaskFindings, observer: Observer, logger: Logger) {
+pub(crate) async fn watch(publisher: Publisher, findings: Findings, observer: Observer, logger: Logger) {
     let trigger = std::env::var_os(TRIGGER_VARIABLE).filter(|_| systemd::runs_this_process());
     let problem = |state: &str| SubscriberProblem {
         what: format!("`pgfo vip` {state}, so this member cannot hold the virtual address"),
@@ -29,7 +30,7 @@ pub(crate) async fn watch(publisher: Publisher, findings: TaskFindings, observer
     };
     let expected = Expected {
         subscriber: Subscriber::Vip,
-        check: CHECK,
+        check: Check::Vip,
         is_configured: |config: &Config| config.active_vip().is_some(),
         missing: problem("is not running"),
         silent: problem("hangs"),

@@ -1,31 +1,29 @@
 //! The WAL store's findings for the status, and the check that it can log in to every server that may become the primary.
 
-use crate::actors::{TaskFindings, sleep_about};
+use crate::actors::sleep_about;
 use crate::config::{Config, Member};
 use crate::core::MemberView;
 use crate::daemon::settings::connector;
-use crate::events::ReadinessFinding;
+use crate::finding::{Check, Finding, Findings};
 use crate::postgres::{Refused, refused_replication};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// The name of the check under which the store's findings are reported.
-const CHECK: &str = "wal-store";
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval while a login is refused or has not been tried, so that the status shows a change soon.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(super) fn finding(what: String, remedy: String) -> ReadinessFinding {
-    ReadinessFinding { hint: false, check: CHECK.to_owned(), what, remedy }
+pub(super) fn finding(what: String, remedy: String) -> Finding {
+    Finding::new(Check::WalStore, what, remedy)
 }
 
 /// Tries a replication connection to each data member, so that a refusal is known before a failover depends on it.
 pub(crate) struct LoginChecks {
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) view: watch::Receiver<MemberView>,
-    pub(crate) findings: TaskFindings,
+    pub(crate) findings: Findings,
 }
 
 impl LoginChecks {
@@ -41,7 +39,7 @@ impl LoginChecks {
                         let what = format!("the WAL store could not stream from {}: {words}", member.name);
                         // The store is not used while replication is asynchronous.
                         let hint = self.view.borrow().sync_state().is_none();
-                        found.push(ReadinessFinding { hint, ..finding(what, remedy) });
+                        found.push(finding(what, remedy).hint_if(hint));
                     }
                     Err(Refused::NotReached(_) | Refused::NotReady(_)) => is_known = false,
                 }

@@ -8,14 +8,14 @@ use super::ancestry::Ancestry;
 use super::findings::finding;
 use super::needs::Needs;
 use super::shared::SharedFiles;
-use crate::actors::{Observer, TaskFindings};
+use crate::actors::Observer;
 use crate::config::{ByteCount, Config};
 use crate::core::{MemberView, WalStoreOrder};
 use crate::daemon::settings::{connector, length};
 use crate::events::{
-    Announcement, Lsn, Observation, Position, ReadinessFinding, SyncObservation, Term, Timeline,
-    WalStoreReport,
+    Announcement, Lsn, Observation, Position, SyncObservation, Term, Timeline, WalStoreReport,
 };
+use crate::finding::{Finding, Findings};
 use crate::postgres::{
     LinkError, ProbeOutcome, Refused, ReplicationLink, SetAside, StoreError, TimelineSpan, WalFiles,
     WalLayout, refused_replication,
@@ -47,7 +47,7 @@ pub(crate) struct StoreParts {
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) view: watch::Receiver<MemberView>,
     pub(crate) observer: Observer,
-    pub(crate) findings: TaskFindings,
+    pub(crate) findings: Findings,
     pub(crate) logger: Logger,
 }
 
@@ -117,7 +117,7 @@ pub(crate) struct StoreTask {
     set_aside: Vec<SetAside>,
     failure: Option<Failure>,
     /// Why the primary refuses the connection.
-    refusal: Option<ReadinessFinding>,
+    refusal: Option<Finding>,
     reported: Option<Arc<WalStoreReport>>,
 }
 

@@ -5,6 +5,7 @@
 
 use super::{Units, drop_in, with_owner};
 use crate::events::ReadinessFinding;
+use crate::finding::{Check, Finding, Findings};
 use crate::os::{boot_now, write_whole};
 use crate::postgres::unit_of;
 use crate::set_up::files::CONFIG;
@@ -16,10 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
-use tokio::sync::watch;
 
-/// The name of this check in `pgfo status --json`.
-pub const CHECK: &str = "unit";
 /// How often the postmaster and the times of the units' files are compared with those of the last check.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often systemd is queried while nothing appears to have changed. `RECHECK_INTERVAL` applies while there is a finding.
@@ -47,11 +45,11 @@ fn file_times<P: AsRef<Path>>(paths: &[P]) -> FileTimes {
     paths.iter().map(|path| std::fs::metadata(path).and_then(|meta| meta.modified()).ok()).collect()
 }
 
-fn finding(what: String, remedy: String) -> ReadinessFinding {
-    ReadinessFinding { hint: false, check: CHECK.to_owned(), what, remedy }
+fn finding(what: String, remedy: String) -> Finding {
+    Finding::new(Check::Unit, what, remedy)
 }
 
-fn unverified(why: &str) -> ReadinessFinding {
+fn unverified(why: &str) -> Finding {
     finding(
         format!("pgfo has not verified that PostgreSQL's unit runs `pgfo guard`: {why}"),
         "if this persists, start D-Bus there, or run `systemctl restart pgfo-unit-check`".to_owned(),
@@ -68,7 +66,7 @@ struct Monitor {
     checked: Option<(Instant, Option<i32>, FileTimes)>,
     /// Whether the last check succeeded. One failure is not reported, because systemd does not answer while it re-executes itself.
     answered: bool,
-    findings: Vec<ReadinessFinding>,
+    findings: Vec<Finding>,
 }
 
 impl Monitor {
@@ -113,7 +111,7 @@ impl Monitor {
         true
     }
 
-    fn check(&mut self) -> anyhow::Result<Vec<ReadinessFinding>> {
+    fn check(&mut self) -> anyhow::Result<Vec<Finding>> {
         let reload_signs = file_times(&RELOAD_SIGNS);
         let others = match &self.discovered {
             Some((names, at, signs)) if at.elapsed() < DISCOVERY_INTERVAL && *signs == reload_signs => {
@@ -155,29 +153,28 @@ impl Monitor {
 }
 
 /// Returns the findings of `pgfo-unit-check.service`, if they are recent and concern this configuration.
-fn reported(config: &Path) -> Option<Vec<ReadinessFinding>> {
+fn reported(config: &Path) -> Option<Vec<Finding>> {
     // Without a usable report, the daemon queries systemd itself and reports a finding if that fails.
     let report: MonitorReport = serde_json::from_slice(&crate::limited::read(REPORT).ok()?).ok()?;
     let age = Duration::from_nanos(boot_now().0.saturating_sub(report.at));
-    (age < REPORT_AGE_MAX && same_file(&report.config, config)).then_some(report.findings)
+    let findings = report.findings.into_iter().map(|one| finding(one.what, one.remedy));
+    (age < REPORT_AGE_MAX && same_file(&report.config, config)).then(|| findings.collect())
 }
 
-/// Publishes the findings to the daemon for as long as it reads them. The check has a thread of its own because it may block.
-pub fn spawn(units: Units) -> anyhow::Result<watch::Receiver<Vec<ReadinessFinding>>> {
+/// Publishes the findings for as long as the daemon runs. The check has a thread of its own because it may block.
+pub fn spawn(units: Units, findings: Findings) -> anyhow::Result<()> {
     let pending = || {
         systemd::runs_this_process().then(|| unverified("the first check is running")).into_iter().collect()
     };
-    let (sender, receiver) = watch::channel(reported(&units.config).unwrap_or_else(pending));
+    findings.set(Check::Unit.name(), reported(&units.config).unwrap_or_else(pending));
     let mut monitor = Monitor::new(units);
     let run = move || {
-        while !sender.is_closed() {
-            let findings = reported(&monitor.units.config).unwrap_or_else(|| {
+        loop {
+            let found = reported(&monitor.units.config).unwrap_or_else(|| {
                 monitor.poll();
                 monitor.findings.clone()
             });
-            if *sender.borrow() != findings {
-                sender.send_replace(findings);
-            }
+            findings.set(Check::Unit.name(), found);
             std::thread::sleep(POLL_INTERVAL);
         }
     };
@@ -185,7 +182,7 @@ pub fn spawn(units: Units) -> anyhow::Result<watch::Receiver<Vec<ReadinessFindin
         .name("unit-check".to_owned())
         .spawn(run)
         .context("could not start the check of the systemd units")?;
-    Ok(receiver)
+    Ok(())
 }
 
 /// The main loop of `pgfo-unit-check.service`: writes the report until the process is stopped.
@@ -193,7 +190,8 @@ pub fn serve(units: Units) -> anyhow::Result<Infallible> {
     let mut monitor = Monitor::new(units);
     loop {
         if monitor.poll() {
-            let (config, findings) = (monitor.units.config.clone(), monitor.findings.clone());
+            let config = monitor.units.config.clone();
+            let findings = monitor.findings.iter().cloned().map(ReadinessFinding::from).collect();
             let text = serde_json::to_vec(&MonitorReport { config, at: boot_now().0, findings })?;
             write_whole(Path::new(REPORT), &text, 0o644)
                 .with_context(|| format!("could not write {REPORT}"))?;

@@ -1,9 +1,10 @@
 //! Readiness checks of the WAL archive.
 
-use super::Check;
+use super::Query;
+use crate::finding::Check;
 
-pub(super) const CHECKS: [Check; 1] = [Check::new(
-    "archive-timeline",
+pub(super) const QUERIES: &[Query] = &[Query::new(
+    Check::ArchiveTimeline,
     "SELECT 'the WAL archive has a timeline that the cluster never had, for example from a trial restore; pgfo limits this \
       standby''s restore_command to the cluster''s timelines', \
      'set archive_mode = off in trial restores, and delete that timeline''s files from the archive' \
@@ -11,5 +12,4 @@ pub(super) const CHECKS: [Check; 1] = [Check::new(
       AND current_setting('restore_command') LIKE ': set by pgfo%????????????????) %'",
 )
 .allowed("pg_has_role('pg_read_all_settings', 'USAGE')")
-.hint()
 .lasting()];

@@ -1,7 +1,7 @@
 //! Finds certificates that expire soon: PostgreSQL's own, and those that pgfo and the standbys authenticate with. After the
 //! expiry no new connection succeeds, and a healthy primary looks like a failed one.
 
-use crate::events::ReadinessFinding;
+use crate::finding::{Check, Finding};
 use crate::os;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -12,31 +12,25 @@ const DAYS: i64 = 30;
 
 /// Returns the finding for PostgreSQL's certificate. The finding is only a hint if pgfo's connections do not verify the
 /// certificate.
-pub fn servers_certificate(file: &Path, verified: bool) -> Option<ReadinessFinding> {
+pub fn servers_certificate(file: &Path, verified: bool) -> Option<Finding> {
     let when = ends(file)?;
-    Some(ReadinessFinding {
-        hint: !verified,
-        check: "server-certificate".to_owned(),
-        what: format!(
-            "PostgreSQL's certificate {} {when}: clients that verify it cannot connect once it has expired",
-            file.display()
-        ),
-        remedy: "replace the certificate, and reload PostgreSQL".to_owned(),
-    })
+    let what = format!(
+        "PostgreSQL's certificate {} {when}: clients that verify it cannot connect once it has expired",
+        file.display()
+    );
+    let remedy = "replace the certificate, and reload PostgreSQL";
+    Some(Finding::new(Check::ServerCertificate, what, remedy).hint_if(!verified))
 }
 
 /// Returns the finding for the client certificate of a connection string.
-pub fn clients_certificate(file: &Path) -> Option<ReadinessFinding> {
+pub fn clients_certificate(file: &Path) -> Option<Finding> {
     let when = ends(file)?;
-    Some(ReadinessFinding {
-        hint: false,
-        check: "client-certificate".to_owned(),
-        what: format!(
-            "the client certificate {} used by conninfo {when}: PostgreSQL rejects an expired certificate",
-            file.display()
-        ),
-        remedy: "replace the certificate".to_owned(),
-    })
+    let what = format!(
+        "the client certificate {} used by conninfo {when}: PostgreSQL rejects an expired certificate",
+        file.display()
+    );
+    let remedy = "replace the certificate";
+    Some(Finding::new(Check::ClientCertificate, what, remedy))
 }
 
 /// Describes when the first certificate in a file expires, if that is soon. An unreadable file is reported by the code that
@@ -74,7 +68,10 @@ mod tests {
         assert_eq!(reported(40), None);
         assert!(reported(10).unwrap().contains("expires in less than 11 days"), "{:?}", reported(10));
         assert!(reported(-2).unwrap().contains("has expired"));
-        assert!(servers_certificate(&file, false).unwrap().hint && !clients_certificate(&file).unwrap().hint);
+        assert!(
+            servers_certificate(&file, false).unwrap().is_hint()
+                && !clients_certificate(&file).unwrap().is_hint()
+        );
         std::fs::remove_file(&file).unwrap();
         assert_eq!(servers_certificate(&file, true), None, "an unreadable file is not a finding");
     }

@@ -1,7 +1,7 @@
 //! Readiness checks that need the data directory.
 
 use super::super::process::postmaster_pid;
-use crate::events::ReadinessFinding;
+use crate::finding::{Check, Finding};
 use std::path::Path;
 
 /// At most this many entries are counted.
@@ -12,59 +12,53 @@ const ROOM_MIN: u64 = 32 * 1024 * 1024;
 
 /// Returns the gap that a former primary has left in the WAL archive: the files that it completed but did not archive. As a
 /// standby it will never archive them. Its successor received them by streaming, which does not archive them either.
-pub fn unarchived(data_dir: &Path) -> Option<ReadinessFinding> {
+pub fn unarchived(data_dir: &Path) -> Option<Finding> {
     let entries = std::fs::read_dir(data_dir.join("pg_wal/archive_status")).ok()?;
     let names = entries.take(ENTRIES_MAX).filter_map(|e| e.ok()?.file_name().into_string().ok());
     let mut ready: Vec<String> = names.filter_map(|n| segment(&n)).collect();
     ready.sort();
     let (first, last) = (ready.first()?, ready.last()?);
-    Some(ReadinessFinding {
-        hint: true,
-        check: "archive-gap".to_owned(),
-        what: format!(
-            "{} WAL files, {first} to {last}, had not been archived when this PostgreSQL instance stopped being the \
-             primary: point-in-time recovery stops before them",
-            ready.len()
-        ),
-        remedy: format!(
-            "copy them from {} into the archive before they are recycled, or take a new base backup of the primary",
-            data_dir.join("pg_wal").display()
-        ),
-    })
+    let what = format!(
+        "{} WAL files, {first} to {last}, had not been archived when this PostgreSQL instance stopped being the \
+         primary: point-in-time recovery stops before them",
+        ready.len()
+    );
+    let remedy = format!(
+        "copy them from {} into the archive before they are recycled, or take a new base backup of the primary",
+        data_dir.join("pg_wal").display()
+    );
+    Some(Finding::new(Check::ArchiveGap, what, remedy))
 }
 
 /// Returns a finding if the file system of the WAL or the data is almost full. PostgreSQL shuts down when it has no space for
 /// its WAL.
-pub fn no_room(data_dir: &Path) -> Option<ReadinessFinding> {
+pub fn no_room(data_dir: &Path) -> Option<Finding> {
     ["pg_wal", ""].iter().find_map(|part| {
         let path = data_dir.join(part);
         let disk = rustix::fs::statvfs(&path).ok()?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        (free < ROOM_MIN).then(|| ReadinessFinding {
-            hint: false,
-            check: "disk-full".to_owned(),
-            what: format!("the disk of {} is full or almost full", path.display()),
-            remedy: "PostgreSQL shuts down when it cannot write WAL: free some space, but never by removing files from pg_wal"
-                .to_owned(),
+        (free < ROOM_MIN).then(|| {
+            let what = format!("the disk of {} is full or almost full", path.display());
+            let remedy = "PostgreSQL shuts down when it cannot write WAL: free some space, but never by removing files from pg_wal";
+            Finding::new(Check::DiskFull, what, remedy)
         })
     })
 }
 
 /// Returns a finding if `postgresql.auto.conf` is a mount point, as single files in containers can be. ALTER SYSTEM then fails,
 /// because PostgreSQL replaces the file with a new one, which a mount point does not allow.
-pub fn fixed_settings(data_dir: &Path) -> Option<ReadinessFinding> {
+pub fn fixed_settings(data_dir: &Path) -> Option<Finding> {
     let pid = postmaster_pid(data_dir).ok()??;
     let mounts = std::fs::read_to_string(format!("/proc/{pid}/mountinfo")).ok()?;
     let file = data_dir.canonicalize().ok()?.join("postgresql.auto.conf");
-    is_mount(&mounts, &file).then(|| ReadinessFinding {
-        hint: false,
-        check: "auto-conf-mounted".to_owned(),
-        what: format!(
+    is_mount(&mounts, &file).then(|| {
+        let what = format!(
             "{} is a mount point, so ALTER SYSTEM cannot replace it: this member can neither be promoted nor follow \
              a new primary",
             file.display()
-        ),
-        remedy: "mount the whole data directory, and put fixed settings into postgresql.conf".to_owned(),
+        );
+        let remedy = "mount the whole data directory, and put fixed settings into postgresql.conf";
+        Finding::new(Check::AutoConfMounted, what, remedy)
     })
 }
 
@@ -107,6 +101,6 @@ mod tests {
         file("000000010000000000000004.ready");
         let found = unarchived(dir.path()).unwrap();
         assert!(found.what.starts_with("2 WAL files, 000000010000000000000004 to 000000010000000000000005,"));
-        assert!(found.hint);
+        assert!(found.is_hint());
     }
 }

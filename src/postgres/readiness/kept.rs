@@ -1,11 +1,12 @@
 //! Readiness checks for WAL that is retained too long, or not long enough. The figures are rounded on purpose, because a
 //! finding that is reported again for every byte is noise.
 
-use super::Check;
+use super::Query;
+use crate::finding::Check;
 
-pub(super) const CHECKS: [Check; 3] = [
-    Check::new(
-        "archive",
+pub(super) const QUERIES: &[Query] = &[
+    Query::new(
+        Check::Archive,
         "SELECT format('archive_command is failing for WAL file %s: WAL piles up in pg_wal until the disk is full, \
          and point-in-time recovery stops at that file', last_failed_wal), 'see PostgreSQL''s log for the command''s \
          output; PostgreSQL retries it every minute' FROM pg_stat_archiver WHERE current_setting('archive_mode') <> \
@@ -14,8 +15,8 @@ pub(super) const CHECKS: [Check; 3] = [
          'always' OR NOT pg_is_in_recovery())",
     )
     .lasting(),
-    Check::new(
-        "slot-keeps-wal",
+    Query::new(
+        Check::SlotKeepsWal,
         "SELECT format('replication slot %s keeps more than %s of WAL and is inactive', slot_name, pg_size_pretty((2 \
          ^ floor(log(2, kept)))::bigint)), format('reconnect the standby or client that used it; if that is gone \
          permanently, drop the slot, on the primary if it exists there: SELECT pg_drop_replication_slot(%L). max_slot_wal_keep_size is %s: it \
@@ -23,14 +24,12 @@ pub(super) const CHECKS: [Check; 3] = [
          slot_name, pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery() THEN (pg_control_checkpoint()).redo_lsn ELSE \
          pg_current_wal_lsn() END, restart_lsn) AS kept FROM pg_replication_slots WHERE NOT active AND restart_lsn \
          IS NOT NULL) s WHERE kept >= 256 * 1024 * 1024",
-    )
-    .hint(),
-    Check::new(
-        "slot-lost-wal",
+    ),
+    Query::new(
+        Check::SlotLostWal,
         "SELECT format('replication slot %s has lost WAL that it still needs: max_slot_wal_keep_size is %s', \
          slot_name, current_setting('max_slot_wal_keep_size')), 'a standby that used this slot needs a new base \
          backup, unless the WAL archive has the missing WAL' FROM pg_replication_slots WHERE wal_status = 'lost' \
          AND (slot_type = 'logical' OR NOT pg_is_in_recovery())",
-    )
-    .hint(),
+    ),
 ];

@@ -18,7 +18,6 @@ mod synchronous;
 pub use certificates::{clients_certificate, servers_certificate};
 pub use disk::{fixed_settings, no_room, unarchived};
 pub use login::{Refused, refused, refused_replication};
-pub use replication::REPLAY_DELAYED;
 pub(super) use settings::ALIKE;
 pub use streaming::{Stream, Streamed};
 pub(super) use synchronous::lists;
@@ -28,14 +27,14 @@ pub use synchronous::{Quorum, quorum};
 use super::instance::{Instance, Sender};
 use super::link::{Connector, Link, LinkError};
 use super::settings::Setting;
-use crate::events::ReadinessFinding;
+use crate::finding::{Check, Finding};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// One readiness check of the local PostgreSQL.
-struct Check {
-    name: &'static str,
-    /// Whether a failover succeeds despite a finding.
+/// The query of one readiness check of the local PostgreSQL.
+struct Query {
+    check: Check,
+    /// Whether a finding is only a hint, although the check reports faults.
     hint: bool,
     /// Whether a finding may be temporary. Such a finding is reported only after it has been seen twice.
     lasting: bool,
@@ -46,12 +45,12 @@ struct Check {
     /// An SQL expression that is true if the role may run the query. A permission error would appear in PostgreSQL's log.
     allowed: &'static str,
     /// Returns one row for each problem: the description and the remedy.
-    query: &'static str,
+    sql: &'static str,
 }
 
-impl Check {
-    const fn new(name: &'static str, query: &'static str) -> Self {
-        Self { name, hint: false, lasting: false, since: 0, in_quorum_mode: None, allowed: "true", query }
+impl Query {
+    const fn new(check: Check, sql: &'static str) -> Self {
+        Self { check, hint: false, lasting: false, since: 0, in_quorum_mode: None, allowed: "true", sql }
     }
 
     const fn hint(self) -> Self {
@@ -75,15 +74,15 @@ impl Check {
     }
 }
 
-/// All checks, with one file for each kind.
-const TABLE: [&[Check]; 7] = [
-    &archive::CHECKS,
-    &rights::CHECKS,
-    &settings::CHECKS,
-    &room::CHECKS,
-    &kept::CHECKS,
-    &replication::CHECKS,
-    &quorum_commit::CHECKS,
+/// All queries, with one file for each kind.
+const TABLE: [&[Query]; 7] = [
+    archive::QUERIES,
+    rights::QUERIES,
+    settings::QUERIES,
+    room::QUERIES,
+    kept::QUERIES,
+    replication::QUERIES,
+    quorum_commit::QUERIES,
 ];
 
 /// What the local PostgreSQL would need if this member became the primary.
@@ -123,9 +122,9 @@ pub struct InstanceReadiness {
     pub slots: Vec<String>,
     /// The replication slot that the server requests from its primary.
     pub primary_slot_name: String,
-    pub found: Vec<ReadinessFinding>,
+    pub found: Vec<Finding>,
     /// The findings that may be temporary.
-    pub passing: Vec<ReadinessFinding>,
+    pub passing: Vec<Finding>,
 }
 
 const IDENTITY: &str = "SELECT coalesce((extract(epoch FROM pg_conf_load_time()) * 1000000)::bigint, 0), \
@@ -182,19 +181,19 @@ impl ReadinessChecker {
         deadline: Instant,
     ) -> Result<InstanceReadiness, LinkError> {
         let (mut readiness, version) = self.identity(deadline).await?;
-        let applies = |check: &&Check| {
-            check.since <= version && check.in_quorum_mode.is_none_or(|is_on| is_on == needs.quorum_commit)
+        let applies = |query: &&Query| {
+            query.since <= version && query.in_quorum_mode.is_none_or(|is_on| is_on == needs.quorum_commit)
         };
-        for check in TABLE.into_iter().flatten().filter(applies) {
-            let allowed = format!("SELECT 1 WHERE {}", check.allowed);
-            if check.allowed != "true" && self.rows(&allowed, deadline).await?.is_empty() {
+        for query in TABLE.into_iter().flatten().filter(applies) {
+            let allowed = format!("SELECT 1 WHERE {}", query.allowed);
+            if query.allowed != "true" && self.rows(&allowed, deadline).await?.is_empty() {
                 continue;
             }
-            let query = check
-                .query
+            let sql = query
+                .sql
                 .replace("{followers}", &needs.followers.to_string())
                 .replace("{streaming}", &needs.streaming.to_string());
-            let rows = match self.rows(&query, deadline).await {
+            let rows = match self.rows(&sql, deadline).await {
                 // Recovery ended between two functions of the query, or the query does not fit this version. The next round
                 // tries again.
                 Err(error) if error.by_server => continue,
@@ -202,9 +201,8 @@ impl ReadinessChecker {
             };
             for row in rows {
                 let text = |n: usize| row.get(n).cloned().flatten().unwrap_or_default();
-                let (check_name, hint) = (check.name.to_owned(), check.hint);
-                let found = ReadinessFinding { hint, check: check_name, what: text(0), remedy: text(1) };
-                if check.lasting {
+                let found = Finding::new(query.check, text(0), text(1)).hint_if(query.hint);
+                if query.lasting {
                     readiness.passing.push(found);
                 } else {
                     readiness.found.push(found);

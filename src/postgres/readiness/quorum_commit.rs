@@ -1,20 +1,21 @@
 //! Checks for privileges and settings that would break the guarantee of quorum commit.
 
-use super::Check;
+use super::Query;
+use crate::finding::Check;
 
-const GRANT: Check = Check::new(
-    "quorum-commit-grant",
+const GRANT: Query = Query::new(
+    Check::QuorumCommitGrant,
     "SELECT format('role %I may not set restart_after_crash, which pgfo needs for quorum commit', current_user), \
      format('on the primary: GRANT ALTER SYSTEM ON PARAMETER restart_after_crash TO %I', current_user) \
      WHERE NOT has_parameter_privilege('restart_after_crash', 'ALTER SYSTEM')",
 )
 .since(150_000);
 
-pub(super) const CHECKS: [Check; 5] = [
+pub(super) const QUERIES: &[Query] = &[
     GRANT.in_quorum_mode(true),
     GRANT.in_quorum_mode(false).hint(),
-    Check::new(
-        "command-line",
+    Query::new(
+        Check::CommandLine,
         "SELECT 'restart_after_crash is set on PostgreSQL''s command line, where pgfo cannot turn it off: as the \
          primary, this member could not guarantee that no commit is lost', 'remove it from PostgreSQL''s start options \
          (the systemd unit, the container or pg_ctl -o), and restart PostgreSQL' FROM pg_settings WHERE name = \
@@ -22,8 +23,8 @@ pub(super) const CHECKS: [Check; 5] = [
     )
     .in_quorum_mode(true),
     // A setting of pgfo's own role or database hides the server's value from this session.
-    Check::new(
-        "synchronous-commit",
+    Query::new(
+        Check::SynchronousCommit,
         "SELECT format('synchronous_commit is %s for the whole server: as the primary, this member acknowledges commits \
          that no standby has flushed, and a failover can lose them', value), 'run `pgfo config set \
          synchronous_commit=on`, and lower it only for the roles or transactions that can afford a loss' FROM lower(\
@@ -42,8 +43,8 @@ pub(super) const CHECKS: [Check; 5] = [
     )
     .in_quorum_mode(true),
     // These settings are replicated, so only the primary reports them.
-    Check::new(
-        "synchronous-commit-lowered",
+    Query::new(
+        Check::SynchronousCommitLowered,
         "SELECT format('synchronous_commit is lowered for %s: these commits are acknowledged before a standby has \
          flushed them, and a failover can lose them', string_agg(format('%s (%s)', owner, split_part(item, '=', 2)), \
          ', ' ORDER BY owner)), 'if that is not intended, remove the setting with ALTER ROLE, ALTER DATABASE or ALTER \
@@ -54,6 +55,5 @@ pub(super) const CHECKS: [Check; 5] = [
          unnest(setconfig) item WHERE item ~* '^synchronous_commit=(?!(on|true|yes|1|remote_apply)$)' \
          AND NOT pg_is_in_recovery() HAVING count(*) > 0",
     )
-    .hint()
     .in_quorum_mode(true),
 ];

@@ -1,17 +1,18 @@
 //! Checks that pgfo's role has the privileges that it will need. The remedies are the statements in docs/privileges.md.
 
-use super::Check;
+use super::Query;
+use crate::finding::Check;
 
-pub(super) const CHECKS: [Check; 7] = [
-    Check::new(
-        "superuser",
+pub(super) const QUERIES: &[Query] = &[
+    Query::new(
+        Check::Superuser,
         "SELECT format('role %I is not a superuser, and before PostgreSQL 15 only a superuser can run ALTER SYSTEM: \
          pgfo can neither stop this member''s WAL receiver nor make it follow a new primary', current_user), \
          format('ALTER ROLE %I SUPERUSER', current_user) WHERE current_setting('server_version_num')::int < 150000 \
          AND current_setting('is_superuser') <> 'on'",
     ),
-    Check::new(
-        "alter-system",
+    Query::new(
+        Check::AlterSystem,
         "SELECT format('role %I may not set %s, which pgfo needs to stop replication, promote and follow a new \
          primary', current_user, string_agg(name, ', ')), format('on the primary: GRANT ALTER SYSTEM ON PARAMETER %s \
          TO %I', string_agg(name, ', '), current_user) FROM unnest(ARRAY['primary_conninfo', 'primary_slot_name', \
@@ -20,40 +21,38 @@ pub(super) const CHECKS: [Check; 7] = [
          'recovery_target_xid']) name WHERE NOT has_parameter_privilege(name, 'ALTER SYSTEM') HAVING count(*) > 0",
     )
     .since(150_000),
-    Check::new(
-        "functions",
+    Query::new(
+        Check::Functions,
         "SELECT format('role %I may not run %s', current_user, string_agg(name, ', ')), \
          format('on the primary, in database %I: GRANT EXECUTE ON FUNCTION %s TO %I', current_database(), \
           string_agg(name, ', '), current_user) \
          FROM unnest(ARRAY['pg_reload_conf()', 'pg_promote(boolean, integer)', 'pg_show_all_file_settings()']) name \
          WHERE NOT has_function_privilege(name, 'EXECUTE') HAVING count(*) > 0",
     ),
-    Check::new(
-        "file-settings",
+    Query::new(
+        Check::FileSettings,
         "SELECT format('role %I may not read pg_file_settings, so pgfo cannot find a leftover recovery target', \
          current_user), format('on the primary, in database %I: GRANT SELECT ON pg_file_settings TO %I', \
          current_database(), current_user) WHERE NOT has_table_privilege('pg_file_settings', 'SELECT')",
     ),
-    Check::new(
-        "monitor",
+    Query::new(
+        Check::Monitor,
         "SELECT format('role %I may not see all settings and processes, such as primary_conninfo and the WAL receiver', \
           current_user), format('on the primary: GRANT pg_monitor TO %I', current_user) \
          WHERE NOT (pg_has_role('pg_read_all_settings', 'USAGE') AND pg_has_role('pg_read_all_stats', 'USAGE'))",
     ),
-    Check::new(
-        "rewind",
+    Query::new(
+        Check::Rewind,
         "SELECT format('pg_rewind cannot run as role %I: the role may not run %s', current_user, string_agg(name, ', \
          ')), format('on the primary, in database %I: GRANT EXECUTE ON FUNCTION %s TO %I', current_database(), \
          string_agg(name, ', '), current_user) FROM unnest(ARRAY['pg_ls_dir(text, boolean, boolean)', \
          'pg_stat_file(text, boolean)', 'pg_read_binary_file(text)', 'pg_read_binary_file(text, bigint, bigint, \
          boolean)']) name WHERE NOT has_function_privilege(name, 'EXECUTE') HAVING count(*) > 0",
-    )
-    .hint(),
-    Check::new(
-        "password-ends",
+    ),
+    Query::new(
+        Check::PasswordEnds,
         "SELECT format('the password of role %I is valid only until %s: password authentication fails after that', \
          rolname, rolvaliduntil), format('on the primary: ALTER ROLE %I VALID UNTIL ''infinity''', rolname) FROM \
          pg_roles WHERE rolname = session_user AND rolvaliduntil < now() + interval '14 days'",
-    )
-    .hint(),
+    ),
 ];

@@ -1,10 +1,11 @@
 //! Checks that the other members could stream from this server.
 
-use super::Check;
+use super::Query;
+use crate::finding::Check;
 
-pub(super) const CHECKS: [Check; 1] = [
-    Check::new(
-        "wal-senders",
+pub(super) const QUERIES: &[Query] = &[
+    Query::new(
+        Check::WalSenders,
         "SELECT format('too few WAL senders are free: %s of %s are in use, and %s other members would stream from \
          this member', used, most, {followers}), 'raise max_wal_senders and restart PostgreSQL, on the standbys \
          first; or stop other clients that stream from this member: SELECT * FROM pg_stat_replication' FROM (SELECT \

@@ -1,23 +1,24 @@
 //! Checks for settings that a failover could not change, or that would be wrong after a failover.
 
-use super::Check;
+use super::Query;
+use crate::finding::Check;
 
 /// The settings that must be at least as high on a standby as on its primary. Otherwise the standby pauses replay. All of them
 /// are numbers.
 pub(in crate::postgres) const ALIKE: &str = "SELECT name, setting FROM pg_settings WHERE name IN ('max_connections', \
  'max_worker_processes', 'max_wal_senders', 'max_prepared_transactions', 'max_locks_per_transaction')";
 
-pub(super) const CHECKS: [Check; 9] = [
+pub(super) const QUERIES: &[Query] = &[
     // A freeze works without changing this setting.
-    Check::new(
-        "upstream-fixed",
+    Query::new(
+        Check::UpstreamFixed,
         "SELECT 'primary_conninfo is set on PostgreSQL''s command line, where pgfo cannot change it: this member can \
          be promoted, but can follow only the server named there', 'remove it from PostgreSQL''s start options (the \
          systemd unit, the container or pg_ctl -o), put it into postgresql.conf, and restart PostgreSQL' FROM \
          pg_settings WHERE name = 'primary_conninfo' AND source = 'command line'",
     ),
-    Check::new(
-        "command-line",
+    Query::new(
+        Check::CommandLine,
         "SELECT format('%s is set on PostgreSQL''s command line, where pgfo cannot change it: this member can \
          neither be promoted nor follow a new primary', string_agg(name, ', ' ORDER BY name)), 'remove it from \
          PostgreSQL''s start options (the systemd unit, the container or pg_ctl -o), put it into postgresql.conf, \
@@ -25,14 +26,14 @@ pub(super) const CHECKS: [Check; 9] = [
          'restore_command', 'wal_retrieve_retry_interval', 'synchronous_standby_names') OR name LIKE \
          'recovery\\_target%' AND setting NOT IN ('', 'latest', 'on', 'pause')) HAVING count(*) > 0",
     ),
-    Check::new(
-        "allow-alter-system",
+    Query::new(
+        Check::AllowAlterSystem,
         "SELECT 'allow_alter_system is off: this member can neither be promoted nor follow a new primary', 'set \
          allow_alter_system = on in postgresql.conf, and reload PostgreSQL' WHERE \
          current_setting('allow_alter_system', true) = 'off'",
     ),
-    Check::new(
-        "configuration",
+    Query::new(
+        Check::Configuration,
         "SELECT format('PostgreSQL applies no configuration changes at a reload because of an error in %s, line %s: \
          %s', sourcefile, sourceline, error), 'fix that line, and reload PostgreSQL' FROM pg_file_settings WHERE \
          error IS NOT NULL AND NOT EXISTS (SELECT FROM pg_file_settings WHERE applied) ORDER BY name IS NOT NULL, \
@@ -42,34 +43,32 @@ pub(super) const CHECKS: [Check; 9] = [
         "has_table_privilege('pg_file_settings', 'SELECT') \
          AND has_function_privilege('pg_show_all_file_settings()', 'EXECUTE')",
     ),
-    Check::new(
-        "hot-standby",
+    Query::new(
+        Check::HotStandby,
         "SELECT 'hot_standby is off: as a standby, this PostgreSQL instance accepts no connections, not even from \
          pgfo', 'set hot_standby = on, and restart PostgreSQL' WHERE current_setting('hot_standby') = 'off'",
     ),
-    Check::new(
-        "wal-level",
+    Query::new(
+        Check::WalLevel,
         "SELECT 'wal_level is minimal: no standby can follow this member', \
          'set wal_level = replica, and restart PostgreSQL' WHERE current_setting('wal_level') = 'minimal'",
     ),
-    Check::new(
-        "read-only",
+    Query::new(
+        Check::ReadOnly,
         "SELECT 'default_transaction_read_only is on: after a promotion, this member would reject its clients'' \
          writes', 'set default_transaction_read_only = off in its configuration, and reload PostgreSQL: a standby is \
          always read-only' FROM pg_settings WHERE name = 'default_transaction_read_only' AND reset_val = 'on' AND \
          source IN ('configuration file', 'command line')",
     ),
-    Check::new(
-        "no-rewind",
+    Query::new(
+        Check::NoRewind,
         "SELECT 'pg_rewind cannot be used: wal_log_hints is off, and data checksums are disabled', 'set \
          wal_log_hints = on, and restart PostgreSQL; otherwise a former primary may need a full base backup' WHERE \
          current_setting('wal_log_hints') = 'off' AND current_setting('data_checksums') = 'off'",
-    )
-    .hint(),
-    Check::new(
-        "no-rewind",
+    ),
+    Query::new(
+        Check::NoRewind,
         "SELECT 'pg_rewind cannot be used: full_page_writes is off', 'set full_page_writes = on, and reload \
          PostgreSQL' WHERE current_setting('full_page_writes') = 'off'",
-    )
-    .hint(),
+    ),
 ];

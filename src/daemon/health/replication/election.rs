@@ -3,6 +3,7 @@
 use crate::core::MemberView;
 use crate::core::instances::{divergence_of, postgres_of};
 use crate::events::{Capability, Fencing, MemberId, SyncObstacle};
+use crate::finding::Check;
 use crate::story::sync_obstacle;
 
 /// Returns why an election could not use a member's position, as a clause whose subject is that member.
@@ -71,5 +72,5 @@ pub(crate) fn is_lossless(view: &MemberView) -> bool {
 /// Returns whether a member's whole server acknowledges commits without waiting for a standby's flush.
 fn lowers_synchronous_commit(view: &MemberView, member: MemberId) -> bool {
     view.readiness_of(member)
-        .is_some_and(|readiness| readiness.found.iter().any(|one| one.check == "synchronous-commit"))
+        .is_some_and(|readiness| readiness.found.iter().any(|one| Check::of(one) == Check::SynchronousCommit))
 }

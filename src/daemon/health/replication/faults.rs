@@ -9,11 +9,6 @@ use crate::events::{Capability, Fencing, MemberId, SyncObstacle, SyncPolicy, Syn
 use crate::runbook::Heading;
 use crate::story::{listed, sync_obstacle, sync_rule};
 
-/// The readiness finding about a `synchronous_standby_names` that pgfo cannot set or verify.
-pub(crate) const SETTING_CHECK: &str = "sync-setting";
-/// The readiness finding about two WAL receivers with one member's name.
-pub(crate) const NAME_CHECK: &str = "sync-name";
-
 /// What the daemon remembers about quorum commit beyond the view.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SyncSeen {

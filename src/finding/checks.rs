@@ -1,0 +1,164 @@
+//! The table of all checks: the stable name, the severity, the runbook heading and the effect on a promotion of each.
+
+use crate::runbook::Heading;
+use Effect::{Ignored, NoPromotion, NoSwitchover, Noted};
+
+/// How much a finding matters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Severity {
+    /// The cluster is degraded.
+    Fault,
+    /// The finding is only informational, and has no [`Effect`].
+    Hint,
+}
+
+/// What a member's fault means for its promotion. The election does not read findings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// A promotion would fail. The status gives this reason why the member cannot take over, and a switchover is refused.
+    NoPromotion(&'static str),
+    /// A switchover to or from the member is refused.
+    NoSwitchover,
+    /// A switchover shows the fault, and proceeds.
+    Noted,
+    /// A switchover does not show the finding.
+    Ignored,
+}
+
+const NO_PRIVILEGE: Effect = NoPromotion("a privilege is missing");
+const FIXED_SETTINGS: Effect = NoPromotion("pgfo cannot change its PostgreSQL settings");
+
+macro_rules! checks {
+    ($($(#[$doc:meta])* $check:ident = $name:literal, $severity:ident, $heading:ident, $effect:expr;)*) => {
+        /// A condition that a member checks.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Check {
+            $($(#[$doc])* $check,)*
+        }
+
+        impl Check {
+            pub(super) const ALL: &[Self] = &[$(Self::$check,)*];
+
+            /// Returns the name in the JSON output, the metrics and the event log. It never changes.
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$check => $name,)* }
+            }
+
+            /// Returns the severity of a finding, unless its producer lowers it.
+            pub const fn severity(self) -> Severity {
+                match self { $(Self::$check => Severity::$severity,)* }
+            }
+
+            /// Returns the runbook's heading for a fault.
+            pub const fn heading(self) -> Heading {
+                match self { $(Self::$check => Heading::$heading,)* }
+            }
+
+            pub const fn effect(self) -> Effect {
+                match self { $(Self::$check => $effect,)* }
+            }
+        }
+    };
+}
+
+// A row that repeats the name of the row above it is a special case, which `fixed_words` recognizes.
+checks! {
+    // The privileges of pgfo's role.
+    Superuser = "superuser", Fault, FailoverWouldFail, NO_PRIVILEGE;
+    AlterSystem = "alter-system", Fault, FailoverWouldFail, NO_PRIVILEGE;
+    Functions = "functions", Fault, FailoverWouldFail, NoSwitchover;
+    /// A promotion needs one of the functions.
+    PromotionFunctions = "functions", Fault, FailoverWouldFail, NO_PRIVILEGE;
+    FileSettings = "file-settings", Fault, FailoverWouldFail, NoSwitchover;
+    Monitor = "monitor", Fault, FailoverWouldFail, NoSwitchover;
+    Rewind = "rewind", Hint, FailoverWouldFail, Ignored;
+    PasswordEnds = "password-ends", Hint, FailoverWouldFail, Ignored;
+
+    // The settings of the local PostgreSQL.
+    UpstreamFixed = "upstream-fixed", Fault, FailoverWouldFail, NoSwitchover;
+    CommandLine = "command-line", Fault, FailoverWouldFail, FIXED_SETTINGS;
+    AllowAlterSystem = "allow-alter-system", Fault, FailoverWouldFail, FIXED_SETTINGS;
+    AutoConfMounted = "auto-conf-mounted", Fault, FailoverWouldFail, FIXED_SETTINGS;
+    Configuration = "configuration", Fault, FailoverWouldFail, NoSwitchover;
+    HotStandby = "hot-standby", Fault, FailoverWouldFail, NoSwitchover;
+    WalLevel = "wal-level", Fault, FailoverWouldFail, NoSwitchover;
+    WalSenders = "wal-senders", Fault, FailoverWouldFail, NoSwitchover;
+    ReadOnly = "read-only", Fault, FailoverWouldFail, NoSwitchover;
+    NoRewind = "no-rewind", Hint, FailoverWouldFail, Ignored;
+    /// A switchover compares the settings itself, with the values that the former primary will restart with.
+    LowerSetting = "lower-setting", Fault, FailoverWouldFail, Ignored;
+
+    // The connections to PostgreSQL.
+    Login = "login", Fault, LoginRefused, NoSwitchover;
+    /// The local instance is not at the address in `postgres.conninfo`.
+    LocalUnreached = "login", Fault, FailoverWouldFail, NoSwitchover;
+    LoginElsewhere = "login-elsewhere", Fault, LoginRefused, NoSwitchover;
+    Replication = "replication", Fault, LoginRefused, NoSwitchover;
+    Unreached = "unreached", Fault, FailoverWouldFail, NoSwitchover;
+    WrongInstance = "wrong-instance", Fault, FailoverWouldFail, NoSwitchover;
+    OtherCluster = "other-cluster", Fault, FailoverWouldFail, NoSwitchover;
+    Unseen = "unseen", Hint, FailoverWouldFail, Ignored;
+    Untried = "untried", Hint, FailoverWouldFail, Ignored;
+    ServerCertificate = "server-certificate", Fault, CertificateExpires, NoSwitchover;
+    ClientCertificate = "client-certificate", Fault, CertificateExpires, NoSwitchover;
+
+    // Streaming, replication slots and the storage of WAL.
+    WrongUpstream = "wrong-upstream", Fault, NotStreaming, NoPromotion("it does not stream from the primary");
+    UpstreamUnverified = "upstream-unverified", Hint, FailoverWouldFail, Ignored;
+    ReplayDelayed = "replay-delayed", Hint, FailoverWouldFail, Ignored;
+    MemberSlots = "member-slots", Fault, FailoverWouldFail, NoSwitchover;
+    SlotMissing = "slot-missing", Fault, FailoverWouldFail, NoSwitchover;
+    SlotKeepsWal = "slot-keeps-wal", Hint, FailoverWouldFail, Ignored;
+    SlotLostWal = "slot-lost-wal", Hint, FailoverWouldFail, Ignored;
+    SynchronizedSlots = "synchronized-slots", Hint, FailoverWouldFail, Ignored;
+    Archive = "archive", Fault, ArchiveFails, NoSwitchover;
+    ArchiveGap = "archive-gap", Hint, FailoverWouldFail, Ignored;
+    ArchiveTimeline = "archive-timeline", Hint, FailoverWouldFail, Ignored;
+    DiskFull = "disk-full", Fault, DiskFull, NoSwitchover;
+    Storage = "storage", Fault, FailoverWouldFail, NoSwitchover;
+    WalStore = "wal-store", Fault, WalStoreFails, NoSwitchover;
+
+    // Synchronous replication.
+    Synchronous = "synchronous", Fault, FailoverWouldFail, NoSwitchover;
+    /// The operator's `synchronous_standby_names` already blocks the primary's commits.
+    CommitsWait = "synchronous", Fault, CommitsWait, NoSwitchover;
+    SynchronousCommit = "synchronous-commit", Fault, FailoverWouldFail, NoSwitchover;
+    SynchronousCommitLowered = "synchronous-commit-lowered", Hint, FailoverWouldFail, Ignored;
+    QuorumCommitGrant = "quorum-commit-grant", Fault, FailoverWouldFail, NoSwitchover;
+    QuorumCommitLeft = "quorum-commit-left", Fault, FailoverWouldFail, NoSwitchover;
+    StandbyName = "standby-name", Fault, FailoverWouldFail, NoSwitchover;
+    SyncSetting = "sync-setting", Fault, SyncSettingFails, NoSwitchover;
+    SyncName = "sync-name", Fault, GuaranteeAtRisk, NoSwitchover;
+
+    // pgfo's own parts.
+    Guard = "guard", Fault, Unguarded, NoPromotion("its guard is missing");
+    Unit = "unit", Fault, Unguarded, NoSwitchover;
+    Command = "command", Fault, CommandFails, NoSwitchover;
+    /// A promotion runs the command.
+    PromotionCommand = "command", Fault, CommandFails, NoPromotion("a configured command is missing");
+    Hook = "hook", Fault, HookFails, NoSwitchover;
+    /// A hook that is told about the cluster's health has failed.
+    HealthHook = "hook", Fault, HookFails, NoSwitchover;
+    /// The daemon keeps running with a configuration that works.
+    Reload = "reload", Fault, ReloadRefused, Noted;
+    Members = "members", Fault, FailoverWouldFail, NoSwitchover;
+    DuplicateMember = "duplicate-member", Fault, DuplicateMember, NoSwitchover;
+    PeerOrigins = "peer-origins", Hint, FailoverWouldFail, Ignored;
+    Certificate = "certificate", Fault, CertificateExpires, NoSwitchover;
+    Rotation = "rotation", Fault, RotationUnfinished, NoSwitchover;
+    Upkeep = "upkeep", Fault, DaemonTrouble, NoSwitchover;
+    Role = "role", Fault, DaemonTrouble, NoSwitchover;
+
+    // The routing of clients.
+    Http = "http", Fault, HttpFails, NoSwitchover;
+    Vip = "vip", Fault, VipFails, NoSwitchover;
+    /// The primary does not answer for the address. If two members are on different segments, either can be the wrong one.
+    VipUnanswered = "vip", Fault, VipFails, Noted;
+    /// The clients of a failing pooler are cut off with or without a switchover, and other clients need not be affected.
+    Pooler = "pooler", Fault, PoolerLost, Noted;
+    /// In a switchover, the successor proves again that it can redirect the poolers.
+    PoolerFailover = "pooler-failover", Fault, PoolerLost, Ignored;
+
+    /// A check that only another release has.
+    Unknown = "unknown", Fault, FailoverWouldFail, NoSwitchover;
+}
