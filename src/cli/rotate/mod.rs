@@ -7,10 +7,10 @@ mod password;
 
 use super::report::Report;
 use super::{host, load};
-use crate::api::credentials::CHECK;
 use crate::config::read_duration;
 use crate::core::Nanos;
 use crate::exit::Exit;
+use crate::finding::Check;
 use crate::set_up::files::AUTHORITY;
 use cluster::Cluster;
 use std::path::PathBuf;
@@ -88,7 +88,12 @@ pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
     if !args.dry_run {
         // The members' findings follow within moments, and a script may run `pgfo status` next.
         let _shown_by_status = host::await_report(&config, FINDINGS_WAIT_MAX, |status| {
-            status.findings.iter().all(|finding| finding.check != CHECK).then_some(()).ok_or_else(String::new)
+            status
+                .findings
+                .iter()
+                .all(|finding| finding.check != Check::Rotation.name())
+                .then_some(())
+                .ok_or_else(String::new)
         });
     }
     report.finish(Ok(Exit::Ok))
