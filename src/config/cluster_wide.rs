@@ -2,37 +2,22 @@
 
 use super::effective::{Entry, entries};
 use super::hooks::Hook;
-use super::membership::PeerAddress;
+use super::peer_address::PeerAddress;
 use super::schema::Config;
+use super::table::Scope;
 use crate::postgres::inventory::{Kind, Property, Value};
-
-/// The sections that determine when the members vote and fence. They concern a witness too.
-const OF_ALL_MEMBERS: [&str; 4] = ["heartbeat.", "escalation.", "election.", "lease."];
-/// The sections and keys that determine what a member with PostgreSQL does in a failover.
-const OF_DATA_MEMBERS: [&str; 7] = [
-    "fencing.",
-    "replication.",
-    "rejoin.",
-    "pooler.",
-    "failover.lag_max",
-    "failover.locations",
-    "vip.address",
-];
 
 impl Config {
     /// Returns the cluster-wide keys that concern this member.
     pub fn cluster_wide(&self) -> Vec<Property> {
-        let is_in = |starts: &[&str], entry: &Entry| starts.iter().any(|start| entry.path.starts_with(start));
-        // Each host may log in to a pooler in its own way, and keeps as much old data as its disk allows.
-        let is_shared = |entry: &Entry| {
-            is_in(&OF_ALL_MEMBERS, entry)
-                || self.postgres.is_some()
-                    && is_in(&OF_DATA_MEMBERS, entry)
-                    && !entry.path.ends_with(".conninfo")
-                    && entry.path != "rejoin.keep"
+        let is_shared = |entry: &Entry| match entry.key.scope {
+            Scope::AllMembers => true,
+            Scope::DataMembers => self.postgres.is_some(),
+            Scope::Copied | Scope::Own => false,
         };
-        let property =
-            |entry: Entry| Property::new(Kind::Pgfo, entry.path, Value::plain(entry.shown.trim_matches('"')));
+        let property = |entry: Entry| {
+            Property::new(Kind::Pgfo, entry.path, Value::plain(entry.value.shown.trim_matches('"')))
+        };
         let shared = entries(self).into_iter().filter(is_shared).map(property);
         shared.chain(self.failover_choices()).chain(self.http_properties()).collect()
     }
@@ -87,7 +72,7 @@ impl Config {
             ("failover.validation_command", self.failover.validation_command.is_some()),
         ];
         let mode = entries(self).into_iter().find(|entry| entry.path == "failover.mode");
-        let mode = mode.map(|entry| hint(&entry.path, entry.shown.trim_matches('"')));
+        let mode = mode.map(|entry| hint(&entry.path, entry.value.shown.trim_matches('"')));
         let present = commands.into_iter().filter(|(_, is_set)| *is_set);
         // Clients may depend on the hook that runs at a promotion. One member is enough for a notification.
         let hooks = self.hooks.commands.keys().filter_map(|hook| match hook {

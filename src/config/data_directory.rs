@@ -1,7 +1,7 @@
 //! Checks, from the files alone, whether this member's PostgreSQL instance can run in `data_directory` (I2). A member that is
 //! configured with the wrong directory can neither be the primary nor fence. This module never changes a file.
 
-use super::schema::Postgres;
+use super::keys::Postgres;
 use crate::postgres::program_major;
 use crate::rejoin::noted_in;
 use std::io::ErrorKind;

@@ -2,9 +2,10 @@
 //!
 //! A reload is all or nothing: if one key needs a restart, the whole reload is refused.
 
-use super::effective::{Applies, Entry, entries};
+use super::effective::{Entry, entries};
 use super::membership::Membership;
 use super::schema::Config;
+use super::table::Applies;
 use crate::events::MemberList;
 use crate::runbook::Heading;
 use std::collections::BTreeMap;
@@ -82,13 +83,13 @@ pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
     let mut changes = BTreeMap::new();
     for (path, entry) in old.iter().chain(&new) {
         let (before, after) = (old.get(path), new.get(path));
-        if before.map(|e| &e.compared) == after.map(|e| &e.compared) {
+        if before.map(|e| &e.value.compared) == after.map(|e| &e.value.compared) {
             continue;
         }
         let change = Change {
             key: path.clone(),
-            old: before.map(|e| e.shown.clone()),
-            new: after.map(|e| e.shown.clone()),
+            old: before.map(|e| e.value.shown.clone()),
+            new: after.map(|e| e.value.shown.clone()),
             applies: if comes_with_preset(path) { Applies::Live } else { entry.applies },
         };
         changes.insert(path.clone(), change);

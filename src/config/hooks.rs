@@ -9,9 +9,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use toml::de::DeValue;
 
-/// The default of `hooks.timeout`.
-pub(super) const TIMEOUT: Nanos = Nanos::from_millis(30_000);
-
 /// The events of repmgr that have an equivalent in pgfo.
 pub const REPMGR_EVENTS: [&str; 11] = [
     "standby_promote",
@@ -78,29 +75,8 @@ impl Hook {
     }
 }
 
-/// `[hooks]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hooks {
-    pub commands: BTreeMap<Hook, HookCommand>,
-    /// `shell`: whether a command that is written as a string runs with `sh -c`. Default: `false`.
-    pub shell: bool,
-    /// `timeout`: the time after which a command is killed. Default: 30 s.
-    pub timeout: Nanos,
-    /// `repmgr_events`: the events for which `repmgr` runs, by repmgr's names. Default: all.
-    pub repmgr_events: Vec<String>,
-    /// `repmgr_nodes`: repmgr's node ID of each member, as `NAME=ID`.
-    pub repmgr_nodes: Vec<String>,
-}
-
-impl Hooks {
-    /// Returns repmgr's node ID of the named member.
-    pub fn repmgr_node(&self, member: &str) -> Option<&str> {
-        self.repmgr_nodes.iter().find_map(|node| node.strip_prefix(member)?.strip_prefix('='))
-    }
-}
-
-pub(super) fn read(mut section: Section<'_, '_>) -> Hooks {
-    let shell = section.or("shell", values::boolean, false);
+/// Reads the keys that hold a command. `shell` is the value of `hooks.shell`.
+pub(super) fn commands(section: &mut Section<'_, '_>, shell: bool) -> BTreeMap<Hook, HookCommand> {
     let command = |hook: Hook| {
         let parse: Parse<HookCommand> = match hook {
             Hook::Repmgr => repmgr_command,
@@ -109,16 +85,10 @@ pub(super) fn read(mut section: Section<'_, '_>) -> Hooks {
         };
         Some((hook, section.optional(hook.key(), parse)?))
     };
-    Hooks {
-        commands: Hook::ALL.into_iter().filter_map(command).collect(),
-        shell,
-        timeout: section.or("timeout", timeout, TIMEOUT),
-        repmgr_events: section.or("repmgr_events", repmgr_events, Vec::new()),
-        repmgr_nodes: section.or("repmgr_nodes", repmgr_nodes, Vec::new()),
-    }
+    Hook::ALL.into_iter().filter_map(command).collect()
 }
 
-fn timeout(value: &DeValue<'_>) -> Result<Nanos, ConfigFault> {
+pub(super) fn timeout(value: &DeValue<'_>) -> Result<Nanos, ConfigFault> {
     match values::duration(value)? {
         Nanos(0) => Err(ConfigFault::new("every hook needs a deadline", "write a duration such as \"30s\"")),
         timeout => Ok(timeout),
@@ -129,7 +99,7 @@ fn repmgr_command(value: &DeValue<'_>) -> Result<HookCommand, ConfigFault> {
     values::command(value).and_then(|_| hook_command::for_shell(value))
 }
 
-fn repmgr_events(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
+pub(super) fn repmgr_events(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
     let remedy =
         format!("write a list with some of these events, or omit the key: {}", REPMGR_EVENTS.join(", "));
     let refused = |name: &str| (!REPMGR_EVENTS.contains(&name)).then_some("has no equivalent in pgfo");
@@ -137,7 +107,7 @@ fn repmgr_events(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
     if events.is_empty() { Err(ConfigFault::new("the list is empty", remedy)) } else { Ok(events) }
 }
 
-fn repmgr_nodes(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
+pub(super) fn repmgr_nodes(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
     let remedy = "write a list of members with their node IDs, such as [\"db1=1\", \"db2=2\"]";
     values::list(value, "nodes", remedy, |node| {
         let is_valid = |(name, id): (&str, &str)| values::is_name(name) && id.parse::<u32>().is_ok();

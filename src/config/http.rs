@@ -1,35 +1,9 @@
-//! `[http]`: the read-only HTTP server for health checks, metrics and pages. The section names the files that hold its secrets, and
-//! never contains a secret itself.
+//! `[http]`: the read-only HTTP server for health checks, metrics and pages.
 
 use super::finding::{ConfigFault, Findings};
-use super::membership::PeerAddress;
-use super::reader::Section;
-use super::values;
+use super::keys::Http;
+use super::values::HTTP_PORT;
 use std::net::SocketAddr;
-use std::path::PathBuf;
-use toml::de::DeValue;
-
-/// Patroni's port, which load balancers and monitors expect.
-pub const HTTP_PORT: u16 = 8008;
-
-/// `[http]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Http {
-    /// `listen`: the address of the server. Without it, there is no server.
-    pub listen: SocketAddr,
-    /// `connect_address`: the address by which other hosts reach the server. Default: see [`Config::http_address`](super::Config::http_address).
-    pub connect_address: Option<PeerAddress>,
-    /// `certificate`: the PEM file with the server's certificate chain. With it, the server accepts only TLS.
-    pub certificate: Option<PathBuf>,
-    /// `key`: the PEM file with the certificate's private key.
-    pub key: Option<PathBuf>,
-    /// `username`: the user of basic authentication.
-    pub username: Option<String>,
-    /// `password_file`: the file with that user's password.
-    pub password_file: Option<PathBuf>,
-    /// `token_file`: the file with a bearer token.
-    pub token_file: Option<PathBuf>,
-}
 
 impl Http {
     /// Returns a server without TLS and authentication.
@@ -45,21 +19,6 @@ impl Http {
         }
     }
 
-    /// Returns the keys that are set, each with its value.
-    pub(super) fn keys(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.to_string_lossy().into_owned());
-        let keys = [
-            ("listen", Some(self.listen.to_string())),
-            ("connect_address", self.connect_address.as_ref().map(PeerAddress::to_string)),
-            ("certificate", path(&self.certificate)),
-            ("key", path(&self.key)),
-            ("username", self.username.clone()),
-            ("password_file", path(&self.password_file)),
-            ("token_file", path(&self.token_file)),
-        ];
-        keys.into_iter().filter_map(|(key, value)| Some((key, value?)))
-    }
-
     pub const fn has_tls(&self) -> bool {
         self.certificate.is_some()
     }
@@ -68,34 +27,6 @@ impl Http {
     pub const fn has_authentication(&self) -> bool {
         self.password_file.is_some() || self.token_file.is_some()
     }
-}
-
-pub(super) fn read(mut section: Section<'_, '_>) -> Option<Http> {
-    // A section without `listen` would silently leave the server off.
-    let listen = match section.is_written() {
-        true => section.required("listen", |value| listen(value).map(Some)),
-        false => None,
-    };
-    let http = Http {
-        listen: listen.unwrap_or(SocketAddr::from(([0, 0, 0, 0], HTTP_PORT))),
-        connect_address: section
-            .optional("connect_address", |value| values::address(value).map_err(with_port)),
-        certificate: section.optional("certificate", values::path),
-        key: section.optional("key", values::path),
-        username: section.optional("username", values::name),
-        password_file: section.optional("password_file", values::path),
-        token_file: section.optional("token_file", values::path),
-    };
-    listen.map(|_| http)
-}
-
-fn listen(value: &DeValue<'_>) -> Result<SocketAddr, ConfigFault> {
-    values::listen(value).map_err(with_port)
-}
-
-/// Replaces the daemon's port in the examples of a remedy.
-fn with_port(fault: ConfigFault) -> ConfigFault {
-    ConfigFault { remedy: fault.remedy.replace("7654", &HTTP_PORT.to_string()), ..fault }
 }
 
 /// Reports keys that lack their partner, and a port that the daemon uses itself.

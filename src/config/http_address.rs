@@ -1,6 +1,6 @@
 //! The address by which other hosts reach this member's HTTP server.
 
-use super::http::Http;
+use super::keys::Http;
 use super::schema::Config;
 
 impl Config {

@@ -1,8 +1,8 @@
 //! Combines the file with the overrides, which take precedence over it, and with the defaults that depend on either of them.
 
 use super::finding::ConfigFault;
+use super::keys::Replication;
 use super::overrides::{Overrides, REPLICATION_KEYS};
-use super::replication::Replication;
 use super::schema::Config;
 use super::tags::{NO_SYNC, TagValue};
 use super::validate_times::LeaseTimes;

@@ -2,7 +2,9 @@
 //! log. Once that file exists, the `[[member]]` sections are used only for their passwords.
 
 use super::conninfo::Conninfo;
-use super::membership::{Member, Membership, PeerAddress};
+use super::keys::Member;
+use super::membership::Membership;
+use super::peer_address::PeerAddress;
 use super::words::MemberRole;
 use crate::events::{ListedMember, MemberList};
 use crate::os::write_whole;

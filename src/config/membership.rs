@@ -4,94 +4,14 @@
 //! so it is the same on every member.
 
 use super::conninfo::Conninfo;
-use super::words::{MemberRole, word_of};
+use super::keys::Member;
+use super::words::word_of;
 use crate::events::{ListedMember, MemberId, MemberList};
 use sha2::{Digest, Sha256};
-use std::fmt;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Maximum number of members. A [`MemberId`] is one byte, and the last few values are reserved.
 pub const MEMBERS_MAX: usize = 250;
-
-/// The address at which a member's daemon listens for its peers.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PeerAddress {
-    host: String,
-    port: u16,
-}
-
-impl PeerAddress {
-    /// Parses `host:port`. An IPv6 address must be in brackets.
-    pub fn parse(text: &str) -> Result<Self, &'static str> {
-        let (host, port) = text.rsplit_once(':').ok_or("has no port")?;
-        let host = match host.strip_prefix('[').map(|rest| rest.strip_suffix(']')) {
-            Some(Some(inner)) if inner.parse::<std::net::Ipv6Addr>().is_ok() => inner,
-            Some(_) => return Err("does not have a valid IPv6 address in its brackets"),
-            None if host.contains(':') => return Err("is an IPv6 address without brackets"),
-            None => host,
-        };
-        let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | ':');
-        if host.is_empty() || !host.chars().all(plain) {
-            return Err("has no valid host");
-        }
-        if host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
-            return Err("is a wildcard address that other members cannot connect to");
-        }
-        match port.parse() {
-            Ok(port) if port > 0 => Ok(Self { host: host.to_ascii_lowercase(), port }),
-            _ => Err("has no valid port"),
-        }
-    }
-
-    /// Returns the host: a name or an IP address without brackets.
-    pub fn host(&self) -> &str {
-        &self.host
-    }
-
-    pub const fn port(&self) -> u16 {
-        self.port
-    }
-
-    /// Returns whether the address is reachable only from the same host.
-    pub fn is_loopback(&self) -> bool {
-        self.host.parse::<IpAddr>().map_or(self.host == "localhost", |ip| ip.is_loopback())
-    }
-}
-
-impl fmt::Display for PeerAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
-            write!(f, "[{}]:{}", self.host, self.port)
-        } else {
-            write!(f, "{}:{}", self.host, self.port)
-        }
-    }
-}
-
-/// `[[member]]`: one member of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
-    /// `name` (required): must be unique ignoring case, because PostgreSQL compares standby names case-insensitively.
-    pub name: String,
-    /// `address` (required): the address at which the member's daemon listens for peers.
-    pub address: PeerAddress,
-    /// `conninfo`: the connection string that the other members use to reach this member's PostgreSQL instance. It is required
-    /// for a data member and not allowed for a witness.
-    pub conninfo: Option<Conninfo>,
-    /// `role`: data member or witness. Default: `data`.
-    pub role: MemberRole,
-    /// `location`: the name of the member's site. Default: `default`.
-    pub location: String,
-    /// `votes`: whether the member's vote counts. Default: true.
-    pub votes: bool,
-    /// `upstream`: the standby that this member streams from while it is a standby itself. Default: the primary.
-    pub upstream: Option<String>,
-    /// The priority set with `pgfo member set`. It overrides the member's own `failover.priority`.
-    pub priority: Option<u32>,
-    /// Whether the member was removed. The entry only reserves its ID.
-    pub removed: bool,
-}
 
 /// All members, indexed by ID, and the ID of the local member. Members that come from the configuration file are sorted by
 /// name.

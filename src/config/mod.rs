@@ -15,10 +15,12 @@ mod hook_command;
 mod hooks;
 mod http;
 mod http_address;
+mod keys;
 mod layers;
 mod listed;
 mod membership;
 mod overrides;
+mod peer_address;
 mod pooler;
 mod reader;
 mod replication;
@@ -27,12 +29,15 @@ mod role_settings;
 mod schema;
 mod shadow;
 mod sharing;
+mod shown;
+mod table;
 mod tags;
 mod timing;
 mod units;
 mod validate;
 mod validate_replication;
 mod validate_times;
+mod validate_vip;
 mod values;
 mod vip;
 mod wal_store;
@@ -42,30 +47,29 @@ mod writer;
 pub use command_line::CommandLine;
 pub use conninfo::{Conninfo, ConninfoError, MASK};
 pub use diff::{Change, ReloadRefused, diff, reload_changes};
-pub use effective::{Applies, Effective};
+pub use effective::Effective;
 pub use files::HostCheck;
 pub use finding::ConfigFault as Trouble;
 pub use finding::{ConfigError, ConfigErrors, ERRORS_SHOWN_MAX, Finding, LineColumn, Warning};
 pub use hook_command::HookCommand;
-pub use hooks::{Hook, Hooks, REPMGR_EVENTS};
-pub use http::{HTTP_PORT, Http};
-pub use listed::{copy_members, keep_members, members_file, members_stored_at, read_members};
-pub use membership::{MEMBERS_MAX, Member, Membership, PeerAddress};
-pub use overrides::{FileChoices, Override, Overrides};
-pub use pooler::Pooler;
-pub use replication::{Replication, check_synchronous_name};
-pub use schema::{
-    Cluster, Config, Election, Escalation, Failover, Fencing, Heartbeat, LOG_AGE_MIN, LOG_SIZE_MIN, Lease,
-    Log, Node, Postgres, Rejoin, Timing, Tls,
+pub use hooks::{Hook, REPMGR_EVENTS};
+pub use keys::{
+    Cluster, Election, Escalation, Failover, Fencing, Heartbeat, Hooks, Http, Lease, Log, Member, Node,
+    Pooler, Postgres, Rejoin, Replication, Sharing, Timing, Tls, Vip, WalStore,
 };
-pub use sharing::Sharing;
+pub use listed::{copy_members, keep_members, members_file, members_stored_at, read_members};
+pub use membership::{MEMBERS_MAX, Membership};
+pub use overrides::{FileChoices, Override, Overrides};
+pub use peer_address::PeerAddress;
+pub use replication::check_synchronous_name;
+pub use schema::{Config, LOG_AGE_MIN, LOG_SIZE_MIN};
+pub use table::{Applies, Key, Scope, Unset};
 pub use tags::{NO_LOAD_BALANCE, NO_SYNC, TAGS_MAX, TagValue, Tags, check_tag, tags_table};
 pub use units::{ByteCount, DURATION_MAX};
 pub use validate_times::LeaseTimes;
 pub use values::is_name;
-pub use values::{ATTEMPTS_MAX, INCIDENTS_MAX, PRIORITY_MAX, STANDBYS_MAX};
-pub use vip::{Vip, VipAddress};
-pub use wal_store::WalStore;
+pub use values::{ATTEMPTS_MAX, HTTP_PORT, INCIDENTS_MAX, PRIORITY_MAX, STANDBYS_MAX};
+pub use vip::VipAddress;
 pub use words::{
     FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, Preset, RejoinMode, ReplicationMode,
     ReplicationPolicy,

@@ -1,9 +1,9 @@
 //! The overrides: values that `pgfo replication` and `pgfo timing` have set for the whole cluster. The daemon cannot write the
 //! configuration file, so each member stores them next to its event log. They take precedence over the file.
 
+use super::keys::{Member, Replication};
 use super::listed::{read_near_log, store_near_log};
-use super::membership::Member;
-use super::replication::Replication;
+use super::reader::is_set;
 use super::words::Preset;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -73,16 +73,8 @@ impl FileChoices {
         preset: Preset,
         timing_keys: impl Iterator<Item = &'static str>,
     ) -> Self {
-        let is_set = |path: &&str| {
-            path.split_once('.').is_some_and(|(section, key)| {
-                table
-                    .get(section)
-                    .and_then(|it| it.get_ref().as_table())
-                    .is_some_and(|it| it.contains_key(key))
-            })
-        };
         let keys = timing_keys.chain(REPLICATION_KEYS).chain(["timing.preset", "rejoin.mode"]);
-        Self { replication, preset, keys: keys.filter(is_set).collect(), ..Self::default() }
+        Self { replication, preset, keys: keys.filter(|key| is_set(table, key)).collect(), ..Self::default() }
     }
 
     /// Returns whether the file sets `key`, which must be a timing key, a key of `[replication]` or `rejoin.mode`.

@@ -71,13 +71,19 @@ impl<'r, 'f> Section<'r, 'f> {
         sections
     }
 
-    /// Reads `key`, or returns `default` if the key is not set.
-    pub(super) fn or<T>(&mut self, key: &'static str, parse: Parse<T>, default: T) -> T {
-        self.optional(key, parse).unwrap_or(default)
+    /// Puts these keys first in the message that lists the valid keys. The others follow in the order in which they are read.
+    pub(super) fn listing_first(mut self, keys: impl IntoIterator<Item = &'static str>) -> Self {
+        self.known.extend(keys);
+        self
     }
 
-    /// Reads `key`, and reports an error if the key is not set. Returns a placeholder value after an error.
-    pub(super) fn required<T: Default>(&mut self, key: &'static str, parse: Parse<T>) -> T {
+    /// Reads `key` into an `Option` or a collection, which is empty if the key is not set or is invalid.
+    pub(super) fn or_empty<T, F: From<T> + Default>(&mut self, key: &'static str, parse: Parse<T>) -> F {
+        self.optional(key, parse).map(F::from).unwrap_or_default()
+    }
+
+    /// Reads `key`, and reports an error if the key is not set. Returns `None` after an error.
+    pub(super) fn required<T>(&mut self, key: &'static str, parse: Parse<T>) -> Option<T> {
         if self.is_absent(key) {
             let section = match self.path.split_once('[') {
                 Some((array, _)) => format!("this [[{array}]]"),
@@ -88,9 +94,9 @@ impl<'r, 'f> Section<'r, 'f> {
             let mut findings = self.findings.borrow_mut();
             findings.place(&path, self.span.clone(), false);
             findings.error(&path, fault);
-            return T::default();
+            return None;
         }
-        self.optional(key, parse).unwrap_or_default()
+        self.optional(key, parse)
     }
 
     /// Reads `key`, or returns `None` if the key is not set or is invalid.
@@ -174,6 +180,12 @@ impl Drop for Section<'_, '_> {
     fn drop(&mut self) {
         self.report_unknown();
     }
+}
+
+/// Returns whether the file sets the key with this dotted path.
+pub(super) fn is_set(file: &DeTable<'_>, path: &str) -> bool {
+    let (section, key) = path.split_once('.').unwrap_or_default();
+    file.get(section).and_then(|it| it.get_ref().as_table()).is_some_and(|it| it.contains_key(key))
 }
 
 /// Returns the name of the value's type, with its article.

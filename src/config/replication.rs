@@ -1,27 +1,14 @@
 //! `[replication]`: the durability of an acknowledged commit.
 
 use super::finding::ConfigFault;
-use super::reader::Section;
-use super::values;
+use super::keys::Replication;
 use super::words::{ReplicationMode, ReplicationPolicy};
 use crate::events::SyncPolicy;
-use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The name that blocks all commits (Q2), and the names under which PostgreSQL's own programs stream by default.
 const RESERVED_NAMES: [&str; 5] =
     ["pgfo_awaits_promotion", "pgfo_awaits_standby", "walreceiver", "pg_receivewal", "pg_basebackup"];
-
-/// `[replication]`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Replication {
-    /// `mode`: the replication mode. Default: `asynchronous`.
-    pub mode: ReplicationMode,
-    /// `standbys`: the number of standbys that must confirm a commit in quorum mode. Default: 1.
-    pub standbys: u8,
-    /// `policy`: what happens in quorum mode if too few standbys are left. Default: `available`.
-    pub policy: ReplicationPolicy,
-}
 
 impl Default for Replication {
     fn default() -> Self {
@@ -64,15 +51,6 @@ impl fmt::Display for Replication {
             (mode, 1) => write!(f, "{mode} (1 standby, {})", self.policy),
             (mode, standbys) => write!(f, "{mode} ({standbys} standbys, {})", self.policy),
         }
-    }
-}
-
-pub(super) fn read(mut section: Section<'_, '_>) -> Replication {
-    let default = Replication::default();
-    Replication {
-        mode: section.or("mode", values::word, default.mode),
-        standbys: section.or("standbys", values::standbys, default.standbys),
-        policy: section.or("policy", values::word, default.policy),
     }
 }
 

@@ -1,18 +1,6 @@
 //! `[config]`: which differences between the members are intended, and whether other members may change this one.
 
-use super::finding::ConfigFault;
-use super::reader::Section;
-use super::values;
-use toml::de::DeValue;
-
-/// `[config]`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sharing {
-    /// `accept_changes`: whether `pgfo config` may change this member's PostgreSQL configuration. Default: `false`.
-    pub accept_changes: bool,
-    /// `may_differ`: the keys that may differ between the members. `*` stands for any text. Default: none.
-    pub may_differ: Vec<String>,
-}
+use super::keys::Sharing;
 
 impl Sharing {
     /// Returns whether `key` may differ between the members. Like PostgreSQL, it ignores case.
@@ -27,21 +15,6 @@ fn matches(pattern: &str, key: &str) -> bool {
     let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
     let inner = key.strip_prefix(first).and_then(|key| key.strip_suffix(last));
     middle.split('*').fold(inner, |left, part| Some(left?.split_once(part)?.1)).is_some()
-}
-
-pub(super) fn read(mut section: Section<'_, '_>) -> Sharing {
-    Sharing {
-        accept_changes: section.or("accept_changes", values::boolean, false),
-        may_differ: section.or("may_differ", patterns, Vec::new()),
-    }
-}
-
-fn patterns(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
-    let remedy = "write a list of names or patterns, such as [\"shared_buffers\", \"log_*\"]";
-    let is_odd = |c: char| c.is_control() || c == ',';
-    values::list(value, "names", remedy, |name| {
-        (name.is_empty() || name.trim() != name || name.contains(is_odd)).then_some("is not a valid name")
-    })
 }
 
 #[cfg(test)]

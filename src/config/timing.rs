@@ -1,86 +1,70 @@
 //! The timing presets: named sets of values for the timing keys. A key that is set in the file takes precedence over the preset.
 
-use super::reader::Section;
-use super::schema::{Config, Timing};
+use super::schema::Config;
+use super::shown::Toml;
+use super::table::{Key, Table, Unset, literal};
 use super::units::duration_text;
 use super::values;
 use super::words::Preset;
 use crate::core::Nanos;
 
-/// The default of `escalation.attempts` in every preset.
-pub(super) const ATTEMPTS: u32 = 3;
 /// The default lease duration when other timing settings are customized. Those settings may have been chosen for this default
 /// of earlier releases.
 const LEASE_BESIDE_OWN_TIMES: Nanos = Nanos::from_millis(5_000);
 
-/// A timing key, its place in the configuration, and its milliseconds in the presets `default`, `fast` and `tolerant`.
-type Key = (&'static str, fn(&mut Config) -> &mut Nanos, [u64; 3]);
-
-/// No preset has a longer heartbeat interval than the default one: see [`Config::longest_heartbeat_interval`].
-const KEYS: [Key; 15] = [
-    ("heartbeat.interval", |c| &mut c.heartbeat.interval, [1_000, 150, 1_000]),
-    ("heartbeat.timeout", |c| &mut c.heartbeat.timeout, [1_000, 150, 3_000]),
-    ("heartbeat.reconnect_interval", |c| &mut c.heartbeat.reconnect_interval, [10_000; 3]),
-    ("escalation.interval", |c| &mut c.escalation.interval, [300, 30, 1_500]),
-    ("escalation.timeout", |c| &mut c.escalation.timeout, [1_000, 200, 2_500]),
-    ("escalation.sign_of_life_max", |c| &mut c.escalation.sign_of_life_max, [60_000; 3]),
-    ("escalation.not_serving_max", |c| &mut c.escalation.not_serving_max, [10_000, 10_000, 30_000]),
-    ("escalation.recovery_max", |c| &mut c.escalation.recovery_max, [300_000; 3]),
-    ("escalation.proof_interval", |c| &mut c.escalation.proof_interval, [30_000; 3]),
-    ("election.testimony_timeout", |c| &mut c.election.testimony_timeout, [150, 50, 750]),
-    ("election.rank_delay", |c| &mut c.election.rank_delay, [200, 100, 1_000]),
-    ("election.retry_interval", |c| &mut c.election.retry_interval, [1_000, 100, 1_000]),
-    ("election.freeze_timeout", |c| &mut c.election.freeze_timeout, [2_000, 2_000, 5_000]),
-    ("lease.duration", |c| &mut c.lease.duration, [4_000, 700, 10_000]),
-    ("fencing.reserve", |c| &mut c.fencing.reserve, [500, 100, 1_000]),
-];
-
-pub(super) fn read(mut section: Section<'_, '_>) -> Timing {
-    Timing { preset: section.or("preset", values::word, Preset::Default) }
-}
-
 /// Returns the keys that a preset gives a value.
 pub(super) fn keys() -> impl Iterator<Item = &'static str> {
-    KEYS.iter().map(|(key, ..)| *key)
+    Key::all().filter(|key| matches!(key.unset, Unset::Presets(_))).map(|key| key.path)
+}
+
+/// Returns the values of a timing key in all presets.
+fn presets(key: &str) -> Option<[Nanos; 3]> {
+    let Unset::Presets(texts) = Key::named(key)?.unset else { return None };
+    Some(texts.map(|text| literal(text, values::duration)))
 }
 
 impl Preset {
     /// Returns the value of a timing key in this preset.
     pub fn value(self, key: &str) -> Option<Nanos> {
-        let (.., values) = KEYS.iter().find(|(name, ..)| *name == key)?;
-        Some(Nanos::from_millis(values[self as usize]))
+        presets(key).map(|values| values[self as usize])
     }
 }
 
 impl Config {
+    /// Returns each timing key with its field and its values in all presets.
+    fn times(&mut self) -> impl Iterator<Item = (&'static str, &mut Nanos, [Nanos; 3])> {
+        let probes = self.heartbeat.times().chain(self.escalation.times());
+        let all = probes.chain(self.election.times()).chain(self.lease.times()).chain(self.fencing.times());
+        all.filter_map(|(key, field)| Some((key, field, presets(key)?)))
+    }
+
     /// Gives each timing key that the file does not set its value in `preset`.
     pub(super) fn apply_preset(&mut self, preset: Preset) {
         self.timing.preset = preset;
-        let mut has_own_times = self.escalation.attempts != ATTEMPTS;
-        for (key, place, values) in KEYS {
-            let value = Nanos::from_millis(values[preset as usize]);
-            if self.file.sets(key) {
-                has_own_times |= *place(self) != value;
+        let file = self.file.clone();
+        let is_changed =
+            |(key, value): (&Key, Toml)| matches!(key.unset, Unset::Default(it) if it != value.shown);
+        let mut has_own_times = self.escalation.values().any(is_changed);
+        for (key, field, values) in self.times() {
+            if file.sets(key) {
+                has_own_times |= *field != values[preset as usize];
             } else {
-                *place(self) = value;
+                *field = values[preset as usize];
             }
         }
-        if preset == Preset::Default && has_own_times && !self.file.sets("lease.duration") {
+        if preset == Preset::Default && has_own_times && !file.sets("lease.duration") {
             self.lease.duration = LEASE_BESIDE_OWN_TIMES;
         }
     }
 
     /// Returns the keys in the file that replace a value of the preset, each as `key = value`.
     pub fn keys_hiding_preset(&self) -> Vec<String> {
-        let mut config = self.clone();
-        let varies =
-            |(key, _, values): &&Key| self.file.sets(key) && values.iter().any(|it| *it != values[0]);
-        let hiding = |(key, place, values): &Key| {
-            let value = *place(&mut config);
-            (value != Nanos::from_millis(values[self.timing.preset as usize]))
-                .then(|| format!("{key} = \"{}\"", duration_text(value)))
+        let hiding = |(key, field, values): (&str, &mut Nanos, [Nanos; 3])| {
+            let varies = values.iter().any(|it| *it != values[0]);
+            (self.file.sets(key) && varies && *field != values[self.timing.preset as usize])
+                .then(|| format!("{key} = \"{}\"", duration_text(*field)))
         };
-        KEYS.iter().filter(varies).filter_map(hiding).collect()
+        self.clone().times().filter_map(hiding).collect()
     }
 
     /// Returns the longest heartbeat interval that a change of the preset can give the members. Timeouts that stay fixed while a

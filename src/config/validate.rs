@@ -4,10 +4,11 @@
 
 use super::conninfo::Conninfo;
 use super::finding::{ConfigFault, Findings};
-use super::membership::{MEMBERS_MAX, Member};
+use super::keys::Member;
+use super::membership::MEMBERS_MAX;
 use super::schema::{Config, LOG_AGE_MIN, LOG_SIZE_MIN};
 use super::words::{FencingMode, MemberRole};
-use super::{pooler, validate_times, vip};
+use super::{pooler, validate_times, validate_vip};
 use crate::text::{closest, confusable};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,7 +31,7 @@ pub(super) fn validate(config: &Config, members: &[Member], findings: &mut Findi
     super::http::validate(config.http.as_ref(), daemon_port(config, members), findings);
     pooler::validate(&config.poolers, findings);
     if let Some(vip) = config.active_vip() {
-        vip::validate(vip, config.fencing.mode, members, findings);
+        validate_vip::validate(vip, config.fencing.mode, members, findings);
     }
     if let Some(store) = &config.wal_store {
         super::wal_store::validate(store, findings);

@@ -1,8 +1,8 @@
 //! Checks that the members and the timing suit the replication mode.
 
 use super::finding::{ConfigFault, Findings};
-use super::membership::Member;
-use super::replication::{Replication, check_synchronous_name};
+use super::keys::{Member, Replication};
+use super::replication::check_synchronous_name;
 use super::schema::Config;
 use super::units::duration_text;
 use crate::core::Nanos;

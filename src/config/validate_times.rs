@@ -1,7 +1,8 @@
 //! Checks the lease timing: one lost heartbeat must not cause a fence, and fencing must fit within the lease.
 
 use super::finding::{ConfigFault, Findings};
-use super::schema::{Config, Lease};
+use super::keys::Lease;
+use super::schema::Config;
 use super::units::duration_text;
 use super::words::FencingMode;
 use crate::core::Nanos;

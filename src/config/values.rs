@@ -5,12 +5,12 @@
 use super::command_line::CommandLine;
 use super::conninfo::Conninfo;
 use super::finding::{ConfigFault, quote};
-use super::membership::PeerAddress;
+use super::peer_address::PeerAddress;
 use super::reader::type_name;
 use super::units::{self, ByteCount};
 use super::words::{Word, parse_word};
 use crate::core::Nanos;
-use crate::postgres::ConnInfo;
+use crate::postgres::{ConnInfo, ConnInfoError, expand};
 use crate::text::invisible;
 use std::net::SocketAddr;
 use std::path::{Component, Path, PathBuf};
@@ -30,6 +30,15 @@ pub const STANDBYS_MAX: u8 = 249;
 
 /// Maximum length of a member name. PostgreSQL identifiers and DNS labels have the same limit.
 const NAME_LENGTH_MAX: usize = 63;
+
+/// Patroni's port, which load balancers and monitors expect.
+pub const HTTP_PORT: u16 = 8008;
+
+/// PgBouncer truncates longer names.
+const DATABASE_BYTES_MAX: usize = 63;
+
+/// PgBouncer's console accepts values of up to 255 bytes, and a member name has at most 63.
+const CONFIG_FILE_BYTES_MAX: usize = 180;
 
 fn any_text<'v>(value: &'v DeValue<'_>, remedy: &str) -> Result<&'v str, ConfigFault> {
     value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))
@@ -200,4 +209,68 @@ pub(super) fn address(value: &DeValue<'_>) -> Result<PeerAddress, ConfigFault> {
     let remedy = "write host:port, such as \"10.0.0.1:7654\", \"db1.example.com:7654\" or \"[::1]:7654\"";
     let address = text(value, remedy)?;
     PeerAddress::parse(address).map_err(|why| ConfigFault::new(format!("{} {why}", quote(address)), remedy))
+}
+
+pub(super) fn http_listen(value: &DeValue<'_>) -> Result<SocketAddr, ConfigFault> {
+    listen(value).map_err(with_port)
+}
+
+pub(super) fn http_address(value: &DeValue<'_>) -> Result<PeerAddress, ConfigFault> {
+    address(value).map_err(with_port)
+}
+
+/// Replaces the daemon's port in the examples of a remedy.
+fn with_port(fault: ConfigFault) -> ConfigFault {
+    ConfigFault { remedy: fault.remedy.replace("7654", &HTTP_PORT.to_string()), ..fault }
+}
+
+pub(super) fn patterns(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
+    let remedy = "write a list of names or patterns, such as [\"shared_buffers\", \"log_*\"]";
+    let is_odd = |c: char| c.is_control() || c == ',';
+    list(value, "names", remedy, |name| {
+        (name.is_empty() || name.trim() != name || name.contains(is_odd)).then_some("is not a valid name")
+    })
+}
+
+pub(super) fn pooler_conninfo(value: &DeValue<'_>) -> Result<Conninfo, ConfigFault> {
+    let conninfo = conninfo(value)?;
+    // The server is arbitrary: this only checks that the string does not specify a server itself.
+    match ConnInfo::at(conninfo.expose(), "localhost", 1, "x") {
+        Ok(_) => Ok(conninfo),
+        Err(ConnInfoError::Unsupported { key, .. }) => Err(ConfigFault::new(
+            format!("connection parameter \"{key}\" is not allowed here"),
+            "remove it: the address key specifies the console's host and port",
+        )),
+        Err(error) => Err(ConfigFault::new(error.to_string(), error.remedy())),
+    }
+}
+
+pub(super) fn pooler_file(value: &DeValue<'_>) -> Result<PathBuf, ConfigFault> {
+    let remedy = "use a path such as \"/etc/pgbouncer/pgfo/%a.ini\", where %a is replaced with the name of the primary";
+    let path = path(value)?;
+    let text = path.to_string_lossy();
+    let of = |member: &str| expand(&text, &[('a', member)]).map_err(|error| error.to_string());
+    let problem = match (of("a"), of("b")) {
+        (Err(error), _) | (_, Err(error)) => error,
+        (Ok(one), Ok(other)) if one == other => "the path is the same for every member".to_owned(),
+        _ if text.len() > CONFIG_FILE_BYTES_MAX => format!("a path of {} bytes is too long", text.len()),
+        _ if text.contains(char::is_control) => "the path contains a control character".to_owned(),
+        _ if Path::new(&*text).file_name().is_none() => "the path has no file name".to_owned(),
+        _ => return Ok(path),
+    };
+    Err(ConfigFault::new(problem, remedy))
+}
+
+pub(super) fn pooler_databases(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
+    let remedy = "use a list of names, such as [\"app\"], or omit the key to select all databases";
+    let refused = |name: &str| {
+        let is_name =
+            !name.is_empty() && name.len() <= DATABASE_BYTES_MAX && !name.contains(char::is_control);
+        (!is_name || name == crate::pooler::CONSOLE).then_some("is not a valid pooler database")
+    };
+    let names = list(value, "names", remedy, refused)?;
+    if names.is_empty() {
+        return Err(ConfigFault::new("the list is empty", remedy));
+    }
+    Ok(names)
 }

@@ -1,11 +1,7 @@
-//! `[vip]`: the virtual IP address that follows the lease. This module reads and validates its keys.
+//! `[vip]`: the virtual IP address that follows the lease. This module parses its keys.
 
-use super::finding::{ConfigFault, Findings, quote};
-use super::membership::Member;
-use super::reader::Section;
+use super::finding::{ConfigFault, quote};
 use super::values;
-use super::words::FencingMode;
-use crate::postgres::ConnInfo;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
@@ -14,15 +10,6 @@ use toml::de::DeValue;
 const ADDRESS_REMEDY: &str = "write an unused address of the members' subnet with its prefix, such as \"10.0.0.100/24\" or \"fd00::100/64\"";
 /// The kernel's limit for the name of a network interface.
 const INTERFACE_BYTES_MAX: usize = 15;
-
-/// `[vip]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Vip {
-    /// `address` (required): the address that the primary holds.
-    pub address: VipAddress,
-    /// `interface`: the network interface that gets the address. Default: the one whose subnet contains the address.
-    pub interface: Option<String>,
-}
 
 /// A unicast address, with the prefix length of its subnet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,15 +94,11 @@ fn parse(text: &str) -> Result<VipAddress, ConfigFault> {
     address.unusable().map_or(Ok(address), |why| Err(fault(why)))
 }
 
-pub(super) fn read(mut section: Section<'_, '_>) -> Vip {
-    Vip { address: section.required("address", address), interface: section.optional("interface", interface) }
-}
-
-fn address(value: &DeValue<'_>) -> Result<VipAddress, ConfigFault> {
+pub(super) fn address(value: &DeValue<'_>) -> Result<VipAddress, ConfigFault> {
     parse(values::text(value, ADDRESS_REMEDY)?)
 }
 
-fn interface(value: &DeValue<'_>) -> Result<String, ConfigFault> {
+pub(super) fn interface(value: &DeValue<'_>) -> Result<String, ConfigFault> {
     let remedy = "write a name that `ip link` lists, or omit the key to use the interface whose subnet contains the address";
     let name = values::text(value, remedy)?;
     let is_odd = |c: char| c.is_whitespace() || c.is_control() || ['/', ':'].contains(&c);
@@ -126,30 +109,6 @@ fn interface(value: &DeValue<'_>) -> Result<String, ConfigFault> {
         ));
     }
     Ok(name.to_owned())
-}
-
-/// Runs the checks that involve other sections.
-pub(super) fn validate(vip: &Vip, fencing: FencingMode, members: &[Member], findings: &mut Findings<'_>) {
-    const KEY: &str = "vip.address";
-    if !findings.are_sound(&[KEY]) {
-        return;
-    }
-    let is_vip = |host: &str| host.parse::<IpAddr>() == Ok(vip.address.ip);
-    let owner = members.iter().find(|member| {
-        let given = member.conninfo.as_ref().and_then(|it| ConnInfo::parameters_of(it.expose()).ok());
-        let names_vip =
-            |key: &&str| given.as_ref().and_then(|it| it.get(*key)).is_some_and(|host| is_vip(host));
-        is_vip(member.address.host()) || ["host", "hostaddr"].iter().any(names_vip)
-    });
-    if let Some(owner) = owner {
-        let problem = format!("{} is the address of the member {}", vip.address.ip, owner.name);
-        let remedy = "choose an address that no host uses: it moves between the members, and each member needs one that stays";
-        findings.error(KEY, ConfigFault::new(problem, remedy));
-    } else if fencing == FencingMode::Off {
-        let problem = "a virtual address follows the lease, but there is none with fencing.mode = \"off\", so two \
-                       members could hold the address";
-        findings.error(KEY, ConfigFault::new(problem, "remove fencing.mode, or remove the section [vip]"));
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Writes a configuration file for the commands that set up a member. Operators edit the file afterwards, so it has comments
 //! and contains only the settings that differ from the defaults.
 
-use super::http::Http;
+use super::keys::Http;
+use super::table::Table as _;
 use crate::events::ListedMember;
 use std::fmt::Write as _;
 
@@ -60,8 +61,8 @@ impl ConfigWriter {
     /// Writes the section of the HTTP server.
     pub fn http(&mut self, http: &Http) -> &mut Self {
         self.section("[http]");
-        for (key, value) in http.keys() {
-            self.key(key, value);
+        for (key, value) in http.values() {
+            self.text.extend([key.name(), " = ", &value.shown, "\n"]);
         }
         self
     }

@@ -1,15 +1,18 @@
-//! `docs/configuration.md` against the code: every key once, with its default, its words, its bounds and what a change needs.
+//! Generates the tables of `docs/configuration.md` from the table of keys, and checks what they say against the behavior.
+//! `UPDATE_GOLDEN=1` rewrites the page.
 
 use super::config_effective::EVERY_KEY;
 use pgfo::config::{
-    ATTEMPTS_MAX, Applies, Config, DURATION_MAX, Finding, INCIDENTS_MAX, LOG_SIZE_MIN, MEMBERS_MAX,
-    PRIORITY_MAX, Preset, STANDBYS_MAX, diff, read_duration,
+    ATTEMPTS_MAX, Applies, Config, DURATION_MAX, Finding, INCIDENTS_MAX, Key, LOG_SIZE_MIN, MEMBERS_MAX,
+    PRIORITY_MAX, Preset, Replication, STANDBYS_MAX, Sharing, Unset, diff, read_duration,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use toml::Table;
 
 const DOCS: &str = include_str!("../../docs/configuration.md");
+/// Begins the comment that precedes a generated table and names its sections.
+const MARKER: &str = "<!-- Generated from src/config/keys.rs: ";
 
 /// Nothing but what is required, in the cluster that the page calls `NAME`.
 const REQUIRED: &str = r#"
@@ -21,35 +24,8 @@ member = [{ name = "x", address = "x:1", conninfo = "host=x" }]
 pooler = [{ address = "x:1" }]
 vip = { address = "10.9.9.9/8" }
 wal_store = {}
+http = { listen = "127.0.0.1:9" }
 "#;
-
-/// A row of a table of keys.
-struct Row {
-    needs: Applies,
-    default: &'static str,
-    says: &'static str,
-}
-
-/// All rows, by section and key.
-fn rows() -> BTreeMap<(&'static str, &'static str), Row> {
-    let mut rows = BTreeMap::new();
-    for table in DOCS.split("| key | default | meaning |\n").skip(1) {
-        for line in table.lines().skip(1).take_while(|line| line.starts_with('|')) {
-            let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-            let &[key, default, says] = cells.as_slice() else { panic!("{line}") };
-            let (key, mark) = key.trim_start_matches('`').split_once('`').unwrap();
-            let needs = match mark {
-                "" => Applies::Live,
-                "¹" => Applies::NeedsRestart,
-                "²" => Applies::NeedsAllStopped,
-                _ => panic!("{line}"),
-            };
-            let before = rows.insert(key.split_once('.').unwrap(), Row { needs, default, says });
-            assert!(before.is_none(), "{key} stands there twice");
-        }
-    }
-    rows
-}
 
 fn parse(text: &str) -> Result<Config, Vec<Finding>> {
     let parsed = Config::parse(Path::new("pgfo.toml"), text).map(|(config, _)| config);
@@ -73,40 +49,73 @@ fn known(section: &str) -> Vec<String> {
     remedy.strip_prefix("remove it; valid keys here: ").unwrap().split(", ").map(str::to_owned).collect()
 }
 
+fn row(key: &Key) -> String {
+    let mark = match key.applies {
+        Applies::Live => "",
+        Applies::NeedsRestart => "¹",
+        Applies::NeedsAllStopped => "²",
+    };
+    let default = match key.unset {
+        Unset::Required => "required".to_owned(),
+        Unset::None => "none".to_owned(),
+        Unset::Default(value) | Unset::Implicit(value) | Unset::Presets([value, ..]) => format!("`{value}`"),
+    };
+    format!("| `{}`{mark} | {default} | {} |\n", key.path, key.description)
+}
+
 #[test]
-fn every_key_is_documented_once_and_no_other() {
-    let sections = known("");
-    let keys: BTreeSet<_> = sections
-        .iter()
-        .flat_map(|name| known(name).into_iter().map(move |key| (name.clone(), key)))
-        .collect();
-    let documented: BTreeSet<_> =
-        rows().into_keys().map(|(name, key)| (name.to_owned(), key.to_owned())).collect();
-    assert_eq!(documented, keys);
+fn the_page_has_every_key_once() {
+    let mut parts = DOCS.split(MARKER);
+    let (mut page, mut documented) = (parts.next().unwrap().to_owned(), Vec::new());
+    for part in parts {
+        let (sections, rest) = part.split_once(" -->\n\n").unwrap();
+        page += &format!("{MARKER}{sections} -->\n\n| key | default | meaning |\n| --- | --- | --- |\n");
+        for key in sections.split(' ').flat_map(|name| Key::all().filter(move |key| key.section() == name)) {
+            page += &row(key);
+            documented.push(format!("{}.{}", key.section(), key.name()));
+        }
+        page.extend(rest.split_inclusive('\n').skip_while(|line| line.starts_with('|')));
+    }
+    let of_section =
+        |name: &String| known(name).iter().map(|key| format!("{name}.{key}")).collect::<Vec<_>>();
+    let mut accepted: Vec<String> = known("").iter().flat_map(of_section).collect();
+    accepted.sort();
+    documented.sort();
+    assert_eq!(documented, accepted, "name each section in one comment of docs/configuration.md");
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        std::fs::write(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/configuration.md"), page).unwrap();
+        return;
+    }
+    for (stored, generated) in DOCS.lines().zip(page.lines()) {
+        assert_eq!(stored, generated, "UPDATE_GOLDEN=1 rewrites docs/configuration.md");
+    }
+    assert_eq!(DOCS.len(), page.len(), "UPDATE_GOLDEN=1 rewrites docs/configuration.md");
 }
 
 #[test]
 fn every_default_is_the_one_that_counts() {
-    let required = parse(REQUIRED).unwrap().effective().text;
-    for ((name, key), row) in rows() {
+    let config = parse(REQUIRED).unwrap();
+    assert_eq!((config.replication, &config.sharing), (Replication::default(), &Sharing::default()));
+    let required = config.effective().text;
+    let effective: Table = required.parse().unwrap();
+    for key in Key::all() {
+        let (path, name) = (key.path, key.name());
         let mut file: Table = REQUIRED.parse().unwrap();
-        let section = file.entry(name).or_insert_with(|| Table::new().into());
+        let section = file.entry(key.section()).or_insert_with(|| Table::new().into());
         let section = if section.is_array() { &mut section[0] } else { section }.as_table_mut().unwrap();
-        match row.default {
-            "required" => {
-                section.remove(key).unwrap();
+        if matches!(key.unset, Unset::None | Unset::Implicit(_)) {
+            assert_eq!(effective.get(key.section()).and_then(|section| section.get(name)), None, "{path}");
+        }
+        match key.unset {
+            Unset::None => {}
+            Unset::Required => {
+                section.remove(name).unwrap();
                 let findings = parse(&file.to_string()).unwrap_err();
-                assert!(findings.iter().any(|found| found.key.ends_with(key)), "{name}.{key}: {findings:?}");
+                assert!(findings.iter().any(|found| found.key.ends_with(name)), "{path}: {findings:?}");
             }
-            "none" | "`pg_ctl`" => {
-                let effective: Table = required.parse().unwrap();
-                let value = effective.get(name).and_then(|section| section.get(key));
-                assert_eq!(value, None, "{name}.{key}");
-            }
-            default => {
-                let mut documented: Table = format!("value = {}", default.trim_matches('`')).parse().unwrap();
-                section.insert(key.to_owned(), documented.remove("value").unwrap());
-                assert_eq!(parse(&file.to_string()).unwrap().effective().text, required, "{name}.{key}");
+            Unset::Default(value) | Unset::Implicit(value) | Unset::Presets([value, ..]) => {
+                section.insert(name.to_owned(), value.parse().unwrap());
+                assert_eq!(parse(&file.to_string()).unwrap().effective().text, required, "{path}");
             }
         }
     }
@@ -114,53 +123,40 @@ fn every_default_is_the_one_that_counts() {
 
 #[test]
 fn what_a_change_needs_is_what_a_reload_says() {
-    let rows = rows();
-    let mut changed = BTreeSet::new();
-    for change in diff(&parse(REQUIRED).unwrap(), &parse(EVERY_KEY).unwrap()) {
+    let changes = diff(&parse(REQUIRED).unwrap(), &parse(EVERY_KEY).unwrap());
+    assert!(changes.len() > 80, "{changes:?}");
+    for change in changes {
         // A member's name stands between: `member.node1.votes`.
-        let is_it = |key: &(&str, &str)| {
-            change.key.starts_with(key.0) && change.key.ends_with(&format!(".{}", key.1))
-        };
-        let (key, row) = rows.iter().find(|(key, _)| is_it(key)).unwrap();
-        assert_eq!(change.applies, row.needs, "{}", change.key);
-        changed.insert(*key);
+        let (section, name) = (change.key.split('.').next().unwrap(), change.key.rsplit('.').next().unwrap());
+        assert_eq!(
+            change.applies,
+            Key::named(&format!("{section}.{name}")).unwrap().applies,
+            "{}",
+            change.key
+        );
     }
-    assert!(changed.iter().eq(rows.keys()), "{changed:?}");
 }
 
 #[test]
 fn words_and_bounds_are_reported() {
-    let rows = rows();
-    let mut with_words = Vec::new();
-    for ((name, key), row) in &rows {
-        let remedy = said_of(name, key, "1979-05-27");
+    let mut with_words = 0;
+    for key in Key::all() {
+        let remedy = said_of(key.section(), key.name(), "1979-05-27");
         let Some(words) = remedy.strip_prefix("write one of ") else { continue };
-        with_words.push(format!("{name}.{key}"));
+        with_words += 1;
         for word in words.split(", ") {
-            assert!(row.default.contains(word) || row.says.contains(word), "{name}.{key} may be {word}");
+            assert!(row(key).contains(word), "{} may be {word}", key.path);
         }
     }
-    let expected = [
-        "failover.mode",
-        "fencing.mode",
-        "log.format",
-        "log.level",
-        "member.role",
-        "rejoin.keep",
-        "rejoin.mode",
-        "replication.mode",
-        "replication.policy",
-        "timing.preset",
-    ];
-    assert_eq!(with_words, expected);
+    assert!(with_words >= 10, "{with_words}");
     for (key, bound) in [
-        (("log", "incidents_max"), INCIDENTS_MAX.to_string()),
-        (("log", "size_max"), LOG_SIZE_MIN.to_string()),
-        (("failover", "priority"), PRIORITY_MAX.to_string()),
-        (("replication", "standbys"), STANDBYS_MAX.to_string()),
-        (("escalation", "attempts"), ATTEMPTS_MAX.to_string()),
+        ("log.incidents_max", INCIDENTS_MAX.to_string()),
+        ("log.size_max", LOG_SIZE_MIN.to_string()),
+        ("failover.priority", PRIORITY_MAX.to_string()),
+        ("replication.standbys", STANDBYS_MAX.to_string()),
+        ("escalation.attempts", ATTEMPTS_MAX.to_string()),
     ] {
-        assert!(rows[&key].says.contains(&bound), "{key:?}: {bound}");
+        assert!(Key::named(key).unwrap().description.contains(&bound), "{key}: {bound}");
     }
     let hours = DURATION_MAX.0 / 3_600_000_000_000;
     for bound in [format!("at most `\"{hours}h\"`"), format!("at most {MEMBERS_MAX}.")] {

@@ -1,28 +1,18 @@
 //! Copies the sections of `pgfo.toml` that are the same on all members.
 
-use crate::config::{Http, Sharing};
+use crate::config::{Http, Key, Scope, Sharing};
 use anyhow::{Context as _, ensure};
 use toml::{Table, Value};
 
-const CLUSTER_WIDE: [&str; 13] = [
-    "failover",
-    "rejoin",
-    "timing",
-    "heartbeat",
-    "escalation",
-    "election",
-    "lease",
-    "fencing",
-    "replication",
-    "config",
-    "pooler",
-    "vip",
-    "hooks",
-];
 /// The sections that have no meaning on a witness. It gets `[vip]` for the connection string that it prints.
 const OF_DATA_MEMBERS: [&str; 2] = ["failover", "rejoin"];
-/// The keys of those sections that each member sets for itself.
-const OWN_KEYS: [(&str, &str); 2] = [("failover", "priority"), ("vip", "interface")];
+
+/// Returns the names of the sections that have a cluster-wide key.
+fn cluster_wide() -> Vec<&'static str> {
+    let mut names: Vec<_> = Key::all().filter(|key| key.scope != Scope::Own).map(Key::section).collect();
+    names.dedup();
+    names
+}
 
 /// Returns the cluster-wide sections of the file of the named member, and `[http]`, which a new member adapts to its host.
 pub fn extract(file: &[u8], cluster: &str, member: &str) -> anyhow::Result<String> {
@@ -34,7 +24,7 @@ pub fn extract(file: &[u8], cluster: &str, member: &str) -> anyhow::Result<Strin
         name("cluster") == Some(cluster) && name("node") == Some(member),
         "the file is not that of {member}"
     );
-    table.retain(|section, _| CLUSTER_WIDE.contains(&section) || section == "http");
+    table.retain(|section, _| cluster_wide().contains(&section) || section == "http");
     Ok(table.to_string())
 }
 
@@ -93,12 +83,15 @@ pub fn merged(
     let parse = |text: &str| text.parse::<Table>().ok().context("pgfo.toml is not valid TOML");
     let (mine, theirs) = (parse(own)?, parse(sections)?);
     let (mut text, mut changed) = (own.to_owned(), Vec::new());
-    for name in CLUSTER_WIDE {
+    for name in cluster_wide() {
         if !mine.contains_key("postgres") && OF_DATA_MEMBERS.contains(&name) {
             continue;
         }
         let keys = |table: &Table| table.get(name).and_then(Value::as_table).cloned().unwrap_or_default();
-        let is_own = |key: &str| OWN_KEYS.contains(&(name, key)) || keeps(&format!("{name}.{key}"));
+        let is_own = |key: &str| {
+            let path = format!("{name}.{key}");
+            Key::named(&path).is_some_and(|key| key.scope == Scope::Own) || keeps(&path)
+        };
         let (wanted, have) = if name == "pooler" {
             (if keeps(name) { &mine } else { &theirs }.get(name).cloned(), mine.get(name).cloned())
         } else {

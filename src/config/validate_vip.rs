@@ -1,0 +1,30 @@
+//! Validates `[vip]` against the other sections.
+
+use super::finding::{ConfigFault, Findings};
+use super::keys::{Member, Vip};
+use super::words::FencingMode;
+use crate::postgres::ConnInfo;
+use std::net::IpAddr;
+
+pub(super) fn validate(vip: &Vip, fencing: FencingMode, members: &[Member], findings: &mut Findings<'_>) {
+    const KEY: &str = "vip.address";
+    if !findings.are_sound(&[KEY]) {
+        return;
+    }
+    let is_vip = |host: &str| host.parse::<IpAddr>() == Ok(vip.address.ip);
+    let owner = members.iter().find(|member| {
+        let given = member.conninfo.as_ref().and_then(|it| ConnInfo::parameters_of(it.expose()).ok());
+        let names_vip =
+            |key: &&str| given.as_ref().and_then(|it| it.get(*key)).is_some_and(|host| is_vip(host));
+        is_vip(member.address.host()) || ["host", "hostaddr"].iter().any(names_vip)
+    });
+    if let Some(owner) = owner {
+        let problem = format!("{} is the address of the member {}", vip.address.ip, owner.name);
+        let remedy = "choose an address that no host uses: it moves between the members, and each member needs one that stays";
+        findings.error(KEY, ConfigFault::new(problem, remedy));
+    } else if fencing == FencingMode::Off {
+        let problem = "a virtual address follows the lease, but there is none with fencing.mode = \"off\", so two \
+                       members could hold the address";
+        findings.error(KEY, ConfigFault::new(problem, "remove fencing.mode, or remove the section [vip]"));
+    }
+}
