@@ -4,6 +4,8 @@
 pub mod control;
 #[path = "../../src/control_file.rs"]
 pub mod control_file;
+#[path = "../../src/finding/mod.rs"]
+pub mod finding;
 #[path = "../../src/journal.rs"]
 pub mod journal;
 #[path = "../../src/limited.rs"]
@@ -12,6 +14,8 @@ pub mod limited;
 pub mod names;
 #[path = "../../src/os.rs"]
 pub mod os;
+#[path = "../../src/raw_text.rs"]
+pub mod raw_text;
 #[path = "../../src/restore_command.rs"]
 pub mod restore_command;
 #[path = "../../src/runbook.rs"]

@@ -5,6 +5,7 @@ mod answer;
 mod archive;
 mod archive_commands;
 mod archive_gap;
+mod auto_conf;
 mod before_adoption;
 mod certificates;
 mod command;
@@ -15,6 +16,7 @@ mod death_watch;
 mod expand;
 mod first_segment;
 mod follow;
+pub mod format;
 mod freeze;
 mod host_specific;
 mod instance;
@@ -69,6 +71,7 @@ pub use answer::{
 };
 pub use archive_commands::archived_history;
 pub use archive_gap::{ArchiveCommands, ArchiveGap};
+pub use auto_conf::write_raw_bytes;
 pub use before_adoption::{BeforeAdoption, before_adoption};
 pub use command::{CommandEnd, CommandReport, OUTPUT_TAIL_BYTES, run_command, run_watched};
 pub use commit_queue::{Awaited, CommitQueue};
@@ -96,9 +99,8 @@ pub use probe::{Probe, Prober};
 pub use process::{LiveProcess, Postmaster, PostmasterError, ProcessState, ScanError, postmaster_pid, scan};
 pub use promotion::{Promoted, Promotion, parse_history};
 pub use readiness::{
-    InstanceReadiness, Needs, Quorum, REPLAY_DELAYED, ReadinessChecker, Refused, Stream, Streamed,
-    clients_certificate, fixed_settings, no_room, quorum, refused, refused_replication, servers_certificate,
-    too_low, unarchived,
+    InstanceReadiness, Needs, Quorum, ReadinessChecker, Refused, Stream, Streamed, clients_certificate,
+    fixed_settings, no_room, quorum, refused, refused_replication, servers_certificate, too_low, unarchived,
 };
 pub use receivers::BEHIND_BYTES_MAX;
 pub use remains::{Remains, unit_of};
@@ -113,7 +115,7 @@ pub use setting_editor::{EditError, SettingEditor, SettingReport, SettingState};
 pub use settings::{Setting, UpstreamSettings};
 pub use shutdown::{Shutdown, ShutdownLimits};
 pub use standby_name::{Naming, receiver_name};
-pub use start_check::{BELOW_PRIMARY, START_CHECK_MAX, check_start, check_start_with};
+pub use start_check::{START_CHECK_MAX, check_start, check_start_with};
 pub use start_errors::{ServerLog, start_error};
 pub use start_options::{ALONE, NoConfigFile, StartOptions, keep_last_start, restore_last_start};
 pub use stop_progress::{Pace, Stopping};

@@ -6,10 +6,12 @@
 //! ends as soon as the postmaster has launched its startup process. It never accepts a session, and never writes to the real
 //! data directory.
 
+use super::format::control_data::{STANDBY_MINIMUMS, field};
 use super::setting_change::{SettingChange, auto_conf_after};
 use super::start_errors::start_error;
 use super::start_options::StartOptions;
 use crate::events::StartCheck;
+use crate::finding::fixed_words::BELOW_PRIMARY;
 use crate::os::{as_user, if_there};
 use rustix::fs::{Access, access};
 use std::ffi::OsString;
@@ -28,18 +30,8 @@ const RELEASE_MAX: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The postmaster logs this once it has accepted all of its configuration and its startup process has found no WAL.
 const REACHED_RECOVERY: &str = "startup process";
-/// The words by which a failed check says that only a standby's limits are too low.
-pub const BELOW_PRIMARY: &str = "a standby needs at least the primary's value";
 const AUTO_CONF: &str = "postgresql.auto.conf";
 const DEFAULT_PORT: &str = "5432";
-/// Settings that a standby needs at least as high as its primary, with their names in the output of `pg_controldata`.
-const STANDBY_MINIMUMS: [(&str, &str); 5] = [
-    ("max_connections", "max_connections setting:"),
-    ("max_worker_processes", "max_worker_processes setting:"),
-    ("max_wal_senders", "max_wal_senders setting:"),
-    ("max_prepared_transactions", "max_prepared_xacts setting:"),
-    ("max_locks_per_transaction", "max_locks_per_xact setting:"),
-];
 /// The offsets of a replication slot's database and persistency in its state file (`ReplicationSlotOnDisk`).
 const SLOT_DATABASE: std::ops::Range<usize> = 80..84;
 const SLOT_PERSISTENCY: std::ops::Range<usize> = 84..88;
@@ -66,7 +58,7 @@ pub fn check_start_with(
             trial.check_log_directory()?;
             trial.check_memory()?;
             trial.check_slots()?;
-            // This check comes last: see `BELOW_PRIMARY`.
+            // This check comes last, so that `BELOW_PRIMARY` means that everything else is in order.
             if changes.is_empty() { trial.check_standby() } else { Ok(()) }
         });
     match checked {
@@ -320,8 +312,7 @@ impl<'a> Trial<'a> {
         })?;
         let control = self.run("pg_controldata", vec!["-D".into(), self.data_dir.into()])?;
         for (name, label) in STANDBY_MINIMUMS {
-            let logged =
-                control.stdout.lines().find_map(|line| line.strip_prefix(label)?.trim().parse().ok());
+            let logged = field(&control.stdout, label);
             let unread =
                 || io::Error::other(format!("pg_controldata does not show {name}: {}", control.stderr));
             let (least, value): (u64, u64) = (logged.ok_or_else(unread)?, self.number(name)?);

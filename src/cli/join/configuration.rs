@@ -8,12 +8,13 @@ use crate::cli::report::{Change, Report};
 use crate::config::{Config, Http, Sharing};
 use crate::exit::Refusal;
 use crate::postgres::Postmaster;
+use crate::postgres::format::auth_file::AuthFile;
 use crate::set_up::access::Access;
 use crate::set_up::files::{self, CONFIG, Owner, USER};
 use crate::set_up::invitation::Invitation;
 use crate::set_up::marked::{self, BlockPosition};
 use crate::set_up::sources::Source;
-use crate::set_up::transfer::{AuthFile, Plan, Purpose, Snapshot, Target, apply, backup_directory, sections};
+use crate::set_up::transfer::{Plan, Purpose, Snapshot, Target, apply, backup_directory, sections};
 use crate::set_up::{network, settings, systemd};
 use anyhow::Context as _;
 use rustix::process::Signal;
@@ -103,9 +104,7 @@ impl PrimaryConfiguration {
         ];
         let lists = lists.into_iter().filter(|(_, lines)| !lines.is_empty());
         report.changes.extend(lists.map(|(what, lines)| Change { what, lines }));
-        report
-            .more
-            .insert("configuration".to_owned(), serde_json::to_value(&difference).context("invalid text")?);
+        report.set("configuration", serde_json::to_value(&difference).context("invalid text")?);
         let accepted = difference.missing.iter().filter(|_| allow_missing);
         difference.notes.iter().chain(accepted).for_each(|note| report.warn(difference::printable(note)));
         let Some(mut why) = difference.refusal(allow_missing) else { return Ok(()) };

@@ -1,17 +1,11 @@
-//! Follows a stream of WAL, verifies the checksum of each record, and knows where the last complete record ends. The layout is
-//! that of `access/xlog_internal.h` and `access/xlogrecord.h`.
+//! Follows a stream of WAL, verifies the checksum of each record, and knows where the last complete record ends.
 
 use crate::events::Lsn;
-
-const CONTINUES: u8 = 0x01;
-const OVERWRITES: u8 = 0x08;
-const SHORT_HEADER_BYTES: u64 = 24;
-const LONG_HEADER_BYTES: u64 = 40;
-const RECORD_HEADER_BYTES: u64 = 24;
-/// `XLogRecordMaxSize`.
-const RECORD_BYTES_MAX: u64 = 1_020 << 20;
-/// `xl_info` of `XLOG_SWITCH`, after which the rest of the segment is empty.
-const SWITCH: u8 = 0x40;
+use crate::postgres::format::wal::{
+    CONTINUES, LONG_HEADER_BYTES, OVERWRITES, PageHeader, RECORD_BYTES_MAX, RECORD_HEADER_BYTES,
+    SHORT_HEADER_BYTES, SWITCH, number,
+};
+use crc32c::crc32c_append;
 
 /// The stream contains something other than the next WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -76,7 +70,7 @@ impl RecordScanner {
                 self.at += length;
                 in_page + length < header_bytes || self.enter_page(self.at - header_bytes)
             } else {
-                let record = self.record.get_or_insert(Record { checksum: Some(!0), ..Record::default() });
+                let record = self.record.get_or_insert(Record { checksum: Some(0), ..Record::default() });
                 let (part, length) = take(record.wants().min(self.page_bytes - in_page));
                 self.at += length;
                 record.add(part) && self.finish_record()
@@ -89,21 +83,20 @@ impl RecordScanner {
     }
 
     fn enter_page(&mut self, start: u64) -> bool {
-        let header = std::mem::take(&mut self.page_header);
-        let (flags, left) = (header[2], number(&header[16..20]));
+        let header = PageHeader::parse(&std::mem::take(&mut self.page_header), start);
         let may_continue = std::mem::take(&mut self.may_continue);
-        number(&header[8..16]) == start
-            && match (&self.record, flags & CONTINUES != 0) {
-                (None, false) => true,
-                (Some(record), true) => left == record.total - record.seen,
-                // The primary crashed in the middle of a record, and continued on this page.
-                (Some(_), false) => self.record.take().is_some() && flags & OVERWRITES != 0,
-                (None, true) => {
-                    let seen = RECORD_HEADER_BYTES;
-                    self.record = Some(Record { seen, total: seen + left, ..Record::default() });
-                    may_continue && left > 0
-                }
+        let Some(PageHeader { flags, left }) = header else { return false };
+        match (&self.record, flags & CONTINUES != 0) {
+            (None, false) => true,
+            (Some(record), true) => left == record.total - record.seen,
+            // The primary crashed in the middle of a record, and continued on this page.
+            (Some(_), false) => self.record.take().is_some() && flags & OVERWRITES != 0,
+            (None, true) => {
+                let seen = RECORD_HEADER_BYTES;
+                self.record = Some(Record { seen, total: seen + left, ..Record::default() });
+                may_continue && left > 0
             }
+        }
     }
 
     /// Returns false if the current record is complete and has the wrong checksum.
@@ -111,10 +104,10 @@ impl RecordScanner {
         let Some(Record { header, checksum, .. }) = self.record.take_if(|record| record.wants() == 0) else {
             return true;
         };
-        if checksum.is_some_and(|sum| u64::from(!crc32c(sum, &header[..20])) != number(&header[20..])) {
+        if checksum.is_some_and(|sum| u64::from(crc32c_append(sum, &header[..20])) != number(&header[20..])) {
             return false;
         }
-        let switches = header[16] & 0xF0 == SWITCH && header[17] == 0;
+        let switches = [header[16] & 0xF0, header[17]] == SWITCH;
         self.end = self.at.next_multiple_of(if switches { self.segment_bytes } else { 8 });
         true
     }
@@ -131,45 +124,11 @@ impl Record {
         let seen = self.seen;
         self.seen += part.len() as u64;
         if seen >= RECORD_HEADER_BYTES {
-            self.checksum = self.checksum.map(|sum| crc32c(sum, part));
+            self.checksum = self.checksum.map(|sum| crc32c_append(sum, part));
             return true;
         }
         self.header[seen as usize..][..part.len()].copy_from_slice(part);
         self.total = number(&self.header[..4]);
         self.seen < 4 || (RECORD_HEADER_BYTES..=RECORD_BYTES_MAX).contains(&self.total)
     }
-}
-
-fn number(little_endian: &[u8]) -> u64 {
-    little_endian.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
-}
-
-/// The tables for computing CRC-32C eight bytes at a time.
-static TABLES: [[u32; 256]; 8] = {
-    let (mut tables, mut index) = ([[0; 256]; 8], 0);
-    while index < 8 * 256 {
-        let (mut sum, mut shifts) = ((index % 256) as u32, 8 * (index / 256 + 1));
-        while shifts > 0 {
-            (sum, shifts) = (sum >> 1 ^ if sum & 1 == 1 { 0x82F6_3B78 } else { 0 }, shifts - 1);
-        }
-        tables[index / 256][index % 256] = sum;
-        index += 1;
-    }
-    tables
-};
-
-pub(super) fn crc32c(mut sum: u32, mut bytes: &[u8]) -> u32 {
-    while let [a, b, c, d, e, f, g, h, rest @ ..] = bytes {
-        let low = sum.to_le_bytes();
-        sum = TABLES[7][(low[0] ^ *a) as usize]
-            ^ TABLES[6][(low[1] ^ *b) as usize]
-            ^ TABLES[5][(low[2] ^ *c) as usize]
-            ^ TABLES[4][(low[3] ^ *d) as usize]
-            ^ TABLES[3][*e as usize]
-            ^ TABLES[2][*f as usize]
-            ^ TABLES[1][*g as usize]
-            ^ TABLES[0][*h as usize];
-        bytes = rest;
-    }
-    bytes.iter().fold(sum, |sum, byte| sum >> 8 ^ TABLES[0][usize::from(sum.to_le_bytes()[0] ^ byte)])
 }
