@@ -38,7 +38,7 @@ doc: ## Builds the documentation of the source code, and fails on a warning.
 test: ## Runs the test suite. The tests that use PostgreSQL need `make setup` first.
 	@CARGO="$(CARGO)" scripts/test
 
-test-long: ## Runs the long tests of `pgfo join`, the systemd units, the RPM package and the mutation tool. This takes several minutes.
+test-long: ## Runs the long tests that `make test` omits.
 	@CARGO="$(CARGO)" scripts/test --long
 
 # To test another release: make upgrade-test OLD=COMMIT, or set PGFO_OLD_BINARY to its executable.

@@ -131,6 +131,7 @@ fn a_standby_that_stops_at_a_recovery_target_is_not_promoted() {
 /// A standby whose `max_connections` is lower than its primary's is not promoted, because PostgreSQL would exit and fail to
 /// restart. Another standby takes over, although it is not the preferred one.
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn a_standby_with_too_low_settings_is_not_promoted() {
     let cluster = healthy(node3_preferred());
     let (primary, stuck) = (cluster.node("node1"), cluster.node("node3"));

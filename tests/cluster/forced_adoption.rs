@@ -198,6 +198,7 @@ fn a_paused_primary_continues_alone_without_a_restart() {
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn a_major_upgrade_ends_with_a_failover() {
     let cluster = three();
     let [one, two, three] = nodes(&cluster);

@@ -101,6 +101,7 @@ fn a_lost_log_votes_once_it_is_registered() {
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn a_full_disk_under_the_log_leaves_the_primary_alone() {
     // Frequent heartbeats use up the space that the log file has already allocated.
     let chatty = "[heartbeat]\ninterval = \"300ms\"\ntimeout = \"400ms\"\n[lease]\nduration = \"5s\"\n";

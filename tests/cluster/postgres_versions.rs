@@ -57,11 +57,13 @@ fn postgresql_14_is_taken_over() {
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn postgresql_16_is_taken_over() {
     takes_over(16, &ACTS[..1]);
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn postgresql_17_is_taken_over() {
     takes_over(17, &ACTS[..1]);
 }
@@ -75,6 +77,7 @@ fn postgresql_18_is_taken_over() {
 
 /// Runs all acts outside the source tree.
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn the_demo_runs_anywhere() {
     let away = tempfile::tempdir().unwrap();
     let program = away.path().join("pgfo");

@@ -346,6 +346,7 @@ pub(crate) fn killed_at(node: &Node, word: &str, more: &[&str]) -> (Option<i32>,
 /// A rejoin that is killed at any step leaves no data that could start as a primary. The status reports the interruption, and
 /// the next run continues the rejoin. The WAL, a tablespace and the configuration are outside the data directory.
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn a_rejoin_that_is_killed_at_any_step_goes_on() {
     let builder = support::quick_cluster().data(2).witness(1);
     let cluster = healthy(builder.setting("allow_in_place_tablespaces = on"));

@@ -75,6 +75,7 @@ fn secure(cluster: &Cluster, authority: &str) {
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn credentials_are_replaced_while_the_cluster_runs() {
     let builder = support::quick_cluster().data(3).witness(1).auth(Auth::Scram);
     let cluster = support::healthy(builder.daemon_environment("PGPASSFILE", "{dir}/secrets/pgpass"));

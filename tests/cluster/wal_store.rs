@@ -84,10 +84,19 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
     await_synchronous(&cluster, first, "witness1");
     enable_tls(first);
     fill_segment(first);
+    // Without the pause, the primary would be fenced if its only other voter took longer than a lease to restart.
+    let run = |command| {
+        let (code, text) =
+            support::pgfo(first, &[command, "--config", first.config_file().to_str().unwrap()]);
+        assert_eq!(code, 0, "{text}");
+    };
+    run("pause");
     witness.kill_daemon().unwrap();
     let mark = witness.log_mark();
     witness.start_daemon().unwrap();
     await_said(&cluster, witness, mark, "the WAL store receives WAL");
+    support::wait_member(&cluster, (first, "witness1"), "connected", within(20), |m| !m["able"].is_null());
+    run("resume");
     await_synchronous(&cluster, first, "witness1");
     let uses_tls = || match first
         .query_one("SELECT bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_replication USING (pid)")

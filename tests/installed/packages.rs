@@ -22,6 +22,7 @@ fn assert_unsafe_removal_is_refused(hosts: &Hosts, host: &str, remove: &str) {
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn the_debian_package_never_stops_a_running_postgresql() {
     if !hosts::possible() {
         return;

@@ -36,6 +36,7 @@ fn check_to(bounds: Bounds, depth: usize, distinct_min: usize, marks: &'static [
 
 /// Three data members and a witness, two terms, one crash of anybody, a promotion that goes wrong.
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn a_failover_with_a_crash_of_anybody_comes_to_its_end() {
     let marks = &[
         "two members ran for election in the same term",
@@ -63,6 +64,7 @@ fn who_lost_its_log_binds_itself_to_nothing() {
 
 /// M6: of two lists that follow each other, never each has a primary of its own.
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn voters_change_while_the_primary_is_lost_from_sight() {
     check_all(voters(), 50_000, &["a change of voters was settled"]);
 }
@@ -75,6 +77,7 @@ fn what_only_an_unelectable_member_has_is_streamed_first() {
 
 /// G1 to G5.
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn a_switchover_leaves_one_primary_wherever_its_daemon_dies() {
     check_all(switchover(), 200_000, &["the primary was stopped for a switchover", "a standby was promoted"]);
 }
@@ -210,6 +213,7 @@ fn compared() -> [Bounds; 9] {
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn states_that_are_taken_for_one_have_one_future() {
     for bounds in compared() {
         let name = bounds.name;
