@@ -2,7 +2,7 @@
 //!
 //! Run `cargo bench --bench append [-- DIRECTORY]`. The directory selects the disk that is measured.
 
-use pgfo::log::{Durability, EventLog, LogOptions, LogReader, PackOptions, Receipt};
+use pgfo_log::{Durability, EventLog, LogOptions, LogReader, PackOptions, Receipt};
 use pgfo_replay::{BootNanos, Record, Seq, WallNanos};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -47,7 +47,7 @@ fn append(log: &EventLog<Event>, seq: u64, durability: Durability) -> Receipt {
     loop {
         match log.append(batch, durability) {
             Ok(receipt) => return receipt,
-            Err(pgfo::log::AppendRefused::Full(back)) => batch = back,
+            Err(pgfo_log::AppendRefused::Full(back)) => batch = back,
             Err(closed) => panic!("{closed}"),
         }
         std::thread::yield_now();

@@ -7,7 +7,7 @@ mod model_support;
 
 use model_support::quorum::{degraded, essentials, stored, three, without_renewals};
 use model_support::{Reach, cut_off, explore, gone, killed, leases, log_lost, voters};
-use pgfo::simulator::model::{Action, Bounds, ClusterModel, INVARIANTS};
+use pgfo_simulator::model::{Action, Bounds, ClusterModel, INVARIANTS};
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
@@ -59,7 +59,7 @@ type Restriction = fn(&Action) -> bool;
 
 /// Returns the models of quorum commit.
 fn quorum_models() -> Vec<(Bounds, Restriction)> {
-    let strict = pgfo::events::SyncPolicy { strict: true, ..degraded().policy };
+    let strict = pgfo_events::SyncPolicy { strict: true, ..degraded().policy };
     let killed = Bounds {
         host_losses: 0,
         deaths: 1,

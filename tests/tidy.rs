@@ -46,7 +46,6 @@ const WITH_CYCLES: [&str; 3] = [
 #[test]
 fn files_import_each_other_in_no_circle() {
     let mut cycles = cycles();
-    cycles.remove("");
     for directory in WITH_CYCLES {
         assert!(cycles.remove(directory).is_some(), "{directory} has no cycle: remove it from WITH_CYCLES");
     }
@@ -55,14 +54,8 @@ fn files_import_each_other_in_no_circle() {
     let reads = |path: &PathBuf| path.parent().unwrap().ends_with("analysis") && !path.ends_with("mod.rs");
     let names_one = |path: &PathBuf| code(path).iter().any(|(_, line)| line.contains("incidents::"));
     let found: Vec<PathBuf> =
-        files("src/analysis", ".rs").into_iter().filter(reads).filter(names_one).collect();
+        files("src/log/analysis", ".rs").into_iter().filter(reads).filter(names_one).collect();
     assert!(found.is_empty(), "these files must not import `incidents`: {found:?}");
-}
-
-/// Cargo rejects a cycle between crates, so any cycle between top-level modules is inside one crate.
-#[test]
-fn top_level_modules_form_no_cycle() {
-    assert_eq!(cycles().get(""), None, "in a cycle, or importing one");
 }
 
 /// Expands the path or `use` tree at the start of `text` into `paths`, and returns the remaining text.
@@ -92,7 +85,8 @@ fn cycles() -> BTreeMap<String, Vec<String>> {
     let mut directories: BTreeMap<String, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
     for file in files("src", ".rs").into_iter().filter(|file| !file.ends_with("tests.rs")) {
         let name = file.strip_prefix(&root).unwrap().with_extension("");
-        let module: Vec<&str> = name.to_str().unwrap().split('/').filter(|part| *part != "mod").collect();
+        let module: Vec<&str> =
+            name.to_str().unwrap().split('/').filter(|part| !["mod", "lib"].contains(part)).collect();
         let text: String = code(&file).into_iter().map(|(_, line)| line + "\n").collect();
         let mut paths = Vec::new();
         for (at, _) in text.match_indices("super::").chain(text.match_indices("crate::")) {
@@ -104,7 +98,7 @@ fn cycles() -> BTreeMap<String, Vec<String>> {
             let mut target = module.clone();
             for part in path {
                 match part {
-                    "crate" => target.clear(),
+                    "crate" => target.truncate(1),
                     "super" => _ = target.pop(),
                     _ => target.push(part),
                 }
@@ -305,7 +299,7 @@ fn files_are_read_with_a_size_limit() {
             }
         }
     }
-    assert!(found.is_empty(), "read these files with `crate::limited`: {found:#?}");
+    assert!(found.is_empty(), "read these files with `pgfo_system::limited`: {found:#?}");
 }
 
 /// `cargo install --git` requires that exactly one package in the repository has an executable.

@@ -34,7 +34,7 @@ impl Scope {
 
 /// Returns whether a file implements rules, and is therefore mutated.
 fn keeps_rules(file: &str) -> bool {
-    let reported = ["planted.rs", "shape.rs", "projection.rs", "stored.rs", "states.rs", "mod.rs"];
+    let reported = ["planted.rs", "shape.rs", "projection.rs", "stored.rs", "states.rs", "mod.rs", "lib.rs"];
     let core =
         file.starts_with("src/core/") && !reported.iter().any(|name| file.ends_with(&format!("/{name}")));
     let apart = file.starts_with("src/core/guard/") || file == "src/core/admission.rs";
@@ -173,13 +173,30 @@ fn test_modules(root: &Path, scope: Scope, list: &mut Vec<String>) -> anyhow::Re
     Ok(tests)
 }
 
+/// Rewrites the paths in a file for the package, in which each crate of the workspace is a module.
+fn in_one_crate(file: &str, text: &str) -> String {
+    let mut text = match file.strip_prefix("src/").and_then(|rest| rest.split_once('/')) {
+        Some((own, _)) => text.replace("crate::", &format!("crate::{own}::")),
+        // In the workspace, the tests of the roles belong to a crate two levels below the root.
+        None => text.replace("../../tests/", "tests/"),
+    };
+    for name in ["core", "events", "simulator", "story"] {
+        text = text.replace(&format!("pgfo_{name}::"), &format!("crate::{name}::"));
+    }
+    // An exported macro is always at the root.
+    for name in ["extensions", "ruled"] {
+        text = text.replace(&format!("crate::events::{name}"), &format!("crate::{name}"));
+    }
+    text
+}
+
 fn source(
     root: &Path,
     at: &Path,
     scope: Scope,
     selected: &BTreeSet<&String>,
 ) -> anyhow::Result<(Vec<MutationSite>, String)> {
-    let mut list = vec!["src/planted.rs".to_owned()];
+    let mut list = Vec::new();
     for dir in CORE.iter().chain(SIMULATOR.iter().filter(|_| scope == Scope::Simulator)) {
         files(root, dir, &mut list)?;
     }
@@ -190,22 +207,20 @@ fn source(
     for file in list {
         let bytes = std::fs::read(root.join(&file))?;
         version = version.rotate_left(5) ^ hash(file.as_bytes()) ^ hash(&bytes);
+        if !file.ends_with(".rs") {
+            write(&at.join(&file), &bytes)?;
+            continue;
+        }
+        let mut text = in_one_crate(&file, &String::from_utf8(bytes)?);
         if keeps_rules(&file) {
             let is_selected = |place: &MutationSite| selected.contains(&place.key());
-            let text = instrument(&file, &String::from_utf8(bytes)?, &mut places, &is_selected)?;
+            text = instrument(&file, &text, &mut places, &is_selected)?;
             version = version.rotate_left(5) ^ hash(text.as_bytes());
-            write(&at.join(&file), text.as_bytes())?;
-        } else if file.starts_with("tests/roles/") {
-            // In the workspace, these tests belong to a crate two levels below the root.
-            write(&at.join(&file), String::from_utf8(bytes)?.replace("../../tests/", "tests/").as_bytes())?;
-        } else {
-            write(&at.join(&file), &bytes)?;
         }
+        write(&at.join(file.replace("/lib.rs", "/mod.rs")), text.as_bytes())?;
     }
     let mut lib = String::from(
-        "#![allow(warnings, clippy::all)]\nextern crate alloc;\nextern crate self as pgfo;\n\
-         extern crate self as pgfo_core;\nextern crate self as pgfo_simulator;\nmod prelude {}\n\
-         pub mod core;\npub mod events;\npub mod planted;\npub mod mutation;\n",
+        "#![allow(warnings, clippy::all)]\nextern crate alloc;\npub mod core;\npub mod events;\npub mod mutation;\n",
     );
     if scope == Scope::Simulator {
         lib += "pub mod simulator;\npub mod story;\n#[cfg(test)] mod plays;\n";

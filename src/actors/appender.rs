@@ -7,9 +7,9 @@ use super::emergency::end_at_once;
 use super::injected::Doom;
 #[cfg(not(feature = "fault-injection"))]
 use super::not_injected::Doom;
-use crate::core::Effect;
-use crate::events::{Event, Record};
-use crate::log::{BATCH_BYTES_MAX, Durability, EventLog, Receipt, frame_bytes};
+use pgfo_core::Effect;
+use pgfo_events::{Event, Record};
+use pgfo_log::{BATCH_BYTES_MAX, Durability, EventLog, Receipt, frame_bytes};
 use slog::Logger;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -129,9 +129,9 @@ impl Appender {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::{MemberId, Term};
-    use crate::events::{Message, Observation, Roster};
-    use crate::log::LogOptions;
+    use pgfo_events::{MemberId, Term};
+    use pgfo_events::{Message, Observation, Roster};
+    use pgfo_log::LogOptions;
     use pgfo_replay::{BootNanos, Seq, WallNanos};
 
     /// Each message fits into a batch, but all of them together do not. A daemon that receives them must not exit.

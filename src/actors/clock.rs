@@ -5,12 +5,12 @@
 use super::observer::Observer;
 use super::periodic::{note_heartbeat, sleep_about};
 use super::prober::{Beat, HeartbeatProber};
-use crate::core::{DEADLINE_AGAIN, Nanos};
-use crate::events::{Deadline, Event, Observation};
-use crate::log::EventLog;
-use crate::os;
 use actix::Addr;
+use pgfo_core::{DEADLINE_AGAIN, Nanos};
+use pgfo_events::{Deadline, Event, Observation};
+use pgfo_log::EventLog;
 use pgfo_replay::BootNanos;
+use pgfo_system::os;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,9 +2,9 @@
 //! probe and over the same connection, so the result needs neither a free connection nor the primary's daemon. It serves only the
 //! status, and is not recorded.
 
-use crate::api::call::Call;
-use crate::events::MemberId;
-use crate::postgres::{Answer, Awaited, CommitQueue, Prober};
+use pgfo_api::call::Call;
+use pgfo_events::MemberId;
+use pgfo_postgres::{Answer, Awaited, CommitQueue, Prober};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::rc::Rc;

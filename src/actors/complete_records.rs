@@ -3,8 +3,8 @@
 //! it does before the position is known.
 
 use super::complaint::Complaint;
-use crate::events::Lsn;
-use crate::postgres::last_whole_record;
+use pgfo_events::Lsn;
+use pgfo_postgres::last_whole_record;
 use slog::Logger;
 use std::path::PathBuf;
 use tokio::time::{Instant, timeout_at};

@@ -34,18 +34,18 @@ use super::held::Held;
 use super::observer::Observer;
 use super::peers::Envelope;
 use super::poolers::Poolers;
-use crate::core::{BootNanos, Effect, Watch};
-use crate::events::{Announcement, FenceDate, FenceReason, GuardReport, Observation, Term};
-use crate::guard::protocol::{GuardState, Reply, Request};
-use crate::guard::{GuardClient, GuardError, GuardEvent, GuardEvents, describe, kept};
-use crate::peer::PeerHandle;
-use crate::postgres::Session;
-use crate::story::fence_reason;
 use actix::prelude::*;
 use config::ControllerConfig;
 use fence::{Fence, judged};
 use guard_link::{GUARD_ANSWER_MAX, ask, stand_down};
 use operations::{Notes, Tools};
+use pgfo_core::{BootNanos, Effect, Watch};
+use pgfo_events::{Announcement, FenceDate, FenceReason, GuardReport, Observation, Term};
+use pgfo_peer::PeerHandle;
+use pgfo_postgres::Session;
+use pgfo_postgres::guard::protocol::{GuardState, Reply, Request};
+use pgfo_postgres::guard::{GuardClient, GuardError, GuardEvent, GuardEvents, describe, kept};
+use pgfo_story::fence_reason;
 use promotion::Order;
 use slog::{Logger, error, info, warn};
 use std::cell::{Cell, RefCell};
@@ -74,7 +74,7 @@ pub struct Reconfigure(pub ControllerConfig);
 
 /// The state that the controller shares with the rest of the daemon.
 pub struct ControllerShared {
-    pub process: crate::events::Incarnation,
+    pub process: pgfo_events::Incarnation,
     /// Notified whenever a guard is needed and none is connected.
     pub lost_guard: tokio::sync::mpsc::Sender<()>,
     /// The postmaster that is being watched.
@@ -99,7 +99,7 @@ pub struct PostgresController {
     guard: Option<GuardClient>,
     /// Counts the connections to guards. Events from an older connection are ignored.
     connection: Rc<Cell<u64>>,
-    process: crate::events::Incarnation,
+    process: pgfo_events::Incarnation,
     /// The freeze, promotion or follow operation in progress. Only one runs at a time: a new operation aborts the current one.
     under_way: Option<JoinHandle<()>>,
     starting: Option<JoinHandle<()>>,
@@ -435,7 +435,7 @@ impl Handler<GuardReached> for PostgresController {
                     );
                 }
                 match event {
-                    GuardEvent::Notice(crate::guard::protocol::Notice::Fenced { outcome }) => {
+                    GuardEvent::Notice(pgfo_postgres::guard::protocol::Notice::Fenced { outcome }) => {
                         let (dir, held) = (dir.clone(), held.clone());
                         let (tools, logger) = (tools.clone(), logger.clone());
                         // The daemon's own fence may wait for a disk. It runs in a separate task, so that further notices from
@@ -444,9 +444,10 @@ impl Handler<GuardReached> for PostgresController {
                             tools.report_fence(judged(&outcome, dir, &held, &logger).await).await;
                         });
                     }
-                    GuardEvent::Notice(crate::guard::protocol::Notice::FenceStarted { why }) => {
+                    GuardEvent::Notice(pgfo_postgres::guard::protocol::Notice::FenceStarted { why }) => {
                         warn!(logger, "the guard is fencing PostgreSQL: {}", why; "why" => %why);
-                        let lease_over = matches!(why, crate::guard::protocol::FenceReason::Deadline { .. });
+                        let lease_over =
+                            matches!(why, pgfo_postgres::guard::protocol::FenceReason::Deadline { .. });
                         let begun = GuardReport::FenceBegun { lease_over };
                         observer.report(Observation::GuardReported(begun)).await;
                     }

@@ -5,8 +5,8 @@
 
 use super::held::Held;
 use super::periodic::sleep_about;
-use crate::guard::protocol::ProcessId;
-use crate::os;
+use pgfo_postgres::guard::protocol::ProcessId;
+use pgfo_system::os;
 use rustix::process::Signal;
 use slog::{Logger, warn};
 use std::convert::Infallible;

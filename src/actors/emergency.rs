@@ -2,7 +2,7 @@
 //! must be able to find the reason, so it is written directly and does not depend on the text log's thread, which ends with the
 //! process.
 
-use crate::journal::{self, Priority};
+use pgfo_system::journal::{self, Priority};
 use slog::{Logger, crit};
 use std::fmt::Display;
 use tokio::task::JoinHandle;

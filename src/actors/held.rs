@@ -1,11 +1,11 @@
 //! The watched postmaster, and what is known about any other instance that answers in its place.
 
 use super::unidentified::Answering;
-use crate::guard::procs::Watched;
-use crate::guard::protocol::ProcessId;
-use crate::os;
-use crate::postgres::{Remains, ServerLog};
+use pgfo_postgres::guard::procs::Watched;
+use pgfo_postgres::guard::protocol::ProcessId;
+use pgfo_postgres::{Remains, ServerLog};
 use pgfo_replay::BootNanos;
+use pgfo_system::os;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 

@@ -6,7 +6,7 @@
 //! file that contains the request; the file may be created and removed while the daemon runs. The file for `PGFO_DIE` is
 //! removed when the fault strikes, so that it strikes only once. `PGFO_HANG=@FILE` makes the sequencer hang while the file exists.
 
-use crate::events::{Actor, Event, Record};
+use pgfo_events::{Actor, Event, Record};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -106,7 +106,7 @@ fn requested_fault(variable: &str) -> Option<String> {
     let value = std::env::var(variable).ok()?;
     match value.strip_prefix('@') {
         None => Some(value),
-        Some(file) => crate::limited::read_to_string(file).ok(),
+        Some(file) => pgfo_system::limited::read_to_string(file).ok(),
     }
 }
 

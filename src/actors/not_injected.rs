@@ -1,6 +1,6 @@
 //! Without the feature `fault-injection` nothing is injected.
 
-use crate::events::Record;
+use pgfo_events::Record;
 
 pub(super) enum Step {
     Before,

@@ -1,7 +1,7 @@
 //! How actors report their observations.
 
-use crate::events::{Actor as ActorName, Observation};
 use actix::{Message, Recipient};
+use pgfo_events::{Actor as ActorName, Observation};
 
 /// An observation by an actor.
 #[derive(Message)]

@@ -2,9 +2,9 @@
 
 use super::observer::Observer;
 use super::removed;
-use crate::core::MemberView;
-use crate::events::{BootId, Incarnation, MemberId, Message, Observation, ProcessIdentity};
-use crate::peer::{CallFrame, DisconnectReason, Hello, PeerEvent, Refusal, RefusedReason};
+use pgfo_core::MemberView;
+use pgfo_events::{BootId, Incarnation, MemberId, Message, Observation, ProcessIdentity};
+use pgfo_peer::{CallFrame, DisconnectReason, Hello, PeerEvent, Refusal, RefusedReason};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 use slog::{Logger, info, warn};
@@ -87,15 +87,15 @@ pub async fn listen_to_peers(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::Term;
-    use crate::events::{Event, Record, Roster};
-    use crate::log::{Durability, EventLog, LogOptions};
-    use crate::peer::frame::{self, FRAME_BYTES_MAX};
+    use pgfo_events::Term;
+    use pgfo_events::{Event, Record, Roster};
+    use pgfo_log::{Durability, EventLog, LogOptions};
+    use pgfo_peer::frame::{self, FRAME_BYTES_MAX};
     use pgfo_replay::{BootNanos, WallNanos};
 
     #[test]
     fn the_longest_report_of_a_rejoin_fits_into_a_frame() {
-        use crate::events::rejoin::{Loss, News, Outcome, RejoinReport, RunId, TABLES_REPORTED_MAX, Table};
+        use pgfo_events::rejoin::{Loss, News, Outcome, RejoinReport, RunId, TABLES_REPORTED_MAX, Table};
         let (long, most) = (|| "ü".repeat(9000), u64::MAX);
         let table = Table { database: long(), name: long(), inserted: most, updated: most, deleted: most };
         let loss = Loss {

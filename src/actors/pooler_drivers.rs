@@ -6,14 +6,14 @@ mod lookout;
 use super::observer::Observer;
 use super::poolers::{Order, Poolers};
 use super::sequencer::{GetView, Sequencer};
-use crate::core::{BootNanos, MemberView, Nanos};
-use crate::events::{Observation, PoolerAction, PoolerReport};
-use crate::finding::Findings;
-use crate::pooler::{
-    Console, Mandate, Mark, Paused, Pooler, Sight, Trouble, left_behind, pause, point_here, settle, try_file,
-};
 use actix::Addr;
 use lookout::Lookout;
+use pgfo_core::{BootNanos, MemberView, Nanos};
+use pgfo_events::{Observation, PoolerAction, PoolerReport};
+use pgfo_postgres::pooler::{
+    Console, Mandate, Mark, Paused, Pooler, Sight, Trouble, left_behind, pause, point_here, settle, try_file,
+};
+use pgfo_system::finding::Findings;
 use slog::{Logger, error, warn};
 use std::collections::BTreeMap;
 use std::time::Duration;

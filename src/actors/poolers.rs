@@ -1,8 +1,8 @@
 //! Orders to the drivers of the connection poolers. The caller continues after a bounded time, whatever the poolers do.
 
-use crate::core::MemberView;
-use crate::events::{MemberId, Unelectable};
-use crate::pooler::Trouble;
+use pgfo_core::MemberView;
+use pgfo_events::{MemberId, Unelectable};
+use pgfo_postgres::pooler::Trouble;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;

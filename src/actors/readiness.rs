@@ -12,17 +12,17 @@ use super::observer::Observer;
 use super::periodic::sleep_about;
 use super::prober::ProbeTargets;
 use super::sequencer::{GetView, Sequencer};
-use crate::core::MemberView;
-use crate::core::instances::postgres_of;
-use crate::events::{MemberId, Observation, ProbeReport, ReachCheck, Readiness, SyncRule, Verdict};
-use crate::finding::fixed_words::{COMMITS_WAIT, LOCAL_UNREACHED};
-use crate::finding::{Check, Finding, Findings};
-use crate::postgres::{
-    self, ConnInfo, Connector, InstanceReadiness, Naming, Needs, Quorum, ReadinessChecker, Refused,
-};
 use actix::Addr;
 use others::Others;
 use passing::Passing;
+use pgfo_core::MemberView;
+use pgfo_core::instances::postgres_of;
+use pgfo_events::{MemberId, Observation, ProbeReport, ReachCheck, Readiness, SyncRule, Verdict};
+use pgfo_postgres::{
+    ConnInfo, Connector, InstanceReadiness, Naming, Needs, Quorum, ReadinessChecker, Refused,
+};
+use pgfo_system::finding::fixed_words::{COMMITS_WAIT, LOCAL_UNREACHED};
+use pgfo_system::finding::{Check, Finding, Findings};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -198,7 +198,7 @@ impl Ahead {
         let others = view.settings.others().filter(|m| !view.settings.is_witness(*m));
         let name = |m| view.readiness_of(m).map(|f| f.streams_as.as_str()).filter(|name| !name.is_empty());
         let names: Vec<&str> = others.map(name).collect::<Option<_>>()?;
-        let Quorum { needed, listed } = postgres::quorum(&own.synchronous_standby_names, &names)?;
+        let Quorum { needed, listed } = pgfo_postgres::quorum(&own.synchronous_standby_names, &names)?;
         let setting = &own.synchronous_standby_names;
         let names = names.join(", ");
         // The former primary that this member replaces may be down for a long time.
@@ -262,12 +262,12 @@ impl Ahead {
                 let of_quorum = [wrong_name(view, &check), left_settings(view, &operator.data_dir)];
                 let passing = check.passing.iter().cloned().chain(of_quorum.into_iter().flatten()).collect();
                 found.extend(self.passing.lasting(passing, Instant::now()));
-                let unarchived = || postgres::unarchived(&operator.data_dir);
+                let unarchived = || pgfo_postgres::unarchived(&operator.data_dir);
                 // A timeline history that was never announced is never used for recovery.
                 found.extend((check.archives_no_more && !view.diverged()).then(unarchived).flatten());
-                found.extend(postgres::ArchiveGap::finding(&operator.data_dir));
+                found.extend(pgfo_postgres::ArchiveGap::finding(&operator.data_dir));
                 found.extend(no_room(&operator.data_dir).await);
-                found.extend(postgres::fixed_settings(&operator.data_dir));
+                found.extend(pgfo_postgres::fixed_settings(&operator.data_dir));
                 found.extend(certificates(&self.config.targets, &operator.data_dir, &check.certificate));
                 self.found = found;
                 self.own = Some((check, Instant::now()));
@@ -275,7 +275,7 @@ impl Ahead {
             Err(error) => {
                 self.own = None;
                 let conninfo = local.connector().conninfo();
-                self.found = match postgres::refused(&error, conninfo) {
+                self.found = match pgfo_postgres::refused(&error, conninfo) {
                     Refused::ForGood { words, remedy } => {
                         self.refused = Some((Instant::now(), answers));
                         let what = format!("pgfo cannot log in to PostgreSQL: {words}");
@@ -308,14 +308,18 @@ fn certificates(targets: &ProbeTargets, data_dir: &Path, server: &str) -> Vec<Fi
     let mut files: Vec<&str> = conninfos().filter_map(|c| c.get("sslcert")).collect();
     files.sort_unstable();
     files.dedup();
-    let own = files.into_iter().filter_map(|file| postgres::clients_certificate(Path::new(file)));
-    server.and_then(|file| postgres::servers_certificate(&file, verified)).into_iter().chain(own).collect()
+    let own = files.into_iter().filter_map(|file| pgfo_postgres::clients_certificate(Path::new(file)));
+    server
+        .and_then(|file| pgfo_postgres::servers_certificate(&file, verified))
+        .into_iter()
+        .chain(own)
+        .collect()
 }
 
 /// Checks the free disk space. A hung disk yields no finding, and must not block the other checks.
 async fn no_room(data_dir: &Path) -> Option<Finding> {
     let dir = data_dir.to_path_buf();
-    let check = tokio::task::spawn_blocking(move || postgres::no_room(&dir));
+    let check = tokio::task::spawn_blocking(move || pgfo_postgres::no_room(&dir));
     tokio::time::timeout(QUERY_TIMEOUT, check).await.ok()?.ok()?
 }
 
@@ -338,7 +342,7 @@ fn needs(view: &MemberView) -> Needs {
 /// Finds the settings of quorum commit in a cluster that has never used it, as after the restore of another cluster's backup.
 fn left_settings(view: &MemberView, data_dir: &Path) -> Option<Finding> {
     let is_unused = view.quorum_commit.state.is_none() && !view.settings.extensions.sync_policy.is_quorum();
-    (is_unused && postgres::SyncMarker::exists(data_dir)).then(|| {
+    (is_unused && pgfo_postgres::SyncMarker::exists(data_dir)).then(|| {
         let what = "this data directory has the settings of an earlier cluster in quorum mode, so commits may wait indefinitely";
         let remedy = "run `pgfo replication quorum` to use them, and then `pgfo replication asynchronous` to remove them";
         Finding::new(Check::QuorumCommitLeft, what, remedy)
@@ -348,7 +352,7 @@ fn left_settings(view: &MemberView, data_dir: &Path) -> Option<Finding> {
 /// In quorum mode, the controller gives the standby its member name. This finding remains if it cannot.
 fn wrong_name(view: &MemberView, own: &InstanceReadiness) -> Option<Finding> {
     let me = view.settings.name(view.me());
-    let name = postgres::receiver_name(&own.primary_conninfo.value, &own.cluster_name);
+    let name = pgfo_postgres::receiver_name(&own.primary_conninfo.value, &own.cluster_name);
     let is_wrong = view.sync_state().is_some() && own.sender.is_some() && !name.eq_ignore_ascii_case(me);
     is_wrong.then(|| {
         let what = format!("this member cannot confirm commits, because it streams as \"{name}\", and pgfo could not change that");

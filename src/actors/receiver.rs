@@ -4,8 +4,8 @@
 use super::complaint::Complaint;
 use super::complete_records::WholeRecords;
 use super::observer::Observer;
-use crate::events::{Observation, Timeline};
-use crate::postgres::{
+use pgfo_events::{Observation, Timeline};
+use pgfo_postgres::{
     Answer, DeathWatch, Postmaster, PostmasterError, Receiver, WalReceiver, newer_timeline_in_wal,
 };
 use slog::Logger;

@@ -1,7 +1,7 @@
 //! The stream of durable records. It delivers a record only after the event log has flushed it, so no subscriber acts on a
 //! decision that a crash could undo. The sequencer never waits for a subscriber.
 
-use crate::events::Record;
+use pgfo_events::Record;
 use pgfo_replay::Seq;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -36,7 +36,7 @@ impl DurableRecords {
     }
 
     /// Keeps a batch until it is flushed.
-    pub(crate) fn appended(&self, batch: &[Record]) {
+    pub fn appended(&self, batch: &[Record]) {
         let Some(last) = batch.last() else { return };
         self.0.next.set(last.seq.next());
         if self.0.sender.receiver_count() == 0 {
@@ -49,7 +49,7 @@ impl DurableRecords {
     }
 
     /// Delivers the records up to and including `last`, which are on disk.
-    pub(crate) fn flushed(&self, last: Seq) {
+    pub fn flushed(&self, last: Seq) {
         let mut unflushed = self.0.unflushed.borrow_mut();
         let durable = unflushed.partition_point(|record| record.seq <= last);
         for record in unflushed.drain(..durable) {
@@ -111,7 +111,7 @@ impl RecordStream {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::{Event, Observation};
+    use pgfo_events::{Event, Observation};
     use pgfo_replay::{BootNanos, WallNanos};
     use std::ops::RangeInclusive;
     use std::pin::pin;

@@ -1,8 +1,8 @@
 //! Filters what a removed member sends (K4). It may learn of its removal and of the primaries since then, but nothing that it
 //! says has an effect on this member.
 
-use crate::core::MemberView;
-use crate::events::{Heartbeat, MemberId, Message, Term, Verdict};
+use pgfo_core::MemberView;
+use pgfo_events::{Heartbeat, MemberId, Message, Term, Verdict};
 use std::sync::Arc;
 
 /// Returns the part of a message that the roles may see.
@@ -57,8 +57,8 @@ const fn is_order(message: &Message) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::Nanos;
-    use crate::events::{ListedMember, ListedRoster, MemberList, Roster};
+    use pgfo_core::Nanos;
+    use pgfo_events::{ListedMember, ListedRoster, MemberList, Roster};
 
     const REMOVED: MemberId = MemberId(2);
 
@@ -83,7 +83,7 @@ mod tests {
         let text = "[cluster]\nname = \"c\"\n[node]\nname = \"a\"\n[postgres]\nconninfo = \"host=h\"\n\
             data_directory = \"/d\"\nbin_directory = \"/b\"\n\
             [[member]]\nname = \"a\"\naddress = \"127.0.0.1:1\"\nconninfo = \"host=h\"\n";
-        let config = crate::config::Config::parse("pgfo.toml".as_ref(), text).unwrap().0;
+        let config = pgfo_config::Config::parse("pgfo.toml".as_ref(), text).unwrap().0;
         let mut view = MemberView::new(config.settings());
         list.put_into(&mut view.settings);
         view.membership.listed = Some(Arc::new(ListedRoster { roster: Roster::default(), list }));

@@ -4,11 +4,11 @@
 //! actix's supervisor does not restart an actor that panicked. So the panic is caught here, the actor is stopped, and
 //! `restarting` drops the partly mutated state machine. The sequencer then has the role rebuilt. The shell contains no policy.
 
-use crate::core::{RestartBudget, Role, States, catch_panics};
-use crate::events::{Actor as ActorName, Deadline, Event, Record, Settings};
-use crate::log::EventLog;
-use crate::retention::states_at;
 use actix::prelude::*;
+use pgfo_core::{RestartBudget, Role, States, catch_panics};
+use pgfo_events::{Actor as ActorName, Deadline, Event, Record, Settings};
+use pgfo_log::EventLog;
+use pgfo_log::retention::states_at;
 use pgfo_replay::{BootNanos, Seq, fold_batch};
 use std::sync::Arc;
 

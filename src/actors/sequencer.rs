@@ -12,19 +12,19 @@ use super::not_injected::{Doom, Step, hang_if_requested};
 use super::observer::Observe;
 use super::records::DurableRecords;
 use super::role_shell::{Answer, Deliver, Ping, Rebuild, RoleShell};
-use crate::core::{Effect, MemberView, Remedy, Urgency, assert_allowed, effects, is_sweep, remedy, urgency};
-use crate::events::{Actor as ActorName, Decision, Event, Observation, Record, Settings};
-use crate::log::{AppendError, Durability, EventLog};
-use crate::os;
 use actix::prelude::*;
+use pgfo_core::{Effect, MemberView, Remedy, Urgency, assert_allowed, effects, is_sweep, remedy, urgency};
+use pgfo_events::{Actor as ActorName, Decision, Event, Observation, Record, Settings};
+use pgfo_log::{AppendError, Durability, EventLog};
 use pgfo_replay::{Batch, Seq};
+use pgfo_system::os;
 use slog::{Logger, error};
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
 /// The maximum number of batches whose effects wait for the disk. A stalled disk holds them back for as long as the log's own
 /// queue has room.
-const WAITING_MAX: usize = crate::log::QUEUE_BATCHES_MAX;
+const WAITING_MAX: usize = pgfo_log::QUEUE_BATCHES_MAX;
 
 /// Writes records to the text log.
 pub type RecordLogger = Box<dyn FnMut(&Record, &Settings)>;
@@ -229,7 +229,7 @@ async fn deliver(
     log: Arc<EventLog<Event>>,
     appender: Appender,
     logger: Logger,
-) -> (Vec<Record>, Vec<(crate::events::Deadline, pgfo_replay::BootNanos)>) {
+) -> (Vec<Record>, Vec<(pgfo_events::Deadline, pgfo_replay::BootNanos)>) {
     hang_if_requested().await;
     let mut deadlines = Vec::new();
     while let Some(record) = batch.current().cloned() {

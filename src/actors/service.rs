@@ -5,9 +5,9 @@
 use super::complaint::Complaint;
 use super::observer::Observer;
 use super::storage::StorageWatch;
-use crate::core::Nanos;
-use crate::events::{Observation, Service, SignOfLife};
-use crate::postgres::{
+use pgfo_core::Nanos;
+use pgfo_events::{Observation, Service, SignOfLife};
+use pgfo_postgres::{
     Connector, LinkError, Pace, Probe, ProbeOutcome, Prober, Proven, SqlState, Stopping, recovery_work,
 };
 use slog::Logger;

@@ -1,6 +1,6 @@
 //! Measures for how long PostgreSQL's storage has not answered. At most one probe is outstanding, so a hang costs one thread.
 
-use crate::postgres::probe_storage;
+use pgfo_postgres::probe_storage;
 use std::cell::RefCell;
 use std::path::Path;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Tracks a PostgreSQL instance that answers this member but is not the one in its data directory (I1), and whether a fence may
 //! stop it. A fence must never stop another member's instance, which a mistyped port can lead to.
 
-use crate::events::{Announcement, MemberId, SystemId};
-use crate::guard::procs::Watched;
-use crate::guard::protocol::Postmaster;
+use pgfo_events::{Announcement, MemberId, SystemId};
+use pgfo_postgres::guard::procs::Watched;
+use pgfo_postgres::guard::protocol::Postmaster;
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -113,10 +113,10 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::Lineage;
-    use crate::events::{Term, Timeline};
-    use crate::guard::procs::hold;
-    use crate::guard::protocol::ProcessId;
+    use pgfo_events::Lineage;
+    use pgfo_events::{Term, Timeline};
+    use pgfo_postgres::guard::procs::hold;
+    use pgfo_postgres::guard::protocol::ProcessId;
     use std::process::Command;
 
     #[test]

@@ -2,7 +2,7 @@
 //! explains. `pgfo check`, the metrics, the health hook and the live page all use it, so that they agree.
 
 use super::status::{HealthFault, bytes, words};
-use crate::runbook::Heading;
+use pgfo_system::runbook::Heading;
 use serde::{Deserialize, Serialize};
 
 /// The kind of the problem that the cluster could not fail over.

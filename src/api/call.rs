@@ -1,7 +1,7 @@
 //! The types that all calls share. A call asks a member's daemon about its own host, or asks it to change its own host. It
 //! decides nothing about failover, so it is not recorded.
 
-use crate::control::ControlError;
+use pgfo_system::control::ControlError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

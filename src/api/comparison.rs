@@ -1,7 +1,7 @@
 //! The comparison of the members' configurations. `pgfo config diff --json` prints it, and it contains no secret.
 
 use super::call::Call;
-pub use crate::postgres::inventory::Kind;
+pub use pgfo_postgres::inventory::Kind;
 use serde::{Deserialize, Serialize};
 
 /// Asks a daemon to compare all members now.

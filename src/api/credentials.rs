@@ -1,7 +1,7 @@
 //! The calls that concern a member's credentials: its key, its certificates and the role's password.
 
 use super::call::Call;
-use crate::peer::{Fingerprint, KeyList};
+use pgfo_peer::{Fingerprint, KeyList};
 use serde::{Deserialize, Serialize};
 
 macro_rules! calls {

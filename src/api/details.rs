@@ -1,8 +1,8 @@
 //! What the members tell each other for the monitors, beyond their heartbeats. No failover depends on it, and it contains no secret.
 
 use super::call::Call;
-use crate::config::Tags;
-use crate::core::Nanos;
+use pgfo_config::Tags;
+use pgfo_core::Nanos;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The events that an operator cares about. `pgfo events` prints them and the hooks receive them, so their keys are stable.
 
 use super::status::Health;
-use crate::events::{HookEnd, HookRun, Incarnation};
+use pgfo_events::{HookEnd, HookRun, Incarnation};
 use serde::{Deserialize, Serialize};
 
 macro_rules! kinds {

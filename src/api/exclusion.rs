@@ -1,6 +1,6 @@
 //! The response to a request to keep commits from waiting for a member during planned work (Q7).
 
-use crate::core::Nanos;
+use pgfo_core::Nanos;
 use serde::{Deserialize, Serialize};
 
 /// How long an exclusion lasts unless its command extends it. An interrupted command leaves none for longer than this.

@@ -2,7 +2,7 @@
 
 use super::call::Call;
 use super::events::RunSeen;
-use crate::config::Hook;
+use pgfo_config::Hook;
 use serde::{Deserialize, Serialize};
 
 /// Makes a member run one of its hooks, or forget that the hook failed. The reply is the result of the run, if there was one.

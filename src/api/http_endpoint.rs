@@ -1,7 +1,7 @@
 //! The call that asks a member where load balancers reach its health checks.
 
 use super::call::Call;
-use crate::config::Config;
+use pgfo_config::Config;
 use serde::{Deserialize, Serialize};
 
 /// Asks for the HTTP server in the configuration that the daemon has loaded.

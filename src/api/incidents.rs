@@ -2,8 +2,8 @@
 //! was elected knows the duration of every phase.
 
 use super::call::Call;
-use crate::analysis::incidents::{Incident, Page};
-use crate::detection::Outcome;
+use pgfo_log::analysis::incidents::{Incident, Page};
+use pgfo_log::detection::Outcome;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -2,9 +2,9 @@
 
 use super::details::{ServerDetails, SyncRole};
 use super::replication::Commits;
-use crate::config::Tags;
-use crate::core::{BootNanos, Nanos};
-use crate::events::{Answer, SystemId};
+use pgfo_config::Tags;
+use pgfo_core::{BootNanos, Nanos};
+use pgfo_events::{Answer, SystemId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! The daemon's answer to a request for the member list. `--json` prints it, so the keys must keep their meaning.
 
-use crate::events::ListedMember;
-use crate::peer::{Fingerprint, KeyList};
+use pgfo_events::ListedMember;
+use pgfo_peer::{Fingerprint, KeyList};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! The calls with which `pgfo replication` and `pgfo timing` change the whole cluster.
 
 use super::call::Call;
-use crate::config::{Overrides, Preset, Replication};
+use pgfo_config::{Overrides, Preset, Replication};
 use serde::{Deserialize, Serialize};
 
 /// Asks a member for its replication mode and its timing. It changes nothing.

@@ -3,4 +3,4 @@
 use std::time::Duration;
 
 /// A rejoin that sends no report for this long has exited or is unreachable.
-pub const SILENCE_MAX: Duration = Duration::from_nanos(crate::events::rejoin::SILENCE_MAX.0);
+pub const SILENCE_MAX: Duration = Duration::from_nanos(pgfo_events::rejoin::SILENCE_MAX.0);

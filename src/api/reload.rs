@@ -1,7 +1,7 @@
 //! The request for a reload, and its result.
 
-use crate::config::{Applies, Config, ReloadRefused};
-use crate::control::ControlError;
+use pgfo_config::{Applies, Config, ReloadRefused};
+use pgfo_system::control::ControlError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
@@ -57,7 +57,7 @@ pub fn moved_checks_warning(old: &Config, new: &Config) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::reload_changes;
+    use pgfo_config::reload_changes;
 
     fn config(rest: &str) -> Config {
         Config::example("a:1", "b:1", rest)

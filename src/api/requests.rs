@@ -8,7 +8,7 @@ use super::membership::Members;
 use super::restart::Run;
 use super::status::{LossSeen, PauseSeen};
 use super::switchover;
-use crate::events::{RequestId, rejoin};
+use pgfo_events::{RequestId, rejoin};
 use serde::{Deserialize, Serialize};
 
 /// The answer to a command that passed the daemon's checks.

@@ -1,7 +1,7 @@
 //! The responses to `pgfo restart`.
 
 use super::call::Call;
-use crate::postgres::Limits;
+use pgfo_postgres::Limits;
 use serde::{Deserialize, Serialize};
 
 /// One run of a member's PostgreSQL.

@@ -3,9 +3,9 @@
 
 use super::member_state::MemberState;
 use super::vip::VipSettings;
-use crate::core::BootNanos;
-use crate::core::routing::Route;
-use crate::guard::protocol::Postmaster;
+use pgfo_core::BootNanos;
+use pgfo_core::routing::Route;
+use pgfo_postgres::guard::protocol::Postmaster;
 use serde::{Deserialize, Serialize};
 
 /// This member's role. The daemon publishes it when it changes, and with every heartbeat.

@@ -1,7 +1,7 @@
 //! The call behind `pgfo config set` and `pgfo config reset`.
 
 use super::call::Call;
-use crate::postgres::{SettingChange, SettingReport};
+use pgfo_postgres::{SettingChange, SettingReport};
 use serde::{Deserialize, Serialize};
 
 /// The code of the refusal if the member's PostgreSQL does not answer. Nothing was changed.

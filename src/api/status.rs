@@ -2,16 +2,16 @@
 //! their meaning, but new ones may be added.
 
 use super::replication::Replication;
-use crate::core::TAKEOVER_GAP_MAX;
-use crate::events::Verdict;
-use crate::events::rejoin::Step;
-use crate::finding::Check;
-use crate::runbook::Heading;
+use pgfo_core::TAKEOVER_GAP_MAX;
+use pgfo_events::Verdict;
+use pgfo_events::rejoin::Step;
+use pgfo_system::finding::Check;
+use pgfo_system::runbook::Heading;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// A standby with more WAL than this to replay ranks after the others in an election.
-pub const REPLAY_BACKLOG_LARGE: u64 = crate::core::TAKEOVER_GAP_MAX;
+pub const REPLAY_BACKLOG_LARGE: u64 = pgfo_core::TAKEOVER_GAP_MAX;
 
 macro_rules! words {
     ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)* }) => {
@@ -316,7 +316,7 @@ impl HealthFault {
 
 impl fmt::Display for HealthFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; see \"{}\" in {}", self.what, self.runbook, crate::runbook::PAGE)
+        write!(f, "{}; see \"{}\" in {}", self.what, self.runbook, pgfo_system::runbook::PAGE)
     }
 }
 

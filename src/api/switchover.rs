@@ -1,7 +1,7 @@
 //! The daemon's answer to `pgfo switchover`. `--json` prints it.
 
 use super::call::Call;
-use crate::postgres::Unlogged;
+use pgfo_postgres::Unlogged;
 use serde::{Deserialize, Serialize};
 
 /// The result of one check.
@@ -18,7 +18,7 @@ pub struct Check {
 
 impl Check {
     pub fn of(check: &str, says: String, forbids: bool) -> Self {
-        Self { check: check.to_owned(), says: crate::events::printable(says), forbids, note: false }
+        Self { check: check.to_owned(), says: pgfo_events::printable(says), forbids, note: false }
     }
 
     pub fn fine(check: &str, says: String) -> Self {

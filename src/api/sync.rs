@@ -1,7 +1,7 @@
 //! The calls with which `pgfo config sync` and `pgfo clone` copy the primary's configuration.
 
 use super::call::Call;
-use crate::set_up::transfer::{Difference, Snapshot};
+use pgfo_set_up::transfer::{Difference, Snapshot};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 

@@ -1,7 +1,7 @@
 //! The timeline history of the cluster, which the members read from PostgreSQL's history files.
 
 use super::call::Call;
-use crate::events::{Lsn, Timeline};
+use pgfo_events::{Lsn, Timeline};
 use serde::{Deserialize, Serialize};
 
 /// Asks a daemon for the history of the primary's timeline, the oldest switch first.

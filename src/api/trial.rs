@@ -1,7 +1,7 @@
 //! The calls with which `pgfo member` tries an address or a connection string before it takes effect.
 
 use super::call::Call;
-use crate::postgres::Instance;
+use pgfo_postgres::Instance;
 use serde::{Deserialize, Serialize};
 
 /// Returns the PostgreSQL instance that a member operates, if it is running.

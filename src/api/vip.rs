@@ -1,7 +1,7 @@
 //! The settings of the virtual address, as the daemon publishes them.
 
-use crate::config::Config;
-use crate::set_up::network::server_of;
+use pgfo_config::Config;
+use pgfo_set_up::network::server_of;
 use serde::{Deserialize, Serialize};
 
 /// The settings that a daemon has loaded. `pgfo vip` reads the configuration file again when they differ from its own. It never

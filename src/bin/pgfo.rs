@@ -1,10 +1,9 @@
 //! The `pgfo` command: parses the command line and dispatches to one module per subcommand.
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use pgfo::cli;
-use pgfo::exit::Exit;
-use pgfo::journal::{self, Priority};
-use pgfo::lab::{commands, what_if};
+use pgfo_host::exit::Exit;
+use pgfo_lab::{commands, what_if};
+use pgfo_system::journal::{self, Priority};
 use std::process::ExitCode;
 
 /// Automatic failover for PostgreSQL streaming replication, with an event log that records the reason for every decision.
@@ -22,40 +21,40 @@ enum Command {
     /// The command must run as root. It refuses to continue if no systemd unit runs PostgreSQL, or if that unit would not run
     /// `pgfo guard`. It refuses a virtual address that another host answers for, or that is outside this host's subnets. The
     /// default port of --address is 7654. If the command is interrupted, run it again.
-    Init(cli::init::InitArgs),
+    Init(pgfo_cli::init::InitArgs),
     /// Adds a member and prints the invitation file that its host needs for `pgfo join`.
     ///
     /// The command must run as root. The member has no vote until it has joined, and the default port of --address is 7654. The
     /// file can be pasted into a terminal. If the member has already joined at that address, the command changes nothing and
     /// prints a file without a key, with which `pgfo join` can be repeated on that host.
-    Invite(cli::invite::InviteArgs),
+    Invite(pgfo_cli::invite::InviteArgs),
     /// Joins this host to a cluster with an invitation file: copies the data, then starts PostgreSQL and pgfo.
     ///
     /// The command must run as root. It also copies the primary's configuration, checks PostgreSQL's systemd unit as `pgfo
     /// init` does, and gives the member its vote. It refuses an HTTP server whose port is in use, or whose files this host
     /// lacks. --copy-command runs as the user `postgres`, and cannot be combined with --from. A delayed standby is never
     /// promoted.
-    Join(cli::join::JoinArgs),
+    Join(pgfo_cli::join::JoinArgs),
     /// Runs the pgfo daemon of a member, either next to PostgreSQL or as a witness.
-    Daemon(cli::daemon::DaemonArgs),
+    Daemon(pgfo_cli::daemon::DaemonArgs),
     /// Shows the state of the cluster. Exits with 0 if healthy, 1 if degraded, 2 without a primary, 7 if the daemon is
     /// unreachable.
-    Status(cli::status::StatusArgs),
+    Status(pgfo_cli::status::StatusArgs),
     /// Checks whether the cluster could fail over, as a plugin for Nagios and similar monitors. Any user can run it.
-    Check(cli::check::CheckArgs),
+    Check(pgfo_cli::check::CheckArgs),
     /// Prints this member's recent events, such as promotions, fences and the results of hooks.
     ///
     /// The oldest event comes first. If the daemon is stopped, the command reads the event log itself. It prints at most 10000
     /// past events. --follow leaves no gap and prints no duplicate, and at most 4 clients can follow at once.
-    Events(cli::events::EventsArgs),
+    Events(pgfo_cli::events::EventsArgs),
     /// Tries a hook, repeats its failed run, or dismisses the failure.
-    Hook(cli::hook::HookArgs),
+    Hook(pgfo_cli::hook::HookArgs),
     /// Prints event logs as text and verifies every recorded decision by computing it again.
-    Replay(cli::replay::ReplayArgs),
+    Replay(pgfo_cli::replay::ReplayArgs),
     /// Lists, shows and exports incidents: the event log records of failovers and of failed failover attempts.
-    Incident(cli::incident::IncidentArgs),
+    Incident(pgfo_cli::incident::IncidentArgs),
     /// Explains a failover, or why none happened: what each member observed, how it voted, and why.
-    Explain(cli::explain::ExplainArgs),
+    Explain(pgfo_cli::explain::ExplainArgs),
     /// Makes the named member the primary for a new term and waits for the promotion.
     ///
     /// The first primary of a cluster can be adopted only while all members are reachable and none has a record of an earlier
@@ -65,70 +64,70 @@ enum Command {
     /// no terminal. In quorum mode they usually need --accept-data-loss too, which asks for no confirmation by itself.
     /// --replace-history needs a quorum, unless you add --others-are-gone. After --others-are-gone, term numbers continue at
     /// the next million.
-    Adopt(cli::adopt::AdoptArgs),
+    Adopt(pgfo_cli::adopt::AdoptArgs),
     /// Switches the primary role to a standby and waits for the promotion.
     ///
     /// The command first prints a table of checks, and stops if one of them blocks the switchover. With quorum commit, it also
     /// waits until the new primary acknowledges commits.
-    Switchover(cli::switchover::SwitchoverArgs),
+    Switchover(pgfo_cli::switchover::SwitchoverArgs),
     /// Pauses automatic failover for maintenance. PostgreSQL may be restarted, and no standby takes over even if the primary
     /// fails.
     ///
     /// If the primary is down when the pause ends, a standby takes over. The pause does not end while the primary's daemon is
     /// unreachable.
-    Pause(cli::pause::PauseArgs),
+    Pause(pgfo_cli::pause::PauseArgs),
     /// Resumes automatic failover and waits until there is a primary. Start PostgreSQL first: if the primary is down, a standby
     /// takes over.
-    Resume(cli::pause::ResumeArgs),
+    Resume(pgfo_cli::pause::ResumeArgs),
     /// Restarts PostgreSQL on one member or on all members, to apply settings that require a restart.
-    Restart(cli::restart::RestartArgs),
+    Restart(pgfo_cli::restart::RestartArgs),
     /// Compares and changes PostgreSQL's configuration on all members.
-    Config(cli::config::ConfigArgs),
+    Config(pgfo_cli::config::ConfigArgs),
     /// Reloads this member's pgfo.toml and certificates, and fails if the daemon refuses them.
-    Reload(cli::reload::ReloadArgs),
+    Reload(pgfo_cli::reload::ReloadArgs),
     /// Shows the replication mode, or switches the running cluster to quorum commit and back.
     ///
     /// Switching quorum commit on requires every voter. Any other change needs only the primary and enough voters to keep its
     /// lease. `reset` requires that the members' files agree. A missing standby does not cause exit code 1 if quorum commit was
     /// already on.
-    Replication(cli::overrides::replication::ReplicationArgs),
+    Replication(pgfo_cli::overrides::replication::ReplicationArgs),
     /// Shows the timing preset, or changes it on all members while the cluster runs.
     ///
     /// A majority of the voters must be reachable, and the other members receive the preset when they connect. `reset` requires
     /// that the members' files agree.
-    Timing(cli::overrides::timing::TimingArgs),
+    Timing(pgfo_cli::overrides::timing::TimingArgs),
     /// Lists, adds, removes and changes members while the cluster runs.
-    Member(cli::member::MemberArgs),
+    Member(pgfo_cli::member::MemberArgs),
     /// Replaces the role's password, a certificate or the certificate authority while the cluster runs.
-    Rotate(cli::rotate::RotateArgs),
+    Rotate(pgfo_cli::rotate::RotateArgs),
     /// Checks whether PostgreSQL may start as a primary, and otherwise makes it start read-only. Run it before each start.
-    Guard(cli::guard::GuardArgs),
+    Guard(pgfo_cli::guard::GuardArgs),
     /// Runs the HTTP server for health checks, metrics and the live page.
     ///
     /// systemd or the daemon starts the server. On SIGHUP, it reads its configuration and its files again, and executes the
     /// installed program if that has changed.
-    Http(cli::http::HttpArgs),
+    Http(pgfo_cli::http::HttpArgs),
     /// Holds the virtual address while this member is the primary.
     ///
     /// When the process is stopped, the address stays until its lifetime ends, so that a restart interrupts no client.
-    Vip(cli::vip::VipArgs),
+    Vip(pgfo_cli::vip::VipArgs),
     /// Starts, stops or reloads this member's PostgreSQL.
-    Postgres(cli::postgres::PostgresArgs),
+    Postgres(pgfo_cli::postgres::PostgresArgs),
     /// Rejoins a former primary as a standby: saves its diverged WAL, runs `pg_rewind` and starts replication.
     ///
     /// The command also repairs a standby that cannot follow the primary. It refuses the primary, a member from which other
     /// members stream, and a data directory that another process is using. Without --rebuild, it also refuses data of another
     /// cluster, and leaves a streaming standby unchanged. `rejoin.loss_max` does not limit a rejoin that you request.
-    Rejoin(cli::rejoin::RejoinArgs),
+    Rejoin(pgfo_cli::rejoin::RejoinArgs),
     /// Acknowledges the lost commits that `pgfo status` reports, which clears the report on all members.
     ///
     /// An unreachable member stops reporting them when it reconnects. The command changes neither the database nor a copy that
     /// a rejoin has kept.
-    Acknowledge(cli::acknowledge::AcknowledgeArgs),
+    Acknowledge(pgfo_cli::acknowledge::AcknowledgeArgs),
     /// Copies the cluster's data into this member's empty data directory. `pgfo join` includes this step.
     ///
     /// The command also copies the primary's configuration. You need it only to set up a member by hand.
-    Clone(cli::clone::CloneArgs),
+    Clone(pgfo_cli::clone::CloneArgs),
     /// Simulates failures in a cluster that runs pgfo's real failover logic.
     Simulate(commands::simulate::SimulateArgs),
     /// Compares timing settings in a simulated cluster, by false failovers and by recovery time.
@@ -137,17 +136,17 @@ enum Command {
     ///
     /// The settings that have no equivalent or behave differently are reported on standard error. The notes that affect safety
     /// come first, and begin with `warning:`. Passwords are never copied.
-    Import(cli::import::ImportArgs),
+    Import(pgfo_cli::import::ImportArgs),
     /// Creates and shows the cluster's TLS certificates.
     ///
     /// `pgfo init` and `pgfo invite` create certificates for you. You need this command to set up a cluster by hand, and to
     /// replace an expired certificate.
-    Cert(cli::cert::CertArgs),
+    Cert(pgfo_cli::cert::CertArgs),
     /// Prints a configuration for HAProxy that routes clients to the primary and to the standbys.
     ///
     /// The command asks the daemon of each data member for its HTTP server, so use --http-url for a member that is down. With
     /// --ca-file, HAProxy compares a host name with the certificate, but not an IP address.
-    Haproxy(cli::haproxy::HaproxyArgs),
+    Haproxy(pgfo_cli::haproxy::HaproxyArgs),
     /// Demonstrates failovers on temporary clusters on this machine.
     ///
     /// Five clusters run one after the other. For each, the command reports which members detected the failure, how they voted,
@@ -164,14 +163,14 @@ enum Command {
     Bench(commands::bench::BenchArgs),
     /// Writes man pages and shell completions for packaging.
     #[command(hide = true)]
-    Generate(cli::generate::GenerateArgs),
+    Generate(pgfo_cli::generate::GenerateArgs),
 }
 
 fn main() -> ExitCode {
     journal::report_panics();
-    let matches = match cli::help::grouped(Cli::command()).try_get_matches() {
+    let matches = match pgfo_cli::help::grouped(Cli::command()).try_get_matches() {
         Ok(matches) => matches,
-        Err(error) => return cli::check::usage_error(&error).unwrap_or_else(|| error.exit()).into(),
+        Err(error) => return pgfo_cli::check::usage_error(&error).unwrap_or_else(|| error.exit()).into(),
     };
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let serves = match &cli.command {
@@ -179,7 +178,7 @@ fn main() -> ExitCode {
         Command::Guard(args) => args.serves(),
         _ => false,
     };
-    match if serves { cli::first_process::run_as_first_process() } else { Ok(None) } {
+    match if serves { pgfo_cli::first_process::run_as_first_process() } else { Ok(None) } {
         Ok(None) => {}
         Ok(Some(code)) => return code.into(),
         Err(error) => {
@@ -188,48 +187,48 @@ fn main() -> ExitCode {
         }
     }
     let done = match &cli.command {
-        Command::Init(args) => cli::init::run(args),
-        Command::Invite(args) => cli::invite::run(args),
-        Command::Join(args) => cli::join::run(args),
-        Command::Daemon(args) => cli::daemon::run(
+        Command::Init(args) => pgfo_cli::init::run(args),
+        Command::Invite(args) => pgfo_cli::invite::run(args),
+        Command::Join(args) => pgfo_cli::join::run(args),
+        Command::Daemon(args) => pgfo_cli::daemon::run(
             args,
-            &cli::daemon::Service { check: pgfo::daemon::check, run: pgfo::daemon::run },
+            &pgfo_cli::daemon::Service { check: pgfo_daemon::check, run: pgfo_daemon::run },
         ),
-        Command::Status(args) => cli::status::run(args),
-        Command::Check(args) => Ok(cli::check::run(args)),
+        Command::Status(args) => pgfo_cli::status::run(args),
+        Command::Check(args) => Ok(pgfo_cli::check::run(args)),
         Command::Replay(args) => args.with_default_log().and_then(|args| {
-            if args.what_if.is_asked() { what_if::run(&args) } else { cli::replay::run(&args) }
+            if args.what_if.is_asked() { what_if::run(&args) } else { pgfo_cli::replay::run(&args) }
         }),
-        Command::Events(args) => cli::events::run(args),
-        Command::Hook(args) => cli::hook::run(args),
-        Command::Incident(args) => cli::incident::run(args),
-        Command::Explain(args) => cli::explain::run(args),
-        Command::Adopt(args) => cli::adopt::run(args),
-        Command::Switchover(args) => cli::switchover::run(args),
-        Command::Pause(args) => cli::pause::pause(args),
-        Command::Restart(args) => cli::restart::run(args),
-        Command::Resume(args) => cli::pause::resume(args),
-        Command::Config(args) => cli::config::run(args),
-        Command::Reload(args) => cli::reload::run(args),
-        Command::Replication(args) => cli::overrides::replication::run(args),
-        Command::Timing(args) => cli::overrides::timing::run(args),
-        Command::Member(args) => cli::member::run(args),
-        Command::Rotate(args) => cli::rotate::run(args),
-        Command::Guard(args) => cli::guard::run(args),
-        Command::Http(args) => cli::http::run(args),
-        Command::Vip(args) => cli::vip::run(args),
-        Command::Postgres(args) => cli::postgres::run(args),
-        Command::Rejoin(args) => cli::rejoin::run(args),
-        Command::Acknowledge(args) => cli::acknowledge::run(args),
-        Command::Clone(args) => cli::clone::run(args),
+        Command::Events(args) => pgfo_cli::events::run(args),
+        Command::Hook(args) => pgfo_cli::hook::run(args),
+        Command::Incident(args) => pgfo_cli::incident::run(args),
+        Command::Explain(args) => pgfo_cli::explain::run(args),
+        Command::Adopt(args) => pgfo_cli::adopt::run(args),
+        Command::Switchover(args) => pgfo_cli::switchover::run(args),
+        Command::Pause(args) => pgfo_cli::pause::pause(args),
+        Command::Restart(args) => pgfo_cli::restart::run(args),
+        Command::Resume(args) => pgfo_cli::pause::resume(args),
+        Command::Config(args) => pgfo_cli::config::run(args),
+        Command::Reload(args) => pgfo_cli::reload::run(args),
+        Command::Replication(args) => pgfo_cli::overrides::replication::run(args),
+        Command::Timing(args) => pgfo_cli::overrides::timing::run(args),
+        Command::Member(args) => pgfo_cli::member::run(args),
+        Command::Rotate(args) => pgfo_cli::rotate::run(args),
+        Command::Guard(args) => pgfo_cli::guard::run(args),
+        Command::Http(args) => pgfo_cli::http::run(args),
+        Command::Vip(args) => pgfo_cli::vip::run(args),
+        Command::Postgres(args) => pgfo_cli::postgres::run(args),
+        Command::Rejoin(args) => pgfo_cli::rejoin::run(args),
+        Command::Acknowledge(args) => pgfo_cli::acknowledge::run(args),
+        Command::Clone(args) => pgfo_cli::clone::run(args),
         Command::Simulate(args) => commands::simulate::run(args),
         Command::Sweep(args) => commands::sweep::run(args),
-        Command::Import(args) => cli::import::run(args),
-        Command::Cert(args) => cli::cert::run(args).map(|()| Exit::Ok),
-        Command::Haproxy(args) => cli::haproxy::run(args),
+        Command::Import(args) => pgfo_cli::import::run(args),
+        Command::Cert(args) => pgfo_cli::cert::run(args).map(|()| Exit::Ok),
+        Command::Haproxy(args) => pgfo_cli::haproxy::run(args),
         Command::Demo(args) => commands::demo::run(args),
         Command::Bench(args) => commands::bench::run(args),
-        Command::Generate(args) => cli::generate::run(args, Cli::command()),
+        Command::Generate(args) => pgfo_cli::generate::run(args, Cli::command()),
     };
     match done {
         Ok(exit) => exit.into(),

@@ -2,10 +2,10 @@
 
 use super::request::submit;
 use super::{Target, load, pipe};
-use crate::api::status::LossSeen;
-use crate::control::Command;
-use crate::events::printable;
-use crate::exit::Exit;
+use pgfo_api::status::LossSeen;
+use pgfo_events::printable;
+use pgfo_host::exit::Exit;
+use pgfo_system::control::Command;
 use serde_json::json;
 use std::io::Write as _;
 use std::time::Duration;

@@ -3,13 +3,13 @@
 
 use super::request::submit;
 use super::{Target, ask, load, pipe};
-use crate::api::adoption::{Answer, Plan, TRANSIENT};
-use crate::api::requests::Primary;
-use crate::config::{Config, read_duration};
-use crate::control::{Adoption, ClientError, Command, Request};
-use crate::core::Nanos;
-use crate::exit::{Exit, Refusal};
 use anyhow::Context as _;
+use pgfo_api::adoption::{Answer, Plan, TRANSIENT};
+use pgfo_api::requests::Primary;
+use pgfo_config::{Config, read_duration};
+use pgfo_core::Nanos;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_system::control::{Adoption, ClientError, Command, Request};
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};

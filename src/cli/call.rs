@@ -1,10 +1,10 @@
 //! Calls the daemon of one member, or those of several members, through the local daemon.
 
-use crate::api::call::{Call, CallError};
-use crate::config::Config;
-use crate::control::{CLIENTS_MAX, CONTROL_SOCKET, Client, ClientError, Request};
-use crate::exit::Refusal;
 use anyhow::Context as _;
+use pgfo_api::call::{Call, CallError};
+use pgfo_config::Config;
+use pgfo_host::exit::Refusal;
+use pgfo_system::control::{CLIENTS_MAX, CONTROL_SOCKET, Client, ClientError, Request};
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

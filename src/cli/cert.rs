@@ -2,10 +2,10 @@
 //! never print or log a private key, and it overwrites a file only with `--force`.
 
 use super::pipe;
-use crate::peer::Fingerprint;
-use crate::peer::tls::{NAME_SUFFIX, certificate_name};
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
+use pgfo_peer::Fingerprint;
+use pgfo_peer::tls::{NAME_SUFFIX, certificate_name};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SubjectPublicKeyInfo, date_time_ymd,
@@ -382,8 +382,9 @@ fn with_certificate<T>(
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
-    let bytes = crate::limited::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-    Ok(crate::text::decode(&bytes).map_or(bytes, String::into_bytes))
+    let bytes =
+        pgfo_system::limited::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(pgfo_system::text::decode(&bytes).map_or(bytes, String::into_bytes))
 }
 
 fn prepare(dir: &Path, files: &[&Path], force: bool) -> anyhow::Result<()> {

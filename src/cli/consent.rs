@@ -1,9 +1,9 @@
 //! Asks the operator of a new member whether `pgfo config` may change its PostgreSQL configuration.
 
-use crate::config::Config;
-use crate::exit::Refusal;
-use crate::set_up::files::CONFIG;
 use anyhow::Context as _;
+use pgfo_config::Config;
+use pgfo_host::exit::Refusal;
+use pgfo_set_up::files::CONFIG;
 
 /// The option that `pgfo init` and `pgfo join` share.
 #[derive(clap::Args, Debug)]

@@ -2,10 +2,10 @@
 
 mod as_owner;
 
-use crate::cli::pipe;
-use crate::config::{Config, Warning};
-use crate::exit::Exit;
-use crate::journal::{self, Priority};
+use crate::pipe;
+use pgfo_config::{Config, Warning};
+use pgfo_host::exit::Exit;
+use pgfo_system::journal::{self, Priority};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 

@@ -1,6 +1,6 @@
 //! Describes what changes when a member gets the primary's configuration.
 
-use crate::set_up::transfer::Difference;
+use pgfo_set_up::transfer::Difference;
 
 /// Returns a line for each setting and each rule that changes.
 pub(super) fn changes(difference: &Difference) -> Vec<String> {

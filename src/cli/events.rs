@@ -2,15 +2,15 @@
 
 use super::replay::text::{BAD, BOLD, DIM, GOOD, WARNING};
 use super::{Target, connect, load, pipe};
-use crate::analysis::time;
-use crate::api::events::{ClusterEvent, EventBatch, EventKind};
-use crate::cluster_events::history::{Found, of_stopped_daemon};
-use crate::config::Config;
-use crate::control::{ClientError, Request, StreamPart};
-use crate::events::{Incarnation, printable};
-use crate::exit::{Exit, Refusal};
-use crate::os;
+use pgfo_api::cluster_events::history::{Found, of_stopped_daemon};
+use pgfo_api::events::{ClusterEvent, EventBatch, EventKind};
+use pgfo_config::Config;
+use pgfo_events::{Incarnation, printable};
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_log::analysis::time;
 use pgfo_replay::WallNanos;
+use pgfo_system::control::{ClientError, Request, StreamPart};
+use pgfo_system::os;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io::{self, Write as _};
 use std::time::{Duration, Instant};

@@ -2,13 +2,13 @@
 //! it, so a command that is interrupted or killed leaves none behind. In asynchronous mode, nothing is excluded.
 
 use super::request::submit;
-use crate::api::exclusion::{EXCLUDED_FOR, Impact};
-use crate::api::requests::Submitted;
-use crate::config::Config;
-use crate::control::{CONTROL_SOCKET, Client, ClientError, Command, Request};
-use crate::core::Nanos;
-use crate::exit::Refusal;
 use anyhow::Context as _;
+use pgfo_api::exclusion::{EXCLUDED_FOR, Impact};
+use pgfo_api::requests::Submitted;
+use pgfo_config::Config;
+use pgfo_core::Nanos;
+use pgfo_host::exit::Refusal;
+use pgfo_system::control::{CONTROL_SOCKET, Client, ClientError, Command, Request};
 use serde::de::IgnoredAny;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;

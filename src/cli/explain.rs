@@ -6,15 +6,15 @@ mod text;
 
 pub use text::reservations;
 
-use crate::analysis::Moment;
-use crate::analysis::incidents::{
+use crate::pipe;
+use crate::replay::worst;
+use clap::Args;
+use pgfo_events::Settings;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_log::analysis::Moment;
+use pgfo_log::analysis::incidents::{
     Both, Choice, Gathered, Page, Stretch, both_wrote, gather, incidents, no_primary,
 };
-use crate::cli::pipe;
-use crate::cli::replay::worst;
-use crate::events::Settings;
-use crate::exit::{Exit, Refusal};
-use clap::Args;
 use serde::Serialize;
 use std::io::{self, Write};
 use std::path::PathBuf;

@@ -4,8 +4,8 @@
 //! A daemon or guard that is the first process therefore runs its actual work in a child. The first process only reaps orphans
 //! and forwards signals. The child remains the parent of its own children.
 
-use crate::exit::Exit;
 use anyhow::Context as _;
+use pgfo_host::exit::Exit;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};

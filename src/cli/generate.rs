@@ -1,9 +1,9 @@
 //! `pgfo generate`: writes man pages and shell completions from the same definitions as `--help`. The command is meant for
 //! packaging and is hidden from the help.
 
-use crate::exit::Exit;
 use anyhow::Context as _;
 use clap_complete::Shell;
+use pgfo_host::exit::Exit;
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -2,15 +2,15 @@
 //! runs the guard process itself (L6).
 
 use super::{Target, load, pipe};
-use crate::config::Config;
-use crate::exit::Exit;
-use crate::guard::{self, GuardError, ServeOptions};
-use crate::host::start_guard::decided;
-use crate::host::unit::{self, Installed, Units, monitor};
-use crate::journal::{self, Priority};
-use crate::rejoin::{self, RejoinState};
-use crate::set_up::systemd;
 use anyhow::Context as _;
+use pgfo_config::Config;
+use pgfo_host::exit::Exit;
+use pgfo_host::start_guard::decided;
+use pgfo_host::unit::{self, Installed, Units, monitor};
+use pgfo_postgres::guard::{self, GuardError, ServeOptions};
+use pgfo_postgres::rejoin::{self, RejoinState};
+use pgfo_set_up::systemd;
+use pgfo_system::journal::{self, Priority};
 use std::io::Write as _;
 use std::path::Path;
 

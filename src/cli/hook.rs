@@ -2,13 +2,13 @@
 
 use super::call::call;
 use super::{Target, load, pipe};
-use crate::api::call::CallError;
-use crate::api::events::RunSeen;
-use crate::api::hooks::{HookAction, OperateHook};
-use crate::config::Hook;
-use crate::events::printable;
-use crate::exit::{Exit, Refusal};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use pgfo_api::call::CallError;
+use pgfo_api::events::RunSeen;
+use pgfo_api::hooks::{HookAction, OperateHook};
+use pgfo_config::Hook;
+use pgfo_events::printable;
+use pgfo_host::exit::{Exit, Refusal};
 use serde_json::json;
 use std::io::Write as _;
 use std::time::Duration;

@@ -2,13 +2,13 @@
 
 use super::wait::{Progress, poll};
 use super::{ask, load};
-use crate::api::status::StatusReport;
-use crate::config::{Config, ConfigWriter, Http, PeerAddress, VipAddress};
-use crate::control::Request;
-use crate::events::ListedMember;
-use crate::exit::Refusal;
-use crate::set_up::files::{self, CONFIG, Owner, PASSWORDS, TLS_DIR, USER};
-use crate::set_up::{role, systemd};
+use pgfo_api::status::StatusReport;
+use pgfo_config::{Config, ConfigWriter, Http, PeerAddress, VipAddress};
+use pgfo_events::ListedMember;
+use pgfo_host::exit::Refusal;
+use pgfo_set_up::files::{self, CONFIG, Owner, PASSWORDS, TLS_DIR, USER};
+use pgfo_set_up::{role, systemd};
+use pgfo_system::control::Request;
 use serde::Deserialize as _;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
@@ -75,7 +75,7 @@ pub(super) fn conninfo(host: &str, port: u16) -> String {
 /// # Errors
 /// Returns an error if the configuration was not written by pgfo or is invalid.
 pub(super) fn configured() -> Result<Option<Config>, Refusal> {
-    let Ok(text) = crate::limited::read_to_string(CONFIG) else { return Ok(None) };
+    let Ok(text) = pgfo_system::limited::read_to_string(CONFIG) else { return Ok(None) };
     if text.lines().next().and_then(|line| line.strip_prefix("# ")) != Some(FIRST_LINE) {
         let why = format!("{CONFIG} exists and was not written by pgfo, so this host is already set up");
         return Err(Refusal::refused(format!("{why}; to start over, move that file away")));
@@ -177,7 +177,7 @@ pub(super) fn write_password(password: &str) -> anyhow::Result<()> {
 
 /// Returns the password that an earlier run or a rotation wrote. A pooler's console may have another one.
 pub(super) fn password() -> Option<String> {
-    let text = crate::limited::read_to_string(PASSWORDS).ok()?;
+    let text = pgfo_system::limited::read_to_string(PASSWORDS).ok()?;
     let line = text.lines().find(|line| !line.starts_with('#') && !line.contains(":pgbouncer:"))?;
     line.rsplit(':').next().map(str::to_owned)
 }

@@ -1,7 +1,7 @@
 //! `pgfo http`: runs the HTTP server.
 
 use super::{Target, load, pipe};
-use crate::exit::Exit;
+use pgfo_host::exit::Exit;
 use std::io::Write as _;
 
 /// Arguments of `pgfo http`.
@@ -26,7 +26,7 @@ pub struct HttpArgs {
 pub fn run(args: &HttpArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
     if !args.check {
-        return crate::http::run(config, &args.target.config, args.detach);
+        return pgfo_http::run(config, &args.target.config, args.detach);
     }
     let url = config.http_url();
     writeln!(

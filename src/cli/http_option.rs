@@ -1,9 +1,9 @@
 //! Decides whether a new member gets an HTTP server, and with which settings.
 
-use crate::config::{Config, HTTP_PORT, Http, PeerAddress};
-use crate::exit::Refusal;
-use crate::set_up::files::{CONFIG, TLS_DIR};
 use anyhow::Context as _;
+use pgfo_config::{Config, HTTP_PORT, Http, PeerAddress};
+use pgfo_host::exit::Refusal;
+use pgfo_set_up::files::{CONFIG, TLS_DIR};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 

@@ -1,14 +1,14 @@
 //! `pgfo import`: reads the input files, queries repmgr's database if necessary, and writes the resulting configuration.
 
 use super::{member, pipe};
-use crate::exit::{Exit, Refusal};
-use crate::import::{
+use anyhow::Context as _;
+use pgfo_config::import::{
     Another, FILE_BYTES_MAX, Format, Host, Imported, Include, Node, Note, Patroni, QUERY, REMEDY, Repmgr,
     Unfit, nodes_of_rows, nodes_of_text,
 };
-use crate::postgres::{ConnInfo, Connector, Environment};
-use crate::text::decode;
-use anyhow::Context as _;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_postgres::{ConnInfo, Connector, Environment};
+use pgfo_system::text::decode;
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write as _};
@@ -149,7 +149,7 @@ fn ask(conninfo: &str) -> Result<Vec<Node>, Refusal> {
 /// Reads a text file of bounded size.
 fn read(path: &Path) -> Result<String, String> {
     let reported = |why: String| format!("{}: {why}", path.display());
-    let bytes = crate::limited::read_argument(path, FILE_BYTES_MAX).map_err(|error| {
+    let bytes = pgfo_system::limited::read_argument(path, FILE_BYTES_MAX).map_err(|error| {
         reported(match error.kind() {
             ErrorKind::FileTooLarge => format!(
                 "the file is larger than {} MB, which is too large for a configuration",
@@ -180,8 +180,9 @@ fn included(how: Include, path: &Path) -> Result<Vec<(PathBuf, String)>, String>
 
 /// Finds PostgreSQL's bin directory for a data directory: first in the packages' locations, then in PATH.
 fn programs(data: &Path) -> Option<PathBuf> {
-    let version =
-        crate::limited::read_to_string(data.join("PG_VERSION")).ok().map(|version| version.trim().to_owned());
+    let version = pgfo_system::limited::read_to_string(data.join("PG_VERSION"))
+        .ok()
+        .map(|version| version.trim().to_owned());
     // Only PostgreSQL's user can read PG_VERSION, but packages name the data directory after the version.
     let named = || {
         data.iter()

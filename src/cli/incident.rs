@@ -5,19 +5,19 @@ mod chosen;
 mod report;
 mod summarize;
 
-use crate::analysis::incidents::Choice;
-use crate::analysis::{Bound, Moment, live};
-use crate::cli::pipe;
-use crate::cli::replay::{self, ReplayArgs};
-use crate::events::{Event, Observation};
-use crate::exit::Exit;
-use crate::log::{Damage, LogReader};
-use crate::retention::{INCIDENTS_DIR, IncidentFile, IncidentName, Span, cut, list, open_state, windows};
-use crate::text::closest;
+use crate::pipe;
+use crate::replay::{self, ReplayArgs};
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use comfy_table::{Table, presets::NOTHING};
+use pgfo_events::{Event, Observation};
+use pgfo_host::exit::Exit;
+use pgfo_log::analysis::incidents::Choice;
+use pgfo_log::analysis::{Bound, Moment, live};
+use pgfo_log::retention::{INCIDENTS_DIR, IncidentFile, IncidentName, Span, cut, list, open_state, windows};
+use pgfo_log::{Damage, LogReader};
 use pgfo_replay::{Seq, WallNanos};
+use pgfo_system::text::closest;
 use serde_json::json;
 use std::fs::OpenOptions;
 use std::io::{BufWriter, Write};
@@ -121,7 +121,7 @@ fn directory(place: &IncidentSource) -> anyhow::Result<PathBuf> {
     let log = match &place.log {
         Some(log) => log.clone(),
         None => {
-            let config = crate::cli::load(&place.config);
+            let config = crate::load(&place.config);
             let config =
                 config.map_err(|e| anyhow::anyhow!("{e}; or specify the event log directory with --log"))?;
             config.log.directory
@@ -139,7 +139,7 @@ fn list_all(args: &ListArgs, out: &mut impl Write) -> anyhow::Result<Exit> {
         );
     }
     let found = list(&dir).with_context(|| format!("could not read {}", dir.display()))?;
-    if let Some(log) = dir.parent().filter(|log| !dir.is_dir() && !crate::analysis::sets::is_log(log)) {
+    if let Some(log) = dir.parent().filter(|log| !dir.is_dir() && !pgfo_log::analysis::sets::is_log(log)) {
         anyhow::bail!(
             "{} contains no event log; specify the directory that contains events.db",
             log.display()

@@ -6,18 +6,18 @@ use super::member::{self, with_port};
 use super::report::{Key, Report};
 use super::wait::{Progress, poll};
 use super::{Target, cert, host, keys, load, pipe};
-use crate::api::credentials::InspectCredentials;
-use crate::config::{Config, PeerAddress, read_duration, read_members};
-use crate::core::Nanos;
-use crate::events::{ListedMember, MemberList};
-use crate::exit::{Exit, Refusal};
-use crate::peer::Fingerprint;
-use crate::set_up::access::Access;
-use crate::set_up::files::AUTHORITY;
-use crate::set_up::invitation::{ADD_WAL_STORE, Invitation};
-use crate::set_up::network::{self, Reach};
-use crate::set_up::{instance, marked, role, settings};
 use anyhow::Context as _;
+use pgfo_api::credentials::InspectCredentials;
+use pgfo_config::{Config, PeerAddress, read_duration, read_members};
+use pgfo_core::Nanos;
+use pgfo_events::{ListedMember, MemberList};
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_peer::Fingerprint;
+use pgfo_set_up::access::Access;
+use pgfo_set_up::files::AUTHORITY;
+use pgfo_set_up::invitation::{ADD_WAL_STORE, Invitation};
+use pgfo_set_up::network::{self, Reach};
+use pgfo_set_up::{instance, marked, role, settings};
 use rustix::fs::{FileType, Mode, fchmod, fstat};
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
@@ -185,7 +185,7 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         anstream::eprintln!("Ran {grant}");
     }
     let invitation = Invitation {
-        ca: crate::limited::read_to_string(args.authority.join("ca.crt"))
+        ca: pgfo_system::limited::read_to_string(args.authority.join("ca.crt"))
             .context("could not read the CA certificate")?,
         certificate: signed.certificate,
         key: signed.key,
@@ -272,8 +272,8 @@ fn primary_without_grant(config: &Config) -> anyhow::Result<Option<instance::Ins
 fn with_configuration(config: &Config, invitation: Invitation) -> Result<Invitation, Refusal> {
     let Some(instance) = own_instance(config)? else { return Ok(invitation) };
     let hba_file = settings::inspect(&instance)?.hba_file;
-    let clients =
-        crate::limited::read(&hba_file).with_context(|| format!("could not read {}", hba_file.display()))?;
+    let clients = pgfo_system::limited::read(&hba_file)
+        .with_context(|| format!("could not read {}", hba_file.display()))?;
     let mut access = Access::written(&clients).unwrap_or_default();
     access.local_role |= !instance.admits_owner()?;
     let clients =

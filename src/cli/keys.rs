@@ -2,18 +2,18 @@
 
 use super::call::call;
 use super::host;
-use crate::api::call::CallError;
-use crate::api::credentials::SetKey;
-use crate::api::membership::Members;
-use crate::config::Config;
-use crate::exit::Refusal;
-use crate::host::credential_files::{self as files, KEYS};
-use crate::limited;
-use crate::peer::tls::key_in;
-use crate::peer::{Fingerprint, KeyList, KeyObjection, TlsMaterial, TlsPaths, redeem_invitation, unix_now};
-use crate::set_up::invitation::Invitation;
-use crate::set_up::systemd;
 use anyhow::Context as _;
+use pgfo_api::call::CallError;
+use pgfo_api::credentials::SetKey;
+use pgfo_api::membership::Members;
+use pgfo_config::Config;
+use pgfo_host::credential_files::{self as files, KEYS};
+use pgfo_host::exit::Refusal;
+use pgfo_peer::tls::key_in;
+use pgfo_peer::{Fingerprint, KeyList, KeyObjection, TlsMaterial, TlsPaths, redeem_invitation, unix_now};
+use pgfo_set_up::invitation::Invitation;
+use pgfo_set_up::systemd;
+use pgfo_system::limited;
 use std::time::Duration;
 
 const SET_WITHIN: Duration = Duration::from_secs(30);

@@ -4,17 +4,17 @@ use super::exclusion::{Absence, Exclusion};
 use super::member_trial::Trial;
 use super::request::submit;
 use super::{ask, host, keys, load, pipe};
-use crate::api::membership::{Listed, Members};
-use crate::api::requests::WithdrawalReceipt;
-use crate::api::status::{State, StatusReport};
-use crate::config::{Config, PRIORITY_MAX, read_duration};
-use crate::control::{ClientError, Command, Request};
-use crate::core::Nanos;
-use crate::events::ListedMember;
-use crate::exit::{Exit, Refusal};
-use crate::finding::fixed_words::is_settling;
-use crate::peer::unix_now;
-use crate::text::closest;
+use pgfo_api::membership::{Listed, Members};
+use pgfo_api::requests::WithdrawalReceipt;
+use pgfo_api::status::{State, StatusReport};
+use pgfo_config::{Config, PRIORITY_MAX, read_duration};
+use pgfo_core::Nanos;
+use pgfo_events::ListedMember;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_peer::unix_now;
+use pgfo_system::control::{ClientError, Command, Request};
+use pgfo_system::finding::fixed_words::is_settling;
+use pgfo_system::text::closest;
 use serde::de::IgnoredAny;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -302,7 +302,7 @@ fn set(member: &mut ListedMember, change: &str) -> Result<(), String> {
                 format!("priority must be in the range 0 to {PRIORITY_MAX}, not {value:?}")
             })?);
         }
-        "location" if crate::config::is_name(value) => member.location = value.to_owned(),
+        "location" if pgfo_config::is_name(value) => member.location = value.to_owned(),
         "location" => {
             return Err(format!(
                 "{value:?} is not a valid location: use letters, digits, \"-\", \"_\" and \".\""

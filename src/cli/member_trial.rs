@@ -1,13 +1,13 @@
 //! Tries a member's new address or connection string from the other members, before `pgfo member` changes the member list.
 
 use super::call::{Replies, call, call_all};
-use crate::api::call::CallError;
-use crate::api::membership::Members;
-use crate::api::trial::{OfferAddress, OwnInstance, Tried, TryAddress, TryConninfo};
-use crate::config::{Config, Conninfo, PeerAddress};
-use crate::events::ListedMember;
-use crate::exit::{Exit, Refusal};
-use crate::postgres::Instance;
+use pgfo_api::call::CallError;
+use pgfo_api::membership::Members;
+use pgfo_api::trial::{OfferAddress, OwnInstance, Tried, TryAddress, TryConninfo};
+use pgfo_config::{Config, Conninfo, PeerAddress};
+use pgfo_events::ListedMember;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_postgres::Instance;
 use std::time::Duration;
 
 /// The timeout for a member's reply. Its own attempt ends earlier.
@@ -27,7 +27,7 @@ impl<'a> Trial<'a> {
     pub(super) fn run(&self) -> Result<(), Refusal> {
         let ListedMember { name, address, conninfo, .. } = self.wanted;
         let is_usable = |text: &String| Conninfo::new(text).is_ok_and(|conninfo| !conninfo.has_secret());
-        if !crate::config::is_name(name)
+        if !pgfo_config::is_name(name)
             || PeerAddress::parse(address).is_err()
             || !conninfo.iter().all(is_usable)
         {
@@ -95,7 +95,7 @@ impl<'a> Trial<'a> {
             }
         }
         let refuse = |found: &[String], remedy: &str| {
-            let found = crate::events::printable(found.join("; "));
+            let found = pgfo_events::printable(found.join("; "));
             let why = format!(
                 "nothing was changed, because the {key} does not lead to the {target} of {name}: {found}; {remedy}"
             );

@@ -1,8 +1,8 @@
 //! Lets root run a command as the owner of the data directory, as the daemon does. That user can read fewer files and has its
 //! own passwords.
 
-use crate::os::as_user;
 use anyhow::Context as _;
+use pgfo_system::os::as_user;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;

@@ -2,12 +2,12 @@
 
 use super::request::submit;
 use super::{Target, load, pipe};
-use crate::api::requests::{PauseReceipt, Primary, ResumeReceipt};
-use crate::api::status::PauseSeen;
-use crate::config::read_duration;
-use crate::control::Command;
-use crate::core::Nanos;
-use crate::exit::{Exit, Refusal};
+use pgfo_api::requests::{PauseReceipt, Primary, ResumeReceipt};
+use pgfo_api::status::PauseSeen;
+use pgfo_config::read_duration;
+use pgfo_core::Nanos;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_system::control::Command;
 use serde_json::json;
 use std::io::Write as _;
 use std::time::Duration;

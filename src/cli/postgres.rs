@@ -3,11 +3,11 @@
 
 use super::exclusion::{self, Absence, Exclusion};
 use super::{Target, guard, load, pipe};
-use crate::config::Postgres;
-use crate::exit::Exit;
-use crate::host::local_postgres::control;
-use crate::postgres::{CommandEnd, CommandReport, START_LOG, StartOptions};
 use anyhow::Context as _;
+use pgfo_config::Postgres;
+use pgfo_host::exit::Exit;
+use pgfo_host::local_postgres::control;
+use pgfo_postgres::{CommandEnd, CommandReport, START_LOG, StartOptions};
 use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;

@@ -10,20 +10,20 @@ use super::exclusion::{self, Absence, Exclusion};
 use super::request::submit;
 use super::standby_configuration::restore_if_emptied;
 use super::{Target, connect, load, owner};
-use crate::api::rejoin::SILENCE_MAX;
-use crate::api::status::StatusReport;
-use crate::config::{Config, Postgres, read_duration};
-use crate::control::{Command, Request};
-use crate::core::Nanos;
-use crate::events::loss::Limit;
-use crate::events::rejoin::{Method, News, Outcome, Plan, RunId, Step};
-use crate::exit::{Exit, Refusal};
-use crate::host::local_postgres::{control, job};
-use crate::host::start_guard;
-use crate::postgres::{CommandEnd, Postmaster, PostmasterError, scan, unit_of};
-use crate::rejoin::{self, Done, Job, Lock, RejoinError, RejoinState};
 use anyhow::Context as _;
 use output::ProgressPrinter;
+use pgfo_api::rejoin::SILENCE_MAX;
+use pgfo_api::status::StatusReport;
+use pgfo_config::{Config, Postgres, read_duration};
+use pgfo_core::Nanos;
+use pgfo_events::loss::Limit;
+use pgfo_events::rejoin::{Method, News, Outcome, Plan, RunId, Step};
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_host::local_postgres::{control, job};
+use pgfo_host::start_guard;
+use pgfo_postgres::rejoin::{self, Done, Job, Lock, RejoinError, RejoinState};
+use pgfo_postgres::{CommandEnd, Postmaster, PostmasterError, scan, unit_of};
+use pgfo_system::control::{Command, Request};
 use reporter::Reporter;
 use serde::Deserialize as _;
 use serde::de::IgnoredAny;
@@ -134,7 +134,7 @@ fn count_loss(config: &Config, postgres: &Postgres) -> Result<(), Refusal> {
 }
 
 fn control_socket(config: &Config) -> std::path::PathBuf {
-    config.node.run_directory.join(crate::control::CONTROL_SOCKET)
+    config.node.run_directory.join(pgfo_system::control::CONTROL_SOCKET)
 }
 
 /// Asks the local daemon to forward the request to another member, and prints the reports of that member's rejoin.
@@ -434,7 +434,7 @@ fn start(config: &Config, postgres: &Postgres, job: &Job, unit: Option<&str>) ->
     if report.end == CommandEnd::Exited(0) || runs(job)? {
         return Ok(());
     }
-    let log = job.data_dir.join(crate::postgres::START_LOG);
+    let log = job.data_dir.join(pgfo_postgres::START_LOG);
     let said = report.output_tail.trim();
     Err(Refusal {
         exit: Exit::Internal,

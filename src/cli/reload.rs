@@ -1,10 +1,10 @@
 //! `pgfo reload`: makes this member's daemon read its configuration file and its certificates again, and reports its verdict.
 
 use super::{Target, ask, load, pipe};
-use crate::api::reload::Reloaded;
-use crate::control::{ClientError, Request};
-use crate::exit::{Exit, Refusal};
 use anyhow::Context as _;
+use pgfo_api::reload::Reloaded;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_system::control::{ClientError, Request};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::io::Write as _;

@@ -8,9 +8,11 @@ pub mod text;
 
 pub use args::{ReplayArgs, WhatIfArgs};
 
-use crate::analysis::{Audit, AuditOptions, Log, Seen, audit_path, in_order, merge, parted, same_past, sets};
-use crate::cli::pipe;
-use crate::exit::Exit;
+use crate::pipe;
+use pgfo_host::exit::Exit;
+use pgfo_log::analysis::{
+    Audit, AuditOptions, Log, Seen, audit_path, in_order, merge, parted, same_past, sets,
+};
 use std::io::{self, Write};
 
 /// Runs `pgfo replay`, writing to standard output. The laboratory handles `--what-if`.

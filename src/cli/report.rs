@@ -1,8 +1,8 @@
 //! The result of a command that changes a host or all members. With `--json`, it is the only document on standard output.
 
 use super::pipe::{self, say};
-use crate::exit::{Exit, Refusal};
 use anyhow::Context as _;
+use pgfo_host::exit::{Exit, Refusal};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::io::Write as _;

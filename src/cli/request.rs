@@ -3,11 +3,11 @@
 mod older;
 
 use super::{ask, connect};
-use crate::api::requests::{Outcome, Submitted};
-use crate::config::Config;
-use crate::control::{ClientError, Command, Request, StreamPart};
-use crate::events::RequestId;
-use crate::exit::{Exit, Refusal};
+use pgfo_api::requests::{Outcome, Submitted};
+use pgfo_config::Config;
+use pgfo_events::RequestId;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_system::control::{ClientError, Command, Request, StreamPart};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -171,7 +171,8 @@ mod tests {
         let long = Duration::from_secs(60);
         assert_eq!(exit(long, vec![lost(), down(), Ok(Value::Null)]), Exit::Ok);
         assert_eq!(exit(long, vec![down(), Ok(Value::Null)]), Exit::Unreachable);
-        let refused = Err(ClientError::Refused(crate::control::ControlError::new("paused", "why", "remedy")));
+        let refused =
+            Err(ClientError::Refused(pgfo_system::control::ControlError::new("paused", "why", "remedy")));
         assert_eq!(exit(long, vec![lost(), refused, Ok(Value::Null)]), Exit::Unknown);
         assert_eq!(exit(RECONNECT_INTERVAL, vec![lost()]), Exit::Unknown);
     }

@@ -1,7 +1,7 @@
 //! The addresses at which clients reach the PostgreSQL instances of the data members.
 
-use crate::config::{Config, Member, PeerAddress};
-use crate::set_up::network::server_of;
+use pgfo_config::{Config, Member, PeerAddress};
+use pgfo_set_up::network::server_of;
 
 /// The PostgreSQL instance of one data member.
 #[derive(Clone, Debug)]

@@ -1,20 +1,20 @@
 //! Gives a member that is cloned or rebuilt the configuration that the primary has at this moment.
 
-use crate::api::sync::ReadSnapshot;
-use crate::cli::call::call;
-use crate::cli::difference;
-use crate::config::{Config, Postgres};
-use crate::exit::Refusal;
-use crate::limited;
-use crate::os::if_there;
-use crate::postgres::{ConnInfo, Connector, Environment};
-use crate::rejoin::Job;
-use crate::set_up::conf_file::AUTO_CONF;
-use crate::set_up::files::{self, Owner, USER};
-use crate::set_up::transfer::{
+use crate::call::call;
+use crate::difference;
+use anyhow::Context as _;
+use pgfo_api::sync::ReadSnapshot;
+use pgfo_config::{Config, Postgres};
+use pgfo_host::exit::Refusal;
+use pgfo_postgres::rejoin::Job;
+use pgfo_postgres::{ConnInfo, Connector, Environment};
+use pgfo_set_up::conf_file::AUTO_CONF;
+use pgfo_set_up::files::{self, Owner, USER};
+use pgfo_set_up::transfer::{
     Plan, Purpose, Snapshot, Target, apply, backup_directory, needed_logins, sections,
 };
-use anyhow::Context as _;
+use pgfo_system::limited;
+use pgfo_system::os::if_there;
 use rustix::process::{getegid, geteuid};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -127,7 +127,8 @@ impl Member<'_> {
         let (file, name) = (file.canonicalize()?, &primary.member);
         let theirs =
             primary.sections.as_ref().with_context(|| format!("could not read pgfo.toml on {name}"))?;
-        let own = crate::text::decode(&limited::read(&file)?).map_err(|why| anyhow::anyhow!("{why}"))?;
+        let own =
+            pgfo_system::text::decode(&limited::read(&file)?).map_err(|why| anyhow::anyhow!("{why}"))?;
         let keeps = |key: &str| key.starts_with("config.") || self.config.sharing.lets_differ(key);
         let (text, changed) = sections::merged(&own, theirs, keeps)?;
         if changed.is_empty() {

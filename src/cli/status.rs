@@ -6,10 +6,10 @@ mod page;
 
 use super::width::width;
 use super::{Target, load, pipe};
-use crate::api::status::{Health, StatusReport};
-use crate::config::Config;
-use crate::control::{CONTROL_SOCKET, Client, ClientError, Request};
-use crate::exit::Exit;
+use pgfo_api::status::{Health, StatusReport};
+use pgfo_config::Config;
+use pgfo_host::exit::Exit;
+use pgfo_system::control::{CONTROL_SOCKET, Client, ClientError, Request};
 use serde::Deserialize as _;
 use std::io::{ErrorKind, Write};
 use std::time::Duration;

@@ -2,13 +2,13 @@
 
 use super::request::{Submission, submit};
 use super::{Target, load, pipe};
-use crate::analysis::Moment;
-use crate::api::requests::Primary;
-use crate::api::switchover::{Answer, Check};
-use crate::config::{Config, read_duration};
-use crate::control::Command;
-use crate::core::Nanos;
-use crate::exit::{Exit, Refusal};
+use pgfo_api::requests::Primary;
+use pgfo_api::switchover::{Answer, Check};
+use pgfo_config::{Config, read_duration};
+use pgfo_core::Nanos;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_log::analysis::Moment;
+use pgfo_system::control::Command;
 use serde_json::json;
 use std::io::Write as _;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

@@ -1,9 +1,9 @@
 //! `pgfo vip`: holds the virtual address while this member is the primary. Also the option of `pgfo init` that configures it.
 
 use super::{Target, load, pipe};
-use crate::config::{Config, Vip, VipAddress};
-use crate::exit::{Exit, Refusal};
-use crate::set_up::files::CONFIG;
+use pgfo_config::{Config, Vip, VipAddress};
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_set_up::files::CONFIG;
 use std::io::Write as _;
 
 /// Arguments of `pgfo vip`.
@@ -24,7 +24,7 @@ pub fn run(args: &VipArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
     match config.active_vip() {
         Some(vip) if args.check => writeln!(pipe::stdout(), "{}", vip.address)?,
-        Some(_) => crate::vip::run(config, &args.target.config)?,
+        Some(_) => pgfo_vip::run(config, &args.target.config)?,
         None => {
             let why = if config.vip.is_some() { "it is a witness" } else { "[vip] is not configured" };
             writeln!(pipe::stdout(), "{} holds no virtual address, because {why}", config.node.name)?;
@@ -44,7 +44,7 @@ pub(super) fn require_usable(address: VipAddress, existing: Option<&Config>) -> 
             ))),
         };
     }
-    match crate::vip::obstacles(&Vip { address, interface: None })?.first() {
+    match pgfo_vip::obstacles(&Vip { address, interface: None })?.first() {
         None => Ok(()),
         Some(problem) => {
             Err(Refusal::refused(format!("--vip {address}: {}; {}", problem.what, problem.remedy)))

@@ -1,6 +1,6 @@
 //! Waits for a change that a command can observe only by asking again.
 
-use crate::exit::{Exit, Refusal};
+use pgfo_host::exit::{Exit, Refusal};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

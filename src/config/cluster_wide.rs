@@ -5,7 +5,7 @@ use super::hooks::Hook;
 use super::peer_address::PeerAddress;
 use super::schema::Config;
 use super::table::Scope;
-use crate::postgres::inventory::{Kind, Property, Value};
+use pgfo_postgres::inventory::{Kind, Property, Value};
 
 impl Config {
     /// Returns the cluster-wide keys that concern this member.

@@ -2,8 +2,8 @@
 //! configured with the wrong directory can neither be the primary nor fence. This module never changes a file.
 
 use super::keys::Postgres;
-use crate::postgres::program_major;
-use crate::rejoin::noted_in;
+use pgfo_postgres::program_major;
+use pgfo_postgres::rejoin::noted_in;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -65,7 +65,7 @@ pub(super) fn doubts(postgres: &Postgres, state_dir: &Path) -> Vec<Doubt> {
         );
         found.push(doubt(problem, "after a major upgrade, update both data_directory and bin_directory"));
     }
-    if let Some(stale) = crate::guard::identity::stale_lock(data) {
+    if let Some(stale) = pgfo_postgres::guard::identity::stale_lock(data) {
         found
             .push(doubt(stale, "make sure that PostgreSQL is not running there, then remove postmaster.pid"));
     }
@@ -99,7 +99,7 @@ fn without_version(data: &Path) -> Doubt {
 }
 
 fn read(path: &Path) -> std::io::Result<String> {
-    let text = crate::limited::read_at_most(path, TEXT_BYTES_MAX)?;
+    let text = pgfo_system::limited::read_at_most(path, TEXT_BYTES_MAX)?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 

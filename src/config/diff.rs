@@ -6,8 +6,8 @@ use super::effective::{Entry, entries};
 use super::membership::Membership;
 use super::schema::Config;
 use super::table::Applies;
-use crate::events::MemberList;
-use crate::runbook::Heading;
+use pgfo_events::MemberList;
+use pgfo_system::runbook::Heading;
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -67,7 +67,7 @@ impl HostCheck {
         let Some(tls) = &config.tls else { return };
         for (key, path) in [("tls.ca", &tls.ca), ("tls.certificate", &tls.certificate), ("tls.key", &tls.key)]
         {
-            if let Err(error) = crate::limited::read(path) {
+            if let Err(error) = pgfo_system::limited::read(path) {
                 let remedy = "create the file with `pgfo cert`, and make it readable by the daemon's user";
                 self.error(key, format!("could not read {path:?}: {error}"), remedy);
             }
@@ -127,7 +127,7 @@ impl HostCheck {
 /// Returns the position of `key` in the file, if the key is set there. Example keys: `postgres.conninfo`,
 /// `member.node1.conninfo`, `pooler.10.0.0.5:6432.conninfo`.
 fn place_of(file: &Path, key: &str) -> Option<LineColumn> {
-    let text = crate::text::decode(&crate::limited::read(file).ok()?).ok()?;
+    let text = pgfo_system::text::decode(&pgfo_system::limited::read(file).ok()?).ok()?;
     let (table, _) = DeTable::parse_recoverable(&text);
     let (section, last) = key.rsplit_once('.')?;
     let named = [("member", "name"), ("pooler", "address")]

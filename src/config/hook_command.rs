@@ -4,7 +4,7 @@ use super::command_line::CommandLine;
 use super::conninfo::MASK;
 use super::finding::ConfigFault;
 use super::reader::type_name;
-use crate::postgres::shell_quote;
+use pgfo_postgres::shell_quote;
 use std::fmt;
 use toml::de::DeValue;
 

@@ -21,7 +21,7 @@ use super::words::{
     FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, Preset, RejoinMode, ReplicationMode,
     ReplicationPolicy,
 };
-use crate::core::Nanos;
+use pgfo_core::Nanos;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -7,7 +7,7 @@ use super::schema::Config;
 use super::tags::{NO_SYNC, TagValue};
 use super::validate_times::LeaseTimes;
 use super::words::{FencingMode, Preset, RejoinMode};
-use crate::events::SyncPolicy;
+use pgfo_events::SyncPolicy;
 
 impl Config {
     /// Sets `[replication]`, and the default of `rejoin.mode`, which depends on it. In quorum mode, a former primary has no
@@ -113,7 +113,7 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Override, ReplicationMode, ReplicationPolicy, check_synchronous_name};
+    use crate::{Override, ReplicationMode, ReplicationPolicy, check_synchronous_name};
 
     /// The file as release 0.3 writes it.
     const SAMPLE: &str = include_str!("../../tests/golden/overrides.json");

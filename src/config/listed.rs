@@ -6,8 +6,8 @@ use super::keys::Member;
 use super::membership::Membership;
 use super::peer_address::PeerAddress;
 use super::words::MemberRole;
-use crate::events::{ListedMember, MemberList};
-use crate::os::write_whole;
+use pgfo_events::{ListedMember, MemberList};
+use pgfo_system::os::write_whole;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
@@ -41,7 +41,7 @@ pub fn read_members(directory: &Path) -> io::Result<Option<MemberList>> {
 pub(super) fn read_near_log<T: DeserializeOwned>(directory: &Path, name: &str) -> io::Result<Option<T>> {
     // The file inside the directory exists only if the file next to it could not be written.
     for path in places(directory, name).into_iter().rev() {
-        match crate::limited::read(&path) {
+        match pgfo_system::limited::read(&path) {
             Ok(text) => return Ok(Some(serde_json::from_slice(&text)?)),
             // Code that needs the directory reports that it is missing.
             Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
@@ -90,7 +90,7 @@ const COPY: &str = "pgfo.members.json";
 /// Reads the copy if it lists this member. The data may have been restored on a host outside that cluster.
 pub(super) fn read_copy(data: &Path, me: &Member) -> io::Result<Option<MemberList>> {
     let path = data.join(COPY);
-    let text = match crate::limited::read(&path) {
+    let text = match pgfo_system::limited::read(&path) {
         Ok(text) => text,
         // A process that is not allowed to read the file is not the daemon, because the daemon wrote it.
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
@@ -109,7 +109,7 @@ pub fn copy_members(data: &Path, list: Option<&MemberList>) -> io::Result<()> {
     let Some(list) = list else { return remove(&path) };
     let text = serde_json::to_vec_pretty(list)?;
     // During a rewind the data directory is moved aside. It comes back with the new primary's copy.
-    if !data.is_dir() || crate::limited::read(&path).is_ok_and(|there| there == text) {
+    if !data.is_dir() || pgfo_system::limited::read(&path).is_ok_and(|there| there == text) {
         return Ok(());
     }
     write_whole(&path, &text, 0o600)

@@ -6,7 +6,7 @@
 use super::conninfo::Conninfo;
 use super::keys::Member;
 use super::words::word_of;
-use crate::events::{ListedMember, MemberId, MemberList};
+use pgfo_events::{ListedMember, MemberId, MemberList};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 
 use super::finding::{ConfigFault, Findings};
 use super::keys::Pooler;
-use crate::postgres::{ConnInfo, ConnInfoError, expand};
+use pgfo_postgres::{ConnInfo, ConnInfoError, expand};
 use std::collections::BTreeMap;
 
 impl Pooler {

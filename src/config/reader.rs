@@ -128,7 +128,7 @@ impl<'r, 'f> Section<'r, 'f> {
             }
             let abbreviated =
                 || self.known.iter().copied().find(|key| name.len() >= 6 && key.starts_with(name));
-            let meant = crate::text::closest(name, self.known.iter().copied()).or_else(abbreviated);
+            let meant = pgfo_system::text::closest(name, self.known.iter().copied()).or_else(abbreviated);
             if let Some(meant) = meant.filter(|meant| !table.contains_key(*meant)) {
                 // The intended key has its default instead of the operator's value, so do not validate it.
                 let path = self.key_path(meant);

@@ -3,7 +3,7 @@
 use super::finding::ConfigFault;
 use super::keys::Replication;
 use super::words::{ReplicationMode, ReplicationPolicy};
-use crate::events::SyncPolicy;
+use pgfo_events::SyncPolicy;
 use std::fmt;
 
 /// The name that blocks all commits (Q2), and the names under which PostgreSQL's own programs stream by default.

@@ -10,7 +10,7 @@ use super::reader::{Section, is_set};
 use super::schema::Config;
 use super::table::Table;
 use super::{timing, validate};
-use crate::core::Nanos;
+use pgfo_core::Nanos;
 use std::cell::RefCell;
 use toml::de::DeTable;
 

@@ -1,7 +1,7 @@
 //! Maps the configuration to the settings that the roles need.
 
 use super::{Config, FailoverMode, FencingMode, MemberRole};
-use crate::events::{Fencing, MemberSettings, Settings, SettingsExtensions};
+use pgfo_events::{Fencing, MemberSettings, Settings, SettingsExtensions};
 
 impl Config {
     /// Returns the settings that decisions depend on.

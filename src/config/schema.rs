@@ -9,7 +9,7 @@ use super::keys::{
 use super::membership::Membership;
 use super::overrides::{FileChoices, Overrides};
 use super::units::ByteCount;
-use crate::core::Nanos;
+use pgfo_core::Nanos;
 
 /// The whole configuration of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]

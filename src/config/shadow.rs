@@ -2,7 +2,7 @@
 
 use super::schema::Config;
 use super::words::RejoinMode;
-use crate::core::Nanos;
+use pgfo_core::Nanos;
 
 /// How long the tool that actually manages PostgreSQL may take to promote a standby.
 const OTHERS_TAKE_MAX: Nanos = Nanos::from_millis(3_600_000);

@@ -2,7 +2,7 @@
 
 use super::finding::{ConfigFault, quote};
 use super::reader::type_name;
-use crate::text::{closest, invisible};
+use pgfo_system::text::{closest, invisible};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -6,7 +6,7 @@ use super::table::{Key, Table, Unset, literal};
 use super::units::duration_text;
 use super::values;
 use super::words::Preset;
-use crate::core::Nanos;
+use pgfo_core::Nanos;
 
 /// The default lease duration when other timing settings are customized. Those settings may have been chosen for this default
 /// of earlier releases.
@@ -86,7 +86,7 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::reload_changes;
+    use crate::reload_changes;
 
     fn config(rest: &str) -> Config {
         Config::example("a:1", "b:1", rest)

@@ -3,7 +3,7 @@
 //! This module must never guess a unit. A number without a unit is an error that lists the units.
 
 use super::finding::{ConfigFault, quote};
-use crate::core::Nanos;
+use pgfo_core::Nanos;
 use std::fmt;
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use super::membership::MEMBERS_MAX;
 use super::schema::{Config, LOG_AGE_MIN, LOG_SIZE_MIN};
 use super::words::{FencingMode, MemberRole};
 use super::{pooler, validate_times, validate_vip};
-use crate::text::{closest, confusable};
+use pgfo_system::text::{closest, confusable};
 use std::collections::BTreeMap;
 use std::path::Path;
 

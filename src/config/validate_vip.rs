@@ -3,7 +3,7 @@
 use super::finding::{ConfigFault, Findings};
 use super::keys::{Member, Vip};
 use super::words::FencingMode;
-use crate::postgres::ConnInfo;
+use pgfo_postgres::ConnInfo;
 use std::net::IpAddr;
 
 pub(super) fn validate(vip: &Vip, fencing: FencingMode, members: &[Member], findings: &mut Findings<'_>) {

@@ -9,9 +9,9 @@ use super::peer_address::PeerAddress;
 use super::reader::type_name;
 use super::units::{self, ByteCount};
 use super::words::{Word, parse_word};
-use crate::core::Nanos;
-use crate::postgres::{ConnInfo, ConnInfoError, expand};
-use crate::text::invisible;
+use pgfo_core::Nanos;
+use pgfo_postgres::{ConnInfo, ConnInfoError, expand};
+use pgfo_system::text::invisible;
 use std::net::SocketAddr;
 use std::path::{Component, Path, PathBuf};
 use toml::de::{DeInteger, DeValue};
@@ -266,7 +266,7 @@ pub(super) fn pooler_databases(value: &DeValue<'_>) -> Result<Vec<String>, Confi
     let refused = |name: &str| {
         let is_name =
             !name.is_empty() && name.len() <= DATABASE_BYTES_MAX && !name.contains(char::is_control);
-        (!is_name || name == crate::pooler::CONSOLE).then_some("is not a valid pooler database")
+        (!is_name || name == pgfo_postgres::pooler::CONSOLE).then_some("is not a valid pooler database")
     };
     let names = list(value, "names", remedy, refused)?;
     if names.is_empty() {

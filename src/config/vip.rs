@@ -114,7 +114,7 @@ pub(super) fn interface(value: &DeValue<'_>) -> Result<String, ConfigFault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Config;
+    use crate::Config;
     use std::path::Path;
 
     fn config(rest: &str) -> Result<Config, String> {

@@ -1,7 +1,7 @@
 //! The enumerated settings: keys whose value is one of a fixed set of words.
 
 use super::finding::{ConfigFault, quote};
-use crate::text::closest;
+use pgfo_system::text::closest;
 use serde::{Deserialize, Serialize};
 
 /// A value that is written as one of a few words.

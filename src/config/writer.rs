@@ -3,7 +3,7 @@
 
 use super::keys::Http;
 use super::table::Table as _;
-use crate::events::ListedMember;
+use pgfo_events::ListedMember;
 use std::fmt::Write as _;
 
 /// Builds the text of a configuration file from top to bottom.
@@ -76,7 +76,7 @@ impl ConfigWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Config;
+    use crate::Config;
     use std::path::Path;
 
     #[test]

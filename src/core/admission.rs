@@ -4,9 +4,9 @@
 //! Only the network tells them apart, so the member is the process that answers at the member's address.
 //! This file does no I/O; the simulator uses it, too.
 
-use crate::events::BootId;
-use crate::planted::{Plant, planted};
 use core::net::IpAddr;
+use pgfo_events::BootId;
+use pgfo_events::planted::{Plant, planted};
 use serde::{Deserialize, Serialize};
 
 /// A random number drawn when a process starts. It distinguishes two runs of the same member.

@@ -5,9 +5,9 @@
 //! see.
 
 use super::{MemberView, Quorum};
-use crate::events::{CandidacyKind, Decision, SyncDecision, Term};
-use crate::prelude::*;
 use core::fmt::Arguments;
+use pgfo_events::prelude::*;
+use pgfo_events::{CandidacyKind, Decision, SyncDecision, Term};
 
 /// A decision that breaks an invariant. It indicates a bug in the code that made the decision.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

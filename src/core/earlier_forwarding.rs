@@ -1,9 +1,9 @@
 //! Derives the forwarding decisions of core revisions 5 and 6, which had one decision for each command, so that their logs replay as
 //! identical. A running member never makes these decisions, and a new command needs no entry here.
 
-use crate::core::MemberView;
-use crate::events::{Decision, NoSwitchover, OperatorRequest, Refusal, RequestEnvelope};
+use crate::MemberView;
 use alloc::sync::Arc;
+use pgfo_events::{Decision, NoSwitchover, OperatorRequest, Refusal, RequestEnvelope};
 
 /// Returns what an earlier revision decided about a request whose target is another member.
 pub(super) fn decision(view: &MemberView, request: &RequestEnvelope) -> Option<Decision> {

@@ -4,14 +4,14 @@
 //! No match has a wildcard arm, so a new decision does not compile until it has an urgency and a list of effects.
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
-use crate::core::{BootNanos, Nanos, Plant, planted};
-use crate::events::loss::DiscardVerdict;
-use crate::events::{
+use crate::{BootNanos, Nanos, Plant, planted};
+use alloc::sync::Arc;
+use pgfo_events::loss::DiscardVerdict;
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, ListedRoster, Lsn, MemberId, Message,
     Observation, Record, Settings, SyncDecision, SyncMessage, SyncOrder, Term, rejoin,
 };
-use crate::prelude::*;
-use alloc::sync::Arc;
 
 /// A switchover's shutdown must begin within this time. Later, the checks that allowed it may be outdated.
 const STOP_BEGINS_WITHIN: Nanos = Nanos::from_millis(5_000);

@@ -3,12 +3,12 @@
 
 mod projection;
 
-use crate::core::{BootNanos, MemberView, Plant, ViewRole, planted};
-use crate::events::{
+use crate::{BootNanos, MemberView, Plant, ViewRole, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Deadline, Decision, Event, MemberId, Message, Observation, ProbeFailure, ProbeKind, ProbeReport, Record,
     Settings, Term, Unelectable, Verdict,
 };
-use crate::prelude::*;
 use pgfo_replay::Machine;
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! Quorum arithmetic. A quorum is `Q = V/2 + 1` of the registered voters, never of the reachable ones. A blocking set is `K = V
 //! - Q + 1` voters, and every quorum intersects it.
 
-use crate::events::Settings;
+use pgfo_events::Settings;
 
 /// The sizes that follow from the registered membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

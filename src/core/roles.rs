@@ -1,8 +1,8 @@
 //! The four roles of a member, assembled in delivery order.
 
-use crate::core::{MemberView, States};
-use crate::events::{Deadline, Event, Record, Settings};
-use crate::prelude::*;
+use crate::{MemberView, States};
+use pgfo_events::prelude::*;
+use pgfo_events::{Deadline, Event, Record, Settings};
 use pgfo_replay::{Ensemble, Machine};
 
 /// The revision of the decision code. Increase it whenever `decide` changes its behavior for any input.

@@ -6,8 +6,8 @@
 //! has exited.
 
 use super::view::MemberView;
-use crate::events::Term;
-use crate::planted::{Plant, planted};
+use pgfo_events::Term;
+use pgfo_events::planted::{Plant, planted};
 use pgfo_replay::BootNanos;
 use serde::{Deserialize, Serialize};
 

@@ -4,10 +4,10 @@
 //!
 //! The model checker treats all states of one shape as one state. No decision depends on the shape.
 
-use crate::core::BootNanos;
-use crate::events::LeaseAsk;
-use crate::prelude::*;
+use crate::BootNanos;
 use core::hash::{Hash, Hasher};
+use pgfo_events::LeaseAsk;
+use pgfo_events::prelude::*;
 
 /// A shape under construction.
 pub struct Shape<'a> {

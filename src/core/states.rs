@@ -1,9 +1,9 @@
 //! The state of every role of a member, plus the view, as one value. A checkpoint stores this value. It folds records and never
 //! decides.
 
-use crate::core::{EscalationTracker, MemberView, Promoter, Role, Voter, Witness};
-use crate::events::{Actor, Event, Observation, ProcessStart, Record, Settings};
-use crate::prelude::*;
+use crate::{EscalationTracker, MemberView, Promoter, Role, Voter, Witness};
+use pgfo_events::prelude::*;
+use pgfo_events::{Actor, Event, Observation, ProcessStart, Record, Settings};
 use pgfo_replay::{Ensemble, Seat, fold_batch};
 use serde::{Deserialize, Serialize};
 

@@ -1,9 +1,9 @@
 //! The handling of a role that fails on a record: how often it may fail, what is recorded, and which records it is rebuilt
 //! from. This module performs no effects. The code that steps a role, in a daemon or in a simulated member, consults it.
 
-use crate::core::{MemberView, Nanos};
-use crate::events::{Actor, Decision, Event, Observation, Record};
-use crate::prelude::*;
+use crate::{MemberView, Nanos};
+use pgfo_events::prelude::*;
+use pgfo_events::{Actor, Decision, Event, Observation, Record};
 use pgfo_replay::{BootNanos, Failures as _, Seq};
 
 /// A role with more restarts than this within [`RESTART_WINDOW_NANOS`] is quarantined. It would only fail again, and a member

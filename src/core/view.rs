@@ -33,12 +33,7 @@ mod switchover;
 mod voting;
 mod winners;
 
-use crate::core::{BootNanos, Nanos, Plant, planted};
-use crate::events::{
-    Announcement, Answer, Capabilities, Capability, Fencing, FlushedMark, Heartbeat, MemberId, PauseId,
-    PostgresState, ProbeReport, ProcessIdentity, Readiness, Refusal, Settings, Term, Verdict,
-};
-use crate::prelude::*;
+use crate::{BootNanos, Nanos, Plant, planted};
 pub use adoption::Adoption;
 use alloc::sync::Arc;
 pub use former_primary::{RESTART_WAIT, TAKEOVER_GAP_MAX};
@@ -48,6 +43,11 @@ pub use local_data::LocalData;
 pub use local_instance::LocalInstance;
 pub use membership::Membership;
 pub use pauses::Pauses;
+use pgfo_events::prelude::*;
+use pgfo_events::{
+    Announcement, Answer, Capabilities, Capability, Fencing, FlushedMark, Heartbeat, MemberId, PauseId,
+    PostgresState, ProbeReport, ProcessIdentity, Readiness, Refusal, Settings, Term, Verdict,
+};
 use pgfo_replay::{Seq, WallNanos};
 pub use primary_status::PrimaryStatus;
 pub use quorum_commit::{LossRisk, QuorumCommit};
@@ -351,7 +351,7 @@ impl MemberView {
     }
 
     /// Returns the cluster's system identifier, once a primary was announced.
-    pub fn system_id(&self) -> Option<crate::events::SystemId> {
+    pub fn system_id(&self) -> Option<pgfo_events::SystemId> {
         self.announced().map(|a| a.system_id)
     }
 

@@ -10,13 +10,13 @@ mod projection;
 mod quorum_commit;
 mod rosters;
 
-use crate::core::{BootNanos, MemberView, Plant, ViewRole, freeze_overdue, planted, report_overdue};
-use crate::events::{
+use crate::{BootNanos, MemberView, Plant, ViewRole, freeze_overdue, planted, report_overdue};
+use isolation::Isolation;
+use pgfo_events::prelude::*;
+use pgfo_events::{
     CandidacyKind, Deadline, Decision, Event, GuardReport, LogFound, MemberId, Message, Observation,
     OperatorRequest, Position, Record, Settings, SyncDecision, SyncObservation, Term, Verdict, VoteAsk,
 };
-use crate::prelude::*;
-use isolation::Isolation;
 use pgfo_replay::Machine;
 use serde::{Deserialize, Serialize};
 
@@ -139,7 +139,7 @@ impl Voter {
 
     /// M1: peers remember how far this log was flushed. Once a rollback is detected, it is reported again until the log has a
     /// new incarnation, because the log is never registered under the old one.
-    fn detect_rollback(&self, peer: MemberId, h: &crate::events::Heartbeat, out: &mut Vec<Event>) {
+    fn detect_rollback(&self, peer: MemberId, h: &pgfo_events::Heartbeat, out: &mut Vec<Event>) {
         let view = &self.view;
         let Some(mark) = h.heard_flushed.get(usize::from(view.me().0)) else { return };
         let found = !view.membership.forgetful
@@ -216,9 +216,9 @@ impl ViewRole for Voter {
             }
             Event::Decided(Decision::RollbackDetected { .. }) => self.renewal_owed = false,
             Event::Decided(Decision::RoleFailed { role, .. }) => {
-                self.flush_unknown |= *role == crate::events::Actor::Voter.number();
+                self.flush_unknown |= *role == pgfo_events::Actor::Voter.number();
             }
-            Event::Observed(Observation::OperatorRequested(crate::events::OperatorRequest::Stop)) => {
+            Event::Observed(Observation::OperatorRequested(pgfo_events::OperatorRequest::Stop)) => {
                 self.stopping = true;
             }
             Event::Decided(Decision::StopRefused { .. }) => self.stopping = false,

@@ -1,8 +1,8 @@
 //! The PostgreSQL instance to probe and follow, which is the newest winner's. The I/O actors keep this state; it does not
 //! belong to a role.
 
-use crate::core::{Plant, planted};
-use crate::events::{Announcement, MemberId};
+use crate::{Plant, planted};
+use pgfo_events::{Announcement, MemberId};
 
 /// The newest winner that an actor was notified of. Announcements arrive in any order, because a member that missed some
 /// receives them after the newest.

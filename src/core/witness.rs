@@ -1,15 +1,15 @@
 //! The Witness reports what this member sees. It sends heartbeats, answers pre-votes and passes on information that other
 //! members missed. None of its messages is binding, and it never votes.
 
-use crate::core::{BootNanos, MemberView, Nanos, ViewRole, earlier_forwarding};
-use crate::events::loss::{Count, LostCommits};
-use crate::events::{
+use crate::{BootNanos, MemberView, Nanos, ViewRole, earlier_forwarding};
+use alloc::sync::Arc;
+use pgfo_events::loss::{Count, LostCommits};
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Announcement, Capability, Deadline, Decision, Event, FlushedMark, Heartbeat, HeartbeatExtensions,
     MemberId, Message, NoSwitchover, Observation, OperatorRequest, PreVoteResponse, Record, RequestEnvelope,
     RequestId, RequestRefusal, Settings, SyncDecision, Verdict,
 };
-use crate::prelude::*;
-use alloc::sync::Arc;
 use pgfo_replay::Machine;
 use serde::{Deserialize, Serialize};
 

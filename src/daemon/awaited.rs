@@ -1,6 +1,6 @@
 //! How a client of the API waits for the progress and the outcome of one request.
 
-use crate::api::requests::{Outcome, Progress};
+use pgfo_api::requests::{Outcome, Progress};
 use std::collections::VecDeque;
 use tokio::sync::watch;
 

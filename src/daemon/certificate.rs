@@ -1,9 +1,9 @@
 //! This member's TLS certificate: reloads it on SIGHUP and warns before it expires. A reload must never apply only part of a
 //! renewal, and a certificate must never expire without a warning.
 
-use crate::actors::Envelope;
-use crate::peer::PeerHandle;
-use crate::peer::tls::days_until;
+use pgfo_actors::Envelope;
+use pgfo_peer::PeerHandle;
+use pgfo_peer::tls::days_until;
 use slog::{Logger, info, warn};
 use std::time::Duration;
 

@@ -2,12 +2,12 @@
 //! of JSON to each client and closes the connection. Clients are served one at a time and at a limited rate, so they can exhaust
 //! neither the daemon nor the control socket.
 
-use crate::actors::spawn_vital;
-use crate::api::check::{CHECK_DIRECTORY, CHECK_SOCKET, CheckReport};
-use crate::config::Config;
-use crate::daemon::handle::Daemon;
-use crate::os::if_there;
+use crate::handle::Daemon;
 use anyhow::{Context as _, ensure};
+use pgfo_actors::spawn_vital;
+use pgfo_api::check::{CHECK_DIRECTORY, CHECK_SOCKET, CheckReport};
+use pgfo_config::Config;
+use pgfo_system::os::if_there;
 use serde_json::json;
 use slog::{Logger, warn};
 use std::fs::{self, Permissions};

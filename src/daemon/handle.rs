@@ -1,13 +1,13 @@
 //! The daemon's typed API. The control socket is one adapter for it. An adapter only translates requests and responses.
 
 use super::awaited::Awaited;
-use crate::actors::{DurableRecords, RecordStream};
-use crate::api::assessment::Assessment;
-use crate::api::requests::{Receipt, Submitted};
-use crate::api::status::StatusReport;
-use crate::control::{Command, ControlError};
-use crate::core::Nanos;
-use crate::events::RequestId;
+use pgfo_actors::{DurableRecords, RecordStream};
+use pgfo_api::assessment::Assessment;
+use pgfo_api::requests::{Receipt, Submitted};
+use pgfo_api::status::StatusReport;
+use pgfo_core::Nanos;
+use pgfo_events::RequestId;
+use pgfo_system::control::{Command, ControlError};
 use std::pin::Pin;
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
 //! Chooses the address on which the daemon listens for its peers. The daemon must never listen on an address that they cannot
 //! reach without reporting that.
 
-use crate::config::{Config, PeerAddress};
+use pgfo_config::{Config, PeerAddress};
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::sync::mpsc;

@@ -5,8 +5,8 @@
 
 mod text;
 
-use crate::config::{LogFormat, LogLevel};
-use crate::journal::{self, Priority};
+use pgfo_config::{LogFormat, LogLevel};
+use pgfo_system::journal::{self, Priority};
 use slog::{Drain, FnValue, Level, Logger, Never, OwnedKVList, Record, SendSyncRefUnwindSafeKV, o};
 use slog_async::{Async, AsyncGuard, OverflowStrategy};
 use slog_term::{Decorator, PlainDecorator, PlainSyncDecorator, TermDecorator};

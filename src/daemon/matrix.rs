@@ -2,13 +2,13 @@
 
 use super::calls::Calls;
 use super::certificate::Peers;
-use crate::actors::ReadinessConfig;
-use crate::api::call::{CallError, Ping};
-use crate::api::matrix::{Link, Matrix, MeasureMatrix, MeasureRow, Measurement, Row};
-use crate::config::Config;
-use crate::control::ControlError;
-use crate::events::MemberId;
-use crate::postgres::Connector;
+use pgfo_actors::ReadinessConfig;
+use pgfo_api::call::{CallError, Ping};
+use pgfo_api::matrix::{Link, Matrix, MeasureMatrix, MeasureRow, Measurement, Row};
+use pgfo_config::Config;
+use pgfo_events::MemberId;
+use pgfo_postgres::Connector;
+use pgfo_system::control::ControlError;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

@@ -1,13 +1,13 @@
 //! Persists the member list that is in effect in the event log (M6). The list is stored in a file for the next daemon process
 //! and for other commands.
 
-use crate::config::{Config, Membership, copy_members, keep_members, read_members};
-use crate::control::ControlError;
-use crate::core::MemberView;
-use crate::events::MemberList;
-use crate::peer::KnownMembers;
-use crate::text::closest;
 use anyhow::Context as _;
+use pgfo_config::{Config, Membership, copy_members, keep_members, read_members};
+use pgfo_core::MemberView;
+use pgfo_events::MemberList;
+use pgfo_peer::KnownMembers;
+use pgfo_system::control::ControlError;
+use pgfo_system::text::closest;
 use slog::{Logger, warn};
 
 /// Returns the summary of the member list that this member sends to the others.

@@ -1,15 +1,15 @@
 //! Derives the state of this member that the health checks need from its view. It reads only memory.
 
-use crate::api::member_state::{Condition, InstanceState, Lag, MemberState};
-use crate::api::replication::Commits;
-use crate::config::{Config, Tags};
-use crate::core::instances::{divergence_of, is_primary, seers};
-use crate::core::{BootNanos, MemberView, Nanos};
-use crate::daemon::details::{Collector, tags};
-use crate::daemon::health::no_quorum::is_apart;
-use crate::daemon::health::rejoin::Rejoins;
-use crate::daemon::health::replication::commits::Confirmations;
-use crate::events::{Answer, ProbeReport, SignOfLife, Verdict};
+use crate::details::{Collector, tags};
+use crate::health::no_quorum::is_apart;
+use crate::health::rejoin::Rejoins;
+use crate::health::replication::commits::Confirmations;
+use pgfo_api::member_state::{Condition, InstanceState, Lag, MemberState};
+use pgfo_api::replication::Commits;
+use pgfo_config::{Config, Tags};
+use pgfo_core::instances::{divergence_of, is_primary, seers};
+use pgfo_core::{BootNanos, MemberView, Nanos};
+use pgfo_events::{Answer, ProbeReport, SignOfLife, Verdict};
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;

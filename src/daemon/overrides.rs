@@ -1,16 +1,16 @@
 //! Serves the calls of `pgfo replication` and `pgfo timing`, and passes the overrides that they have set to the other members.
 
-use crate::actors::GuardSeen;
-use crate::api::overrides::{InForce, Inspect, Inspected, MemberReplication, MemberTiming, Offer};
-use crate::config::{Config, Overrides, Replication, check_synchronous_name};
-use crate::control::ControlError;
-use crate::core::MemberView;
-use crate::daemon::calls::Calls;
-use crate::daemon::settings;
-use crate::daemon::tasks::guard::set_reserve;
-use crate::events::{Capability, MemberId, SyncObstacle, SyncRule};
-use crate::postgres::SyncMarker;
+use crate::calls::Calls;
+use crate::settings;
+use crate::tasks::guard::set_reserve;
 use anyhow::Context as _;
+use pgfo_actors::GuardSeen;
+use pgfo_api::overrides::{InForce, Inspect, Inspected, MemberReplication, MemberTiming, Offer};
+use pgfo_config::{Config, Overrides, Replication, check_synchronous_name};
+use pgfo_core::MemberView;
+use pgfo_events::{Capability, MemberId, SyncObstacle, SyncRule};
+use pgfo_postgres::SyncMarker;
+use pgfo_system::control::ControlError;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot, watch};

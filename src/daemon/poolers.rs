@@ -1,13 +1,13 @@
 //! Asks other members whether they could redirect the poolers: continuously, and before a switchover.
 
 use super::calls::Calls;
-use crate::actors::{POOLER_FILE_REMEDY, Poolers, could_lead, sleep_about};
-use crate::api::call::{Call, CallError};
-use crate::api::switchover::Check;
-use crate::core::MemberView;
-use crate::events::MemberId;
-use crate::finding::{self, Finding, Findings};
-use crate::pooler::{Pooler, Trouble, prove};
+use pgfo_actors::{POOLER_FILE_REMEDY, Poolers, could_lead, sleep_about};
+use pgfo_api::call::{Call, CallError};
+use pgfo_api::switchover::Check;
+use pgfo_core::MemberView;
+use pgfo_events::MemberId;
+use pgfo_postgres::pooler::{Pooler, Trouble, prove};
+use pgfo_system::finding::{self, Finding, Findings};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,12 +1,12 @@
 //! Writes the records of the event log to the text log. It does not wait for their flush, because an operator must see a fence
 //! even while the disk hangs.
 
-use crate::actors::RecordLogger;
-use crate::daemon::assessment::notices::Notices;
-use crate::daemon::health::rejoin::Rejoins;
-use crate::daemon::requests::feed::RequestFeed;
-use crate::daemon::tasks::start_checks::StartChecks;
-use crate::story::{Level, StoryMemory, describe_record};
+use crate::assessment::notices::Notices;
+use crate::health::rejoin::Rejoins;
+use crate::requests::feed::RequestFeed;
+use crate::tasks::start_checks::StartChecks;
+use pgfo_actors::RecordLogger;
+use pgfo_story::{Level, StoryMemory, describe_record};
 use slog::Logger;
 
 /// Returns the callback that writes records to the text log, in the same words as `pgfo replay`. The callback also passes the

@@ -1,18 +1,17 @@
 //! Publishes this member's role to the HTTP server and to the process that holds the virtual address (L13). It costs nothing while
 //! neither is subscribed.
 
-use crate::api::routing::Routing;
-use crate::api::vip::VipSettings;
-use crate::config::Config;
-use crate::control::{ClientGone, Replier, Subscriber, SubscriberProblem};
-use crate::core::routing::Route;
-use crate::core::{BootNanos, MemberView};
-use crate::daemon::health::vip::should_be_held_by_other;
-use crate::daemon::member_state::StateReader;
-use crate::events::ClientAccess;
-use crate::guard::procs;
-use crate::guard::protocol::{Postmaster, ProcessId};
-use crate::postgres;
+use crate::health::vip::should_be_held_by_other;
+use crate::member_state::StateReader;
+use pgfo_api::routing::Routing;
+use pgfo_api::vip::VipSettings;
+use pgfo_config::Config;
+use pgfo_core::routing::Route;
+use pgfo_core::{BootNanos, MemberView};
+use pgfo_events::ClientAccess;
+use pgfo_postgres::guard::procs;
+use pgfo_postgres::guard::protocol::{Postmaster, ProcessId};
+use pgfo_system::control::{ClientGone, Replier, Subscriber, SubscriberProblem};
 use serde_json::json;
 use slog::{Logger, debug};
 use std::collections::BTreeMap;
@@ -175,7 +174,7 @@ impl PostmasterSearch {
 
 /// Returns the postmaster of the data directory, if it was already running at `answered_at`. Only then did it give that answer.
 fn find(data_dir: &Path, answered_at: BootNanos) -> anyhow::Result<Postmaster> {
-    let pid = ProcessId(postgres::Postmaster::open(data_dir)?.pid());
+    let pid = ProcessId(pgfo_postgres::Postmaster::open(data_dir)?.pid());
     let postmaster = procs::hold(pid)?.map(|watched| watched.postmaster);
     postmaster
         .filter(|postmaster| postmaster.start.0.saturating_mul(TICK_NANOS) <= answered_at.0)

@@ -1,16 +1,16 @@
 //! Maps the configuration to the settings that the actors need.
 
-use crate::actors::{ControllerConfig, ProbeTargets, ReadinessConfig, ServiceLimits, Starter};
-use crate::config::{CommandLine, Config, FencingMode};
-use crate::core::Nanos;
-use crate::events::MemberId;
-use crate::host::local_postgres::control;
-use crate::host::start_guard;
-use crate::pooler::{CONSOLE, Pooler};
-use crate::postgres::{ConnInfo, ConnInfoError, Connector, Environment, Host};
-use crate::rejoin::slot_name;
-use crate::retention::{IncidentLimits, Limits};
 use anyhow::Context as _;
+use pgfo_actors::{ControllerConfig, ProbeTargets, ReadinessConfig, ServiceLimits, Starter};
+use pgfo_config::{CommandLine, Config, FencingMode};
+use pgfo_core::Nanos;
+use pgfo_events::MemberId;
+use pgfo_host::local_postgres::control;
+use pgfo_host::start_guard;
+use pgfo_log::retention::{IncidentLimits, Limits};
+use pgfo_postgres::pooler::{CONSOLE, Pooler};
+use pgfo_postgres::rejoin::slot_name;
+use pgfo_postgres::{ConnInfo, ConnInfoError, Connector, Environment, Host};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -159,7 +159,7 @@ pub(crate) fn operator(config: &Config) -> anyhow::Result<Option<ControllerConfi
 pub(crate) fn poolers(config: &Config) -> anyhow::Result<Vec<Pooler>> {
     let Some(here) = &config.this_member().conninfo else { return Ok(Vec::new()) };
     let here = conninfo(here.expose(), &config.node.name)?;
-    let driven = |pooler: &crate::config::Pooler| {
+    let driven = |pooler: &pgfo_config::Pooler| {
         let address = pooler.address.to_string();
         let login =
             pooler.console(CONSOLE).and_then(|text| ConnInfo::parse(&text, &Environment::of_process()));

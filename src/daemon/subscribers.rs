@@ -1,11 +1,11 @@
 //! Reports a process that routes clients if it is configured but missing, silent or has a problem. A load balancer or a virtual address
 //! would then lose this member after a failover, so the cluster is not healthy.
 
-use crate::config::Config;
-use crate::control::{Subscriber, SubscriberProblem};
-use crate::daemon::routing::SubscriberState;
-use crate::events::ClientAccess;
-use crate::finding::{Check, Finding, Findings};
+use crate::routing::SubscriberState;
+use pgfo_config::Config;
+use pgfo_events::ClientAccess;
+use pgfo_system::control::{Subscriber, SubscriberProblem};
+use pgfo_system::finding::{Check, Finding, Findings};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;

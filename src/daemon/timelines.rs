@@ -1,14 +1,14 @@
 //! Serves the timeline history of the cluster. It comes from PostgreSQL's history files and from the announcements in the event log, so it
 //! needs no storage of its own, and is the same on all members.
 
-use crate::api::call::Call;
-use crate::api::timelines::{GetTimelineHistory, TimelineSwitch};
-use crate::config::Config;
-use crate::control::ControlError;
-use crate::core::MemberView;
-use crate::daemon::calls::Calls;
-use crate::events::{Lsn, Timeline};
-use crate::postgres::history_name;
+use crate::calls::Calls;
+use pgfo_api::call::Call;
+use pgfo_api::timelines::{GetTimelineHistory, TimelineSwitch};
+use pgfo_config::Config;
+use pgfo_core::MemberView;
+use pgfo_events::{Lsn, Timeline};
+use pgfo_postgres::history_name;
+use pgfo_system::control::ControlError;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
@@ -120,12 +120,12 @@ fn merge(files: Vec<Vec<TimelineSwitch>>) -> Option<Vec<TimelineSwitch>> {
 
 fn read(wal: &Path, timeline: Timeline) -> io::Result<Vec<TimelineSwitch>> {
     // The reason may be the name of a restore point, in any encoding.
-    let bytes = crate::limited::read(wal.join(history_name(timeline)))?;
+    let bytes = pgfo_system::limited::read(wal.join(history_name(timeline)))?;
     let mut history: Vec<TimelineSwitch> =
         String::from_utf8_lossy(&bytes).lines().filter_map(parse).collect();
     let mut next = timeline;
     for switch in history.iter_mut().rev() {
-        if let Some(file) = crate::os::if_there(std::fs::metadata(wal.join(history_name(next))))? {
+        if let Some(file) = pgfo_system::os::if_there(std::fs::metadata(wal.join(history_name(next))))? {
             let written = file.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
             switch.time = i64::try_from(written.as_micros()).ok();
         }

@@ -3,12 +3,12 @@
 use super::calls::Calls;
 use super::certificate::Peers;
 use super::{listen, settings};
-use crate::actors::InstanceOf;
-use crate::api::trial::{OfferAddress, OwnInstance, Tried, TryAddress, TryConninfo};
-use crate::config::{Config, PeerAddress};
-use crate::core::MemberView;
-use crate::peer::connect_to;
-use crate::postgres::Instance;
+use pgfo_actors::InstanceOf;
+use pgfo_api::trial::{OfferAddress, OwnInstance, Tried, TryAddress, TryConninfo};
+use pgfo_config::{Config, PeerAddress};
+use pgfo_core::MemberView;
+use pgfo_peer::connect_to;
+use pgfo_postgres::Instance;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! [`extensions!`](crate::extensions) declares the extension fields of a type. `extensible!` attaches them to a stored type
 //! whose first format must remain readable. "Add a field" in `docs/log.md` describes how to use both.
 
-use crate::events::MemberId;
+use crate::MemberId;
 use crate::prelude::*;
 use serde::de::{Error, SeqAccess, Unexpected};
 use serde::{Deserialize, Serialize};
@@ -138,7 +138,7 @@ macro_rules! extensions {
         pub struct $name {
             $($(#[$field_doc])* pub $field: $type,)*
             /// The fields of later releases.
-            pub unknown: $crate::events::extension::ExtensionList,
+            pub unknown: $crate::extension::ExtensionList,
         }
 
         impl $name {
@@ -168,7 +168,7 @@ macro_rules! extensions {
         impl<'de> ::serde::Deserialize<'de> for $name {
             fn deserialize<D: ::serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                 use ::serde::de::Error;
-                let mut list: $crate::events::extension::ExtensionList = ::serde::Deserialize::deserialize(deserializer)?;
+                let mut list: $crate::extension::ExtensionList = ::serde::Deserialize::deserialize(deserializer)?;
                 list.check_order().map_err(D::Error::custom)?;
                 Ok(Self { $($field: list.take($tag).map_err(D::Error::custom)?,)* unknown: list })
             }
@@ -256,7 +256,7 @@ macro_rules! extensible {
     ($name:ident { $first:ident: $first_type:ty, $($field:ident),* $(,)? }) => {
         const _: () = {
             use serde::ser::SerializeTuple;
-            use $crate::events::extension::{FirstField, next};
+            use $crate::extension::{FirstField, next};
 
             /// The number of elements in the extended format. bincode does not store it.
             const ELEMENTS: usize = [$(stringify!($field)),*].len() + 3;

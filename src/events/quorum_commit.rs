@@ -3,6 +3,7 @@
 use super::extension::Field;
 use super::facts::{Announcement, Position};
 use super::ids::{Lsn, MemberId, Term};
+use crate::planted::{Plant, planted};
 use crate::prelude::*;
 use alloc::sync::Arc;
 use pgfo_replay::Nanos;
@@ -118,6 +119,24 @@ pub struct SyncState {
     pub reached: u8,
     /// No election after this term has lost an acknowledged commit.
     pub lossless_since: Term,
+}
+
+impl SyncState {
+    /// Q3: returns whether a candidate at `own` has every acknowledged commit. `covered` says whether a member is known to have no
+    /// acknowledged commit after `own`. The standbys that remain are too few to have confirmed a commit by themselves.
+    pub fn is_satisfied(&self, own: Option<Position>, covered: impl Fn(MemberId) -> bool) -> bool {
+        let has_floor = own >= self.floor || planted(Plant::FloorIgnored);
+        let SyncRule::Any { count, standbys } = &self.rule else { return has_floor };
+        let unknown = standbys.iter().filter(|member| !covered(**member)).count();
+        let spared = usize::from(*count > 0 && planted(Plant::OnePositionTooFew));
+        has_floor && (covered(self.primary) || unknown < usize::from(*count) + spared)
+    }
+
+    /// Returns the members that may have an acknowledged commit alone, if the members in `covered` do not suffice.
+    pub fn needed(&self, covered: impl Fn(MemberId) -> bool) -> Vec<MemberId> {
+        let holders = core::iter::once(self.primary).chain(self.rule.standbys().iter().copied());
+        holders.filter(|member| !covered(*member)).collect()
+    }
 }
 
 /// Why a member cannot confirm commits, or why its position proves nothing.

@@ -4,8 +4,8 @@
 use super::facts::{MemberList, NoAdoption, NoSwitchover, PauseId, PauseRequest, Refusal};
 use super::loss::LostCommits;
 use super::rejoin;
-use crate::events::{MemberId, Term};
 use crate::prelude::*;
+use crate::{MemberId, Term};
 use alloc::sync::Arc;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 use super::extension::extensible;
 use super::older_encodings::strip_shadow_suffix;
 use super::quorum_commit::SyncPolicy;
-use crate::events::MemberId;
+use crate::MemberId;
 use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};

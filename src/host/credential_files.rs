@@ -1,8 +1,8 @@
 //! Reads and writes the files that hold credentials. The daemon owns them, but often not their directory, such as `/etc/pgfo`.
 
-use crate::limited;
-use crate::os::{if_there, write_whole, write_whole_for};
 use anyhow::Context as _;
+use pgfo_system::limited;
+use pgfo_system::os::{if_there, write_whole, write_whole_for};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs::{self, OpenOptions};

@@ -1,10 +1,11 @@
 //! Reads and checks the files that `[http]` names. `pgfo daemon --check`, a reload and the HTTP server share this code, so their
 //! results cannot differ. No message contains anything from a file.
 
-use crate::config::{Config, ConfigErrors, HostCheck, Http, Warning};
-use crate::control::SubscriberProblem;
-use crate::peer::tls::days_until;
-use crate::{limited, text};
+use pgfo_config::{Config, ConfigErrors, HostCheck, Http, Warning};
+use pgfo_peer::tls::days_until;
+use pgfo_system::control::SubscriberProblem;
+use pgfo_system::limited;
+use pgfo_system::text;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -184,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_short_lived_certificate_is_reported_only_near_its_end() {
-        let now = crate::os::wall_now().0.div_euclid(1_000_000_000);
+        let now = pgfo_system::os::wall_now().0.div_euclid(1_000_000_000);
         let is_reported = |hours_old: i64, hours_left: i64| {
             expiry(now - hours_old * 3600, now + hours_left * 3600).is_some()
         };

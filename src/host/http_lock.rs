@@ -1,6 +1,6 @@
 //! The lock that allows one HTTP server for each run directory. The file contains the server's process ID, for the operator.
 
-use crate::os::if_there;
+use pgfo_system::os::if_there;
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};

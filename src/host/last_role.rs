@@ -4,8 +4,9 @@
 //! exactly what a subscriber that never stopped would know, even if the lease is open. A file that a subscriber saved could have missed
 //! the end of a pause. The run directory may survive a reboot, so the file names its boot.
 
-use crate::api::routing::Routing;
-use crate::{limited, os};
+use pgfo_api::routing::Routing;
+use pgfo_system::limited;
+use pgfo_system::os;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;

@@ -1,16 +1,16 @@
 //! Builds the commands and the rejoin job for the local PostgreSQL instance from the configuration.
 
-use crate::config::{Config, Keep, Postgres, RejoinMode};
 use crate::exit::Refusal;
-use crate::postgres::{ConnInfo, Connector, Environment};
-use crate::postgres::{PgCtl, PgCtlCommands};
-use crate::rejoin::{Allowed, Job};
 use anyhow::Context as _;
+use pgfo_config::{Config, Keep, Postgres, RejoinMode};
+use pgfo_postgres::rejoin::{Allowed, Job};
+use pgfo_postgres::{ConnInfo, Connector, Environment};
+use pgfo_postgres::{PgCtl, PgCtlCommands};
 
 /// Returns the configured commands to start, stop and reload PostgreSQL.
-pub fn control(postgres: &crate::config::Postgres) -> anyhow::Result<PgCtl> {
+pub fn control(postgres: &pgfo_config::Postgres) -> anyhow::Result<PgCtl> {
     let defaults = PgCtlCommands::default();
-    let or = |own: &Option<crate::config::CommandLine>, default: String| {
+    let or = |own: &Option<pgfo_config::CommandLine>, default: String| {
         own.as_ref().map_or(default, |line| line.expose().to_owned())
     };
     let commands = PgCtlCommands {

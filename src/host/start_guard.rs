@@ -1,16 +1,16 @@
 //! Decides whether the local PostgreSQL instance may start unsealed (L9). In quorum mode, a lease does not allow that (Q8).
 
-use crate::config::{Config, FencingMode};
-use crate::control::Request;
-use crate::control::{CONTROL_SOCKET, Client};
-use crate::core::Nanos;
-use crate::guard;
-use crate::guard::protocol::{GuardState, Reply, Status};
-use crate::guard::seal;
-use crate::journal::{self, Priority};
-use crate::os::boot_now;
-use crate::rejoin::{self, RejoinState};
 use anyhow::Context as _;
+use pgfo_config::{Config, FencingMode};
+use pgfo_core::Nanos;
+use pgfo_postgres::guard;
+use pgfo_postgres::guard::protocol::{GuardState, Reply, Status};
+use pgfo_postgres::guard::seal;
+use pgfo_postgres::rejoin::{self, RejoinState};
+use pgfo_system::control::Request;
+use pgfo_system::control::{CONTROL_SOCKET, Client};
+use pgfo_system::journal::{self, Priority};
+use pgfo_system::os::boot_now;
 use std::path::Path;
 use std::time::Duration;
 

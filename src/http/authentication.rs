@@ -1,10 +1,10 @@
 //! Checks the `Authorization` header: basic authentication or a bearer token.
 
-use crate::config::Http;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
+use pgfo_config::Http;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 

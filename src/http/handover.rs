@@ -4,9 +4,9 @@
 
 use super::connection::Shared;
 use super::listener::Listener;
-use crate::journal::{self, Priority};
-use crate::subscription::LocalRole;
 use anyhow::Context as _;
+use pgfo_host::subscription::LocalRole;
+use pgfo_system::journal::{self, Priority};
 use std::convert::Infallible;
 use std::io;
 use std::net::TcpListener;

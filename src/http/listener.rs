@@ -1,7 +1,7 @@
 //! The listening socket, and the task that accepts its connections. No error ends that task.
 
 use super::connection::{self, Shared};
-use crate::journal::{self, Priority};
+use pgfo_system::journal::{self, Priority};
 use rustix::net::{Shutdown, sockopt};
 use std::io;
 use std::net::SocketAddr;

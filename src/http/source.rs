@@ -1,10 +1,10 @@
 //! The data that the responses are built from.
 
 use super::timeline_history::LastHistory;
-use crate::api::monitoring::Monitoring;
-use crate::config::Config;
-use crate::control::{AsyncRequest, CONTROL_SOCKET, Request};
-use crate::subscription::LocalRole;
+use pgfo_api::monitoring::Monitoring;
+use pgfo_config::Config;
+use pgfo_host::subscription::LocalRole;
+use pgfo_system::control::{AsyncRequest, CONTROL_SOCKET, Request};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;

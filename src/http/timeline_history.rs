@@ -1,8 +1,8 @@
 //! Gets the timeline history from the daemon.
 
-use crate::api::call::{Call as _, CallError};
-use crate::api::timelines::{GetTimelineHistory, TimelineSwitch};
-use crate::control::{AsyncRequest, Request};
+use pgfo_api::call::{Call as _, CallError};
+use pgfo_api::timelines::{GetTimelineHistory, TimelineSwitch};
+use pgfo_system::control::{AsyncRequest, Request};
 use serde_json::json;
 use std::path::Path;
 use std::time::Duration;

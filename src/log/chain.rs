@@ -63,8 +63,8 @@ impl Verifier {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::Incarnation;
-    use crate::log::codec::{encode_frame, split_frame};
+    use crate::codec::{encode_frame, split_frame};
+    use pgfo_events::Incarnation;
     use pgfo_replay::{BootNanos, Record, WallNanos};
 
     #[test]

@@ -5,7 +5,7 @@
 
 use super::codec::{decode_bounded, encode_bounded};
 use super::hash::{Hash, digest};
-use crate::events::Incarnation;
+use pgfo_events::Incarnation;
 use pgfo_replay::{BootNanos, Seq, WallNanos};
 use serde::{Deserialize, Serialize};
 

@@ -8,7 +8,7 @@
 use super::codec::{FRAME_EXTRA_BYTES, RECORD_BYTES_MAX, split_frame};
 use super::columns;
 use super::hash::Hash;
-use crate::events::Incarnation;
+use pgfo_events::Incarnation;
 use pgfo_replay::Seq;
 use std::io;
 

@@ -15,7 +15,7 @@ use super::source::FrameStream;
 use super::store::Slot;
 use super::upkeep::{Task, Upkeep, UpkeepError};
 use super::writer::{Job, Order, QUEUE_BATCHES_MAX, Writer};
-use crate::events::Incarnation;
+use pgfo_events::Incarnation;
 use pgfo_replay::{Record, Seq, WallNanos};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

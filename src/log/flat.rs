@@ -12,7 +12,7 @@ use super::damage::{Damage, DamageKind};
 use super::entry::{BLOCK_RAW_BYTES_MAX, Entry, Header, pack};
 use super::hash::{Hash, digest};
 use super::source::{EntrySource, FrameStream, Stored};
-use crate::events::Incarnation;
+use pgfo_events::Incarnation;
 use pgfo_replay::Seq;
 use std::io::{self, Read, Write};
 

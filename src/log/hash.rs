@@ -1,6 +1,6 @@
 //! The hash of a record, and the function that links it to the previous record.
 
-use crate::events::Incarnation;
+use pgfo_events::Incarnation;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::fmt;

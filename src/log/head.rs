@@ -5,7 +5,7 @@
 //! only the older slot, and the other slot remains valid.
 
 use super::hash::{Hash, digest};
-use crate::events::Incarnation;
+use pgfo_events::Incarnation;
 use pgfo_replay::Seq;
 use std::fs::{File, OpenOptions};
 use std::io;

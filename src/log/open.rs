@@ -8,7 +8,7 @@ use super::head::{Head, HeadFile, HeadFound, read_head};
 use super::packer::PackOptions;
 use super::store::{CACHE_BYTES_DEFAULT, Store, StoreError};
 use super::verify::{CheckError, Checked, check};
-use crate::events::Incarnation;
+use pgfo_events::Incarnation;
 use pgfo_replay::Seq;
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io;

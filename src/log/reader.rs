@@ -13,7 +13,7 @@ use super::open::{HEAD_INSIDE_NAME, HEAD_NAME, STORE_NAME};
 use super::segments::goes_on;
 use super::source::{CopiedStore, EntrySource, FrameStream, Stored};
 use super::store::{Store, StoreError};
-use crate::events::Incarnation;
+use pgfo_events::Incarnation;
 use pgfo_replay::{Record, Seq};
 use serde::de::DeserializeOwned;
 use std::fs::File;
@@ -114,7 +114,7 @@ impl<E: DeserializeOwned> LogReader<E> {
     fn open_flat(path: &Path) -> Result<Self, ReadError> {
         let io_error = |error| ReadError::Io { path: path.to_path_buf(), error };
         let mut magic = Vec::new();
-        let (file, metadata) = crate::limited::open(path).map_err(io_error)?;
+        let (file, metadata) = pgfo_system::limited::open(path).map_err(io_error)?;
         if !metadata.is_file() {
             return Err(ReadError::NotALog { path: path.to_path_buf() });
         }

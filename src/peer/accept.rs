@@ -1,16 +1,16 @@
 //! Accepts connections and performs the handshake with a timeout. A flood of unauthenticated connections cannot lock members
 //! out, because the oldest unfinished handshake is dropped for the newest.
 
-use crate::peer::config::is_loopback;
-use crate::peer::dial::Context;
-use crate::peer::event::RefusedReason;
-use crate::peer::frame::FrameError;
-use crate::peer::gate;
-use crate::peer::handshake::{self, HandshakeError, Identity, Refusal};
-use crate::peer::hub_message::{Direction, HubMessage};
-use crate::peer::session::Session;
-use crate::peer::stream::{BoxedDuplex, tune};
-use crate::peer::tls;
+use crate::config::is_loopback;
+use crate::dial::Context;
+use crate::event::RefusedReason;
+use crate::frame::FrameError;
+use crate::gate;
+use crate::handshake::{self, HandshakeError, Identity, Refusal};
+use crate::hub_message::{Direction, HubMessage};
+use crate::session::Session;
+use crate::stream::{BoxedDuplex, tune};
+use crate::tls;
 use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
 use std::io;

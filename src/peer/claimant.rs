@@ -1,6 +1,6 @@
 //! A process that uses a member's name and was refused, and the report about it for `pgfo status`.
 
-use crate::core::admission::Objection;
+use pgfo_core::admission::Objection;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 

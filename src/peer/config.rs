@@ -1,9 +1,9 @@
 //! The configuration of a link, and the check that plain TCP never leaves the host.
 
-use crate::events::MemberId;
-use crate::peer::handshake::{Hello, NAME_BYTES_MAX, version_string};
-use crate::peer::key_list::KeyList;
-use crate::peer::tls::TlsPaths;
+use crate::handshake::{Hello, NAME_BYTES_MAX, version_string};
+use crate::key_list::KeyList;
+use crate::tls::TlsPaths;
+use pgfo_events::MemberId;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;

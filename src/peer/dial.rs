@@ -1,21 +1,21 @@
 //! Maintains one outgoing connection to each peer: resolve the name, connect, perform the handshake, run the session, wait, and
 //! repeat.
 
-use crate::core::admission::AtAddress;
-use crate::events::MemberId;
-use crate::names;
-use crate::peer::backoff::{Backoff, PAUSE_MAX};
-use crate::peer::config::{LinkTiming, is_loopback};
-use crate::peer::directory::Directory;
-use crate::peer::event::RefusedReason;
-use crate::peer::frame::FrameError;
-use crate::peer::handshake::{self, HandshakeError, Hello, Identity, Local, Refusal};
-use crate::peer::hub::HubShared;
-use crate::peer::hub_message::{Direction, HubMessage, SessionKey};
-use crate::peer::key_list::KeyObjection;
-use crate::peer::session::{self, Session};
-use crate::peer::stream::{BoxedDuplex, tune};
-use crate::peer::tls;
+use crate::backoff::{Backoff, PAUSE_MAX};
+use crate::config::{LinkTiming, is_loopback};
+use crate::directory::Directory;
+use crate::event::RefusedReason;
+use crate::frame::FrameError;
+use crate::handshake::{self, HandshakeError, Hello, Identity, Local, Refusal};
+use crate::hub::HubShared;
+use crate::hub_message::{Direction, HubMessage, SessionKey};
+use crate::key_list::KeyObjection;
+use crate::session::{self, Session};
+use crate::stream::{BoxedDuplex, tune};
+use crate::tls;
+use pgfo_core::admission::AtAddress;
+use pgfo_events::MemberId;
+use pgfo_system::names;
 use serde::de::DeserializeOwned;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -137,7 +137,7 @@ async fn dial<M>(context: &Context<M>, directory: &Directory, peer: MemberId) ->
         if material.is_none() && !is_loopback(remote.ip()) {
             return Err(DialError::Refused(remote, RefusedReason::NotLoopback));
         }
-        match timeout(timing.connect_timeout, crate::tcp::connect(remote)).await {
+        match timeout(timing.connect_timeout, pgfo_system::tcp::connect(remote)).await {
             Err(_) => failure = format!("{remote}: no response within {:?}", timing.connect_timeout),
             Ok(Err(e)) => failure = format!("{remote}: {e}"),
             Ok(Ok(stream)) => {
@@ -171,7 +171,7 @@ pub(crate) async fn check_address<M>(
     let mut found = AtAddress::Unreachable;
     for remote in remotes.into_iter().filter(|remote| material.is_some() || is_loopback(remote.ip())) {
         let connect_by = deadline.min(Instant::now() + timing.connect_timeout);
-        let stream = match timeout_at(connect_by, crate::tcp::connect(remote)).await {
+        let stream = match timeout_at(connect_by, pgfo_system::tcp::connect(remote)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(e)) if e.kind() == io::ErrorKind::ConnectionRefused => {
                 found = AtAddress::Closed;

@@ -1,9 +1,9 @@
 //! The members that a link knows. A change of the member list replaces them as a whole, so a handshake sees only one list.
 
-use crate::events::MemberId;
-use crate::peer::config::{LinkConfig, PeerMember};
-use crate::peer::handshake::Local;
-use crate::peer::keys::Keys;
+use crate::config::{LinkConfig, PeerMember};
+use crate::handshake::Local;
+use crate::keys::Keys;
+use pgfo_events::MemberId;
 use std::sync::Arc;
 
 pub(crate) struct Directory {

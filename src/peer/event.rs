@@ -1,10 +1,10 @@
 //! The events that the link reports to its owner. They are facts only; none is a verdict about a member.
 
-use crate::events::MemberId;
-use crate::peer::call_frame::CallFrame;
-use crate::peer::frame::FrameError;
-use crate::peer::handshake::{HandshakeError, Hello, Refusal};
-use crate::peer::tls_fault::TlsFault;
+use crate::call_frame::CallFrame;
+use crate::frame::FrameError;
+use crate::handshake::{HandshakeError, Hello, Refusal};
+use crate::tls_fault::TlsFault;
+use pgfo_events::MemberId;
 use std::net::SocketAddr;
 use std::time::Duration;
 

@@ -5,9 +5,9 @@
 //! whatever a hostile length specifies. Message types must not contain sequences of zero-sized elements (`Vec<()>`), because no
 //! limit bounds the time needed to decode them.
 
-use crate::log::RECORD_BYTES_MAX;
-use crate::peer::tls_fault::TlsFault;
+use crate::tls_fault::TlsFault;
 use bincode::Options;
+use pgfo_log::RECORD_BYTES_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;

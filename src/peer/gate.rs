@@ -1,12 +1,12 @@
-//! Applies the rules of [`crate::core::admission`] to incoming connections, and keeps track of refused claims for `pgfo status`.
+//! Applies the rules of [`pgfo_core::admission`] to incoming connections, and keeps track of refused claims for `pgfo status`.
 
-use crate::core::admission::{Admission, Claim, Objection};
-use crate::events::MemberId;
-use crate::peer::claimant::{Claimant, FORGOTTEN_AFTER};
-use crate::peer::dial::{self, Context};
-use crate::peer::directory::Directory;
-use crate::peer::handshake::{Hello, Refusal};
-use crate::peer::hub::PeerState;
+use crate::claimant::{Claimant, FORGOTTEN_AFTER};
+use crate::dial::{self, Context};
+use crate::directory::Directory;
+use crate::handshake::{Hello, Refusal};
+use crate::hub::PeerState;
+use pgfo_core::admission::{Admission, Claim, Objection};
+use pgfo_events::MemberId;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 

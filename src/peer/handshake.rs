@@ -9,13 +9,13 @@
 
 mod older;
 
-pub use crate::core::admission::ProcessNonce;
-use crate::events::{BootId, Capabilities, Incarnation, MemberId};
-use crate::peer::frame::{self, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
-use crate::peer::key_list::{Fingerprint, KeyObjection, Presented};
-use crate::peer::keys::Keys;
-use crate::peer::known_members::KnownMembers;
+use crate::frame::{self, FrameError, HANDSHAKE_FRAME_BYTES_MAX};
+use crate::key_list::{Fingerprint, KeyObjection, Presented};
+use crate::keys::Keys;
+use crate::known_members::KnownMembers;
 pub(super) use older::version_string;
+pub use pgfo_core::admission::ProcessNonce;
+use pgfo_events::{BootId, Capabilities, Incarnation, MemberId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -50,7 +50,7 @@ pub struct Hello {
     pub extensions: HelloExtensions,
 }
 
-pgfo_core::extensions! {
+pgfo_events::extensions! {
     /// The fields of a hello that were added after release 0.2.
     pub struct HelloExtensions {
         /// The announced capabilities. [`Hello::capabilities`] also covers members that announce none.

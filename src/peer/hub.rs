@@ -2,18 +2,18 @@
 //!
 //! It must never pass on a message from a replaced session, and never report a member's second connection as a second member.
 
-use crate::core::admission::{Known, Origin};
-use crate::events::MemberId;
-use crate::peer::claimant::Claimant;
-use crate::peer::config::LinkConfig;
-use crate::peer::directory::Directory;
-use crate::peer::event::{DisconnectReason, PeerEvent};
-use crate::peer::handshake::{Hello, Refusal};
-use crate::peer::hub_message::{Direction, HubMessage, SessionKey};
-use crate::peer::key_list::{Fingerprint, Presented};
-use crate::peer::keys::Keys;
-use crate::peer::limit::RefusalLimiter;
-use crate::peer::tls::TlsMaterial;
+use crate::claimant::Claimant;
+use crate::config::LinkConfig;
+use crate::directory::Directory;
+use crate::event::{DisconnectReason, PeerEvent};
+use crate::handshake::{Hello, Refusal};
+use crate::hub_message::{Direction, HubMessage, SessionKey};
+use crate::key_list::{Fingerprint, Presented};
+use crate::keys::Keys;
+use crate::limit::RefusalLimiter;
+use crate::tls::TlsMaterial;
+use pgfo_core::admission::{Known, Origin};
+use pgfo_events::MemberId;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;

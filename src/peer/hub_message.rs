@@ -1,10 +1,10 @@
 //! The messages that the tasks of a link send to the hub, and the key that names a session in them.
 
-use crate::events::MemberId;
-use crate::peer::call_frame::CallFrame;
-use crate::peer::event::{DisconnectReason, RefusedReason};
-use crate::peer::handshake::Hello;
-use crate::peer::key_list::Fingerprint;
+use crate::call_frame::CallFrame;
+use crate::event::{DisconnectReason, RefusedReason};
+use crate::handshake::Hello;
+use crate::key_list::Fingerprint;
+use pgfo_events::MemberId;
 use std::net::{IpAddr, SocketAddr};
 use tokio::sync::mpsc;
 

@@ -3,7 +3,7 @@
 //! The members exchange their lists and merge them. The result does not depend on the order of the merges, and a retired key
 //! stays retired, so the lists need no quorum.
 
-use crate::events::Incarnation;
+use pgfo_events::Incarnation;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::cmp::Reverse;

@@ -1,7 +1,7 @@
 //! The key list that the handshakes, the hub and the link's owner share.
 
-use crate::os;
-use crate::peer::key_list::{Fingerprint, KeyList, KeyObjection, Presented};
+use crate::key_list::{Fingerprint, KeyList, KeyObjection, Presented};
+use pgfo_system::os;
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::watch;
 

@@ -3,7 +3,7 @@
 //! A member that counts different voters must never be mistaken for one that agrees. A member's location is not binding, and
 //! does not cause a refusal.
 
-use crate::events::extension::Field;
+use pgfo_events::extension::Field;
 
 /// Digests of the members that a member knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -1,6 +1,6 @@
 //! Limits how often refusals are reported, so that an unknown client cannot fill the event log.
 
-use crate::peer::event::RefusedReason;
+use crate::event::RefusedReason;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -63,7 +63,7 @@ impl RefusalLimiter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::frame::FrameError;
+    use crate::frame::FrameError;
 
     #[test]
     fn repeats_and_floods_are_counted_not_reported() {

@@ -4,18 +4,18 @@
 //! directions, so it is enough that one side can reach the other. Losing a message is normal: this module does not retransmit,
 //! does not preserve order across reconnections, and does not guarantee delivery.
 
-use crate::events::{Capabilities, MemberId};
-use crate::peer::call_frame::CallFrame;
-use crate::peer::claimant::Duplicate;
-use crate::peer::config::{ConfigError, LinkConfig, Security};
-use crate::peer::dial::{self, Context};
-use crate::peer::event::PeerEvent;
-use crate::peer::handshake::{Hello, Refusal};
-use crate::peer::hub::{self, HubShared, Slot};
-use crate::peer::hub_message::Direction;
-use crate::peer::key_list::{Fingerprint, KeyList, Presented};
-use crate::peer::tls::{TlsFileError, TlsMaterial};
-use crate::peer::{accept, origins, session};
+use crate::call_frame::CallFrame;
+use crate::claimant::Duplicate;
+use crate::config::{ConfigError, LinkConfig, Security};
+use crate::dial::{self, Context};
+use crate::event::PeerEvent;
+use crate::handshake::{Hello, Refusal};
+use crate::hub::{self, HubShared, Slot};
+use crate::hub_message::Direction;
+use crate::key_list::{Fingerprint, KeyList, Presented};
+use crate::tls::{TlsFileError, TlsMaterial};
+use crate::{accept, origins, session};
+use pgfo_events::{Capabilities, MemberId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt;

@@ -1,9 +1,9 @@
 //! Stores where each member was last seen, so that a restarted daemon does not mistake a clone for the original (I5).
 
-use crate::core::admission::Origin;
-use crate::os;
-use crate::peer::config::PeerMember;
-use crate::peer::hub::HubShared;
+use crate::config::PeerMember;
+use crate::hub::HubShared;
+use pgfo_core::admission::Origin;
+use pgfo_system::os;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -36,7 +36,7 @@ pub(crate) fn load(file: &Path, shared: &HubShared) {
 }
 
 fn read(file: &Path) -> io::Result<Stored> {
-    match os::if_there(crate::limited::read(file))? {
+    match os::if_there(pgfo_system::limited::read(file))? {
         Some(bytes) => Ok(serde_json::from_slice(&bytes)?),
         None => Ok(Stored::new()),
     }

@@ -1,10 +1,10 @@
 //! Presents the key of an invitation to a member, before the invited host has a daemon. The member checks the invitation, and
 //! records that it is in use.
 
-use crate::events::{BootId, Incarnation};
-use crate::peer::handshake::{self, Hello, HelloExtensions, ProcessNonce, Refusal};
-use crate::peer::key_list::KeyObjection;
-use crate::peer::tls::{self, TlsMaterial};
+use crate::handshake::{self, Hello, HelloExtensions, ProcessNonce, Refusal};
+use crate::key_list::KeyObjection;
+use crate::tls::{self, TlsMaterial};
+use pgfo_events::{BootId, Incarnation};
 use std::time::Duration;
 use tokio::net::TcpStream;
 

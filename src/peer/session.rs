@@ -4,14 +4,14 @@
 //! kernel of a stopped peer still acknowledges data, and a network that drops packets produces no error, so only the
 //! application can detect either.
 
-use crate::events::MemberId;
-use crate::peer::call_frame::CallFrame;
-use crate::peer::event::DisconnectReason;
-use crate::peer::frame::{self, FRAME_BYTES_MAX, FrameError};
-use crate::peer::handshake::Hello;
-use crate::peer::hub_message::{HubMessage, SessionKey};
-use crate::peer::key_list::Fingerprint;
-use crate::peer::stream::BoxedDuplex;
+use crate::call_frame::CallFrame;
+use crate::event::DisconnectReason;
+use crate::frame::{self, FRAME_BYTES_MAX, FrameError};
+use crate::handshake::Hello;
+use crate::hub_message::{HubMessage, SessionKey};
+use crate::key_list::Fingerprint;
+use crate::stream::BoxedDuplex;
+use pgfo_events::MemberId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;

@@ -16,7 +16,7 @@ pub(crate) type BoxedDuplex = Box<dyn Duplex>;
 /// Sends small messages without delay, and makes the kernel give up on unacknowledged data after `idle`, as the session does.
 pub(crate) fn tune(stream: &TcpStream, idle: Duration) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    crate::tcp::resend_steadily(stream)?;
+    pgfo_system::tcp::resend_steadily(stream)?;
     let idle_ms = u32::try_from(idle.as_millis()).unwrap_or(u32::MAX);
     Ok(rustix::net::sockopt::set_tcp_user_timeout(stream, idle_ms)?)
 }

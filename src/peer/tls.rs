@@ -4,10 +4,10 @@
 //! certificate that the authority did not sign, and never fall back to a version below TLS 1.3. It never displays the content
 //! of a key file.
 
-use crate::config::is_name;
-use crate::events::MemberId;
-use crate::peer::handshake::{Identity, Refusal};
-use crate::peer::key_list::Fingerprint;
+use crate::handshake::{Identity, Refusal};
+use crate::key_list::Fingerprint;
+use pgfo_config::is_name;
+use pgfo_events::MemberId;
 use rustls::client::{Resumption, verify_server_name};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -278,9 +278,9 @@ pub fn read(path: &Path) -> Result<Vec<u8>, TlsFileError> {
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
         return Err(content(path, "PEM", &"not a regular file, or too large"));
     }
-    let bytes = crate::limited::read(path).map_err(read_error)?;
+    let bytes = pgfo_system::limited::read(path).map_err(read_error)?;
     // The text around the PEM sections may be in any encoding.
-    Ok(crate::text::decode(&bytes).map_or(bytes, String::into_bytes))
+    Ok(pgfo_system::text::decode(&bytes).map_or(bytes, String::into_bytes))
 }
 
 fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
@@ -306,7 +306,7 @@ fn check_key_mode(path: &Path) -> Result<(), TlsFileError> {
 
 /// Returns the number of whole days until a certificate expires. It is negative after the expiry.
 pub fn days_until(expires_unix_s: i64) -> i64 {
-    (expires_unix_s - crate::os::wall_now().0.div_euclid(1_000_000_000)).div_euclid(24 * 3600)
+    (expires_unix_s - pgfo_system::os::wall_now().0.div_euclid(1_000_000_000)).div_euclid(24 * 3600)
 }
 
 #[cfg(test)]

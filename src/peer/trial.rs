@@ -1,10 +1,10 @@
 //! Tries an address that is not in the member list yet.
 
-use crate::peer::config::{LinkTiming, is_loopback};
-use crate::peer::dial::addresses;
-use crate::peer::handshake::{self, Hello};
-use crate::peer::stream::BoxedDuplex;
-use crate::peer::tls::{self, TlsMaterial};
+use crate::config::{LinkTiming, is_loopback};
+use crate::dial::addresses;
+use crate::handshake::{self, Hello};
+use crate::stream::BoxedDuplex;
+use crate::tls::{self, TlsMaterial};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -19,7 +19,7 @@ pub async fn connect_to(address: &str, is_protected: bool) -> Result<TcpStream, 
         if !is_protected && !is_loopback(remote.ip()) {
             return Err(format!("{remote} is not on this host, and no TLS is configured"));
         }
-        match timeout(timing.connect_timeout, crate::tcp::connect(remote)).await {
+        match timeout(timing.connect_timeout, pgfo_system::tcp::connect(remote)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(why)) => failure = format!("{remote}: {why}"),
             Err(_) => failure = format!("{remote}: no response within {:?}", timing.connect_timeout),

@@ -1,7 +1,7 @@
 //! The result of a probe as data: small, serializable, and without text that could contain a secret. New variants and fields
 //! are appended at the end only. This module must never interpret the data (D1, D2).
 
-use crate::events::{Lsn, SystemId, Timeline};
+use pgfo_events::{Lsn, SystemId, Timeline};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

@@ -1,8 +1,8 @@
 //! Limits how long a promotion may wait for the WAL archive. This module never kills a process that PostgreSQL itself started.
 
 use super::process;
-use crate::restore_command::MARK_RUNNING;
-pub(super) use crate::restore_command::{
+use pgfo_system::restore_command::MARK_RUNNING;
+pub(super) use pgfo_system::restore_command::{
     end_asking, frozen, hides_other, is_of_other_file, is_pgfos, is_untied, limited_to, only_of, original,
 };
 use rustix::process::{PidfdFlags, Signal, pidfd_open, pidfd_send_signal};

@@ -5,8 +5,8 @@ use super::command::{CommandEnd, CommandReport, run_command};
 use super::expand::shell_quote;
 use super::promotion::parse_history;
 use super::timelines::history_name;
-use crate::events::{Lsn, Timeline};
-use crate::os::if_there;
+use pgfo_events::{Lsn, Timeline};
+use pgfo_system::os::if_there;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -31,7 +31,7 @@ pub async fn archived_history(
 ) -> Result<Option<Vec<(Timeline, Lsn)>>, String> {
     let fetched = fetch(data_dir, restore_command, &history_name(timeline), HISTORY_MAX).await?;
     let text =
-        fetched.map(|file| crate::limited::read(&file.0)).transpose().map_err(|why| why.to_string())?;
+        fetched.map(|file| pgfo_system::limited::read(&file.0)).transpose().map_err(|why| why.to_string())?;
     Ok(text.map(|text| parse_history(&String::from_utf8_lossy(&text))))
 }
 

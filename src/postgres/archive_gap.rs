@@ -8,9 +8,9 @@
 use super::archive_commands::{archive_file, archive_has};
 use super::promotion::{parse_history, read_history};
 use super::timelines::{is_segment_name, segment_name, segment_start};
-use crate::events::{Lsn, Timeline};
-use crate::finding::{Check, Finding};
-use crate::os::{if_there, write_whole};
+use pgfo_events::{Lsn, Timeline};
+use pgfo_system::finding::{Check, Finding};
+use pgfo_system::os::{if_there, write_whole};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
@@ -53,7 +53,7 @@ impl ArchiveGap {
 
     /// Reads the stored state. Returns the empty state if the file does not exist.
     pub fn load(data_dir: &Path) -> io::Result<Self> {
-        let Some(text) = if_there(crate::limited::read(data_dir.join(Self::FILE)))? else {
+        let Some(text) = if_there(pgfo_system::limited::read(data_dir.join(Self::FILE)))? else {
             return Ok(Self::default());
         };
         Ok(serde_json::from_slice(&text)?)

@@ -1,8 +1,9 @@
 //! Completes an `ALTER SYSTEM` whose value is not UTF-8. SQL cannot express such a value, so the statement stores the characters
 //! that represent its bytes.
 
-use crate::os::write_whole_for;
-use crate::{limited, raw_text};
+use pgfo_system::limited;
+use pgfo_system::os::write_whole_for;
+use pgfo_system::raw_text;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Runs the commands that the operator configured, with limits on time and output. This module must never wait for a process
 //! that a command left in the background. When it kills a command, it must kill all of the command's processes.
 
-use crate::core::Nanos;
+use pgfo_core::Nanos;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
@@ -97,7 +97,7 @@ impl Reader<'_> {
 async fn run(line: &str, env: &[(&str, &str)], deadline: Instant, reader: &mut Reader<'_>) -> CommandReport {
     let started = Instant::now();
     let mut command = Command::new("/bin/sh");
-    command.arg("-c").arg(crate::raw_text::os_string(line)).envs(env.iter().copied()).current_dir("/");
+    command.arg("-c").arg(pgfo_system::raw_text::os_string(line)).envs(env.iter().copied()).current_dir("/");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.process_group(0).kill_on_drop(true);
     let (end, tail) = match command.spawn() {
@@ -280,7 +280,7 @@ mod tests {
     }
 
     fn await_end_of(pid: i32) {
-        let ended = || crate::os::ProcessStat::read(pid).unwrap().is_none_or(|stat| stat.is_dead());
+        let ended = || pgfo_system::os::ProcessStat::read(pid).unwrap().is_none_or(|stat| stat.is_dead());
         let end = std::time::Instant::now() + Duration::from_secs(10);
         while !ended() {
             assert!(std::time::Instant::now() < end, "process {pid} outlived its group's kill");

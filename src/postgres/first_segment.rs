@@ -4,7 +4,7 @@
 //! Correctness does not depend on this: PostgreSQL flushes the file itself, and Linux reports a failed write to every
 //! descriptor that was open.
 
-use crate::os::if_there;
+use pgfo_system::os::if_there;
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use rustix::io::Errno;
 use std::fs::File;

@@ -8,8 +8,8 @@ use super::outcome::{OperationError, Outcome};
 use super::promotion::lines_to;
 use super::session::{Session, StandbyState, alter_set, pause, since};
 use super::settings::{UpstreamSettings, restoring};
-use crate::core::Nanos;
-use crate::events::{Lsn, Timeline};
+use pgfo_core::Nanos;
+use pgfo_events::{Lsn, Timeline};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -12,8 +12,8 @@ use super::answer::{ProbeOutcome, SqlState, Step};
 use super::conninfo::{ConnInfo, ConnInfoError, Host, SslMode};
 use super::passwords::Passwords;
 use super::tls::{self, StepCell, Traced};
-use crate::names;
-use crate::os::is_short;
+use pgfo_system::names;
+use pgfo_system::os::is_short;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -286,7 +286,7 @@ impl Connector {
         }
         let mut last = LinkError::new(ProbeOutcome::Unreachable, "the host name has no address");
         for address in resolve(host, limit).await? {
-            let stream = timeout_at(limit, crate::tcp::connect(address)).await;
+            let stream = timeout_at(limit, pgfo_system::tcp::connect(address)).await;
             let stream = stream.map_err(|_| LinkError::timed_out(Step::Connect))?;
             match stream.and_then(|s| self.tune(&s).map(|()| s)) {
                 Ok(stream) => return self.handshake(stream, host, &config, limit).await,
@@ -335,7 +335,7 @@ impl Connector {
             |key: &str| self.conninfo.get(key).and_then(|v| v.parse::<u32>().ok()).filter(|n| *n > 0);
         let secs = |key: &str| number(key).map_or(KEEPALIVE, |n| Duration::from_secs(u64::from(n)));
         stream.set_nodelay(true)?;
-        crate::tcp::resend_steadily(stream)?;
+        pgfo_system::tcp::resend_steadily(stream)?;
         if self.conninfo.get("keepalives") != Some("0") {
             sockopt::set_socket_keepalive(stream, true)?;
             sockopt::set_tcp_keepidle(stream, secs("keepalives_idle"))?;

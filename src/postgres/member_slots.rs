@@ -3,7 +3,7 @@
 
 use super::freeze::NO_SLOT;
 use super::link::{Link, LinkError};
-use crate::events::{Lsn, Timeline};
+use pgfo_events::{Lsn, Timeline};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@
 use super::answer::{ProbeOutcome, SqlState};
 use super::link::{Connector, Link, LinkError};
 use super::sql;
-use crate::core::Nanos;
+use pgfo_core::Nanos;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_postgres::Statement;

@@ -3,7 +3,7 @@
 
 use crate::guard::procs::{self, Inode, live_stat, pids, send};
 use crate::guard::protocol::ProcessId;
-use crate::os::{boot_now, cwd_inode, has_ended, if_there, is_gone, is_short, names_postgres};
+use pgfo_system::os::{boot_now, cwd_inode, has_ended, if_there, is_gone, is_short, names_postgres};
 use rustix::process::Signal;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -119,7 +119,7 @@ fn proc_path(pid: i32, what: &str) -> PathBuf {
 
 /// Returns a process's command line or title, or an empty string if the process has exited.
 pub(super) fn title(pid: i32) -> io::Result<String> {
-    let title = if_there(crate::limited::read(proc_path(pid, "cmdline")))?.unwrap_or_default();
+    let title = if_there(pgfo_system::limited::read(proc_path(pid, "cmdline")))?.unwrap_or_default();
     Ok(String::from_utf8_lossy(&title).into_owned())
 }
 
@@ -198,7 +198,11 @@ pub enum PostmasterError {
 pub fn postmaster_pid(data_dir: &Path) -> Result<Option<i32>, PostmasterError> {
     let path = data_dir.join("postmaster.pid");
     let text = match fs::metadata(&path).and_then(|m| {
-        if m.len() > PID_FILE_BYTES_MAX { Ok(String::new()) } else { crate::limited::read_to_string(&path) }
+        if m.len() > PID_FILE_BYTES_MAX {
+            Ok(String::new())
+        } else {
+            pgfo_system::limited::read_to_string(&path)
+        }
     }) {
         Ok(text) => text,
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),

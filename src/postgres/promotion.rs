@@ -9,8 +9,8 @@ use super::outcome::{OperationError, Outcome};
 use super::session::{POLL_INTERVAL, Session, pause, since};
 use super::sql;
 use super::statements::{IN_RECOVERY, PROMOTE, WRITES};
-use crate::core::Nanos;
-use crate::events::{Lsn, SystemId, Timeline};
+use pgfo_core::Nanos;
+use pgfo_events::{Lsn, SystemId, Timeline};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -221,7 +221,7 @@ pub(super) fn lines_to(data_dir: &Path, timeline: Timeline) -> Option<Vec<Timeli
 pub(super) fn read_history(data_dir: &Path, timeline: Timeline) -> Option<String> {
     let path = data_dir.join("pg_wal").join(format!("{:08X}.history", timeline.0));
     let small = std::fs::metadata(&path).is_ok_and(|m| m.len() <= HISTORY_BYTES_MAX);
-    small.then(|| crate::limited::read_to_string(&path).ok()).flatten()
+    small.then(|| pgfo_system::limited::read_to_string(&path).ok()).flatten()
 }
 
 /// Returns the parents and switch points from a history file's entries, `parent<tab>lsn<tab>reason`, oldest first.

@@ -1,9 +1,9 @@
 //! The state that a stopped PostgreSQL instance left behind: whether it was shut down cleanly, and whether anything has worked
 //! on its data since. Also finds the service manager's unit that ran it. This module only reads.
 
-use crate::control_file::ControlFile;
-use crate::events::Lsn;
-use crate::os::if_there;
+use pgfo_events::Lsn;
+use pgfo_system::control_file::ControlFile;
+use pgfo_system::os::if_there;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;

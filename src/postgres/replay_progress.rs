@@ -6,7 +6,7 @@ use super::outcome::{OperationError, Outcome};
 use super::receivers::BEHIND_BYTES_MAX;
 use super::session::Session;
 use super::sql::lsn;
-use crate::events::Lsn;
+use pgfo_events::Lsn;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

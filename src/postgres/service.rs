@@ -115,5 +115,5 @@ fn done_by(pid: i32) -> Option<u64> {
 }
 
 pub(super) fn cpu_ticks(pid: i32) -> Option<u64> {
-    Some(crate::os::ProcessStat::read(pid).ok()??.cpu_ticks)
+    Some(pgfo_system::os::ProcessStat::read(pid).ok()??.cpu_ticks)
 }

@@ -5,7 +5,7 @@ use super::inventory::has_hostssl_rule;
 use super::link::{Connector, Link, LinkError};
 use super::setting_change::SettingChange;
 use super::start_options::StartOptions;
-use crate::text::closest;
+use pgfo_system::text::closest;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;

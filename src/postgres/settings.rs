@@ -6,7 +6,7 @@ use super::outcome::{OperationError, Outcome};
 use super::session::{Session, alter_reset, alter_set};
 use super::sql;
 use super::statements::UPSTREAM_SETTINGS;
-use crate::events::Timeline;
+use pgfo_events::Timeline;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use tokio::time::Instant;

@@ -152,7 +152,8 @@ impl<'s> Shutdown<'s> {
         limits: ShutdownLimits,
     ) -> io::Result<Self> {
         let is_stopping = || {
-            let text = crate::os::if_there(crate::limited::read(data_dir.join("postmaster.pid")))?;
+            let text =
+                pgfo_system::os::if_there(pgfo_system::limited::read(data_dir.join("postmaster.pid")))?;
             let status = text.as_deref().and_then(|text| text.split(|byte| *byte == b'\n').nth(STATUS_LINE));
             io::Result::Ok(status.is_some_and(|status| status.starts_with(b"stopping")))
         };

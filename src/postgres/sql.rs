@@ -1,8 +1,8 @@
 //! The full probe query and its decoding. The query takes one round trip and needs only `pg_monitor`.
 
 use super::answer::{Answer, PostmasterStart, ReceiverStatus, StartupWait, WalReceiver};
-use crate::events::{Lsn, SystemId, Timeline};
-use crate::raw_text;
+use pgfo_events::{Lsn, SystemId, Timeline};
+use pgfo_system::raw_text;
 use std::error::Error;
 use std::fmt::Display;
 use tokio_postgres::Row;

@@ -10,9 +10,9 @@ use super::format::control_data::{STANDBY_MINIMUMS, field};
 use super::setting_change::{SettingChange, auto_conf_after};
 use super::start_errors::start_error;
 use super::start_options::StartOptions;
-use crate::events::StartCheck;
-use crate::finding::fixed_words::BELOW_PRIMARY;
-use crate::os::{as_user, if_there};
+use pgfo_events::StartCheck;
+use pgfo_system::finding::fixed_words::BELOW_PRIMARY;
+use pgfo_system::os::{as_user, if_there};
 use rustix::fs::{Access, access};
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -181,7 +181,8 @@ impl<'a> Trial<'a> {
         if !data.join("postmaster.pid").exists() {
             return;
         }
-        let is_14 = crate::limited::read_to_string(data.join("PG_VERSION")).is_ok_and(|v| v.trim() == "14");
+        let is_14 =
+            pgfo_system::limited::read_to_string(data.join("PG_VERSION")).is_ok_and(|v| v.trim() == "14");
         let mode = if is_14 { "--boot -x0" } else { "--check" };
         let options = format!("{mode} -c config_file=/dev/null -c shared_buffers=1MB -D");
         self.deadline = Instant::now() + RELEASE_MAX;
@@ -192,7 +193,7 @@ impl<'a> Trial<'a> {
     /// The running server holds its port, so the trial takes a free one. A port that was changed in the files is tried itself.
     fn trial_port(&self) -> Result<String, Stop> {
         let configured = self.setting("port")?;
-        let pid_file = if_there(crate::limited::read_to_string(self.data_dir.join("postmaster.pid")))?
+        let pid_file = if_there(pgfo_system::limited::read_to_string(self.data_dir.join("postmaster.pid")))?
             .unwrap_or_default();
         // The default may be overridden by PGPORT in the environment of a unit.
         if configured != DEFAULT_PORT && pid_file.lines().nth(3).is_some_and(|port| port.trim() != configured)
@@ -232,7 +233,7 @@ impl<'a> Trial<'a> {
         give(&control)?;
         if !changes.is_empty() {
             // Unlike options, a file keeps secrets out of the process list, and yields to the real command line.
-            let before = if_there(crate::limited::read(self.data_dir.join(AUTO_CONF)))?;
+            let before = if_there(pgfo_system::limited::read(self.data_dir.join(AUTO_CONF)))?;
             let proposed = scratch.join(AUTO_CONF);
             if_there(fs::remove_file(&proposed))?;
             fs::write(&proposed, auto_conf_after(&before.unwrap_or_default(), changes))?;
@@ -281,7 +282,7 @@ impl<'a> Trial<'a> {
             if !entry.path().is_dir() {
                 continue;
             }
-            let state = if_there(crate::limited::read(entry.path().join("state")))?.unwrap_or_default();
+            let state = if_there(pgfo_system::limited::read(entry.path().join("state")))?.unwrap_or_default();
             if state.get(SLOT_PERSISTENCY) == Some(&[0; 4]) {
                 slots += 1;
                 logical = logical.or((state[SLOT_DATABASE] != [0; 4]).then(|| entry.file_name()));
@@ -368,7 +369,7 @@ fn text_of(mut file: File) -> io::Result<String> {
     use std::io::{Read as _, Seek as _};
     let mut bytes = Vec::new();
     file.rewind()?;
-    file.take(crate::limited::BYTES_MAX).read_to_end(&mut bytes)?;
+    file.take(pgfo_system::limited::BYTES_MAX).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 

@@ -3,7 +3,7 @@
 
 use super::command::{CommandEnd, run_command};
 use super::expand::shell_quote;
-use crate::os::if_there;
+use pgfo_system::os::if_there;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -36,7 +36,7 @@ pub const ALONE: &str = "pgfo.alone.hba";
 /// Saves the options of the last start of the PostgreSQL instance in `data_dir`, before a start that admits only pgfo.
 pub fn keep_last_start(data_dir: &Path) -> io::Result<()> {
     let (last, before) = (data_dir.join(LAST_START), data_dir.join(START_BEFORE));
-    match if_there(crate::limited::read_to_string(&last))? {
+    match if_there(pgfo_system::limited::read_to_string(&last))? {
         Some(text) if !text.contains(ALONE) => std::fs::rename(last, before),
         _ => Ok(()),
     }
@@ -52,7 +52,7 @@ pub fn restore_last_start(data_dir: &Path) -> io::Result<()> {
 
 /// Returns the command line of the last normal start, or an empty string if there is none.
 fn last_command_line(data_dir: &Path) -> String {
-    let read = |name| crate::limited::read_to_string(data_dir.join(name)).ok();
+    let read = |name| pgfo_system::limited::read_to_string(data_dir.join(name)).ok();
     let last = read(LAST_START).filter(|text| !text.contains(ALONE));
     last.or_else(|| read(START_BEFORE)).unwrap_or_default()
 }
@@ -96,7 +96,7 @@ impl StartOptions {
             return Ok(Self { config_file: None, settings });
         }
         // While the data is being copied or rewound, it is in another directory, and so is its version file.
-        let versions = match crate::limited::read_to_string(data_dir.join("PG_VERSION")) {
+        let versions = match pgfo_system::limited::read_to_string(data_dir.join("PG_VERSION")) {
             Ok(version) => vec![Path::new(DEBIAN).join(version.trim())],
             Err(_) => entries(Path::new(DEBIAN)),
         };

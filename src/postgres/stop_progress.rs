@@ -2,7 +2,7 @@
 //! checkpoint, sends the remaining WAL to the standbys, archives, and exits. This module decides nothing.
 
 use super::service::{recovery_work, sending_work};
-use crate::control_file::ControlFile;
+use pgfo_system::control_file::ControlFile;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;

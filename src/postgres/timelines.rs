@@ -2,8 +2,8 @@
 //! lags behind replay, so neither shows a timeline that the standby took from the WAL archive.
 
 use super::promotion::{parse_history, read_history};
-use crate::events::{Lsn, Timeline};
-use crate::os::if_there;
+use pgfo_events::{Lsn, Timeline};
+use pgfo_system::os::if_there;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::Path;

@@ -4,7 +4,7 @@
 use super::answer::Step;
 use super::certificates::{self, Unfit};
 use super::conninfo::{ConnInfo, ConnInfoError, SslMode};
-use crate::text;
+use pgfo_system::text;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{
@@ -175,7 +175,7 @@ fn pem(key: &'static str, path: &Path) -> Result<Vec<u8>, ConnInfoError> {
         let what = "is not an absolute path; use a path that begins with \"/\" (\"~\" is not expanded)";
         return Err(bad(key, path, what.to_owned()));
     }
-    let bytes = crate::limited::read(path).map_err(|e| bad(key, path, e.to_string()))?;
+    let bytes = pgfo_system::limited::read(path).map_err(|e| bad(key, path, e.to_string()))?;
     Ok(text::decode(&bytes).map_or(bytes, String::into_bytes))
 }
 

@@ -89,7 +89,7 @@ fn databases_with_init_forks(data_dir: &Path) -> io::Result<BTreeSet<u32>> {
 
 /// Lists a directory. A directory that was just dropped counts as empty.
 fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let listed = crate::os::if_there(std::fs::read_dir(dir))?;
+    let listed = pgfo_system::os::if_there(std::fs::read_dir(dir))?;
     listed.into_iter().flatten().map(|entry| Ok(entry?.path())).collect()
 }
 

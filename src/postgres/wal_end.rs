@@ -7,8 +7,8 @@ use super::format::wal::{
     self, LONG_HEADER, LONG_HEADER_BYTES, OVERWRITES, PAGE_BYTES, PageHeader, RECORD_BYTES_MAX,
     RECORD_HEADER_BYTES, SHORT_HEADER_BYTES, SWITCH,
 };
-use crate::events::Lsn;
-use crate::os::if_there;
+use pgfo_events::Lsn;
+use pgfo_system::os::if_there;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;

@@ -1,10 +1,10 @@
 //! Reads and edits files in the syntax of `postgresql.conf` without a running server. Edits preserve all other bytes.
 
-use crate::limited;
-use crate::postgres::format::files::{DEPTH_MAX, Files as _, LocalFiles};
-use crate::postgres::format::values::escaped;
-use crate::raw_text;
 use anyhow::{Context as _, ensure};
+use pgfo_postgres::format::files::{DEPTH_MAX, Files as _, LocalFiles};
+use pgfo_postgres::format::values::escaped;
+use pgfo_system::limited;
+use pgfo_system::raw_text;
 use std::path::{Path, PathBuf};
 
 /// The file that `ALTER SYSTEM` writes. PostgreSQL reads it last.

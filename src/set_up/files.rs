@@ -1,8 +1,8 @@
 //! The locations and owners of pgfo's own files, and functions that write them atomically.
 
 use super::marked::{BlockPosition, renewed};
-use crate::os::{as_user, write_whole_for};
 use anyhow::{Context as _, bail};
+use pgfo_system::os::{as_user, write_whole_for};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
@@ -112,7 +112,7 @@ pub fn change(path: &Path, edit: impl Fn(&[u8]) -> Vec<u8>) -> anyhow::Result<()
     let edited = || -> io::Result<()> {
         let path: PathBuf = path.canonicalize()?;
         let meta = fs::metadata(&path)?;
-        let before = crate::limited::read(&path)?;
+        let before = pgfo_system::limited::read(&path)?;
         let after = edit(&before);
         if before == after {
             return Ok(());

@@ -3,9 +3,9 @@
 use super::files::{Owner, PASSWORDS, USER};
 use super::login::{self, Login};
 use super::role;
-use crate::os::{cwd_inode, names_postgres};
-use crate::postgres::{ConnInfo, unit_of};
 use anyhow::{Context as _, bail};
+use pgfo_postgres::{ConnInfo, unit_of};
+use pgfo_system::os::{cwd_inode, names_postgres};
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
@@ -72,7 +72,7 @@ pub fn await_ready(data_dir: &Path) -> anyhow::Result<Instance> {
 
 fn postmaster(pid: i32) -> Option<Instance> {
     let proc = PathBuf::from(format!("/proc/{pid}"));
-    if !names_postgres(&crate::limited::read_to_string(proc.join("comm")).ok()?) {
+    if !names_postgres(&pgfo_system::limited::read_to_string(proc.join("comm")).ok()?) {
         return None;
     }
     let data_dir = fs::read_link(proc.join("cwd")).ok()?;
@@ -80,7 +80,7 @@ fn postmaster(pid: i32) -> Option<Instance> {
     if cwd_inode(pid).ok()? != (meta.dev(), meta.ino()) {
         return None;
     }
-    let text = crate::limited::read_to_string(data_dir.join("postmaster.pid")).ok()?;
+    let text = pgfo_system::limited::read_to_string(data_dir.join("postmaster.pid")).ok()?;
     let lines: Vec<&str> = text.lines().map(str::trim).collect();
     if lines.first()?.parse() != Ok(pid) {
         return None;
@@ -172,7 +172,7 @@ impl Instance {
         let psql = self.bin_dir.join("psql");
         let mut command = self.owner.command(&psql);
         command.args(["-X", "-A", "-t", "-q", "-w", "-v", "ON_ERROR_STOP=1", "-d", "postgres"]);
-        command.args(["-c", crate::postgres::NO_TIMEOUTS, "-f", "-"]);
+        command.args(["-c", pgfo_postgres::NO_TIMEOUTS, "-f", "-"]);
         command.args(["-F", &VALUE_ENDS.to_string(), "-R", &ROW_ENDS.to_string()]);
         command.arg("-p").arg(self.port.to_string()).arg("-h").arg(&self.socket_dir);
         login.apply(&mut command);

@@ -2,8 +2,8 @@
 //! only its owner may read it.
 
 use super::access::Access;
-use crate::events::MemberList;
-use crate::text::decode;
+use pgfo_events::MemberList;
+use pgfo_system::text::decode;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::path::Path;
@@ -111,7 +111,7 @@ impl Invitation {
     pub fn read(path: &Path) -> Result<Self, String> {
         let file = path.display();
         let again = "create a new invitation with `pgfo invite`, and copy the whole file";
-        let bytes = crate::limited::read_argument(path, FILE_BYTES_MAX).map_err(|e| {
+        let bytes = pgfo_system::limited::read_argument(path, FILE_BYTES_MAX).map_err(|e| {
             format!("could not read {file}: {e}; specify the file that `pgfo invite` printed")
         })?;
         if bytes.trim_ascii().is_empty() {
@@ -175,7 +175,7 @@ fn join_strings(value: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::ListedMember;
+    use pgfo_events::ListedMember;
 
     fn invitation(valid_for: Duration) -> Invitation {
         let node = ListedMember {

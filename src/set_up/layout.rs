@@ -4,9 +4,9 @@
 use super::files::{self, Owner, USER};
 use super::service::same_file;
 use super::{no_archive, starters, systemd};
-use crate::postgres::format::control_data::field;
-use crate::postgres::program_major;
 use anyhow::{Context as _, ensure};
+use pgfo_postgres::format::control_data::field;
+use pgfo_postgres::program_major;
 use std::fs;
 use std::io::Write as _;
 use std::net::{Ipv4Addr, TcpListener};
@@ -83,7 +83,8 @@ impl Programs {
     /// Returns the directory with the `postgresql.conf` of a data directory, if there is one.
     pub fn config_dir(&self, data_dir: &Path) -> Option<PathBuf> {
         // The options of the last start are in double quotes.
-        let options = crate::limited::read_to_string(data_dir.join("postmaster.opts")).unwrap_or_default();
+        let options =
+            pgfo_system::limited::read_to_string(data_dir.join("postmaster.opts")).unwrap_or_default();
         let last = options.split('"').filter_map(|word| match word.split_once("config_file=") {
             Some((_, file)) => Path::new(file).parent().map(Path::to_owned),
             None => word.starts_with('/').then(|| PathBuf::from(word)),

@@ -2,8 +2,8 @@
 
 use super::files::{PASSWORDS, USER};
 use super::role;
-use crate::postgres::{ConnInfo, Environment};
 use anyhow::Context as _;
+use pgfo_postgres::{ConnInfo, Environment};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;

@@ -2,7 +2,7 @@
 //! replaced or removed. All other bytes are preserved.
 
 use super::conf_file;
-use crate::raw_text;
+use pgfo_system::raw_text;
 
 /// The marker that precedes pgfo's lines.
 const BEGIN: &str = "# Written by pgfo: `pgfo init --undo` takes these lines back.";

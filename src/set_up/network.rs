@@ -1,8 +1,8 @@
 //! Tests the TCP paths between a host and the members, before a setup command changes anything.
 
-use crate::config::PeerAddress;
-use crate::events::ListedMember;
-use crate::postgres::ConnInfo;
+use pgfo_config::PeerAddress;
+use pgfo_events::ListedMember;
+use pgfo_postgres::ConnInfo;
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs as _};

@@ -5,9 +5,9 @@ use super::access::Access;
 use super::instance::Instance;
 use super::marked::{self, BlockPosition};
 use super::{conf_file, files, own_settings};
-use crate::events::StartCheck;
-use crate::postgres::check_start;
 use anyhow::{Context as _, bail};
+use pgfo_events::StartCheck;
+use pgfo_postgres::check_start;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -203,7 +203,7 @@ pub fn changes(server: &Server, options: &SetupOptions, access: &Access) -> anyh
         bail!("{}", fixed.join("\n"));
     }
     let clients = access.rules();
-    let there = crate::limited::read(&server.hba_file).unwrap_or_default();
+    let there = pgfo_system::limited::read(&server.hba_file).unwrap_or_default();
     Ok(Changes {
         config_file: server.config_file.clone(),
         settings,

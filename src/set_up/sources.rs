@@ -1,6 +1,6 @@
 //! Queries the members' PostgreSQL instances to find the primary and the information that a new standby needs.
 
-use crate::postgres::{ConnInfo, Connector, Environment};
+use pgfo_postgres::{ConnInfo, Connector, Environment};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -5,11 +5,11 @@
 use super::files::{Owner, USER};
 use super::service::{self, Service, file_name, same_file};
 use super::systemd;
-use crate::guard::procs::name_and_parent;
-use crate::guard::protocol::ProcessId;
-use crate::os::is_gone;
-use crate::postgres::{STARTED_BY_PGFO, unit_of};
 use anyhow::Context as _;
+use pgfo_postgres::guard::procs::name_and_parent;
+use pgfo_postgres::guard::protocol::ProcessId;
+use pgfo_postgres::{STARTED_BY_PGFO, unit_of};
+use pgfo_system::os::is_gone;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

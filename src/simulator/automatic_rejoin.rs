@@ -6,10 +6,10 @@ use super::postgres::BranchId;
 use super::queue::Happening;
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::{Nanos, RejoinJob};
-use crate::events::loss::{DiscardVerdict, Divergence};
-use crate::events::rejoin::{News, Outcome, RejoinReport, RunId};
-use crate::events::{Lsn, MemberId, Observation, RejoinCheck, Term};
+use pgfo_core::{Nanos, RejoinJob};
+use pgfo_events::loss::{DiscardVerdict, Divergence};
+use pgfo_events::rejoin::{News, Outcome, RejoinReport, RunId};
+use pgfo_events::{Lsn, MemberId, Observation, RejoinCheck, Term};
 use pgfo_replay::WallNanos;
 use std::sync::Arc;
 

@@ -7,8 +7,8 @@ use super::postgres::Process;
 use super::queue::Happening;
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::Nanos;
-use crate::events::{Actor, FollowOutcome, Lsn, MemberId, Observation, Term};
+use pgfo_core::Nanos;
+use pgfo_events::{Actor, FollowOutcome, Lsn, MemberId, Observation, Term};
 
 /// The maximum duration of a catch-up.
 const CATCH_UP_MAX: Nanos = Nanos::from_millis(10_000);

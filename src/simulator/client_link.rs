@@ -3,8 +3,8 @@
 use super::fault::{Fault, TimedFault};
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::Nanos;
-use crate::events::{ClientAccess, MemberId, Observation, ReachCheck};
+use pgfo_core::Nanos;
+use pgfo_events::{ClientAccess, MemberId, Observation, ReachCheck};
 
 impl World {
     pub(super) fn has_virtual_address(&self) -> bool {

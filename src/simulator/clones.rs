@@ -7,9 +7,9 @@ use super::queue::{Event, Happening, Run};
 use super::shared_view::Team;
 use super::time::{HostClock, SimNanos};
 use super::world::World;
-use crate::core::admission::{Admission, AtAddress, Claim, Known, Origin, ProcessNonce};
-use crate::core::{CORE_REVISION, Effect, Nanos, effects};
-use crate::events::{
+use pgfo_core::admission::{Admission, AtAddress, Claim, Known, Origin, ProcessNonce};
+use pgfo_core::{CORE_REVISION, Effect, Nanos, effects};
+use pgfo_events::{
     Actor, BootId, Event as LogEvent, LogFound, MemberId, Observation, ProcessIdentity, ProcessStart,
 };
 use pgfo_replay::{Answers, Batch, Seq, WallNanos, step};

@@ -7,8 +7,8 @@ use super::postgres::Postgres;
 use super::queue::{Event, Run};
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::Nanos;
-use crate::events::{Lsn, MemberId, SyncRule};
+use pgfo_core::Nanos;
+use pgfo_events::{Lsn, MemberId, SyncRule};
 use std::collections::VecDeque;
 
 /// The interval at which a confirmation is retransmitted over a cut link.

@@ -6,7 +6,7 @@
 //! decision leaves the digest unchanged. A change that is visible only to the members shows up in the digest.
 
 use super::time::SimNanos;
-use crate::events::{Decision, MemberId};
+use pgfo_events::{Decision, MemberId};
 use pgfo_replay::simulation::TraceHash;
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug, Display, Formatter};

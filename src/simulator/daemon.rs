@@ -16,8 +16,8 @@ use super::time::SimNanos;
 use super::transcript::TranscriptEvent;
 use super::visibility::Sight;
 use super::world::World;
-use crate::core::{BootNanos, CORE_REVISION, Effect, Nanos, Urgency, Watch, effects, is_sweep, urgency};
-use crate::events::{
+use pgfo_core::{BootNanos, CORE_REVISION, Effect, Nanos, Urgency, Watch, effects, is_sweep, urgency};
+use pgfo_events::{
     Actor, Decision, Event as LogEvent, Fencing, GuardReport, Incarnation, ListedRoster, LogFound, MemberId,
     Message, Observation, ProbeReport, ProcessIdentity, ProcessStart, Record, SyncDecision, SyncMessage,
     SyncObservation, SyncOrder,
@@ -54,7 +54,7 @@ fn binds(effect: &Effect) -> bool {
         | Effect::Promote { .. }
         | Effect::Follow { .. }
         | Effect::CatchUp { .. }
-        | Effect::RunRejoinJob(crate::core::RejoinJob::Rejoin { .. })
+        | Effect::RunRejoinJob(pgfo_core::RejoinJob::Rejoin { .. })
         | Effect::AnswerRejoin { .. }
         | Effect::StandDownGuard => true,
         _ => false,
@@ -465,7 +465,7 @@ impl World {
             self.observe(id, Actor::Daemon, Observation::StandbyConfigured(Arc::new(standby)));
         }
         // Use the term that the daemon knows after it has started, not the term that its log implies.
-        let term_seen = self.node(id).view().map_or(term_seen, crate::core::MemberView::term_seen);
+        let term_seen = self.node(id).view().map_or(term_seen, pgfo_core::MemberView::term_seen);
         self.fact(Fact::DaemonStarted { member: id, term_seen });
         let node = self.node(id);
         let sees = node.sight == Sight::Whole;
@@ -561,7 +561,7 @@ impl World {
         match *effect {
             Effect::Send { to, ref mut message } => self.send(id, to, sent_by, message),
             Effect::Massage { target, attempt } => {
-                self.probe(id, target, crate::events::ProbeKind::Massage(attempt));
+                self.probe(id, target, pgfo_events::ProbeKind::Massage(attempt));
             }
             Effect::WatchPrimary(winner) => {
                 if let Some(daemon) = self.node_mut(id).daemon.as_mut() {

@@ -1,6 +1,6 @@
 //! Durations that no setting controls. The values were measured on PostgreSQL 15 or are typical for it.
 
-use crate::core::Nanos;
+use pgfo_core::Nanos;
 
 /// The delay before a guard retries a fence that left a process behind.
 pub(super) const FENCE_RETRY: Nanos = Nanos::from_millis(200);

@@ -1,7 +1,7 @@
 //! The inputs of every fault generator: a sequence of random draws, and the members and period of a seed.
 
 use super::draw::{Domain, Draw, Draws};
-use crate::events::MemberId;
+use pgfo_events::MemberId;
 
 /// A sequence of random draws for one part of a seed.
 pub(super) struct Dice {

@@ -13,8 +13,8 @@ use super::slab::Parcel;
 use super::time::SimNanos;
 use super::visibility::Sight;
 use super::world::World;
-use crate::core::{DEADLINE_AGAIN, Nanos};
-use crate::events::{
+use pgfo_core::{DEADLINE_AGAIN, Nanos};
+use pgfo_events::{
     Actor, Event as LogEvent, FenceOutcome, FollowOutcome, FreezeOutcome, MemberId, Message, Observation,
     ProbeFailure, ProbeKind, ProbeReport, PromotionOutcome, Term,
 };

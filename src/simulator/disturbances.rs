@@ -11,8 +11,8 @@ use super::role_faults::Poison;
 use super::serving::Unserved;
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::Nanos;
-use crate::events::{Actor, Deadline, Decision, Event as LogEvent, LogFound, MemberId, Observation};
+use pgfo_core::Nanos;
+use pgfo_events::{Actor, Deadline, Decision, Event as LogEvent, LogFound, MemberId, Observation};
 
 impl World {
     pub(super) fn begin_disturbance(&mut self, i: usize, until: SimNanos, fault: Fault) {

@@ -2,8 +2,8 @@
 
 use super::fault::TimedFault;
 use super::postgres::BranchId;
-use crate::core::{Forbidden, Nanos};
-use crate::events::{Deadline, Decision, Lsn, MemberId, Message, ProbeReport, Term, Verdict};
+use pgfo_core::{Forbidden, Nanos};
+use pgfo_events::{Deadline, Decision, Lsn, MemberId, Message, ProbeReport, Term, Verdict};
 
 /// A commit on a primary, together with all earlier commits of its history.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@
 
 use super::guard::STALL_MAX;
 use super::scenario::Timings;
-use crate::events::{Actor, MemberId};
+use pgfo_events::{Actor, MemberId};
 use serde::{Deserialize, Serialize};
 use std::any::Any;
 

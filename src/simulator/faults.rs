@@ -13,8 +13,8 @@ use super::queue::{Event, Happening};
 use super::time::{HostClock, SimNanos};
 use super::visibility::Sight;
 use super::world::World;
-use crate::core::{Nanos, Quorum};
-use crate::events::{
+use pgfo_core::{Nanos, Quorum};
+use pgfo_events::{
     Actor, BootId, Fencing, Incarnation, LogFound, MemberId, Observation, OperatorRequest, PauseRequest,
     Readiness, ReadinessFinding, RequestId,
 };
@@ -509,9 +509,9 @@ impl World {
         let leads = self.writers().contains(&id) || self.node(id).guard.armed().is_some();
         let source = source.filter(|s| self.can_spare(id, *s)).filter(|s| {
             // The source must be the announced primary, so that the operator never copies a stray primary.
-            let term = self.node(*s).view().map(crate::core::MemberView::announced_term);
+            let term = self.node(*s).view().map(pgfo_core::MemberView::announced_term);
             self.node(*s).view().is_some_and(|view| view.primary() == Some(*s) && view.lease_is_valid())
-                && self.nodes.iter().all(|n| n.view().map(crate::core::MemberView::announced_term) <= term)
+                && self.nodes.iter().all(|n| n.view().map(pgfo_core::MemberView::announced_term) <= term)
         });
         let Some(source) = source.filter(|_| powered && !leads && !in_use) else {
             if leads {

@@ -1,9 +1,9 @@
 //! Simulates a guard: the rules of the guard process, in simulated time (L6, L7, L8).
 
 use super::queue::Run;
-use crate::core::guard::state::Held;
-use crate::core::{Nanos, Plant, planted};
-use crate::events::{Incarnation, Term};
+use pgfo_core::guard::state::Held;
+use pgfo_core::{Nanos, Plant, planted};
+use pgfo_events::{Incarnation, Term};
 use pgfo_replay::BootNanos;
 
 /// An armed guard fences at once if the host was suspended for at least this long.
@@ -66,7 +66,7 @@ impl Guard {
         *self = Self { marked: self.marked, ..Self::new(run) };
     }
 
-    /// Kills only the guard. Its deadline is left for the next guard, as in `src/guard/kept.rs`.
+    /// Kills only the guard. Its deadline is left for the next guard, as in `src/postgres/guard/kept.rs`.
     pub fn die(&mut self, run: Run, now: BootNanos) {
         let held = |term, deadline, fences| {
             Some(Held { term, deadline, fences, incarnation: self.terms_of.unwrap_or_default() })

@@ -4,8 +4,8 @@
 use super::delays::{GUARD_FOUND, GUARD_RESTART};
 use super::queue::{Event, Happening, Run};
 use super::world::World;
-use crate::core::Nanos;
-use crate::events::{Actor, Fencing, GuardReport, MemberId, Observation};
+use pgfo_core::Nanos;
+use pgfo_events::{Actor, Fencing, GuardReport, MemberId, Observation};
 
 impl World {
     /// L6: PostgreSQL keeps running, and the next guard takes over the deadline.

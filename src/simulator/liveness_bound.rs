@@ -4,7 +4,7 @@
 use super::fault::Fault;
 use super::scenario::{Scenario, Timings};
 use super::time::SimNanos;
-use crate::core::Nanos;
+use pgfo_core::Nanos;
 
 /// The time from a host's boot, or from the end of all faults, until a PostgreSQL instance that was down has replayed its WAL.
 /// This is the maximum that [`super::postgres_events`] and [`super::faults`] draw.

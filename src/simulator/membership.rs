@@ -1,8 +1,8 @@
 //! Builds the requests that a simulated operator makes with `pgfo member`: to change the voters, to remove a member, or to add
 //! it again.
 
-use crate::core::MemberView;
-use crate::events::{ListedMember, MemberId, MemberList};
+use pgfo_core::MemberView;
+use pgfo_events::{ListedMember, MemberId, MemberList};
 
 /// Returns the member list that a member would request from the primary so that the selected members vote.
 pub(super) fn voters_request(view: &MemberView, votes: impl Fn(MemberId) -> bool) -> MemberList {

@@ -2,8 +2,8 @@
 //! story, and the events around the members that no log contains. This module must never affect the run.
 
 use super::time::SimNanos;
-use crate::events::{MemberId, Record, Settings, Term};
-use crate::story::{self, Level, StoryMemory};
+use pgfo_events::{MemberId, Record, Settings, Term};
+use pgfo_story::{Level, StoryMemory};
 
 /// One line of a run's story.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl Narration {
     /// Adds the line for a member's record.
     pub(super) fn record(&mut self, at: SimNanos, member: MemberId, record: &Record, settings: &Settings) {
         let Some(memory) = self.memories.get_mut(usize::from(member.0)) else { return };
-        if let Some(line) = story::describe_record(record, settings, memory) {
+        if let Some(line) = pgfo_story::describe_record(record, settings, memory) {
             let (term, level, text) = (line.term, line.level, line.text);
             self.narrated.push(NarratedLine { at, member: Some(member), term, level, text });
         }
@@ -87,7 +87,7 @@ pub fn named(text: &str, settings: &Settings) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::simulator::Scenario;
+    use crate::Scenario;
 
     #[test]
     fn numbers_become_names() {

@@ -2,8 +2,8 @@
 
 use super::draw::{Domain, Draws, Keyed};
 use super::time::SimNanos;
-use crate::core::Nanos;
-use crate::events::MemberId;
+use pgfo_core::Nanos;
+use pgfo_events::MemberId;
 
 /// One direction between two members. The data that every message on the link needs is stored together.
 #[derive(Clone, Copy, Debug, Default)]

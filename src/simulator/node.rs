@@ -13,8 +13,8 @@ use super::subscribers::Subscribers;
 use super::time::{HostClock, SimNanos};
 use super::visibility::Sight;
 use super::wal_store::WalStore;
-use crate::core::{Effect, MemberView, Nanos, RestartBudget, Watch};
-use crate::events::{
+use pgfo_core::{Effect, MemberView, Nanos, RestartBudget, Watch};
+use pgfo_events::{
     BootId, Deadline, Incarnation, LogFound, MemberId, MemberList, ProcessIdentity, Record, Settings,
     SyncOrder, Term,
 };

@@ -5,8 +5,8 @@
 use super::postgres::BranchId;
 use super::queue::Happening;
 use super::world::World;
-use crate::core::Nanos;
-use crate::events::{Actor, MemberId, Observation, PromotionOutcome, Term};
+use pgfo_core::Nanos;
+use pgfo_events::{Actor, MemberId, Observation, PromotionOutcome, Term};
 
 /// The number of one operation of a daemon's run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

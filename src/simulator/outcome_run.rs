@@ -6,8 +6,8 @@ use super::fact::Fact;
 use super::scenario::Scenario;
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::Nanos;
-use crate::events::MemberId;
+use pgfo_core::Nanos;
+use pgfo_events::MemberId;
 
 /// The result of a trial.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -7,8 +7,8 @@ use super::frozen::Frozen;
 use super::queue::Run;
 use super::serving::{UNDEFINED_FILE, Unserved};
 use super::time::SimNanos;
-use crate::core::{Plant, planted};
-use crate::events::{Answer, Lsn, MemberId, ProbeFailure, ProbeReport, SignOfLife, SystemId, Timeline};
+use pgfo_core::{Plant, planted};
+use pgfo_events::{Answer, Lsn, MemberId, ProbeFailure, ProbeReport, SignOfLife, SystemId, Timeline};
 
 /// Identifies a branch: the timeline that one promotion created. Two branches can have the same timeline number (E3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

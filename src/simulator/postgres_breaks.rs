@@ -6,8 +6,8 @@ use super::postgres::Process;
 use super::queue::{Event, Happening, Run};
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::{Nanos, Plant, planted};
-use crate::events::{MemberId, PromotionOutcome, SyncRule};
+use pgfo_core::{Nanos, Plant, planted};
+use pgfo_events::{MemberId, PromotionOutcome, SyncRule};
 
 impl World {
     /// Crashes a backend. The postmaster terminates all other processes, including the WAL receiver, and runs crash recovery.

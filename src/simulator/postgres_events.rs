@@ -9,8 +9,8 @@ use super::queue::{Event, Happening, Run};
 use super::time::SimNanos;
 use super::transcript::HostEvent;
 use super::world::World;
-use crate::core::{MemberView, Nanos, Plant, planted};
-use crate::events::{FenceOutcome, Fencing, GuardReport, Lsn, MemberId, PromotionOutcome, Term};
+use pgfo_core::{MemberView, Nanos, Plant, planted};
+use pgfo_events::{FenceOutcome, Fencing, GuardReport, Lsn, MemberId, PromotionOutcome, Term};
 use pgfo_replay::BootNanos;
 
 /// A larger bulk write in a scenario file is limited to this size, so that positions cannot overflow.

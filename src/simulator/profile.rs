@@ -4,7 +4,7 @@
 use super::draw::{Domain, Draw, Draws};
 use super::fault::{Fault, TimedFault};
 use super::scenario::Scenario;
-use crate::events::MemberId;
+use pgfo_events::MemberId;
 use serde::Serialize;
 
 /// The component that stalled or was lost in a real cluster. The simulator picks the affected member at random.

@@ -4,8 +4,8 @@ use super::commits::Sender;
 use super::operation_slot::Turn;
 use super::slab::Parcel;
 use super::time::SimNanos;
-use crate::core::{BootNanos, Nanos};
-use crate::events::{
+use pgfo_core::{BootNanos, Nanos};
+use pgfo_events::{
     Deadline, FenceOutcome, FollowOutcome, FreezeOutcome, GuardReport, Lsn, MemberId, ProbeKind,
     PromotionOutcome, Term,
 };
@@ -101,7 +101,7 @@ pub enum Happening {
     /// An automatic rejoin checks whether the standby streams (R6).
     RejoinPoll {
         term: Term,
-        run: crate::events::rejoin::RunId,
+        run: pgfo_events::rejoin::RunId,
         started: SimNanos,
     },
     /// The daemon continues its order for `synchronous_standby_names` (Q4).
@@ -117,7 +117,7 @@ pub enum Happening {
     PostmasterGone,
     /// The WAL receiver process has exited.
     ReceiverEnded,
-    Observed(crate::events::Actor, Box<crate::events::Observation>),
+    Observed(pgfo_events::Actor, Box<pgfo_events::Observation>),
     /// The daemon stops cleanly.
     DaemonStops,
 }

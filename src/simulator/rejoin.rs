@@ -3,9 +3,9 @@
 
 use super::postgres::{Fit, Postgres};
 use super::world::World;
-use crate::core::Nanos;
-use crate::events::rejoin::{News, Outcome, RejoinReport, RejoinRequest, RunId, Step};
-use crate::events::{MemberId, Observation, OperatorRequest};
+use pgfo_core::Nanos;
+use pgfo_events::rejoin::{News, Outcome, RejoinReport, RejoinRequest, RunId, Step};
+use pgfo_events::{MemberId, Observation, OperatorRequest};
 use std::sync::Arc;
 
 /// The range of times, in microseconds, from the stop of PostgreSQL until it is started again.

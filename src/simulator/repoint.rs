@@ -6,7 +6,7 @@ use super::postgres::Process;
 use super::queue::Happening;
 use super::time::SimNanos;
 use super::world::World;
-use crate::events::{FollowOutcome, MemberId, Observation, RepointOutcome};
+use pgfo_events::{FollowOutcome, MemberId, Observation, RepointOutcome};
 
 impl World {
     pub(super) fn repoint(&mut self, id: MemberId, upstream: MemberId) {

@@ -7,8 +7,8 @@ use super::faults::RESTART;
 use super::node::Node;
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::{Nanos, Remedy, catch_panics, remedy};
-use crate::events::{Actor, Event, MemberId, Observation, ProbeKind, Record};
+use pgfo_core::{Nanos, Remedy, catch_panics, remedy};
+use pgfo_events::{Actor, Event, MemberId, Observation, ProbeKind, Record};
 use pgfo_replay::{Batch, DECISIONS_MAX};
 
 /// An input on which a role fails.

@@ -11,10 +11,10 @@ use super::scenario::Scenario;
 use super::time::SimNanos;
 use super::transcript::TranscriptEntry;
 use super::world::World;
-use crate::core::Nanos;
+use pgfo_core::Nanos;
 #[cfg(feature = "planted-bugs")]
-use crate::core::Planting;
-use crate::events::Record;
+use pgfo_core::Planting;
+use pgfo_events::Record;
 
 /// The interval between two checks of the invariants that must hold from [`settles_at`] on.
 const CHECK_INTERVAL: Nanos = Nanos::from_millis(1_000);
@@ -229,8 +229,8 @@ impl Judges {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::MemberId;
-    use crate::simulator::{Fault, TimedFault};
+    use crate::{Fault, TimedFault};
+    use pgfo_events::MemberId;
 
     /// The primary dies just before all faults end, and a standby is promoted a few tenths of a second later.
     #[test]

@@ -2,9 +2,9 @@
 
 use super::fault::{Fault, TimedFault};
 use super::time::SimNanos;
-use crate::core::{Nanos, Plant};
-use crate::events::loss::Limit;
-use crate::events::{
+use pgfo_core::{Nanos, Plant};
+use pgfo_events::loss::Limit;
+use pgfo_events::{
     Fencing, MemberId, MemberSettings, RejoinSettings, Settings, SettingsExtensions, StandbySettings,
     SyncPolicy,
 };

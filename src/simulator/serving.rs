@@ -6,8 +6,8 @@ use super::postgres::{Postgres, Process};
 use super::queue::Run;
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::Nanos;
-use crate::events::{Actor, MemberId, Observation, Service, SignOfLife};
+use pgfo_core::Nanos;
+use pgfo_events::{Actor, MemberId, Observation, Service, SignOfLife};
 
 /// `escalation.not_serving_max`.
 pub(super) const NOT_SERVING_MAX: Nanos = Nanos::from_millis(10_000);

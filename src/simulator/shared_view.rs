@@ -3,10 +3,10 @@
 //! to each role in turn. After a failure, the roles are separated, and each keeps its own view from then on, as in a daemon.
 //! S11 derives the decisions again with four views.
 
-use crate::core::{
+use pgfo_core::{
     EscalationTracker, Forbidden, MemberView, Promoter, Role, ViewRole, Voter, Witness, assert_allowed,
 };
-use crate::events::{Actor, Deadline, Event, Record, Settings};
+use pgfo_events::{Actor, Deadline, Event, Record, Settings};
 use pgfo_replay::{Answers, BootNanos, Crew, Failures as _, Machine, Seq, fold_batch};
 
 /// The roles and the view that they share. The content of a role's own view slot is never read until the roles are separated.

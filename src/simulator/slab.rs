@@ -1,7 +1,7 @@
 //! Stores payloads that are too large to be moved with every event in the queue. A payload is stored once, and the event
 //! carries its index. This module performs no events.
 
-use crate::events::{Event, Observation, ProbeFailure, ProbeReport};
+use pgfo_events::{Event, Observation, ProbeFailure, ProbeReport};
 
 /// The index of a stored payload. The code that handles or drops the event must take the payload exactly once.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use super::postgres::BranchId;
 use super::queue::Event;
 use super::time::SimNanos;
 use super::world::World;
-use crate::events::{FlushedMark, Incarnation, Lsn, MemberId, PauseId, Term};
+use pgfo_events::{FlushedMark, Incarnation, Lsn, MemberId, PauseId, Term};
 use pgfo_replay::Seq;
 
 /// The disk of a host at one instant.

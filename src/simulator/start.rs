@@ -3,8 +3,8 @@
 use super::postgres::{Postgres, Process};
 use super::queue::{Event, Happening};
 use super::world::World;
-use crate::core::Nanos;
-use crate::events::{Actor, MemberId, Observation, StartOutcome};
+use pgfo_core::Nanos;
+use pgfo_events::{Actor, MemberId, Observation, StartOutcome};
 
 /// The time until two checks have found the same state.
 const REMAINS_REPORTED_AFTER: Nanos = Nanos::from_millis(400);

@@ -4,8 +4,8 @@
 use super::postgres::{Postgres, Process};
 use super::queue::Event;
 use super::world::World;
-use crate::core::{Nanos, Plant, planted};
-use crate::events::{Actor, HistoryCheck, Lsn, MemberId, Observation};
+use pgfo_core::{Nanos, Plant, planted};
+use pgfo_events::{Actor, HistoryCheck, Lsn, MemberId, Observation};
 
 impl World {
     /// Makes the standby lose its replication connection and find a timeline in the archive that forks at its current position.

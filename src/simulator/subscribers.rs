@@ -4,7 +4,7 @@
 use super::node::Node;
 use super::time::SimNanos;
 use super::visibility::Sight;
-use crate::core::routing::{LeaseEnd, PrimaryCheck, Route};
+use pgfo_core::routing::{LeaseEnd, PrimaryCheck, Route};
 
 /// A check that identifies a postmaster by its start time.
 pub(super) type Check = PrimaryCheck<i64>;

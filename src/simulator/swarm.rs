@@ -13,7 +13,7 @@ use super::swarm_rare::{
     serving_faults, stale_standbys, starts_again, strange_standbys, sweeps_at_once, switchovers,
     torn_records, unreported_fault, unseen,
 };
-use crate::events::{Fencing, MemberId};
+use pgfo_events::{Fencing, MemberId};
 
 /// The number of fault kinds that a swarm draws from.
 const KINDS: u64 = 35;

@@ -5,7 +5,7 @@ use super::dice::{Dice, Stage};
 use super::draw::Domain;
 use super::fault::{Fault, PromotionFault, TimedFault, Unserving};
 use super::scenario::{ScenarioMember, Timings};
-use crate::events::MemberId;
+use pgfo_events::MemberId;
 
 /// Lets some standbys stream from an earlier standby in the list, which cannot create a cycle.
 pub(super) fn cascade(seed: u64, members: &mut [ScenarioMember], primary: MemberId) {

@@ -8,8 +8,8 @@ use super::queue::{Event, Happening, Run};
 use super::serving::Unserved;
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::{BootNanos, Nanos};
-use crate::events::{Actor, MemberId, Observation, SwitchoverFailure};
+use pgfo_core::{BootNanos, Nanos};
+use pgfo_events::{Actor, MemberId, Observation, SwitchoverFailure};
 
 /// The delay of an immediate response to the stop request.
 const ANSWERS: Nanos = Nanos::from_millis(5);

@@ -7,8 +7,8 @@ use super::node::Node;
 use super::postgres::{BranchId, Postgres, Process};
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::{MemberView, Nanos};
-use crate::events::{Event, Lsn, MemberId, Observation, OperatorRequest, ProbeReport, SyncPolicy, SyncRule};
+use pgfo_core::{MemberView, Nanos};
+use pgfo_events::{Event, Lsn, MemberId, Observation, OperatorRequest, ProbeReport, SyncPolicy, SyncRule};
 
 /// How often `pgfo adopt` repeats its request.
 const ADOPTION_REPEATS: u8 = 15;

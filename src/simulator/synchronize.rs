@@ -5,8 +5,8 @@ use super::postgres::{Postgres, Process};
 use super::queue::{Event, Happening, Run};
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::Nanos;
-use crate::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Actor, Lsn, MemberId, Observation, SyncObservation, SyncOrder, SyncReport, SyncRule, SyncSender,
 };
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 
 use super::time::SimNanos;
 use super::world::World;
-use crate::events::{Decision, MemberId, Observation};
+use pgfo_events::{Decision, MemberId, Observation};
 
 /// One entry of a run's transcript.
 #[derive(Clone, Debug)]

@@ -6,8 +6,8 @@ use super::faults::RESTART;
 use super::queue::Happening;
 use super::transcript::HostEvent;
 use super::world::World;
-use crate::core::Nanos;
-use crate::events::{Actor, FenceOutcome, MemberId, Observation, PostgresIdentity, ProbeReport};
+use pgfo_core::Nanos;
+use pgfo_events::{Actor, FenceOutcome, MemberId, Observation, PostgresIdentity, ProbeReport};
 
 /// Where the daemon and the guard expect to find their PostgreSQL instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -5,8 +5,8 @@ use super::postgres::{BranchId, Fit, Postgres, Receiver};
 use super::queue::{Happening, Run};
 use super::time::SimNanos;
 use super::world::World;
-use crate::core::{Nanos, WalStoreOrder};
-use crate::events::{
+use pgfo_core::{Nanos, WalStoreOrder};
+use pgfo_events::{
     Actor, Announcement, Lsn, MemberId, Observation, Position, SyncObservation, Term, WalStoreReport,
 };
 use std::sync::Arc;

@@ -19,8 +19,8 @@ use super::snapshots::Snapshot;
 use super::time::{HostClock, SimNanos};
 use super::transcript::TranscriptEntry;
 use super::wal_store::WalStore;
-use crate::core::{BootNanos, Effect, Nanos};
-use crate::events::{
+use pgfo_core::{BootNanos, Effect, Nanos};
+use pgfo_events::{
     BootId, Deadline, Event as LogEvent, Fencing, Incarnation, LogFound, MemberId, ProbeReport, Record,
 };
 use pgfo_replay::simulation::TraceHash;

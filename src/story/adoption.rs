@@ -1,7 +1,7 @@
 //! Describes forced adoptions (O1, O2).
 
 use super::{Description, Level, Scene, description, grouped};
-use crate::events::{MemberId, NoAdoption, Settings, Term};
+use pgfo_events::{MemberId, NoAdoption, Settings, Term};
 
 /// Returns why this member cannot be adopted by force.
 pub fn no_adoption(settings: &Settings, why: NoAdoption) -> String {

@@ -5,7 +5,7 @@ use super::wording::{fence_reason, grouped, in_term, left, lineage, position, re
 use super::{
     Description, Level, Scene, description, elections, membership, pause, rejoin, standby, switchover,
 };
-use crate::events::{Actor, Decision, FenceReason, LeaseAsk, MemberId, ProbeReport, Term, Verdict};
+use pgfo_events::{Actor, Decision, FenceReason, LeaseAsk, MemberId, ProbeReport, Term, Verdict};
 
 pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Description {
     let (me, w) = (scene.me(), &scene.words);

@@ -2,8 +2,8 @@
 //! starts PostgreSQL. Every record that is not named here is shown.
 
 use super::memory::{Noise, StoryMemory};
-use crate::events::rejoin::{News, RejoinReport};
-use crate::events::{
+use pgfo_events::rejoin::{News, RejoinReport};
+use pgfo_events::{
     Capabilities, Decision, Event, FollowOutcome, GuardReport, Heartbeat, MemberId, Message, NoElection,
     Observation, PreVoteResponse, ProbeFailure, ProbeKind, ProbeReport, Record, Refusal, SyncMessage,
     Unelectable,

@@ -2,7 +2,7 @@
 
 use super::wording::{electable, grouped, left, lineage, position, report, unelectable};
 use super::{Description, Level, Scene, description};
-use crate::events::{
+use pgfo_events::{
     CandidacyKind, MemberId, NoElection, Placement, Position, Refusal, Term, Unelectable, Verdict,
 };
 use pgfo_replay::BootNanos;

@@ -1,7 +1,7 @@
 //! Describes the runs of hooks.
 
 use super::{Description, Level, description};
-use crate::events::{HookEnd, HookRun, printable};
+use pgfo_events::{HookEnd, HookRun, printable};
 
 pub(super) fn completed(me: &str, run: &HookRun) -> Description {
     let HookRun { hook, event, end, took, output } = run;

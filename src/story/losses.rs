@@ -1,7 +1,7 @@
 //! Describes lost commits, and the verdict on discarding them.
 
 use super::{Description, Level, Scene, description, grouped};
-use crate::events::loss::{Count, DiscardVerdict, Divergence, LostCommits, Protection, UNKNOWN_FORK};
+use pgfo_events::loss::{Count, DiscardVerdict, Divergence, LostCommits, Protection, UNKNOWN_FORK};
 
 /// Returns a phrase such as `at least 200 committed transactions`.
 pub fn lost_transactions(count: Count) -> String {

@@ -1,7 +1,7 @@
 //! Describes the membership changes that an operator requests (M6).
 
 use super::{Description, Level, Scene, description};
-use crate::events::{ListedRoster, MemberId, MemberList};
+use pgfo_events::{ListedRoster, MemberId, MemberList};
 
 /// Returns the names of the members, and marks witnesses and non-voters.
 pub fn named(list: &MemberList) -> String {

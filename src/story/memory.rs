@@ -1,7 +1,7 @@
 //! Remembers the lines that were already produced, so that records without new information can be omitted. The size is bounded
 //! by the number of members and event kinds.
 
-use crate::events::{
+use pgfo_events::{
     CandidacyKind, Decision, Event, MemberId, Message, Observation, ProbeReport, ProcessStart, Record,
     Settings, SyncDecision, Term, Verdict,
 };

@@ -2,7 +2,7 @@
 
 use super::wording::{electable, position};
 use super::{Description, Level, Scene, description, membership, pause, rejoin, switchover};
-use crate::events::{
+use pgfo_events::{
     CandidacyKind, Heartbeat, MemberId, Message, PostgresState, PreVoteResponse, Preference, Readiness,
     Roster, Unelectable,
 };

@@ -6,7 +6,7 @@ use super::wording::{commands, identity, left, report, service};
 use super::{
     Description, Level, Scene, description, membership, messages, pause, poolers, rejoin, standby, switchover,
 };
-use crate::events::{
+use pgfo_events::{
     Capabilities, Deadline, FenceOutcome, FreezeOutcome, GuardReport, HistoryCheck, LogFound, Observation,
     OperatorRequest, PostgresIdentity, Preference, ProbeKind, ProbeReport, ProcessStart, PromotionOutcome,
     Service, StartOutcome, Term,

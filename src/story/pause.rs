@@ -1,7 +1,7 @@
 //! Describes the pauses that an operator requests: who requested a pause, when it expires, and how it ended.
 
 use super::{Description, Level, Scene, description};
-use crate::events::{MemberId, PauseRequest, PlannedPause};
+use pgfo_events::{MemberId, PauseRequest, PlannedPause};
 use pgfo_replay::WallNanos;
 use std::time::{Duration, UNIX_EPOCH};
 

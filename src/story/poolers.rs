@@ -1,7 +1,7 @@
 //! Describes the state changes of connection poolers.
 
 use super::{Description, Level, Scene, description};
-use crate::events::{PoolerAction, PoolerReport};
+use pgfo_events::{PoolerAction, PoolerReport};
 
 pub(super) fn seen(scene: &Scene<'_>, report: &PoolerReport) -> Description {
     let (me, pooler, took) = (scene.me(), &report.pooler, report.took);

@@ -3,7 +3,7 @@
 use super::memory::{Noise, StoryMemory};
 use super::wording::{listed, position};
 use super::{Description, Level, Scene, description};
-use crate::events::{
+use pgfo_events::{
     MemberId, Position, Settings, SyncDecision, SyncMessage, SyncObservation, SyncObstacle, SyncProof,
     SyncReport, SyncRule, SyncState, SyncVersion, WalStoreReport,
 };

@@ -2,7 +2,7 @@
 
 use super::wording::listed;
 use super::{Description, Level, Scene, description};
-use crate::events::{ClientAccess, MemberId, ReachCheck};
+use pgfo_events::{ClientAccess, MemberId, ReachCheck};
 use pgfo_replay::Nanos;
 
 pub(super) fn checked(scene: &Scene<'_>, check: &ReachCheck) -> Description {

@@ -1,8 +1,8 @@
 //! Describes rejoins: the request, the steps, and the lost transactions that were found.
 
 use super::{Description, Level, Scene, description, grouped};
-use crate::events::rejoin::{Method, News, Outcome, Plan, Progress, RejoinRequest, Step};
-use crate::events::{MemberId, RejoinEnd};
+use pgfo_events::rejoin::{Method, News, Outcome, Plan, Progress, RejoinRequest, Step};
+use pgfo_events::{MemberId, RejoinEnd};
 
 /// Returns the description of a rejoin step.
 pub const fn rejoin_step(step: Step) -> &'static str {

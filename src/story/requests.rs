@@ -4,7 +4,7 @@ use super::adoption::no_adoption;
 use super::switchover::no_switchover;
 use super::wording::refusal;
 use super::{Description, Level, Scene, description, membership, pause, quorum_commit, rejoin, switchover};
-use crate::events::{
+use pgfo_events::{
     MemberId, OperatorRequest, RequestAnswer, RequestEnvelope, RequestId, RequestRefusal, Settings,
 };
 

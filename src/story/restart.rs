@@ -1,7 +1,7 @@
 //! Describes the notices about planned restarts (M8).
 
 use super::{Description, Level, Scene, description};
-use crate::events::{RestartNotice, StartCheck};
+use pgfo_events::{RestartNotice, StartCheck};
 
 /// Describes a notice. `who` is the member that recorded the notice, and may be another member.
 pub(super) fn noticed(scene: &Scene<'_>, who: &str, notice: &RestartNotice) -> Description {

@@ -1,6 +1,6 @@
 //! Describes the differences between two sets of settings, using the key names of the configuration file.
 
-use crate::events::{Fencing, Preference, Settings, SettingsExtensions};
+use pgfo_events::{Fencing, Preference, Settings, SettingsExtensions};
 use pgfo_replay::Nanos;
 
 /// Returns one phrase for each setting that differs, such as `escalation.attempts 3 -> 5`.
@@ -80,7 +80,7 @@ pub fn describe_settings_changes(old: &Settings, new: &Settings) -> Vec<String> 
     changes.0
 }
 
-fn sync_policy_words(policy: crate::events::SyncPolicy) -> String {
+fn sync_policy_words(policy: pgfo_events::SyncPolicy) -> String {
     match (policy.standbys, policy.strict) {
         (0, _) => "asynchronous".to_owned(),
         (standbys, true) => format!("quorum ({standbys}, strict)"),
@@ -102,7 +102,7 @@ fn list(names: &[String]) -> String {
     format!("[{}]", names.join(", "))
 }
 
-fn membership(members: &[crate::events::MemberSettings]) -> String {
+fn membership(members: &[pgfo_events::MemberSettings]) -> String {
     let words: Vec<String> = members
         .iter()
         .map(|m| match (m.witness, m.votes) {

@@ -1,7 +1,7 @@
 //! Describes what a daemon does on its own with its standby: automatic rejoins, counts of lost commits, and repointing.
 
 use super::{Description, Level, Scene, description};
-use crate::events::{FollowOutcome, MemberId, RejoinCheck, RepointOutcome, StandbySettings};
+use pgfo_events::{FollowOutcome, MemberId, RejoinCheck, RepointOutcome, StandbySettings};
 
 pub(super) fn configured(scene: &Scene<'_>, standby: &StandbySettings) -> Description {
     let rejoins = match standby.rejoin {

@@ -2,7 +2,7 @@
 
 use super::wording::unelectable;
 use super::{Description, Level, Scene, description};
-use crate::events::{MemberId, NoSwitchover, Settings, Switchover, SwitchoverFailure, Term, WentOn};
+use pgfo_events::{MemberId, NoSwitchover, Settings, Switchover, SwitchoverFailure, Term, WentOn};
 use pgfo_replay::Nanos;
 
 /// Returns why a switchover cannot start, as a clause.

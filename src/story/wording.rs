@@ -1,7 +1,7 @@
 //! Wording for the facts that many events share: names, positions, verdicts and reasons. The functions here must use only the
 //! given fact and the settings.
 
-use crate::events::{
+use pgfo_events::{
     Announcement, Answer, CommandRun, FenceReason, Lineage, MemberId, Position, PostgresIdentity,
     ProbeFailure, ProbeReport, Refusal, Service, Settings, SignOfLife, Term, Unelectable, Verdict,
 };
@@ -158,7 +158,7 @@ impl<'a> Words<'a> {
         }
     }
 
-    pub(super) fn no_adoption(&self, why: crate::events::NoAdoption) -> String {
+    pub(super) fn no_adoption(&self, why: pgfo_events::NoAdoption) -> String {
         super::no_adoption(self.settings, why)
     }
 
@@ -414,7 +414,7 @@ pub(super) fn commands(runs: &[CommandRun]) -> String {
 }
 
 /// Returns the time from a record to a later instant on the same clock.
-pub(super) fn left(record: &crate::events::Record, until: pgfo_replay::BootNanos) -> Nanos {
+pub(super) fn left(record: &pgfo_events::Record, until: pgfo_replay::BootNanos) -> Nanos {
     Nanos(until.nanos_since(record.boot))
 }
 

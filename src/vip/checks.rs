@@ -4,15 +4,15 @@ use super::frames::{Mac, mac_text};
 use super::holder::log;
 use super::link;
 use super::monitor::Observed;
-use crate::api::vip::VipSettings;
-use crate::config::Vip;
-use crate::control::SubscriberProblem;
-use crate::core::Nanos;
-use crate::events::ClientAccess;
-use crate::finding::fixed_words::VIP_UNANSWERED;
-use crate::journal::Priority;
-use crate::os::boot_now;
-use crate::subscription::LocalRole;
+use pgfo_api::vip::VipSettings;
+use pgfo_config::Vip;
+use pgfo_core::Nanos;
+use pgfo_events::ClientAccess;
+use pgfo_host::subscription::LocalRole;
+use pgfo_system::control::SubscriberProblem;
+use pgfo_system::finding::fixed_words::VIP_UNANSWERED;
+use pgfo_system::journal::Priority;
+use pgfo_system::os::boot_now;
 use rustix::thread::{CapabilitySet, capabilities, capability_is_in_ambient_set};
 use std::convert::Infallible;
 use std::fs::File;
@@ -238,7 +238,7 @@ fn listeners(port: u16) -> io::Result<Vec<IpAddr>> {
     let mut found = Vec::new();
     for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
         // A kernel without IPv6 lacks the second table.
-        let Some(file) = crate::os::if_there(File::open(table))? else { continue };
+        let Some(file) = pgfo_system::os::if_there(File::open(table))? else { continue };
         // The listening sockets come first, and a busy server has thousands of others.
         for line in BufReader::new(file).lines().skip(1) {
             let Some((ip, listens_on)) = listener(&line?) else { break };

@@ -1,7 +1,7 @@
 //! Decides whether this member holds the virtual address, and until when (L13). The decision reads no clock and changes nothing.
 
-use crate::core::BootNanos;
-use crate::core::routing::LeaseEnd;
+use pgfo_core::BootNanos;
+use pgfo_core::routing::LeaseEnd;
 
 const SECOND: u64 = 1_000_000_000;
 /// The lifetime of the address during a pause, when there is no lease. It covers a restart of this process.

@@ -1,8 +1,8 @@
 //! This host's network interfaces, as `ip -json address show` describes them, and the choice of one for the virtual address.
 
 use super::frames::Mac;
-use crate::config::{Vip, VipAddress};
-use crate::control::SubscriberProblem;
+use pgfo_config::{Vip, VipAddress};
+use pgfo_system::control::SubscriberProblem;
 use serde::Deserialize;
 use std::net::IpAddr;
 

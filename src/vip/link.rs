@@ -3,9 +3,9 @@
 use super::frames::{self, Mac};
 use super::interfaces::{Interface, Interfaces};
 use super::readable;
-use crate::config::VipAddress;
 use anyhow::Context as _;
 use nix::sys::socket::{LinkAddr, MsgFlags, bind, recv, sendto};
+use pgfo_config::VipAddress;
 use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, eth, socket_with};
 use std::convert::Infallible;
 use std::io;

@@ -4,8 +4,8 @@
 use super::interfaces::Interfaces;
 use super::iproute;
 use super::readable;
-use crate::control::SubscriberProblem;
 use anyhow::Context as _;
+use pgfo_system::control::SubscriberProblem;
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, bind, recv, socket_with};
 use std::convert::Infallible;

@@ -1,7 +1,7 @@
 //! Cascading replication: a standby streams from the member that `upstream` names, as long as that member follows the primary.
 
 use crate::support::{self, await_primary_above, within};
-use pgfo::lab::testbed::{Cluster, Node};
+use pgfo_lab::testbed::{Cluster, Node};
 
 /// Waits until a standby streams from another member.
 fn streams_from(cluster: &Cluster, standby: &Node, upstream: &Node) {

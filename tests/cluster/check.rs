@@ -1,7 +1,7 @@
 //! `pgfo check`, run by a monitoring user: planned work is OK throughout, and faults are not.
 
 use crate::support::{self, http, within};
-use pgfo::lab::testbed::{Cluster, Node, StopMode};
+use pgfo_lab::testbed::{Cluster, Node, StopMode};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;

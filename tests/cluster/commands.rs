@@ -4,7 +4,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Client, ClientOptions, Cluster, Node};
+use pgfo_lab::testbed::{Client, ClientOptions, Cluster, Node};
 use support::{await_primary_above, await_said, finish, is_run_by, postmaster_pid, wait_received, within};
 
 /// The commands are scripts in the node's directory, so that each member has its own.

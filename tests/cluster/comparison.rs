@@ -2,7 +2,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Cluster, Node, SandboxOptions, Signal};
+use pgfo_lab::testbed::{Cluster, Node, SandboxOptions, Signal};
 use serde_json::Value;
 use std::path::Path;
 use support::{finish, healthy, within};

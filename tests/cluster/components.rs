@@ -3,7 +3,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Cluster, Signal};
+use pgfo_lab::testbed::{Cluster, Signal};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use support::{finish, healthy, signal, within};

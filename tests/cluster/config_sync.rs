@@ -2,7 +2,7 @@
 
 use crate::support::{self, finish, healthy, pgfo, within};
 
-use pgfo::lab::testbed::{Cluster, Node, StopMode};
+use pgfo_lab::testbed::{Cluster, Node, StopMode};
 use serde_json::Value;
 use std::fs;
 
@@ -92,7 +92,7 @@ fn a_standby_gets_the_primarys_configuration_or_keeps_its_own() {
     let reloaded = first.log_mark();
     let toml = fs::read_to_string(first.config_file()).unwrap();
     fs::write(first.config_file(), toml.replace("accept_changes = true", "")).unwrap();
-    support::signal(first.daemon_pid().unwrap(), pgfo::lab::testbed::Signal::HUP);
+    support::signal(first.daemon_pid().unwrap(), pgfo_lab::testbed::Signal::HUP);
     let is_logged = |line: &Value| line["key"] == "config.accept_changes";
     cluster.wait_log(first, reloaded, "the change", within(20), is_logged).unwrap();
     let (good, synced) = (files(first), files(second));

@@ -1,7 +1,7 @@
 //! Copies of the primary's host: a clone beside it (I5), and a snapshot that is restored during a pause (M7).
 
 use crate::support::{self, await_primary_above, await_said, within};
-use pgfo::lab::testbed::{Cluster, Node, StopMode};
+use pgfo_lab::testbed::{Cluster, Node, StopMode};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -130,7 +130,7 @@ fn a_snapshot_that_is_restored_in_a_pause_starts_sealed_and_loses_no_commit() {
     let has_commits = |member: &Value| {
         member["receive_lsn"]
             .as_str()
-            .and_then(|lsn| lsn.parse::<pgfo::events::Lsn>().ok())
+            .and_then(|lsn| lsn.parse::<pgfo_events::Lsn>().ok())
             .is_some_and(|lsn| lsn.0 >= written)
     };
     let heard = cluster.wait_until("node2 to hear of the commits", within(30), || {

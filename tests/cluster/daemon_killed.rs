@@ -3,7 +3,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::Node;
+use pgfo_lab::testbed::Node;
 use support::{await_followers, await_primary_above, finish, rebuild, within};
 
 /// The decisions of a failover, in approximate order, each with the moment at which the daemon dies: before the decision is

@@ -4,7 +4,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Client, ClientOptions, Cluster, Deadline, Node, Signal};
+use pgfo_lab::testbed::{Client, ClientOptions, Cluster, Deadline, Node, Signal};
 use std::time::Duration;
 use support::{
     await_end, await_primary_above, await_said, finish, is_run_by, postmaster_pid, signal, within, writes_for,

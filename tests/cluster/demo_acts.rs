@@ -3,7 +3,7 @@
 
 use crate::support::watch_demo::Watcher;
 
-use pgfo::lab::testbed::acts::{ACTS, DemoOptions, run_acts};
+use pgfo_lab::testbed::acts::{ACTS, DemoOptions, run_acts};
 use std::path::PathBuf;
 use std::sync::Arc;
 

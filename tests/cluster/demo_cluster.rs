@@ -2,9 +2,9 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::floor::{measure, spread};
-use pgfo::lab::testbed::takeover::TakeoverFault;
-use pgfo::lab::testbed::{
+use pgfo_lab::testbed::floor::{measure, spread};
+use pgfo_lab::testbed::takeover::TakeoverFault;
+use pgfo_lab::testbed::{
     Auth, Client, ClientOptions, Cluster, Deadline, LogMark, Node, SandboxOptions, StopMode,
 };
 use std::io::{BufRead, BufReader};
@@ -178,7 +178,7 @@ fn scram_asks_for_the_password_and_no_output_has_it() {
     assert_eq!(node.query_one("SELECT rolsuper FROM pg_roles WHERE rolname = 'pgfo'").unwrap(), "f");
     let conninfo = node.conninfo().unwrap();
     let (_, password) = conninfo.split_once("password=").unwrap();
-    let open = |text: &str| pgfo::lab::testbed::Session::open("node2", text, Duration::from_secs(2));
+    let open = |text: &str| pgfo_lab::testbed::Session::open("node2", text, Duration::from_secs(2));
     assert!(open(&conninfo).is_ok());
     let refused = open(&conninfo.replace(password, "wrong")).err().unwrap().to_string();
     assert!(refused.contains("password authentication failed"), "{refused}");
@@ -266,7 +266,7 @@ fn the_floor_over_many_runs() {
 #[test]
 #[ignore = "run by the tests that kill it"]
 fn victim() {
-    pgfo::lab::testbed::clean_up_on_interrupt().unwrap();
+    pgfo_lab::testbed::clean_up_on_interrupt().unwrap();
     let cluster = Cluster::builder().data(1).build().unwrap();
     println!("\nroot={}", cluster.sandbox().root().display());
     std::thread::park();

@@ -2,8 +2,8 @@
 
 use crate::support;
 
-use pgfo::analysis::incidents::{Choice, Page, Why, gather, incidents};
-use pgfo::lab::testbed::{Cluster, Outage, StopMode};
+use pgfo_lab::testbed::{Cluster, Outage, StopMode};
+use pgfo_log::analysis::incidents::{Choice, Page, Why, gather, incidents};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use support::{finish, healthy, wait_member, within, writing};

@@ -3,7 +3,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Builder, Cluster, Node, Session, StopMode};
+use pgfo_lab::testbed::{Builder, Cluster, Node, Session, StopMode};
 use std::time::{Duration, Instant};
 use support::watch::never_two_primaries;
 use support::{

@@ -2,7 +2,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Builder, Cluster};
+use pgfo_lab::testbed::{Builder, Cluster};
 use std::process::Command;
 use support::log_messages::{Reason, wait_said};
 use support::{
@@ -190,8 +190,8 @@ fn a_standby_of_another_cluster_is_never_promoted() {
     {
         // This cluster does not wait for a slot: waiting for a second slot while holding one could deadlock.
         let other = Cluster::builder().slots(u16::MAX).data(1).own_system_id().build().unwrap();
-        other.node("node1").stop_postgres(pgfo::lab::testbed::StopMode::Fast).unwrap();
-        outsider.stop_postgres(pgfo::lab::testbed::StopMode::Fast).unwrap();
+        other.node("node1").stop_postgres(pgfo_lab::testbed::StopMode::Fast).unwrap();
+        outsider.stop_postgres(pgfo_lab::testbed::StopMode::Fast).unwrap();
         let (from, to) = (other.node("node1").data_directory().unwrap(), outsider.data_directory().unwrap());
         support::delete_data(&cluster, outsider);
         assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap().success());

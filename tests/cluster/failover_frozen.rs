@@ -3,7 +3,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Cluster, Deadline};
+use pgfo_lab::testbed::{Cluster, Deadline};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use support::{await_end, finish, healthy, postmaster_pid, wait_followed, wait_member, within, writing};

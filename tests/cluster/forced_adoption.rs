@@ -1,8 +1,8 @@
 //! `pgfo adopt --others-are-gone` and `--replace-history`, by the procedures of the runbook and the maintenance page.
 
 use crate::support::{self, await_primary_above, within};
-use pgfo::events::Decision;
-use pgfo::lab::testbed::{Cluster, Node, StopMode};
+use pgfo_events::Decision;
+use pgfo_lab::testbed::{Cluster, Node, StopMode};
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
@@ -116,7 +116,7 @@ fn a_standby_continues_alone_and_former_members_keep_their_data() {
     note(&cluster, "lost", &["node2"]);
     let written = one.query_one("SELECT pg_current_wal_lsn()::text").unwrap();
     let reported = |member: &Value| {
-        let lsn = |text: &str| text.parse::<pgfo::events::Lsn>().unwrap();
+        let lsn = |text: &str| text.parse::<pgfo_events::Lsn>().unwrap();
         member["receive_lsn"].as_str().is_some_and(|seen| lsn(seen) >= lsn(&written))
     };
     support::wait_member(&cluster, (three, "node1"), "ahead", within(10), reported);

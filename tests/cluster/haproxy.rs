@@ -2,7 +2,7 @@
 //! when each health check passes. `clients` has the test with a real cluster.
 
 use crate::support::{tools, within};
-use pgfo::lab::testbed::{Sandbox, SandboxOptions, Service, proxies};
+use pgfo_lab::testbed::{Sandbox, SandboxOptions, Service, proxies};
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;

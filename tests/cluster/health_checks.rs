@@ -1,7 +1,7 @@
 //! The health checks of real members, while their daemons, their PostgreSQL instances and their network fail.
 
 use crate::support::{self, healthy, http, postmaster_pid, signal, within};
-use pgfo::lab::testbed::{Cluster, Node};
+use pgfo_lab::testbed::{Cluster, Node};
 use rustix::process::Signal;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

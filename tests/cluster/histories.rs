@@ -3,7 +3,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Builder, Cluster, Node, StopMode};
+use pgfo_lab::testbed::{Builder, Cluster, Node, StopMode};
 use std::fs;
 use std::path::Path;
 use support::{finish, healthy, pgfo, wait_followed, wait_member, within};

@@ -1,8 +1,8 @@
 //! A load balancer keeps the primary whatever happens to its daemon, and while slow clients flood its HTTP server.
 
 use crate::support::{self, finish, http, signal, within};
-use pgfo::http::CONNECTIONS_MAX;
-use pgfo::lab::testbed::{Cluster, Node, Signal};
+use pgfo_http::CONNECTIONS_MAX;
+use pgfo_lab::testbed::{Cluster, Node, Signal};
 use std::collections::VecDeque;
 use std::io::Write as _;
 use std::path::Path;

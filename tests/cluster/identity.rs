@@ -2,7 +2,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Builder, Cluster, Node, Signal};
+use pgfo_lab::testbed::{Builder, Cluster, Node, Signal};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use support::{finish, healthy, wait_member, within};

@@ -4,8 +4,8 @@
 use crate::small_disk::SmallDisk;
 use crate::support;
 
-use pgfo::events::Decision;
-use pgfo::lab::testbed::{Client, ClientOptions, Node};
+use pgfo_events::Decision;
+use pgfo_lab::testbed::{Client, ClientOptions, Node};
 use std::process::Command;
 use std::time::Duration;
 use support::{await_primary_above, await_said, finish, finish_but, history, within, writes_for};

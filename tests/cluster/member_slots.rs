@@ -1,7 +1,7 @@
 //! Every data member keeps the replication slots of the others, so that a failover leaves no member without its WAL.
 
 use crate::support::{self, wait_followed, wait_received, within};
-use pgfo::lab::testbed::{Cluster, Node, StopMode};
+use pgfo_lab::testbed::{Cluster, Node, StopMode};
 
 /// Waits until a query returns true.
 fn await_true(cluster: &Cluster, node: &Node, what: &str, sql: &str) {

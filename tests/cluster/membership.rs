@@ -1,7 +1,7 @@
 //! `pgfo member`: the members change while the cluster runs and clients write, the primary keeps its lease, and no daemon restarts.
 
 use crate::support::{self, await_primary_above, within};
-use pgfo::lab::testbed::{Cluster, Deadline, LogMark, Node};
+use pgfo_lab::testbed::{Cluster, Deadline, LogMark, Node};
 use serde_json::Value;
 use std::net::{TcpListener, TcpStream};
 
@@ -165,7 +165,7 @@ fn running_daemons_move_to_new_addresses_and_follow_a_new_member() {
     std::fs::write(three.config_file(), renamed).unwrap();
     let (address, conninfo) = (format!("127.0.0.1:{}", three.daemon_port()), three.conninfo().unwrap());
     done(one, &["member", "add", "node4", "--address", &address, "--conninfo", &conninfo]);
-    let members_file = |node| pgfo::config::members_file(&log_directory(node));
+    let members_file = |node| pgfo_config::members_file(&log_directory(node));
     std::fs::write(members_file(three), std::fs::read(members_file(one)).unwrap()).unwrap();
     three.start_daemon().unwrap();
     give_vote(&cluster, two, "node4");
@@ -216,7 +216,7 @@ fn who_was_away_learns_the_members_whatever_its_file_says_of_places() {
     cluster.wait_healthy(within(40)).unwrap();
 
     // The member list next to the event log is deleted. The daemon restores it from the copy in the data directory.
-    let file = pgfo::config::members_file(primary.event_log().parent().unwrap());
+    let file = pgfo_config::members_file(primary.event_log().parent().unwrap());
     primary.stop_daemon().unwrap();
     std::fs::remove_file(&file).unwrap();
     primary.start_daemon().unwrap();

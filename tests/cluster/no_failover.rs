@@ -3,7 +3,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Auth, Client, ClientOptions, Cluster, Node, Session, Status};
+use pgfo_lab::testbed::{Auth, Client, ClientOptions, Cluster, Node, Session, Status};
 use std::time::{Duration, Instant};
 use support::{finish, healthy, member_status, postmaster_pid, wait_member, within, writing};
 

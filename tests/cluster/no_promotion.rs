@@ -2,7 +2,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Builder, Cluster, Deadline};
+use pgfo_lab::testbed::{Builder, Cluster, Deadline};
 use support::log_messages::{Reason, wait_said};
 use support::{LONG_ENOUGH, finish, healthy, within};
 

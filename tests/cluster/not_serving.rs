@@ -2,12 +2,12 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Cluster, Deadline, Node};
+use pgfo_lab::testbed::{Cluster, Deadline, Node};
 use std::time::Instant;
 use support::{finish, healthy, postmaster_pid, within, writing};
 
 /// Returns a builder whose `archive_command` hangs once the data directory contains the file `hang`.
-fn archiving() -> pgfo::lab::testbed::Builder {
+fn archiving() -> pgfo_lab::testbed::Builder {
     let cluster = support::cluster_with_daemons().setting("archive_mode = on");
     cluster.setting("archive_command = 'test ! -e hang || sleep 3600'")
 }

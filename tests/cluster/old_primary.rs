@@ -2,7 +2,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Client, Cluster, Deadline, Node, StopMode};
+use pgfo_lab::testbed::{Client, Cluster, Deadline, Node, StopMode};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use support::log_messages::{Reason, has_said, wait_said};

@@ -3,7 +3,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::Node;
+use pgfo_lab::testbed::Node;
 use support::{await_primary_above, finish, pgfo, within};
 
 /// Returns whether the table of `pgfo status` has a member in the state "unreachable".
@@ -74,7 +74,7 @@ fn from_the_first_adoption_to_a_guarded_start() {
 
     // The file of node3 is fixed, but its PostgreSQL is stopped. No primary is adopted automatically, but the operator can
     // adopt one.
-    node3.stop_postgres(pgfo::lab::testbed::StopMode::Fast).unwrap();
+    node3.stop_postgres(pgfo_lab::testbed::StopMode::Fast).unwrap();
     let fixed = std::fs::read_to_string(node3.config_file()).unwrap().replace("atempts", "attempts");
     std::fs::write(node3.config_file(), fixed).unwrap();
     node3.start_daemon().unwrap();
@@ -149,7 +149,7 @@ fn from_the_first_adoption_to_a_guarded_start() {
     assert!(node1.is_in_recovery().unwrap());
     assert_eq!(cluster.writable_nodes().len(), 1);
     // The result is the same once the daemon runs and knows the new primary.
-    node1.stop_postgres(pgfo::lab::testbed::StopMode::Fast).unwrap();
+    node1.stop_postgres(pgfo_lab::testbed::StopMode::Fast).unwrap();
     node1.start_daemon().unwrap();
     cluster
         .wait_until("the old primary's daemon to know", within(30), || {
@@ -170,7 +170,7 @@ fn a_standby_that_does_not_answer_is_complained_of() {
     let cluster = support::healthy(support::quick_cluster().data(2).witness(1));
     let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
     std::fs::write(standby.data_directory().unwrap().join("pg_hba.conf"), "local all all reject\n").unwrap();
-    standby.stop_postgres(pgfo::lab::testbed::StopMode::Fast).unwrap();
+    standby.stop_postgres(pgfo_lab::testbed::StopMode::Fast).unwrap();
     // A failed start names the log file, because pg_ctl only says that there is one.
     let settings = standby.data_directory().unwrap().join("postgresql.auto.conf");
     let good = std::fs::read_to_string(&settings).unwrap();

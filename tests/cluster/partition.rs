@@ -3,7 +3,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Cluster, Deadline, Node};
+use pgfo_lab::testbed::{Cluster, Deadline, Node};
 use std::time::{Duration, Instant};
 use support::log_messages::{Reason, wait_said};
 use support::watch::never_two_primaries;

@@ -2,7 +2,7 @@
 //! pause expires.
 
 use crate::support::{self, await_primary_above, within};
-use pgfo::lab::testbed::{Cluster, Node, StopMode};
+use pgfo_lab::testbed::{Cluster, Node, StopMode};
 
 fn run(node: &Node, arguments: &[&str]) -> (i32, String) {
     let config = node.config_file().to_string_lossy().into_owned();

@@ -2,10 +2,10 @@
 
 use crate::support::pooled::{Clients, PgBouncer, Step, login};
 use crate::support::{self, within};
-use pgfo::core::BootNanos;
-use pgfo::lab::testbed::{Builder, Cluster, Node, Signal};
-use pgfo::pooler::{Console, Mandate, Pooler, Sight, Trouble, point_here, prove};
-use pgfo::postgres::{ConnInfo, Connector, Environment};
+use pgfo_core::BootNanos;
+use pgfo_lab::testbed::{Builder, Cluster, Node, Signal};
+use pgfo_postgres::pooler::{Console, Mandate, Pooler, Sight, Trouble, point_here, prove};
+use pgfo_postgres::{ConnInfo, Connector, Environment};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};

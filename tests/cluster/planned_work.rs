@@ -1,7 +1,7 @@
 //! Planned work asks the running system: the switchover checks, new addresses of members, and the sender of a standby.
 
 use crate::support::{self, within};
-use pgfo::lab::testbed::{Cluster, Node};
+use pgfo_lab::testbed::{Cluster, Node};
 use serde_json::Value;
 
 fn run(node: &Node, arguments: &[&str]) -> (i32, String) {

@@ -2,8 +2,8 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::SandboxOptions;
-use pgfo::lab::testbed::acts::{ACTS, Act, DemoOptions, run_acts};
+use pgfo_lab::testbed::SandboxOptions;
+use pgfo_lab::testbed::acts::{ACTS, Act, DemoOptions, run_acts};
 use std::process::Command;
 use std::sync::Arc;
 use support::watch_demo::Watcher;

@@ -1,8 +1,8 @@
 //! The operator's commands under quorum commit, with two databases and a witness that keeps no WAL.
 
 use crate::support::{self, within};
-use pgfo::lab::testbed::{Cluster, Node};
-use pgfo::postgres::SyncMarker;
+use pgfo_lab::testbed::{Cluster, Node};
+use pgfo_postgres::SyncMarker;
 use std::time::Duration;
 
 fn run(node: &Node, arguments: &[&str]) -> (i32, String) {

@@ -2,8 +2,8 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Client, Cluster, Node, PostgresBin, Signal};
-use pgfo::postgres::{BLOCKED, SyncMarker};
+use pgfo_lab::testbed::{Client, Cluster, Node, PostgresBin, Signal};
+use pgfo_postgres::{BLOCKED, SyncMarker};
 use std::process::{Command, Stdio};
 use support::{await_primary_above, finish, healthy, least_privilege, pgfo, signal, within, writing};
 

@@ -1,7 +1,7 @@
 //! Under the policy `strict`, data that is older than the primary's, or on another timeline, never costs an acknowledged commit.
 
 use crate::support::{self, await_primary_above, finish, within};
-use pgfo::lab::testbed::{Cluster, Node, StopMode};
+use pgfo_lab::testbed::{Cluster, Node, StopMode};
 use serde_json::json;
 
 const STRICT: &str = "[replication]\nmode = \"quorum\"\npolicy = \"strict\"";
@@ -54,7 +54,7 @@ fn a_diverged_former_primary_releases_no_commit() {
         (former.status().unwrap().term.0, successor.query_one("SHOW primary_conninfo").unwrap());
 
     // Only the primary gets this WAL.
-    former.signal_titled(&["walsender"], pgfo::lab::testbed::Signal::STOP).unwrap();
+    former.signal_titled(&["walsender"], pgfo_lab::testbed::Signal::STOP).unwrap();
     former
         .query("SET synchronous_commit = local; SELECT pg_logical_emit_message(true, 'bulk', repeat('x', 4000000))")
         .unwrap();

@@ -3,8 +3,8 @@
 
 use crate::support;
 
-use pgfo::events::{Decision, MemberId};
-use pgfo::lab::testbed::{Cluster, Deadline, Node, Signal};
+use pgfo_events::{Decision, MemberId};
+use pgfo_lab::testbed::{Cluster, Deadline, Node, Signal};
 use serde_json::Value;
 use support::{finish, healthy, signal, within};
 

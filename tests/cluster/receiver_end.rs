@@ -3,9 +3,9 @@
 
 use crate::support;
 
-use pgfo::events::{Decision, Event, Observation, ProbeFailure, ProbeReport, Record};
-use pgfo::lab::testbed::{Cluster, LogMark, Node, Signal};
-use pgfo::os;
+use pgfo_events::{Decision, Event, Observation, ProbeFailure, ProbeReport, Record};
+use pgfo_lab::testbed::{Cluster, LogMark, Node, Signal};
+use pgfo_system::os;
 use std::time::Duration;
 use support::history::records;
 use support::{await_said, cluster_with_daemons, finish, signal, within};

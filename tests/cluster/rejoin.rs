@@ -2,7 +2,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Builder, Cluster, Node, StopMode};
+use pgfo_lab::testbed::{Builder, Cluster, Node, StopMode};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;

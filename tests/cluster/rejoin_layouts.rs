@@ -4,7 +4,7 @@
 use crate::rejoin::{killed_at, past_the_fork, rejoin, said};
 use crate::support;
 
-use pgfo::lab::testbed::{Cluster, Node, StopMode};
+use pgfo_lab::testbed::{Cluster, Node, StopMode};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};

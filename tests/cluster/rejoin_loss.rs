@@ -3,7 +3,7 @@
 use crate::rejoin::{ask_kept, past_the_fork, rejoin, said};
 use crate::support;
 
-use pgfo::lab::testbed::{Cluster, Node, StopMode};
+use pgfo_lab::testbed::{Cluster, Node, StopMode};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::PathBuf;

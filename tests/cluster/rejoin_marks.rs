@@ -3,8 +3,8 @@
 use crate::rejoin::{killed_at, rejoin};
 use crate::support;
 
-use pgfo::config::Config;
-use pgfo::lab::testbed::{Node, StopMode};
+use pgfo_config::Config;
+use pgfo_lab::testbed::{Node, StopMode};
 use serde_json::json;
 use std::fs;
 use std::path::PathBuf;

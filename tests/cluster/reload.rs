@@ -3,7 +3,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::Signal;
+use pgfo_lab::testbed::Signal;
 use serde_json::Value;
 use support::{await_said, finish, healthy, networks_possible, pgfo, signal, within};
 

@@ -1,7 +1,7 @@
 //! `pgfo restart` applies settings that need a restart, on all members from one host.
 
 use crate::support::{self, within};
-use pgfo::lab::testbed::Node;
+use pgfo_lab::testbed::Node;
 
 fn run(node: &Node, arguments: &[&str]) -> (i32, String) {
     let config = node.config_file().to_string_lossy().into_owned();

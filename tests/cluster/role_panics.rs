@@ -4,8 +4,8 @@
 
 use crate::support;
 
-use pgfo::events::Decision;
-use pgfo::lab::testbed::{Cluster, Node, StopMode};
+use pgfo_events::Decision;
+use pgfo_lab::testbed::{Cluster, Node, StopMode};
 use support::{await_followers, await_primary_above, await_said, finish, history, rebuild, within};
 
 /// Each role, with an event of every election on which the role panics. The daemon treats all events alike, so the simulator

@@ -1,7 +1,7 @@
 //! A rolling upgrade from an earlier release, 0.2.0 or later. `make upgrade-test` builds that release and runs this test.
 
 use crate::support::{self, within};
-use pgfo::lab::testbed::{Cluster, Node};
+use pgfo_lab::testbed::{Cluster, Node};
 use std::path::Path;
 
 const NEW: &str = env!("CARGO_BIN_EXE_pgfo");

@@ -1,9 +1,9 @@
 //! `pgfo rotate` replaces the credentials of a running cluster without a failover, and a removed member is not obeyed.
 
 use crate::support::{self, within};
-use pgfo::api::call::{CallError, Ping};
-use pgfo::api::credentials::TrustAuthority;
-use pgfo::lab::testbed::{Auth, Cluster, Node};
+use pgfo_api::call::{CallError, Ping};
+use pgfo_api::credentials::TrustAuthority;
+use pgfo_lab::testbed::{Auth, Cluster, Node};
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -133,9 +133,9 @@ fn credentials_are_replaced_while_the_cluster_runs() {
     let files = ["ca.crt", "witness1.crt", "witness1.key"].map(|name| witness.dir().join("tls").join(name));
     let read = || files.each_ref().map(|file| fs::read_to_string(file).unwrap());
     let former = read();
-    let config = pgfo::cli::load(&two.config_file()).unwrap();
+    let config = pgfo_cli::load(&two.config_file()).unwrap();
     let trust = TrustAuthority { certificate: former[0].clone(), alone: false };
-    pgfo::cli::call::call(&config, "node3", &trust, Duration::from_secs(20)).unwrap().unwrap();
+    pgfo_cli::call::call(&config, "node3", &trust, Duration::from_secs(20)).unwrap().unwrap();
     await_status(&cluster, one, "run `pgfo rotate authority` again");
     fs::remove_dir_all(authority).unwrap();
     output += &done(two, &["rotate", "authority", "--authority", authority]);
@@ -155,11 +155,11 @@ fn credentials_are_replaced_while_the_cluster_runs() {
     // A removed member learns of its removal, and neither its commands nor its calls are obeyed.
     done(one, &["member", "remove", "witness1"]);
     await_status(&cluster, witness, "witness1 was removed from the cluster");
-    let config = pgfo::cli::load(&witness.config_file()).unwrap();
+    let config = pgfo_cli::load(&witness.config_file()).unwrap();
     let refused = cluster.wait_until("a call to be refused", within(20), || {
         match (
             run(witness, &["pause"]),
-            pgfo::cli::call::call(&config, "node1", &Ping {}, Duration::from_secs(5)),
+            pgfo_cli::call::call(&config, "node1", &Ping {}, Duration::from_secs(5)),
         ) {
             ((5, text), Ok(Err(CallError::Refused(why)))) if text.contains("was removed") => Ok(why.code),
             other => Err(format!("{other:?}")),

@@ -3,10 +3,10 @@
 
 use crate::support;
 
-use pgfo::events::Event;
-use pgfo::lab::testbed::{Auth, Cluster, Node};
-use pgfo::log::LogReader;
-use pgfo::retention::{INCIDENTS_DIR, list};
+use pgfo_events::Event;
+use pgfo_lab::testbed::{Auth, Cluster, Node};
+use pgfo_log::LogReader;
+use pgfo_log::retention::{INCIDENTS_DIR, list};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -89,7 +89,7 @@ fn a_password_shows_nowhere() {
         after
     });
     let standby =
-        |n: &&pgfo::lab::testbed::Node| n.name() != old.name() && Some(n.name()) != after.primary.as_deref();
+        |n: &&pgfo_lab::testbed::Node| n.name() != old.name() && Some(n.name()) != after.primary.as_deref();
     let at = cluster.nodes().iter().position(|n| standby(&n)).unwrap();
     await_follower(&cluster, &cluster.nodes()[at], marks[at], after.term.0);
     // The standby follows with the password, which only PostgreSQL's own settings contain.

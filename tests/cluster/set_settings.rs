@@ -1,7 +1,7 @@
 //! `pgfo config set` and `reset` change a setting on every member or on none, and `pgfo restart --all` applies changed limits.
 
 use crate::support::{self, await_said, within};
-use pgfo::lab::testbed::Node;
+use pgfo_lab::testbed::Node;
 use serde_json::Value;
 
 fn run(node: &Node, arguments: &[&str]) -> (i32, String) {
@@ -99,7 +99,7 @@ fn a_setting_is_checked_changed_and_applied_on_every_member() {
     assert!(!written()[0].contains("shared_preload_libraries"));
     expect(witness, &["restart", "--all", "--dry-run"], 0, "node1 would be restarted by a switchover");
 
-    support::signal(node2.daemon_pid().unwrap(), pgfo::lab::testbed::Signal::TERM);
+    support::signal(node2.daemon_pid().unwrap(), pgfo_lab::testbed::Signal::TERM);
     let is_missed = || match run(witness, &["config", "set", "work_mem=7MB", "--dry-run", "--no-check"]) {
         (1, _) => Ok(()),
         (_, text) => Err(text),

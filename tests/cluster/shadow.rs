@@ -2,7 +2,7 @@
 
 use crate::support::repmgr::Repmgr;
 use crate::support::{self, within};
-use pgfo::lab::testbed::{Cluster, Node};
+use pgfo_lab::testbed::{Cluster, Node};
 
 /// Waits until the daemons of `nodes` report `primary` as the primary.
 fn agree(cluster: &Cluster, nodes: &[&Node], primary: &str) {

@@ -1,6 +1,6 @@
 //! A small file system that a test can fill.
 
-use pgfo::lab::testbed::Sandbox;
+use pgfo_lab::testbed::Sandbox;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 

@@ -2,7 +2,7 @@
 
 use crate::support;
 
-use pgfo::lab::testbed::{Builder, Cluster, Node, Signal, StopMode};
+use pgfo_lab::testbed::{Builder, Cluster, Node, Signal, StopMode};
 use serde_json::Value;
 use support::{await_primary_above, finish, healthy, pgfo, signal, wait_received, within};
 

@@ -2,8 +2,8 @@
 
 use crate::support;
 
-use pgfo::config::Config;
-use pgfo::control::{CONTROL_SOCKET, Request};
+use pgfo_config::Config;
+use pgfo_system::control::{CONTROL_SOCKET, Request};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use std::io::Write as _;
 use std::os::unix::net::UnixStream;

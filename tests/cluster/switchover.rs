@@ -1,8 +1,8 @@
 //! `pgfo switchover`: a standby takes over in a planned switchover, and the former primary returns as a standby.
 
 use crate::support::{self, within};
-use pgfo::lab::testbed::takeover::{self, TakeoverFault};
-use pgfo::lab::testbed::{Node, SandboxOptions};
+use pgfo_lab::testbed::takeover::{self, TakeoverFault};
+use pgfo_lab::testbed::{Node, SandboxOptions};
 use std::time::{Duration, Instant};
 
 fn switch_over(node: &Node, more: &[&str]) -> (i32, String) {

@@ -1,8 +1,8 @@
 //! The virtual address in network namespaces. The tests on hosts cover systemd.
 
-use pgfo::analysis::incidents::{Page, Why, gather, incidents};
-use pgfo::lab::testbed::vip::{CLIENT, VIP_V4, VIP_V6, VipNetwork};
-use pgfo::lab::testbed::{Cluster, Deadline, SHARED_PORT, Session, application, networks_possible, takeover};
+use pgfo_lab::testbed::vip::{CLIENT, VIP_V4, VIP_V6, VipNetwork};
+use pgfo_lab::testbed::{Cluster, Deadline, SHARED_PORT, Session, application, networks_possible, takeover};
+use pgfo_log::analysis::incidents::{Page, Why, gather, incidents};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;

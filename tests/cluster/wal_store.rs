@@ -3,7 +3,7 @@
 use crate::small_disk::SmallDisk;
 use crate::support;
 
-use pgfo::lab::testbed::{Auth, Cluster, Node, StopMode};
+use pgfo_lab::testbed::{Auth, Cluster, Node, StopMode};
 use serde_json::json;
 use std::os::unix::fs::MetadataExt as _;
 use support::{await_primary_above, await_said, finish, within, writing};
@@ -62,7 +62,7 @@ fn enable_tls(node: &Node) {
     let owner = std::fs::metadata(data).unwrap();
     for (name, text) in [("server.crt", made.cert.pem()), ("server.key", made.signing_key.serialize_pem())] {
         let owner = Some((owner.uid(), owner.gid()));
-        pgfo::os::write_whole_for(owner, &data.join(name), text.as_bytes(), 0o600).unwrap();
+        pgfo_system::os::write_whole_for(owner, &data.join(name), text.as_bytes(), 0o600).unwrap();
     }
     node.query("ALTER SYSTEM SET ssl = on").unwrap();
     node.query("SELECT pg_reload_conf()").unwrap();

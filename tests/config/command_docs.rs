@@ -1,7 +1,7 @@
 //! Generates the sections of `docs/commands.md` from the help texts, and checks the manual's examples against those texts.
 //! `UPDATE_GOLDEN=1` rewrites the page.
 
-use pgfo::exit::Exit;
+use pgfo_host::exit::Exit;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;

@@ -2,7 +2,7 @@
 //! `UPDATE_GOLDEN=1` rewrites the page.
 
 use super::config_effective::EVERY_KEY;
-use pgfo::config::{
+use pgfo_config::{
     ATTEMPTS_MAX, Applies, Config, DURATION_MAX, Finding, INCIDENTS_MAX, Key, LOG_SIZE_MIN, MEMBERS_MAX,
     PRIORITY_MAX, Preset, Replication, STANDBYS_MAX, Sharing, Unset, diff, read_duration,
 };

@@ -1,10 +1,10 @@
 //! The effective configuration is complete, canonical and free of secrets; reloads are all or nothing;
 //! the examples load.
 
-use pgfo::config::{Applies, Config, MASK, MemberRole, diff, reload_changes};
-use pgfo::core::Nanos;
-use pgfo::events::MemberId;
-use pgfo::text::closest;
+use pgfo_config::{Applies, Config, MASK, MemberRole, diff, reload_changes};
+use pgfo_core::Nanos;
+use pgfo_events::MemberId;
+use pgfo_system::text::closest;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
@@ -343,9 +343,9 @@ fn suggestions_are_near_or_none() {
 #[test]
 fn a_later_member_list_falls_back_to_the_file_and_not_to_the_previous_list() {
     let file = Config::parse(Path::new("pgfo.toml"), EVERY_KEY).unwrap().0;
-    let members: Vec<_> = file.membership.members().iter().map(pgfo::config::Member::listed).collect();
+    let members: Vec<_> = file.membership.members().iter().map(pgfo_config::Member::listed).collect();
     let (origin, first) = (file.membership_digest(), file.settings().members);
-    let same = pgfo::events::MemberList { edition: 2, origin, first, members, voters_before: Vec::new() };
+    let same = pgfo_events::MemberList { edition: 2, origin, first, members, voters_before: Vec::new() };
     let mut other = same.clone();
     let own = &mut other.members[usize::from(file.me().0)];
     (own.priority, own.conninfo) = (Some(file.failover.priority + 1), Some("host=elsewhere".to_owned()));

@@ -1,6 +1,6 @@
 //! Every mistake in a configuration is reported with file, line, column, key and remedy.
 
-use pgfo::config::{Config, Warning};
+use pgfo_config::{Config, Warning};
 use std::path::Path;
 
 /// A whole configuration; the cases change one line each, so that line numbers stay.

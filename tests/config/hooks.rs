@@ -1,7 +1,7 @@
 //! `[hooks]`: its commands and secrets, its import, its examples, and its tables in `docs/hooks.md`.
 
-use pgfo::api::events::EventKind;
-use pgfo::config::{Config, Hook, HookCommand, REPMGR_EVENTS, diff};
+use pgfo_api::events::EventKind;
+use pgfo_config::{Config, Hook, HookCommand, REPMGR_EVENTS, diff};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! `pgfo import`: what it prints for other tools' files is a configuration; what it can't know, it says.
 
-use pgfo::config::Config;
+use pgfo_config::Config;
 use std::path::Path;
 use std::process::{Command, Output};
 

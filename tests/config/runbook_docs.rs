@@ -1,6 +1,6 @@
 //! `docs/runbook.md` against the program: a text of the product never points to a heading that isn't there.
 
-use pgfo::runbook::{Heading, PAGE};
+use pgfo_system::runbook::{Heading, PAGE};
 use std::path::Path;
 
 const DOCS: &str = include_str!("../../docs/runbook.md");

@@ -1,7 +1,7 @@
 //! What pgfo concludes from the output of `systemctl show` (L11).
 
-use pgfo::set_up::service::{Service, Unguarded, parse};
-use pgfo::set_up::starters::Cluster;
+use pgfo_set_up::service::{Service, Unguarded, parse};
+use pgfo_set_up::starters::Cluster;
 use std::path::Path;
 
 const CONFIG: &str = "/etc/pgfo/pgfo.toml";

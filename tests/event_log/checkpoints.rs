@@ -3,14 +3,14 @@
 
 use crate::replay_support;
 
-use pgfo::core::{CORE_REVISION, States};
-use pgfo::events::{Event, Incarnation, Observation, Record, Settings};
-use pgfo::log::{Checkpoint, Condition, EventLog, Hash, LogOptions, LogReader, PackOptions};
-use pgfo::retention::{
+use pgfo_core::{CORE_REVISION, States};
+use pgfo_events::{Event, Incarnation, Observation, Record, Settings};
+use pgfo_log::retention::{
     LAYOUT, LogPoint, Unrecoverable, open_log, open_state, recover, seal_state, states_at,
 };
-use pgfo::simulator::{run_with_story, swarm};
+use pgfo_log::{Checkpoint, Condition, EventLog, Hash, LogOptions, LogReader, PackOptions};
 use pgfo_replay::Seq;
+use pgfo_simulator::{run_with_story, swarm};
 use replay_support::*;
 use std::path::Path;
 
@@ -103,7 +103,7 @@ fn a_checkpoint_and_the_rest_are_the_whole_of_a_simulated_log() {
 fn a_role_that_failed_stays_without_what_it_failed_on() {
     let mut cluster = Cluster::new();
     cluster.begin();
-    cluster.node(NODE2).fails = Some(pgfo::events::Actor::Voter);
+    cluster.node(NODE2).fails = Some(pgfo_events::Actor::Voter);
     cluster.heartbeat(NODE1);
     cluster.heartbeat(NODE1);
     let records: Vec<Record> = cluster.node(NODE2).records().cloned().collect();
@@ -214,7 +214,7 @@ fn a_log_without_its_beginning_needs_the_state_before_it() {
     assert!(log.cut_before(&Checkpoint { hash: Hash([1; 16]), ..base.clone() }).is_err());
     // Not while somebody reads it.
     let reading = log.records(Seq(1));
-    assert_eq!(log.cut_before(&base), Err(pgfo::log::UpkeepError::Busy));
+    assert_eq!(log.cut_before(&base), Err(pgfo_log::UpkeepError::Busy));
     drop(reading);
     log.cut_before(&base).unwrap();
     assert_eq!(log.stats().first, block);
@@ -222,7 +222,7 @@ fn a_log_without_its_beginning_needs_the_state_before_it() {
     log.close().unwrap();
 
     let (exit, out, _) = replay(&args(&[dir.path().to_path_buf()]));
-    assert_eq!(exit, pgfo::exit::Exit::Ok, "{out}");
+    assert_eq!(exit, pgfo_host::exit::Exit::Ok, "{out}");
     assert!(out.contains(&format!("begins    after record {}", base.seq)), "{out}");
     let (opened, recovered) = open_log(dir.path(), options, &settings).unwrap();
     assert!(opened.condition == Condition::Intact && recovered.states == whole);
@@ -236,7 +236,7 @@ fn a_log_without_its_beginning_needs_the_state_before_it() {
     assert!(matches!(recover(&log, &settings), Err(Unrecoverable::Beginning { .. })));
     log.close().unwrap();
     let (exit, out, _) = replay(&args(&[dir.path().to_path_buf()]));
-    assert_eq!(exit, pgfo::exit::Exit::Unreadable, "{out}");
+    assert_eq!(exit, pgfo_host::exit::Exit::Unreadable, "{out}");
     let (opened, recovered) = open_log(dir.path(), options, &settings).unwrap();
     let Condition::PutAside { path, why } = &opened.condition else { panic!("{:?}", opened.condition) };
     assert!(path.join("events.db").exists() && why.contains("layout"), "{why}");

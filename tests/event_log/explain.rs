@@ -3,12 +3,12 @@
 
 use crate::replay_support;
 
-use pgfo::analysis::Moment;
-use pgfo::cli::explain::ExplainArgs;
-use pgfo::cli::replay::ReplayArgs;
-use pgfo::core::{BootNanos, CORE_REVISION};
-use pgfo::events::{Actor, Decision, Event, Observation, ProbeKind, Record};
-use pgfo::exit::Exit;
+use pgfo_cli::explain::ExplainArgs;
+use pgfo_cli::replay::ReplayArgs;
+use pgfo_core::{BootNanos, CORE_REVISION};
+use pgfo_events::{Actor, Decision, Event, Observation, ProbeKind, Record};
+use pgfo_host::exit::Exit;
+use pgfo_log::analysis::Moment;
 use replay_support::*;
 use std::path::{Path, PathBuf};
 
@@ -307,7 +307,7 @@ fn what_may_be_lost_is_bounded_only_by_who_saw_the_end() {
     let other = tempfile::tempdir().unwrap();
     let seen = Observation::PostmasterSeen { pid: 4_700, sealed: true };
     cluster.observe(NODE1, Actor::PostgresController, seen);
-    cluster.node(NODE1).postgres = Some(pgfo::events::Answer {
+    cluster.node(NODE1).postgres = Some(pgfo_events::Answer {
         streaming: false,
         receiver: false,
         waits_for_wal: true,

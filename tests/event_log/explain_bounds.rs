@@ -12,7 +12,7 @@ fn page(faults: &Value, logs: &[&str]) -> Value {
     let scenario = json!({ "faults": faults, "heal_at_ms": 60_000, "end_at_ms": 70_000 });
     let all = simulated(&scenario, dir.path());
     let logs: Vec<PathBuf> = logs.iter().map(|log| all.join(Path::new(log))).collect();
-    let (_, json) = explain_json(&pgfo::cli::explain::ExplainArgs { all: true, ..page_args(&logs) });
+    let (_, json) = explain_json(&pgfo_cli::explain::ExplainArgs { all: true, ..page_args(&logs) });
     json["incidents"][0].clone()
 }
 
@@ -72,7 +72,7 @@ fn an_outage_does_not_reach_into_an_earlier_reign() {
         "end_at_ms": 70_000,
     });
     let logs = simulated(&scenario, dir.path());
-    let of_witness = pgfo::cli::explain::ExplainArgs { all: true, ..page_args(&[logs.join("witness3")]) };
+    let of_witness = pgfo_cli::explain::ExplainArgs { all: true, ..page_args(&[logs.join("witness3")]) };
     let (_, json) = explain_json(&of_witness);
     let second = &json["incidents"][1];
     assert_eq!(second["won_term"], 3, "{json:#}");

@@ -2,7 +2,7 @@
 
 use crate::replay_support;
 
-use pgfo::events::{Event, Observation};
+use pgfo_events::{Event, Observation};
 use pgfo_replay::Seq;
 use replay_support::*;
 use std::path::{Path, PathBuf};

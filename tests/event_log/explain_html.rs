@@ -1,8 +1,8 @@
 //! `pgfo explain --html` writes one self-contained file for every kind of incident, and text from a log stays text.
 
 use crate::replay_support::*;
-use pgfo::cli::explain::{ExplainArgs, run_to};
-use pgfo::events::{Actor, Observation, Readiness, ReadinessFinding};
+use pgfo_cli::explain::{ExplainArgs, run_to};
+use pgfo_events::{Actor, Observation, Readiness, ReadinessFinding};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

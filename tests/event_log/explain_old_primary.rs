@@ -2,10 +2,10 @@
 
 use crate::replay_support;
 
-use pgfo::cli::replay::ReplayArgs;
-use pgfo::cli::replay::WhatIfArgs;
-use pgfo::events::{Actor, FollowOutcome, Lsn, Observation, Term, Timeline};
-use pgfo::exit::Exit;
+use pgfo_cli::replay::ReplayArgs;
+use pgfo_cli::replay::WhatIfArgs;
+use pgfo_events::{Actor, FollowOutcome, Lsn, Observation, Term, Timeline};
+use pgfo_host::exit::Exit;
 use replay_support::*;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

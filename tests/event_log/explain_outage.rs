@@ -2,8 +2,8 @@
 
 use crate::replay_support;
 
-use pgfo::core::Nanos;
-use pgfo::events::{Actor, FenceOutcome, Lsn, MemberId, Observation, PromotionOutcome, Timeline};
+use pgfo_core::Nanos;
+use pgfo_events::{Actor, FenceOutcome, Lsn, MemberId, Observation, PromotionOutcome, Timeline};
 use replay_support::*;
 use serde_json::Value;
 
@@ -34,7 +34,7 @@ fn lose_postgres(cluster: &mut Cluster, member: MemberId) {
 fn incidents(cluster: &mut Cluster) -> Vec<Value> {
     let dir = tempfile::tempdir().unwrap();
     let logs = write_all(cluster, dir.path());
-    let (_, json) = explain_json(&pgfo::cli::explain::ExplainArgs { all: true, ..page_args(&logs) });
+    let (_, json) = explain_json(&pgfo_cli::explain::ExplainArgs { all: true, ..page_args(&logs) });
     json["incidents"].as_array().unwrap().clone()
 }
 

@@ -2,7 +2,7 @@
 
 use crate::replay_support;
 
-use pgfo::cli::replay::WhatIfArgs;
+use pgfo_cli::replay::WhatIfArgs;
 use replay_support::*;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

@@ -2,8 +2,8 @@
 
 use crate::replay_support;
 
-use pgfo::core::Nanos;
-use pgfo::events::{Actor, Observation, ProbeKind, ProbeReport, SignOfLife};
+use pgfo_core::Nanos;
+use pgfo_events::{Actor, Observation, ProbeKind, ProbeReport, SignOfLife};
 use replay_support::*;
 use serde_json::Value;
 use std::path::Path;

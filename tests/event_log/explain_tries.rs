@@ -2,7 +2,7 @@
 
 use crate::replay_support;
 
-use pgfo::cli::explain::ExplainArgs;
+use pgfo_cli::explain::ExplainArgs;
 use replay_support::*;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use crate::replay_support;
 
-use pgfo::events::{Actor, Decision, MemberId, Message, Observation};
+use pgfo_events::{Actor, Decision, MemberId, Message, Observation};
 use pgfo_replay::Seq;
 use replay_support::*;
 

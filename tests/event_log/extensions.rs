@@ -1,9 +1,9 @@
 //! Logs with extensions, and logs with the encodings that release 0.2 used instead.
 
 use crate::replay_support::*;
-use pgfo::events::{Decision, Event, Heartbeat, Record, Settings};
-use pgfo::exit::Exit;
-use pgfo::log::{LogReader, RECORD_BYTES_MAX, decode_bounded, encode_bounded};
+use pgfo_events::{Decision, Event, Heartbeat, Record, Settings};
+use pgfo_host::exit::Exit;
+use pgfo_log::{LogReader, RECORD_BYTES_MAX, decode_bounded, encode_bounded};
 
 /// Runs a failover among standbys with the same WAL position. `configure` must put node3 in the preferred location.
 fn failover_to_node3(core_revision: u32, configure: impl Fn(&mut Settings)) -> Cluster {
@@ -19,7 +19,7 @@ fn failover_to_node3(core_revision: u32, configure: impl Fn(&mut Settings)) -> C
 }
 
 fn with_extensions() -> Cluster {
-    failover_to_node3(pgfo::core::CORE_REVISION, |settings| {
+    failover_to_node3(pgfo_core::CORE_REVISION, |settings| {
         settings.priority = 100;
         settings.extensions.shadow = true;
         settings.extensions.locations = ["a", "b", "a"].map(str::to_owned).into();

@@ -5,11 +5,11 @@
 //! All were recorded by daemons on a real PostgreSQL: a primary was killed or frozen, another member was promoted.
 //! `UPDATE_GOLDEN=1` writes the texts and checkpoints that are missing; none that is there is ever written anew.
 
-use pgfo::analysis::{AuditOptions, Verdict, audit_reader};
-use pgfo::core::{MemberView, States};
-use pgfo::events::{Decision, Event, Observation, Record};
-use pgfo::log::{Checkpoint, LogReader};
-use pgfo::retention::{LAYOUT, LogPoint, open_state, seal_state};
+use pgfo_core::{MemberView, States};
+use pgfo_events::{Decision, Event, Observation, Record};
+use pgfo_log::analysis::{AuditOptions, Verdict, audit_reader};
+use pgfo_log::retention::{LAYOUT, LogPoint, open_state, seal_state};
+use pgfo_log::{Checkpoint, LogReader};
 use pgfo_replay::Seq;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -135,7 +135,7 @@ fn record_checkpoints() {
                 continue;
             }
             let states = fold(&all, last.seq);
-            let hash = pgfo::log::Hash([7; 16]);
+            let hash = pgfo_log::Hash([7; 16]);
             let place = LogPoint { seq: last.seq, hash, boot: last.boot, wall: last.wall };
             let origin = states.view.process.incarnation;
             let sealed = seal_state(&states, place, origin).unwrap().seal().unwrap();

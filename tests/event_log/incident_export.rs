@@ -5,8 +5,8 @@ use crate::log_support;
 use crate::replay_support;
 
 use log_support::edit;
-use pgfo::cli::explain::ExplainArgs;
-use pgfo::exit::Exit;
+use pgfo_cli::explain::ExplainArgs;
+use pgfo_host::exit::Exit;
 use replay_support::*;
 use serde_json::json;
 use std::os::unix::fs::PermissionsExt as _;

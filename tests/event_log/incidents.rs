@@ -3,19 +3,19 @@
 
 use crate::replay_support;
 
-use pgfo::analysis::incidents::{gather, incidents};
-use pgfo::cli::explain::{ExplainArgs, run_to};
-use pgfo::core::Nanos;
-use pgfo::detection::Outcome;
-use pgfo::events::{Actor, Event, FenceOutcome, FollowOutcome, Lsn, Observation, Record, Term, Timeline};
-use pgfo::exit::Exit;
-use pgfo::log::{Durability, EventLog, LogOptions};
-use pgfo::retention::{
+use pgfo_cli::explain::{ExplainArgs, run_to};
+use pgfo_core::Nanos;
+use pgfo_events::{Actor, Event, FenceOutcome, FollowOutcome, Lsn, Observation, Record, Term, Timeline};
+use pgfo_host::exit::Exit;
+use pgfo_log::analysis::incidents::{gather, incidents};
+use pgfo_log::detection::Outcome;
+use pgfo_log::retention::{
     INCIDENTS_DIR, IncidentLimits, IncidentName, IncidentWatcher, Keeper, KeeperConfig, Limits, Span, Window,
     cut, list, windows,
 };
-use pgfo::simulator::{run_with_story, swarm};
+use pgfo_log::{Durability, EventLog, LogOptions};
 use pgfo_replay::Seq;
+use pgfo_simulator::{run_with_story, swarm};
 use replay_support::*;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -232,7 +232,7 @@ fn write_records(records: &[Record], dir: &Path) {
         let receipt = loop {
             match opened.log.append(batch, durability) {
                 Ok(receipt) => break receipt,
-                Err(pgfo::log::AppendRefused::Full(back)) => batch = back,
+                Err(pgfo_log::AppendRefused::Full(back)) => batch = back,
                 Err(closed) => panic!("{closed}"),
             }
             std::thread::yield_now();

@@ -3,7 +3,7 @@
 use crate::log_support;
 
 use log_support::*;
-use pgfo::log::{
+use pgfo_log::{
     AppendError, AppendRefused, Condition, Durability, EventLog, HEAD_NAME, LogOptions, LogReader, OpenError,
     PackOptions, RECORD_BYTES_MAX, STORE_NAME,
 };

@@ -3,7 +3,7 @@
 use crate::log_support;
 
 use log_support::*;
-use pgfo::log::{Condition, DamageKind, HEAD_NAME, LogReader, PackOptions, STORE_NAME};
+use pgfo_log::{Condition, DamageKind, HEAD_NAME, LogReader, PackOptions, STORE_NAME};
 use pgfo_replay::Seq;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -177,7 +177,7 @@ fn another_history_under_the_same_numbers_is_put_aside() {
         let opened = open(path);
         let mut record = record(11);
         record.event = Event::Noted(note.to_string());
-        append_one(&opened.log, vec![record], pgfo::log::Durability::Flushed).wait().unwrap();
+        append_one(&opened.log, vec![record], pgfo_log::Durability::Flushed).wait().unwrap();
         opened.log.close().unwrap();
     }
     std::fs::copy(old.path().join(HEAD_NAME), dir.path().join(HEAD_NAME)).unwrap();
@@ -263,7 +263,7 @@ fn damage_raw(name: &str, reopened: bool, damage: impl Fn(&mut Vec<u8>, usize)) 
         append_one(
             &opened.log,
             vec![record(opened.last.map_or(1, |(seq, _)| seq.0 + 1))],
-            pgfo::log::Durability::Flushed,
+            pgfo_log::Durability::Flushed,
         )
         .wait()
         .unwrap();

@@ -3,7 +3,7 @@
 use crate::log_support;
 
 use log_support::*;
-use pgfo::log::{Condition, Durability, EventLog, LogCondition, LogOptions, PackOptions};
+use pgfo_log::{Condition, Durability, EventLog, LogCondition, LogOptions, PackOptions};
 use pgfo_replay::Seq;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};

@@ -2,13 +2,13 @@
 
 use crate::replay_support;
 
-use pgfo::analysis::{AuditOptions, Bound, Verdict, audit_reader, audit_with};
-use pgfo::cli::replay::ReplayArgs;
-use pgfo::cli::replay::WhatIfArgs;
-use pgfo::core::{BootNanos, CORE_REVISION, Role, States};
-use pgfo::events::{Actor, Deadline, Decision, Event, Lsn, Observation, Record};
-use pgfo::exit::Exit;
-use pgfo::log::{Damage, DamageKind, EventLog, LogOptions, LogReader};
+use pgfo_cli::replay::ReplayArgs;
+use pgfo_cli::replay::WhatIfArgs;
+use pgfo_core::{BootNanos, CORE_REVISION, Role, States};
+use pgfo_events::{Actor, Deadline, Decision, Event, Lsn, Observation, Record};
+use pgfo_host::exit::Exit;
+use pgfo_log::analysis::{AuditOptions, Bound, Verdict, audit_reader, audit_with};
+use pgfo_log::{Damage, DamageKind, EventLog, LogOptions, LogReader};
 use pgfo_replay::{Ensemble, Machine, Seat, Seq};
 use replay_support::*;
 use std::sync::Arc;
@@ -297,7 +297,7 @@ fn a_role_that_panics_now_is_a_divergence() {
     let mut cluster = failover();
     let records: Vec<Record> = cluster.node(NODE2).records().cloned().collect();
     let audit = audit_with(items(&records), KEEP, |settings| {
-        let seats = pgfo::events::Actor::ROLES.map(|actor| {
+        let seats = pgfo_events::Actor::ROLES.map(|actor| {
             let machine: Box<Role> = match actor {
                 Actor::Voter => Box::new(Panics(0)),
                 other => States::new(settings).role(other).unwrap(),

@@ -2,8 +2,8 @@
 
 use crate::replay_support;
 
-use pgfo::cli::explain::ExplainArgs;
-use pgfo::exit::Exit;
+use pgfo_cli::explain::ExplainArgs;
+use pgfo_host::exit::Exit;
 use replay_support::*;
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use serde_json::{Value, json};

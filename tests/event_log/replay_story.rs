@@ -3,14 +3,14 @@
 
 use crate::replay_support;
 
-use pgfo::core::{BootNanos, Nanos};
-use pgfo::events::{
+use pgfo_core::{BootNanos, Nanos};
+use pgfo_events::{
     Actor, Announcement, CandidacyKind, Decision, Event, LeaseAsk, Lineage, Lsn, MemberId, NoElection,
     Observation, Position, ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, Record, Refusal, Settings,
     Term, Timeline, Unelectable, Verdict,
 };
-use pgfo::story::{Level, Line, StoryMemory, describe, describe_record, describe_settings_changes, grouped};
 use pgfo_replay::{Seq, WallNanos};
+use pgfo_story::{Level, Line, StoryMemory, describe, describe_record, describe_settings_changes, grouped};
 use replay_support::*;
 
 /// Replays the logs of some members, without the line that names the temporary directory.
@@ -35,8 +35,8 @@ fn an_isolated_standby_says_why_it_does_not_run_for_election() {
     // node2 alone loses sight of node1: the others still see it.
     for attempt in 0..=3 {
         let kind = match attempt {
-            0 => pgfo::events::ProbeKind::Heartbeat,
-            n => pgfo::events::ProbeKind::Massage(n),
+            0 => pgfo_events::ProbeKind::Heartbeat,
+            n => pgfo_events::ProbeKind::Massage(n),
         };
         let failed = Observation::ProbeCompleted {
             target: NODE1,

@@ -2,9 +2,9 @@
 
 use crate::replay_support;
 
-use pgfo::cli::replay::ReplayArgs;
-use pgfo::events::{Event, Observation};
-use pgfo::exit::Exit;
+use pgfo_cli::replay::ReplayArgs;
+use pgfo_events::{Event, Observation};
+use pgfo_host::exit::Exit;
 use replay_support::*;
 
 #[test]

@@ -6,11 +6,11 @@
 
 use crate::replay_support;
 
-use pgfo::core::{BootNanos, Nanos, Role, roles};
-use pgfo::events::{Actor, Event, Observation, Record};
-use pgfo::exit::Exit;
-use pgfo::log::{AppendRefused, Condition, Durability, EventLog, LogOptions, PackOptions};
-use pgfo::retention::{IncidentLimits, Limits, STORE_SHARE, open_log, recover, retain, seal_state};
+use pgfo_core::{BootNanos, Nanos, Role, roles};
+use pgfo_events::{Actor, Event, Observation, Record};
+use pgfo_host::exit::Exit;
+use pgfo_log::retention::{IncidentLimits, Limits, STORE_SHARE, open_log, recover, retain, seal_state};
+use pgfo_log::{AppendRefused, Condition, Durability, EventLog, LogOptions, PackOptions};
 use pgfo_replay::{Batch, Ensemble, Seq, WallNanos};
 use replay_support::*;
 use std::path::Path;
@@ -24,7 +24,7 @@ const PACK: PackOptions =
 /// A member that goes on after what a cluster recorded, by itself.
 struct Idle {
     log: EventLog<Event>,
-    settings: pgfo::events::Settings,
+    settings: pgfo_events::Settings,
     roles: Ensemble<Role>,
     next: Seq,
     boot: u64,

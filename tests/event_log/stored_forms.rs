@@ -2,13 +2,13 @@
 
 use crate::replay_support::{Cluster, NODE2, args, promoted, replay_json, write_all};
 use bincode::Options as _;
-use pgfo::core::Nanos;
-use pgfo::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Actor, ClientAccess, HeartbeatExtensions, HookEnd, HookRun, Lsn, MemberId, Observation, Reach, ReachCheck,
 };
-use pgfo::exit::Exit;
-use pgfo::postgres::ArchiveGap;
-use pgfo::rejoin::DivergenceMark;
+use pgfo_host::exit::Exit;
+use pgfo_postgres::ArchiveGap;
+use pgfo_postgres::rejoin::DivergenceMark;
 
 #[test]
 fn files_that_release_0_3_0_wrote_are_read() {
@@ -31,10 +31,10 @@ fn files_that_release_0_3_0_wrote_are_read() {
 #[test]
 fn the_state_and_the_request_of_an_adoption_keep_their_form() {
     let stored = r#"{"sole_survivor":true,"won":1000001,"requested_at":5,"changed":"SystemId"}"#;
-    let state: pgfo::core::Adoption = serde_json::from_str(stored).unwrap();
+    let state: pgfo_core::Adoption = serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&state).unwrap(), stored);
     let sent = r#"{"request":"adoption","name":"a","vouched":false,"others_gone":true,"replace_history":false,"dry_run":true}"#;
-    let request: pgfo::control::Request = serde_json::from_str(sent).unwrap();
+    let request: pgfo_system::control::Request = serde_json::from_str(sent).unwrap();
     assert_eq!(serde_json::to_string(&request).unwrap(), sent);
 }
 
@@ -53,7 +53,7 @@ fn the_reports_of_reachability_keep_their_form() {
     // Release 0.3 neither sends nor accepts `access`.
     for access in ["", r#","access":"interface-down""#] {
         let sent = format!(r#"{{"request":"subscriber-report","subscriber":"vip","problems":[]{access}}}"#);
-        let request: pgfo::control::Request = serde_json::from_str(&sent).unwrap();
+        let request: pgfo_system::control::Request = serde_json::from_str(&sent).unwrap();
         assert_eq!(serde_json::to_string(&request).unwrap(), sent);
     }
 }

@@ -3,8 +3,8 @@
 
 use crate::replay_support;
 
-use pgfo::exit::Exit;
-use pgfo::lab::commands::sweep::{SweepArgs, run_to};
+use pgfo_host::exit::Exit;
+use pgfo_lab::commands::sweep::{SweepArgs, run_to};
 use replay_support::simulated;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

@@ -3,9 +3,9 @@
 
 use crate::replay_support;
 
-use pgfo::cli::replay::ReplayArgs;
-use pgfo::cli::replay::WhatIfArgs;
-use pgfo::exit::Exit;
+use pgfo_cli::replay::ReplayArgs;
+use pgfo_cli::replay::WhatIfArgs;
+use pgfo_host::exit::Exit;
 use replay_support::*;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -85,10 +85,10 @@ fn fewer_massages_conclude_earlier_by_what_the_record_shows() {
     let mut cluster = Cluster::new();
     cluster.begin();
     cluster.node(NODE1).postgres = None;
-    cluster.probe(NODE2, NODE1, pgfo::events::ProbeKind::Heartbeat);
+    cluster.probe(NODE2, NODE1, pgfo_events::ProbeKind::Heartbeat);
     for massage in 1..=3 {
         cluster.advance_millis(310);
-        cluster.probe(NODE2, NODE1, pgfo::events::ProbeKind::Massage(massage));
+        cluster.probe(NODE2, NODE1, pgfo_events::ProbeKind::Massage(massage));
     }
     let logs = write_all(&mut cluster, dir.path());
     let (_, case) = answer(&logs, &["attempts=2"]);
@@ -168,7 +168,7 @@ fn a_decision_is_not_measured_against_one_of_another_kind() {
     assert!(was.1.starts_with("node2 will run for election in "), "{node2:#}");
     assert!(would.1.starts_with("node2 did not run for election: "), "{node2:#}");
     assert_eq!(node2["earlier_by_ns"], Value::Null, "{node2:#}");
-    let apart = pgfo::analysis::span(would.0.unwrap() - was.0.unwrap());
+    let apart = pgfo_log::analysis::span(would.0.unwrap() - was.0.unwrap());
     let (_, out, _) = replay(&what_if(&logs, &["drop=node3"]));
     let reported = &out[out.find("  node2: ").unwrap()..out.find("  node3: ").unwrap()];
     let says = format!(

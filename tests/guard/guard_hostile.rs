@@ -3,9 +3,9 @@
 use crate::guard_support;
 
 use guard_support::{Bed, Daemon, RESERVE, expect_notice, now, status};
-use pgfo::core::Nanos;
-use pgfo::guard::protocol::{GuardState, Notice, Reply, Request};
-use pgfo::guard::{GuardClient, GuardError, inline, log, seal, spawn};
+use pgfo_core::Nanos;
+use pgfo_postgres::guard::protocol::{GuardState, Notice, Reply, Request};
+use pgfo_postgres::guard::{GuardClient, GuardError, inline, log, seal, spawn};
 use rustix::process::Signal;
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;

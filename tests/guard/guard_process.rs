@@ -4,10 +4,10 @@
 use crate::guard_support;
 
 use guard_support::{Bed, Daemon, RESERVE, ask, expect_notice, now, status};
-use pgfo::core::Nanos;
-use pgfo::events::{Incarnation, Term};
-use pgfo::guard::protocol::{GuardState, Notice, Refusal, Reply, Request};
-use pgfo::guard::{GuardClient, GuardError, GuardEvent, seal, spawn};
+use pgfo_core::Nanos;
+use pgfo_events::{Incarnation, Term};
+use pgfo_postgres::guard::protocol::{GuardState, Notice, Refusal, Reply, Request};
+use pgfo_postgres::guard::{GuardClient, GuardError, GuardEvent, seal, spawn};
 use pgfo_replay::BootNanos;
 use rustix::process::Signal;
 use std::time::Duration;

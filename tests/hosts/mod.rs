@@ -48,7 +48,7 @@ impl Hosts {
 
     /// Boots hosts like [`Self::boot`], each with its own layout and package.
     pub(crate) fn boot_layouts(wanted: &[(&str, Layout, &Path)]) -> Self {
-        let slot = pgfo::lab::testbed::take_slot(CLUSTERS_MAX).unwrap();
+        let slot = pgfo_lab::testbed::take_slot(CLUSTERS_MAX).unwrap();
         let dir = tempfile::Builder::new().prefix("pgfo-hosts-").tempdir().unwrap();
         let mut world =
             Command::new(WORLD).arg(dir.path()).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();

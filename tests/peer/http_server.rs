@@ -1,7 +1,7 @@
 //! The HTTP server of a witness, which needs no PostgreSQL: its limits, TLS, authentication, and its life beside the daemon.
 
-use pgfo::http::{CLIENT_TIMEOUT, CONNECTIONS_MAX, REQUEST_BYTES_MAX, STREAMS_MAX};
-use pgfo::lab::testbed::PortBlock;
+use pgfo_http::{CLIENT_TIMEOUT, CONNECTIONS_MAX, REQUEST_BYTES_MAX, STREAMS_MAX};
+use pgfo_lab::testbed::PortBlock;
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -49,7 +49,7 @@ impl Member {
     }
 
     fn write(&self, name: &str, text: &str) {
-        pgfo::os::write_whole(&self.path(name), text.as_bytes(), 0o600).unwrap();
+        pgfo_system::os::write_whole(&self.path(name), text.as_bytes(), 0o600).unwrap();
     }
 
     fn command(&self, arguments: &[&str]) -> Command {

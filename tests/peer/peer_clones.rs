@@ -1,9 +1,9 @@
 //! Promise: a second process under a member's name does not take the original's place, and is reported (I5).
 
 use crate::peer_support::{A, B, Node, PATIENCE, Raw, Town, hello, text};
-use pgfo::core::admission::{Admission, AtAddress, Claim, Known, Objection, Origin};
-use pgfo::events::BootId;
-use pgfo::peer::{Duplicate, Hello, LinkConfig, PeerEvent, ProcessNonce, Refusal, RefusedReason, Security};
+use pgfo_core::admission::{Admission, AtAddress, Claim, Known, Objection, Origin};
+use pgfo_events::BootId;
+use pgfo_peer::{Duplicate, Hello, LinkConfig, PeerEvent, ProcessNonce, Refusal, RefusedReason, Security};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;

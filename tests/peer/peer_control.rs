@@ -1,11 +1,11 @@
 //! Promise: the control socket belongs to its owner alone, outlives crashes of its daemon, and no
 //! client can stall or exhaust it.
 
-use pgfo::control::{
+use pgfo_replay::Seq;
+use pgfo_system::control::{
     CLIENTS_MAX, Client, ClientError, ControlError, ControlServer, ControlTiming, Incoming,
     REQUEST_BYTES_MAX, Request, SocketError, StreamPart,
 };
-use pgfo_replay::Seq;
 use serde_json::json;
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -140,7 +140,7 @@ async fn a_command_asks_again_for_its_outcome_and_exits_accordingly() {
         // The daemon drops the first request for the outcome, as it does when it restarts.
         drop(incoming.recv().await.unwrap());
         let Incoming { request, reply, .. } = incoming.recv().await.unwrap();
-        assert_eq!(request, Request::Outcome { id: pgfo::events::RequestId(7) });
+        assert_eq!(request, Request::Outcome { id: pgfo_events::RequestId(7) });
         reply.done(outcome).unwrap();
         let ended = resuming.await.unwrap();
         let text = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();

@@ -2,9 +2,9 @@
 
 use crate::peer_support::{A, B, Node, Town, text};
 use crate::peer_tls::{Papers, member_args};
-use pgfo::cli::cert::{MemberArgs, member, show};
-use pgfo::events::Incarnation;
-use pgfo::peer::{
+use pgfo_cli::cert::{MemberArgs, member, show};
+use pgfo_events::Incarnation;
+use pgfo_peer::{
     Fingerprint, KeyObjection, Refusal, RefusedReason, TlsMaterial, redeem_invitation, unix_now,
 };
 

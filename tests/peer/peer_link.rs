@@ -4,9 +4,9 @@
 use crate::peer_support;
 
 use peer_support::{A, B, C, Message, Raw, Town, hello, text};
-use pgfo::events::MemberId;
-use pgfo::peer::frame::{FRAME_BYTES_MAX, FrameError};
-use pgfo::peer::{
+use pgfo_events::MemberId;
+use pgfo_peer::frame::{FRAME_BYTES_MAX, FrameError};
+use pgfo_peer::{
     ConfigError, DisconnectReason, PeerEvent, PeerLink, Refusal, RefusedReason, Security, SendOutcome,
     StartError,
 };
@@ -116,7 +116,7 @@ async fn members_change_while_the_other_connections_stay() {
     assert!(c.handle.listen_on(taken.local_addr().unwrap()).await.is_err());
     assert!(matches!(c.handle.listen_on(town.addresses[1]).await, Err(StartError::Listen { .. })));
 
-    let mut change = async |config: &pgfo::peer::LinkConfig, connects: bool| {
+    let mut change = async |config: &pgfo_peer::LinkConfig, connects: bool| {
         a.handle.change_members(config);
         let seen = a.wait(|event| match event {
             PeerEvent::Connected { member, .. } => Some((member, true)),
@@ -195,7 +195,7 @@ async fn a_peer_that_falls_silent_is_noticed_within_the_idle_timeout() {
 #[tokio::test]
 async fn two_members_with_nothing_to_say_stay_connected() {
     let mut town = Town::new();
-    let timing = |mut config: pgfo::peer::LinkConfig| {
+    let timing = |mut config: pgfo_peer::LinkConfig| {
         config.timing.idle_timeout = Duration::from_secs(2);
         config
     };

@@ -5,9 +5,9 @@ use crate::peer_support;
 
 use clap::Parser;
 use peer_support::{A, B, C, Message, NAMES, Raw, Town, hello, text};
-use pgfo::cli::cert::{CaArgs, CertArgs, MemberArgs, ca, member, run, show};
-use pgfo::events::MemberId;
-use pgfo::peer::{
+use pgfo_cli::cert::{CaArgs, CertArgs, MemberArgs, ca, member, run, show};
+use pgfo_events::MemberId;
+use pgfo_peer::{
     FaultSide, LinkConfig, PeerLink, Refusal, RefusedReason, Security, StartError, TlsFault, TlsFaultKind,
     TlsFileError, TlsMaterial, TlsPaths,
 };

@@ -2,9 +2,9 @@
 
 use crate::support_pg;
 
-use pgfo::events::Timeline;
-use pgfo::postgres::{FollowTarget, Followed, OperationError, Outcome, Promoted, Promotion, Session, scan};
-use pgfo::restore_command::end_asking;
+use pgfo_events::Timeline;
+use pgfo_postgres::{FollowTarget, Followed, OperationError, Outcome, Promoted, Promotion, Session, scan};
+use pgfo_system::restore_command::end_asking;
 use rustix::process::Signal;
 use std::path::Path;
 use support_pg::{Cluster, as_postgres, deadline, reap};
@@ -185,7 +185,7 @@ async fn a_slow_shell_is_not_taken_for_an_archive_that_hangs() {
         tokio::task::yield_now().await;
     }
     let frozen = done(session.freeze(deadline(40_000)).await);
-    assert_eq!(frozen.proof, pgfo::postgres::FreezeProof::TwoChecks);
+    assert_eq!(frozen.proof, pgfo_postgres::FreezeProof::TwoChecks);
 }
 
 /// What a restore leaves, as pgBackRest does: PostgreSQL reads it at its start only.

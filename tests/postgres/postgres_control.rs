@@ -2,9 +2,9 @@
 
 use crate::support_pg;
 
-use pgfo::core::Nanos;
-use pgfo::events::Timeline;
-use pgfo::postgres::{
+use pgfo_core::Nanos;
+use pgfo_events::Timeline;
+use pgfo_postgres::{
     DivergenceHint, FollowTarget, Followed, FreezeProof, Frozen, OperationError, Outcome, PostmasterStart,
     ProbeOutcome, Promoted, Promotion, Session, StartupWait,
 };
@@ -170,7 +170,7 @@ async fn a_report_in_the_way(spoil: &[&str], waits_for: &str) {
         as_postgres(&[&bin("psql"), "-h", "127.0.0.1", "-p", &port, "-U", "postgres", "-c", sql])
     });
     standby.wait_for("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
-    let bystander = pgfo::postgres::Connector::new(standby.conninfo("application_name=bystander")).unwrap();
+    let bystander = pgfo_postgres::Connector::new(standby.conninfo("application_name=bystander")).unwrap();
     let _idle = bystander.open(None, deadline(20_000)).await.unwrap();
     spoil.iter().for_each(|sql| drop(primary.sql(sql)));
     primary.sql("CREATE TABLE later AS SELECT 1");
@@ -201,7 +201,7 @@ async fn a_snapshot_of_a_report_on_the_standby_does_not_hold_up_its_promotion() 
 }
 
 async fn started(cluster: &Cluster) -> PostmasterStart {
-    let mut prober = pgfo::postgres::Prober::new(cluster.connector(), Duration::MAX);
+    let mut prober = pgfo_postgres::Prober::new(cluster.connector(), Duration::MAX);
     match prober.probe(true, deadline(20_000)).await.outcome {
         ProbeOutcome::Answered(answer) => answer.postmaster_start,
         other => panic!("{other:?}"),
@@ -349,7 +349,7 @@ async fn a_hung_server_never_blocks() {
     let mut session = standby.session();
     session.ensure_open(deadline(20_000)).await.unwrap();
     // Every process of it, this session's backend, too.
-    let all: Vec<_> = pgfo::postgres::scan(&standby.data()).unwrap().iter().map(|p| p.pid).collect();
+    let all: Vec<_> = pgfo_postgres::scan(&standby.data()).unwrap().iter().map(|p| p.pid).collect();
     let signal = |signal| {
         for pid in &all {
             let sent = rustix::process::kill_process(rustix::process::Pid::from_raw(*pid).unwrap(), signal);
@@ -436,9 +436,9 @@ async fn the_documented_grants_are_enough_and_no_superuser_is_needed() {
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
     let standby = Cluster::standby_of(&primary);
     assert_eq!(standby.sql("SELECT rolsuper FROM pg_roles WHERE rolname = 'pgfo'"), "f");
-    let connector = pgfo::postgres::Connector::new(standby.conninfo("user=pgfo")).unwrap();
-    let mut prober = pgfo::postgres::Prober::new(connector.clone(), Duration::from_secs(600));
-    let pgfo::postgres::ProbeOutcome::Answered(answer) = prober.probe(true, deadline(20_000)).await.outcome
+    let connector = pgfo_postgres::Connector::new(standby.conninfo("user=pgfo")).unwrap();
+    let mut prober = pgfo_postgres::Prober::new(connector.clone(), Duration::from_secs(600));
+    let pgfo_postgres::ProbeOutcome::Answered(answer) = prober.probe(true, deadline(20_000)).await.outcome
     else {
         panic!("no answer");
     };
@@ -459,7 +459,7 @@ async fn the_documented_grants_are_enough_and_no_superuser_is_needed() {
         in_passing: false,
     };
     done(session.follow(&target, Some(&old), deadline(20_000)).await);
-    let there = pgfo::postgres::Connector::new(primary.conninfo("user=pgfo")).unwrap();
+    let there = pgfo_postgres::Connector::new(primary.conninfo("user=pgfo")).unwrap();
     assert!(done(there.provide_slot("n2", "n2", deadline(20_000)).await));
     let (primary_conninfo, timeline) = (there.conninfo().to_libpq_string("n2"), None);
     let target = FollowTarget { primary_conninfo, timeline, without_slot: true, in_passing: false };

@@ -1,8 +1,8 @@
 //! Settings with bytes that are not UTF-8, on a real PostgreSQL.
 
 use crate::support_pg::{Cluster, deadline};
-use pgfo::events::Timeline;
-use pgfo::postgres::{Connector, Session, archived_history};
+use pgfo_events::Timeline;
+use pgfo_postgres::{Connector, Session, archived_history};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 

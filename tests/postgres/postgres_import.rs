@@ -2,7 +2,7 @@
 
 use crate::support_pg::Cluster;
 
-use pgfo::config::Config;
+use pgfo_config::Config;
 use std::path::Path;
 use std::process::Command;
 

@@ -1,7 +1,7 @@
 //! What clients and server-wide settings must not prevent: a bounded shutdown, a session for pgfo, and a view of waiting commits.
 
 use crate::support_pg::{Cluster, deadline};
-use pgfo::postgres::{
+use pgfo_postgres::{
     Awaited, CommitQueue, Connector, Link, NO_TIMEOUTS, Postmaster, ProbeOutcome, Prober, Shutdown,
     ShutdownLimits,
 };
@@ -40,7 +40,7 @@ async fn rejected_and_silent_connections_do_not_extend_a_shutdown() {
         () = connecting => panic!("the shutdown goes on:\n{}", primary.log()),
     }
     assert!(steps[0].ends_with("terminating the WAL senders"), "{steps:?}");
-    assert!(pgfo::control_file::ControlFile::read(&data).unwrap().is_shut_down(), "{steps:?}");
+    assert!(pgfo_system::control_file::ControlFile::read(&data).unwrap().is_shut_down(), "{steps:?}");
     crate::support_pg::reap(postmaster.pid());
 }
 
@@ -66,7 +66,7 @@ async fn needed_sessions_get_in_while_clients_hold_every_connection() {
     assert!(!session.drop_idle_slot(r"it's\", deadline(20_000)).await.unwrap());
     assert!(session.drop_slot("missing", deadline(20_000)).await.is_err());
     assert!(session.drop_idle_slot("slot", deadline(20_000)).await.unwrap(), "an error ends no session");
-    let facts = pgfo::postgres::before_switchover(connector.clone(), deadline(20_000)).await.unwrap();
+    let facts = pgfo_postgres::before_switchover(connector.clone(), deadline(20_000)).await.unwrap();
     assert_eq!((facts.prepared, facts.most_behind), (0, None));
 
     let mut relayed = Vec::new();

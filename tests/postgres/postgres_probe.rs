@@ -2,9 +2,9 @@
 
 use crate::support_pg;
 
-use pgfo::core::Nanos;
-use pgfo::events::Timeline;
-use pgfo::postgres::{
+use pgfo_core::Nanos;
+use pgfo_events::Timeline;
+use pgfo_postgres::{
     Answer, ConnInfo, Connector, Environment, ProbeOutcome, Prober, ReceiverStatus, StartupWait, Step,
 };
 use rustix::process::Signal;

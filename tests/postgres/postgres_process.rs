@@ -2,8 +2,8 @@
 
 use crate::support_pg;
 
-use pgfo::guard::seal;
-use pgfo::postgres::{
+use pgfo_postgres::guard::seal;
+use pgfo_postgres::{
     DeathWatch, EMPTY_SCANS_MIN, PgCtl, PgCtlCommands, Postmaster, PostmasterError, Sweep, confirm_gone,
     kill_leftovers, scan,
 };
@@ -136,11 +136,11 @@ async fn pg_ctl_stops_starts_and_reloads() {
     let ctl = PgCtl::new(bin.as_ref(), &cluster.data(), commands).unwrap();
     let pid = cluster.postmaster_pid();
     let stopped = ctl.shut_down(|step| println!("{step}")).await.unwrap();
-    assert_eq!(stopped.end, pgfo::postgres::CommandEnd::Exited(0), "{}", stopped.output_tail);
+    assert_eq!(stopped.end, pgfo_postgres::CommandEnd::Exited(0), "{}", stopped.output_tail);
     reap(pid);
     assert!(matches!(confirm_gone(&cluster.data(), soon(5000)), Sweep::Gone { killed: 0, .. }));
     let started = ctl.start(deadline(60_000)).await.unwrap();
-    assert_eq!(started.end, pgfo::postgres::CommandEnd::Exited(0), "{}", started.output_tail);
-    assert_eq!(ctl.reload(deadline(40_000)).await.unwrap().end, pgfo::postgres::CommandEnd::Exited(0));
+    assert_eq!(started.end, pgfo_postgres::CommandEnd::Exited(0), "{}", started.output_tail);
+    assert_eq!(ctl.reload(deadline(40_000)).await.unwrap().end, pgfo_postgres::CommandEnd::Exited(0));
     assert_eq!(cluster.sql("SELECT 1"), "1");
 }

@@ -2,8 +2,8 @@
 
 use crate::support_pg;
 
-use pgfo::control_file::ControlFile;
-use pgfo::postgres::{Connector, Prober, sending_work};
+use pgfo_postgres::{Connector, Prober, sending_work};
+use pgfo_system::control_file::ControlFile;
 use std::time::Duration;
 use support_pg::{Cluster, deadline};
 

@@ -1,8 +1,8 @@
 //! The check before a restart finds what keeps a real PostgreSQL from starting, and disturbs no running one (M8).
 
 use crate::support_pg::{Cluster, as_postgres, bin};
-use pgfo::events::StartCheck;
-use pgfo::postgres::{StartOptions, check_start, start_error};
+use pgfo_events::StartCheck;
+use pgfo_postgres::{StartOptions, check_start, start_error};
 use std::path::{Path, PathBuf};
 
 fn bin_dir() -> PathBuf {

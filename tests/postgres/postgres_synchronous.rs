@@ -1,8 +1,8 @@
 //! The settings of quorum commit on a real PostgreSQL: what is verified, what is reported, and what is restored.
 
 use crate::support_pg::{Cluster, as_postgres, bin, deadline};
-use pgfo::events::{Lsn, MemberId, SyncOrder, SyncReport, SyncRule};
-use pgfo::postgres::{BLOCKED, Connector, Needs, ReadinessChecker, SyncMarker, SyncSession, Synchronized};
+use pgfo_events::{Lsn, MemberId, SyncOrder, SyncReport, SyncRule};
+use pgfo_postgres::{BLOCKED, Connector, Needs, ReadinessChecker, SyncMarker, SyncSession, Synchronized};
 use rustix::process::{Pid, Signal, kill_process};
 use std::time::{Duration, Instant};
 

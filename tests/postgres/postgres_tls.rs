@@ -2,7 +2,7 @@
 
 use crate::support_pg;
 
-use pgfo::postgres::{ConnInfo, Connector, Environment, ProbeOutcome, Prober, SettingChange, SettingEditor};
+use pgfo_postgres::{ConnInfo, Connector, Environment, ProbeOutcome, Prober, SettingChange, SettingEditor};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};

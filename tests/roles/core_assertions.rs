@@ -1,8 +1,8 @@
 //! What no decision may be is refused whatever the roles conclude, before anything is stored or done.
 
 use member_support::{A, B, C, announcement, ask, lineage, roster};
-use pgfo_core::core::{BootNanos, Lease, MemberView, Vote, assert_allowed};
-use pgfo_core::events::{CandidacyKind, Decision, Fencing, ListedRoster, MemberId, PauseId, Term, Verdict};
+use pgfo_core::{BootNanos, Lease, MemberView, Vote, assert_allowed};
+use pgfo_events::{CandidacyKind, Decision, Fencing, ListedRoster, MemberId, PauseId, Term, Verdict};
 use std::sync::Arc;
 
 use crate::member_support;
@@ -11,7 +11,7 @@ fn broken_by(view: &MemberView, decision: &Decision) -> Option<&'static str> {
     assert_allowed(view, decision).err().map(|why| why.invariant)
 }
 
-fn vote(candidate: pgfo_core::events::MemberId, term: u64) -> Decision {
+fn vote(candidate: pgfo_events::MemberId, term: u64) -> Decision {
     Decision::VoteGranted {
         candidate,
         ask: Box::new(ask(candidate, term, 1, 1)),
@@ -23,11 +23,11 @@ fn vote(candidate: pgfo_core::events::MemberId, term: u64) -> Decision {
     }
 }
 
-fn won(voters: &[pgfo_core::events::MemberId]) -> Decision {
+fn won(voters: &[pgfo_events::MemberId]) -> Decision {
     won_until(voters, 10)
 }
 
-fn won_until(voters: &[pgfo_core::events::MemberId], until: u64) -> Decision {
+fn won_until(voters: &[pgfo_events::MemberId], until: u64) -> Decision {
     let (term, kind, until) = (Term(3), CandidacyKind::Failover, BootNanos(until));
     Decision::ElectionWon { term, voters: voters.to_vec(), until, kind, loss_bytes_max: None }
 }

@@ -1,10 +1,10 @@
 //! When a member starts a rejoin on its own (R2, R6), and when it only counts its lost commits (R5).
 
 use crate::member_support::{A, B, C, Member, SECOND, announcement, answer, leads, lineage};
-use pgfo_core::core::Nanos;
-use pgfo_core::events::loss::Limit;
-use pgfo_core::events::rejoin::{News, Outcome, Progress, RejoinReport, RunId, Step};
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::loss::Limit;
+use pgfo_events::rejoin::{News, Outcome, Progress, RejoinReport, RunId, Step};
+use pgfo_events::{
     Answer, Decision, HistoryCheck, LogFound, Message, Observation, PauseId, ProbeReport, RejoinCheck,
     RejoinSettings, StandbySettings, Term, Unelectable,
 };

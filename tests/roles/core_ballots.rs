@@ -8,8 +8,8 @@ use crate::core_voter::{catches_up, freezes, grants, loses_a, request, votes, wi
 use member_support::{
     A, B, C, Member, SECOND, announcement, answer, ask, frozen_on, lineage, process, roster, vote_ask, voted,
 };
-use pgfo_core::events::CandidacyKind::{Failover, FirstAdoption, OperatorAdoption, OperatorConfirmed};
-use pgfo_core::events::{
+use pgfo_events::CandidacyKind::{Failover, FirstAdoption, OperatorAdoption, OperatorConfirmed};
+use pgfo_events::{
     Answer, Decision, FreezeOutcome, Incarnation, LeaseAsk, Lineage, LogFound, Lsn, MemberId, Message,
     Observation, Position, ProcessIdentity, Refusal, Roster, Settings, Term, Timeline, Unelectable, VoteAsk,
 };

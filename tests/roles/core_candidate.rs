@@ -4,8 +4,8 @@ use member_support::{
     A, B, C, Member, SECOND, SYSTEM, announcement, answer, leads, lineage, process, roster, vote_ask,
     vote_asked,
 };
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Announcement, Answer, CandidacyKind, Deadline, Decision, Fencing, FlushedMark, FollowOutcome,
     GuardReport, Heartbeat, LeaseAsk, Lineage, LogFound, Lsn, MemberId, Message, NoElection, Observation,
     OperatorRequest, Position, PostgresIdentity, PostgresState, PreVoteResponse, ProbeFailure, ProbeKind,
@@ -567,7 +567,7 @@ fn a_better_placed_standby_that_starts_is_waited_for_as_long_as_a_lease() {
         b.now = b.now.plus_nanos(2 * SECOND);
         let asked = b.flushed();
         // Each record is a millisecond after the one before.
-        b.now = pgfo_core::core::BootNanos(over.0 - SECOND / 1_000 - early_ns);
+        b.now = pgfo_core::BootNanos(over.0 - SECOND / 1_000 - early_ns);
         planned(&answers_pre_vote(&mut b, C, &asked, starts))
     };
     assert!(!plans(1));

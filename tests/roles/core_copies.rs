@@ -2,7 +2,7 @@
 
 use crate::core_operators_pause::paused;
 use crate::member_support::{A, B, C, Member, SECOND, announcement, answer, ask, lineage, process, vote_ask};
-use pgfo_core::events::{
+use pgfo_events::{
     BootId, Decision, LeaseAsk, LogFound, Message, Observation, ProcessIdentity, Refusal, Term, Verdict,
 };
 use pgfo_replay::Seq;

@@ -5,7 +5,7 @@ use crate::member_support;
 use member_support::{
     A, B, C, Member, SECOND, announcement, answer, fence_is_over, leads, lineage, pause_request,
 };
-use pgfo_core::events::{
+use pgfo_events::{
     Deadline, Decision, FenceReason, GuardReport, LogFound, Message, Observation, OperatorRequest, PauseId,
     PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport, Term, Verdict,
 };

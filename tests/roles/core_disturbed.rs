@@ -6,13 +6,13 @@
 //! seed or a kept scenario, the member, and the number of the disturbance. `make disturbances` chose them out of many, since
 //! together they come by the most conditions of the rules. `UPDATE_GOLDEN=1` writes what they come to anew.
 
-use pgfo_core::core::{BootNanos, MemberView, Nanos, States, assert_allowed, roles};
-use pgfo_core::events::{
+use pgfo_core::{BootNanos, MemberView, Nanos, States, assert_allowed, roles};
+use pgfo_events::{
     Actor, Deadline, Event, Fencing, GuardReport, Observation, OperatorRequest, Record, Settings,
 };
 use pgfo_replay::simulation::{Draws, TraceHash};
 use pgfo_replay::{Batch, Seq};
-use pgfo_simulator::simulator::{Scenario, run_with_story, swarm};
+use pgfo_simulator::{Scenario, run_with_story, swarm};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::hash::Hash;
@@ -96,7 +96,7 @@ impl Disturbance {
 
     /// What a member observes seldom, at any moment.
     fn rare(&mut self) -> Observation {
-        let member = pgfo_core::events::MemberId(u8::try_from(self.below(3)).unwrap());
+        let member = pgfo_events::MemberId(u8::try_from(self.below(3)).unwrap());
         let asked = |request| Observation::OperatorRequested(request);
         match self.below(10) {
             0 => asked(OperatorRequest::Stop),

@@ -14,8 +14,8 @@ use crate::core_winner::is_leased;
 use member_support::{
     A, B, C, Member, SECOND, announcement, answer, freezes, leads, lineage, process, vote_asked,
 };
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Answer, CandidacyKind, Deadline, Decision, GuardReport, Lineage, LogFound, MemberId, Message,
     Observation, PreVoteResponse, ProbeReport, Refusal, SignOfLife, Switchover, Term, Unelectable, Verdict,
 };

@@ -8,8 +8,8 @@ use crate::core_start::{after, left};
 use crate::core_switchover::{ask, primary};
 use crate::core_view::{armed, elected, promotes};
 use member_support::{A, B, C, Member, SECOND, SYSTEM, answer, fence_is_over, freezes, leads, process};
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Answer, Deadline, Decision, FenceOutcome, Fencing, GuardReport, Lsn, MemberId, Message, Observation,
     OperatorRequest, PauseId, PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport, PromotionOutcome,
     Switchover, SystemId, Term, Verdict,

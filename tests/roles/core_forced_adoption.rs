@@ -1,7 +1,7 @@
 //! Forced adoptions (O1 to O3), record by record.
 
 use crate::member_support::*;
-use pgfo_core::events::{
+use pgfo_events::{
     Announcement, Answer, CandidacyKind, DataChange, Decision, FenceReason, GuardReport, ListedMember,
     ListedRoster, Lsn, MemberList, Message, NoAdoption, Observation, OperatorRequest, ProbeFailure,
     ProbeKind, ProbeReport, SystemId, Term, Timeline, Unelectable,

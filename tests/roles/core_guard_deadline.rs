@@ -1,9 +1,7 @@
 //! The guard's deadline does not stop a healthy primary across a restart of its daemon or at the start of a pause (L12).
 
 use crate::member_support::{B, Member, SECOND, leads, pause_request};
-use pgfo_core::events::{
-    Deadline, Decision, GuardReport, LogFound, Message, Observation, OperatorRequest, Term,
-};
+use pgfo_events::{Deadline, Decision, GuardReport, LogFound, Message, Observation, OperatorRequest, Term};
 
 fn fences(decisions: &[Decision]) -> bool {
     decisions.iter().any(|d| matches!(d, Decision::FenceOrdered { .. }))

@@ -2,7 +2,7 @@
 
 use crate::core_lines::{confirmed, winner};
 use crate::member_support::*;
-use pgfo_core::events::{Answer, Decision, HistoryCheck, Observation, Term, Timeline};
+use pgfo_events::{Answer, Decision, HistoryCheck, Observation, Term, Timeline};
 
 fn streaming(timeline: u32) -> Answer {
     Answer { timeline: Some(Timeline(timeline)), streaming: true, receiver: true, ..answer(true, 5) }
@@ -26,7 +26,7 @@ fn streaming_from_the_winner_confirms_nothing_until_foreign_data_is_replaced() {
     checked(&mut b, HistoryCheck::Foreign { why: "it differs".to_owned() });
     b.see(Observation::ReceiverSeen { from: Some(C) });
     b.probe_own(streaming(3));
-    let winner = pgfo_core::events::Announcement { lineage: lineage(2, 3), ..winner() };
+    let winner = pgfo_events::Announcement { lineage: lineage(2, 3), ..winner() };
     assert!(!confirmed(&b.hear_heartbeat(C, Some(winner), 1)));
     assert!(!confirmed(&b.probe_own(streaming(3))));
     assert!(!confirmed(&checked(&mut b, HistoryCheck::Matches { term: Term(2) })));

@@ -3,7 +3,7 @@
 use crate::member_support;
 
 use member_support::{A, B, Member, SECOND, answer};
-use pgfo_core::events::{Decision, FenceReason, Observation, PostgresIdentity, ProbeFailure, ProbeReport};
+use pgfo_events::{Decision, FenceReason, Observation, PostgresIdentity, ProbeFailure, ProbeReport};
 
 fn is_seen_as(member: &mut Member, postmaster_started: i64, identity: PostgresIdentity) {
     member.see(Observation::PostgresIdentified { postmaster_started, identity });

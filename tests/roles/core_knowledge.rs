@@ -9,8 +9,8 @@ use crate::core_voter::leads_without_vote;
 use member_support::{
     A, B, C, Member, SECOND, announcement, answer, ask, leads, lineage, pause_request, process, roster,
 };
-use pgfo_core::core::{Effect, MemberView, Nanos, Remedy, effects, remedy};
-use pgfo_core::events::{
+use pgfo_core::{Effect, MemberView, Nanos, Remedy, effects, remedy};
+use pgfo_events::{
     Actor, Decision, Event, Incarnation, LogFound, MemberId, Message, Observation, OperatorRequest, PauseId,
     PlannedPause, PostgresIdentity, Readiness, Record, Refusal, Service, Term, Unelectable,
 };
@@ -90,7 +90,7 @@ fn a_voter_that_failed_is_silent_as_long_as_it_may_have_promised() {
 fn a_member_with_a_quarantined_role_neither_votes_nor_runs_for_election() {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    b.probe_own(pgfo_core::events::Answer { streaming: true, ..answer(true, 5) });
+    b.probe_own(pgfo_events::Answer { streaming: true, ..answer(true, 5) });
     assert_eq!((b.view.ability(), b.view.electable()), (Ok(()), Ok(())));
     b.decides_again(failed(Actor::Promoter, true));
     b.decides_again(failed(Actor::Witness, false));
@@ -104,9 +104,9 @@ fn a_member_with_a_quarantined_role_neither_votes_nor_runs_for_election() {
 #[test]
 fn a_role_that_fails_on_the_start_ends_the_process() {
     let b = Member::new(B, false);
-    let start = pgfo_core::events::ProcessStart {
+    let start = pgfo_events::ProcessStart {
         version: "0".to_owned(),
-        core_revision: pgfo_core::core::CORE_REVISION,
+        core_revision: pgfo_core::CORE_REVISION,
         settings: b.settings.clone(),
         configuration_digest: String::new(),
         process: b.view.process,
@@ -251,7 +251,7 @@ fn a_planned_pause_outlives_the_news_of_earlier_winners() {
 fn the_start_of_a_standby_is_not_taken_for_the_primarys() {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    let service = Service::Refused(pgfo_core::events::SignOfLife::StartingUp);
+    let service = Service::Refused(pgfo_events::SignOfLife::StartingUp);
     b.see(Observation::ServiceSeen { service, allowed: Nanos(SECOND) });
     assert!(b.view.instance.unserved.is_none());
 }

@@ -6,8 +6,8 @@ use member_support::{
     A, B, C, Member, SECOND, SYSTEM, announcement, answer, ask, freezes, lineage, process, vote_ask,
     vote_asked, voted,
 };
-use pgfo_core::core::{BootNanos, Nanos};
-use pgfo_core::events::{
+use pgfo_core::{BootNanos, Nanos};
+use pgfo_events::{
     Announcement, Answer, Deadline, Decision, FenceOutcome, FollowOutcome, GuardReport, LogFound, Lsn,
     Message, Observation, PauseId, ProbeReport, StartOutcome, SystemId, Term, Timeline, Verdict,
 };
@@ -21,7 +21,7 @@ fn fences(decisions: &[Decision]) -> bool {
 }
 
 /// `B`, a standby of `A`, which is gone: it asks for votes.
-fn asks() -> (Member, pgfo_core::events::LeaseAsk) {
+fn asks() -> (Member, pgfo_events::LeaseAsk) {
     let mut b = Member::new(B, false);
     b.led_by_a();
     b.probe_own(Answer { streaming: true, ..answer(true, 5) });
@@ -195,7 +195,7 @@ fn what_is_left_of_a_paused_primary_is_swept_again() {
     let mut a = Member::new(A, false);
     a.adopt_first();
     a.renew();
-    a.see(Observation::OperatorRequested(pgfo_core::events::OperatorRequest::Stop));
+    a.see(Observation::OperatorRequested(pgfo_events::OperatorRequest::Stop));
     let pause = a.view.pauses.paused.expect("it agrees to its own pause");
     a.hear(B, Message::PauseAgreed(pause));
     assert!(a.view.pause_protects());
@@ -204,7 +204,7 @@ fn what_is_left_of_a_paused_primary_is_swept_again() {
     let left = FenceOutcome { sealed: true, nothing_left: false, killed: 0, took: Nanos(1), trouble: None };
     a.see(Observation::FenceCompleted(left));
     a.now = a.now.plus_nanos(30 * SECOND);
-    let refused = ProbeReport::Failed(pgfo_core::events::ProbeFailure::Refused);
+    let refused = ProbeReport::Failed(pgfo_events::ProbeFailure::Refused);
     let said = a.probe(A, refused);
     assert!(fences(&said), "{said:?}");
 }
@@ -287,7 +287,7 @@ fn a_member_that_knows_a_primary_does_not_call_the_cluster_new() {
 #[test]
 fn a_new_process_starts_afresh() {
     let mut a = Member::that_alone_has_a_vote();
-    a.view.health.role_failures = Some(pgfo_core::core::RoleFailures { role: 1, count: 2, last_at: a.now });
+    a.view.health.role_failures = Some(pgfo_core::RoleFailures { role: 1, count: 2, last_at: a.now });
     a.view.health.unguarded_since = Some(a.now);
     assert!(a.view.instance.answered_at > BootNanos(0));
     a.start(LogFound::Intact);

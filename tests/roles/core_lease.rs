@@ -2,8 +2,8 @@
 //! condition is once the only one that fails.
 
 use member_support::{A, B, C, Member, SECOND, announcement, answer, leads, lineage, process, vote_asked};
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Answer, Deadline, Decision, FenceOutcome, FenceReason, Fencing, FlushedMark, GuardReport, Heartbeat,
     Incarnation, LogFound, Lsn, MemberId, Message, NoElection, Observation, OperatorRequest, PauseId,
     PostgresIdentity, PreVoteResponse, ProbeFailure, ProbeKind, ProbeReport, PromotionOutcome, Refusal,

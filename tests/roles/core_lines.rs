@@ -3,8 +3,8 @@
 use crate::member_support;
 
 use member_support::*;
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Announcement, Answer, Decision, FenceOutcome, FreezeOutcome, GuardReport, LogFound, Lsn, MemberId,
     Message, Observation, OperatorRequest, PauseId, Position, ProbeReport, ProcessIdentity, Readiness,
     Refusal, Term, Timeline,

@@ -2,7 +2,7 @@
 
 use crate::core_candidate::{Then, then};
 use crate::member_support::{A, B, C, Member};
-use pgfo_core::events::{
+use pgfo_events::{
     Capabilities, Capability, Decision, Heartbeat, MemberId, Message, Observation, Preference,
 };
 use std::sync::Arc;

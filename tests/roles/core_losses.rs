@@ -4,12 +4,12 @@ use crate::core_view::decided;
 use crate::member_support;
 
 use member_support::{A, B, C, Member, announcement, answer, leads, lineage, process};
-use pgfo_core::core::{Nanos, Urgency, urgency};
-use pgfo_core::events::loss::{
+use pgfo_core::{Nanos, Urgency, urgency};
+use pgfo_events::loss::{
     Count, DiscardVerdict, Divergence, LOSSES_MAX, Limit, LostCommits, Protection, UNKNOWN_FORK,
 };
-use pgfo_core::events::rejoin::RunId;
-use pgfo_core::events::{
+use pgfo_events::rejoin::RunId;
+use pgfo_events::{
     Announcement, Answer, Capabilities, Decision, Event, FenceReason, LogFound, Lsn, Message, Observation,
     OperatorRequest, SystemId, Term, Timeline, for_peer,
 };
@@ -148,11 +148,7 @@ fn commits_before_the_guards_fence_were_written_under_the_lease() {
         let found = small(&a);
         let began = a.now.plus_nanos(fenced_after * SECOND.unsigned_abs());
         a.now = a.now.plus_nanos(60 * SECOND.unsigned_abs());
-        a.see(Observation::FenceDated(pgfo_core::events::FenceDate {
-            began,
-            took: Nanos(0),
-            complete: true,
-        }));
+        a.see(Observation::FenceDated(pgfo_events::FenceDate { began, took: Nanos(0), complete: true }));
         let at = WallNanos(found.commit_times.unwrap().1.0 + committed_after * SECOND);
         assert_eq!(protection(&mut a, Divergence { commit_times: Some((at, at)), ..found }), expected);
     }
@@ -240,7 +236,7 @@ fn the_stored_form_of_a_loss_stays_and_earlier_releases_receive_none() {
 #[test]
 fn an_incomplete_record_of_the_old_primary_is_no_loss() {
     let mut b = standby();
-    b.electable = Err(pgfo_core::events::Unelectable::Restarting { wal_end: Lsn(500) });
+    b.electable = Err(pgfo_events::Unelectable::Restarting { wal_end: Lsn(500) });
     b.hear_heartbeat(A, b.view.announced().copied(), 1);
     b.view.primary_status.primary_lsn = Some((Term(1), Lsn(900)));
     let winner =

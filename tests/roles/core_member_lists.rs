@@ -4,8 +4,8 @@ use crate::member_support;
 
 use crate::core_membership::{D, newcomer, requested_list, swapped};
 use member_support::{A, B, C, Member, announcement, answer, leads, lineage, roster};
-use pgfo_core::core::{Effect, effects};
-use pgfo_core::events::{
+use pgfo_core::{Effect, effects};
+use pgfo_events::{
     Actor, Decision, Event, ListedMember, ListedRoster, LogFound, MemberId, Message, Observation, Record,
     Roster,
 };
@@ -31,7 +31,7 @@ fn listed(
     list.edition = list.edition.max(of.view.membership.roster.number + 1);
     let mut roster = Roster { number, ..of.view.membership.roster.clone() };
     roster.incarnations.resize(list.members.len(), None);
-    roster.vote_floor.resize(list.members.len(), pgfo_core::events::Term(0));
+    roster.vote_floor.resize(list.members.len(), pgfo_events::Term(0));
     Arc::new(ListedRoster { roster, list })
 }
 
@@ -162,10 +162,10 @@ fn who_has_left_and_who_is_to_come_is_known() {
         members[usize::from(C.0)].removed = true;
         members.extend([newcomer(4), ListedMember { removed: true, ..newcomer(5) }]);
     });
-    let of = |b: &Member, is: fn(&pgfo_core::core::MemberView, MemberId) -> bool| -> Vec<MemberId> {
+    let of = |b: &Member, is: fn(&pgfo_core::MemberView, MemberId) -> bool| -> Vec<MemberId> {
         (0..5).map(MemberId).filter(|m| is(&b.view, *m)).collect()
     };
-    let (left, awaited) = (pgfo_core::core::MemberView::has_left, pgfo_core::core::MemberView::is_awaited);
+    let (left, awaited) = (pgfo_core::MemberView::has_left, pgfo_core::MemberView::is_awaited);
     assert_eq!((of(&b, left), of(&b, awaited)), (vec![], vec![]));
     b.hear(A, Message::MembersCommitted(gone));
     assert_eq!((of(&b, left), of(&b, awaited)), (vec![C, MemberId(4)], vec![D]));
@@ -200,7 +200,7 @@ fn only_the_primary_acts_on_a_request() {
     let mut b = below_a();
     b.probe_own(answer(true, 5));
     let list = Arc::new(requested_list(&b, swapped));
-    let asked = pgfo_core::events::OperatorRequest::ChangeMembers(Arc::clone(&list));
+    let asked = pgfo_events::OperatorRequest::ChangeMembers(Arc::clone(&list));
     let said = b.see(Observation::OperatorRequested(asked));
     assert!(matches!(&said[..], [Decision::RequestForwarded(request)] if request.target == A), "{said:?}");
     let mut a = leads();

@@ -4,8 +4,8 @@
 use crate::member_support;
 
 use member_support::{A, B, C, Member, SECOND, announcement, answer, leads, lineage, pause_request, process};
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Decision, Fencing, GuardReport, Heartbeat, Incarnation, LeaseAsk, ListedMember, ListedRoster, LogFound,
     MemberId, MemberList, Message, Observation, OperatorRequest, Refusal, Roster, Term,
 };

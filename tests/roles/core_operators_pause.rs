@@ -7,7 +7,7 @@ use crate::core_membership::{proposed, requested_list};
 use member_support::{
     A, B, C, Member, SECOND, announcement, answer, fence_is_over, leads, lineage, pause_request, vote_asked,
 };
-use pgfo_core::events::{
+use pgfo_events::{
     Decision, Fencing, GuardReport, Heartbeat, Incarnation, ListedMember, ListedRoster, LogFound, MemberId,
     Message, Observation, OperatorRequest, PauseId, PlannedPause, Term,
 };

@@ -5,8 +5,8 @@ use crate::member_support;
 use member_support::{
     A, B, C, Member, SECOND, announcement, answer, fence_is_over, leads, lineage, pause_request,
 };
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Decision, Fencing, GuardReport, LogFound, MemberId, Message, Observation, OperatorRequest, PauseId,
     PlannedPause, PostgresIdentity, ProbeFailure, ProbeReport, Term, Verdict,
 };
@@ -103,7 +103,7 @@ fn without_a_quorum_the_lease_goes_on() {
     let said = a.see(Observation::OperatorRequested(OperatorRequest::Pause(pause_request(60))));
     let pause = planned(&said).unwrap().pause;
     a.now = a.now.plus_nanos(10 * SECOND);
-    let said = a.pass(pgfo_core::events::Deadline::PauseEnds);
+    let said = a.pass(pgfo_events::Deadline::PauseEnds);
     assert!(
         said.iter().any(|d| matches!(d, Decision::PauseNotAgreed { pause: p, .. } if *p == pause)),
         "{said:?}"

@@ -3,8 +3,8 @@
 use crate::member_support;
 
 use member_support::{A, B, C, Member, SECOND, announcement, answer, leads, lineage, pause_request};
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     BootId, Deadline, Decision, FenceReason, Fencing, GuardReport, LogFound, Message, Observation,
     OperatorRequest, PauseId, PlannedPause, ProbeFailure, ProbeKind, ProbeReport, Service, Term, Verdict,
 };

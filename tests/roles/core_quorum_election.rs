@@ -7,8 +7,8 @@ use crate::member_support::quorum::{
 use crate::member_support::{
     A, B, C, Member, SECOND, SYSTEM, announcement, answer, lineage, process, vote_asked,
 };
-use pgfo_core::events::SyncRule::Blocked;
-use pgfo_core::events::{
+use pgfo_events::SyncRule::Blocked;
+use pgfo_events::{
     CandidacyKind, Deadline, Decision, Fencing, FollowOutcome, GuardReport, Lsn, MemberId, Message,
     NoElection, Observation, OperatorRequest, PauseId, Position, PromotionOutcome, Refusal, SyncDecision,
     SyncProof, SyncState, Term, Timeline, Unelectable, VoteAsk,

@@ -5,9 +5,9 @@ use crate::member_support::quorum::{
     ALONE, AVAILABLE, Folds, Host, any, at, healthy, keeper, report, restart, state, store, streaming,
 };
 use crate::member_support::{A, B, C, announcement, answer, frozen_on, lineage, process};
-use pgfo_core::core::{MemberView, Nanos};
-use pgfo_core::events::SyncRule::Blocked;
-use pgfo_core::events::{
+use pgfo_core::{MemberView, Nanos};
+use pgfo_events::SyncRule::Blocked;
+use pgfo_events::{
     Answer, CandidacyKind, Decision, Heartbeat, ListedRoster, Lsn, MemberId, Message, Observation, Position,
     PostgresIdentity, ProbeKind, ProbeReport, SyncDecision, SyncMessage, SyncReport, SyncState, SystemId,
     Term, Timeline,
@@ -295,7 +295,7 @@ fn what_a_standby_has_replayed_is_known_to_be_on_the_primarys_disk() {
     };
     assert_eq!(learns(|_| {}, |_| {}), 0x200);
     let unrelated: [fn(&mut Heartbeat); 6] = [
-        |h| h.electable = Err(pgfo_core::events::Unelectable::Diverged),
+        |h| h.electable = Err(pgfo_events::Unelectable::Diverged),
         |h| h.announced = Some(announcement(0, A, lineage(0, 1))),
         |h| h.postgres.as_mut().unwrap().streaming = false,
         |h| h.postgres.as_mut().unwrap().timeline = Some(Timeline(2)),

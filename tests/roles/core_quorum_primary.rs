@@ -8,9 +8,9 @@ use crate::member_support::quorum::{
     streaming, sync_decisions, version,
 };
 use crate::member_support::{A, B, C, Member, SECOND, announcement, answer, lineage};
-use pgfo_core::core::Nanos;
-use pgfo_core::events::SyncRule::{Blocked, Unmanaged};
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::SyncRule::{Blocked, Unmanaged};
+use pgfo_events::{
     Answer, Capabilities, Decision, FenceReason, Fencing, GuardReport, ListedMember, ListedRoster, LogFound,
     Lsn, Message, Observation, OperatorRequest, PauseId, PostgresIdentity, ProbeReport, RequestId,
     RequestRefusal, Roster, Switchover, SyncDecision, SyncMessage, SyncPolicy, SyncRule, SyncState, SystemId,

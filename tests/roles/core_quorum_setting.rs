@@ -5,10 +5,10 @@ use crate::member_support::quorum::{
     ALONE, AVAILABLE, FOLDED, Folds, Host, any, at, healthy, keeper, report, restart, state, store, version,
 };
 use crate::member_support::{A, B, C, SECOND, announcement, leads, lineage, pause_request};
-use pgfo_core::core::{MemberView, Nanos};
-use pgfo_core::events::SyncRule::{Blocked, Unmanaged};
-use pgfo_core::events::loss::{Count, LostCommits};
-use pgfo_core::events::{
+use pgfo_core::{MemberView, Nanos};
+use pgfo_events::SyncRule::{Blocked, Unmanaged};
+use pgfo_events::loss::{Count, LostCommits};
+use pgfo_events::{
     Announcement, Decision, ListedRoster, Lsn, MemberId, Message, Observation, OperatorRequest, PauseId,
     SyncDecision, SyncMessage, SyncObservation, SyncOrder, SyncReport, SyncRule, SyncState, SyncVersion,
     Term,
@@ -32,7 +32,7 @@ fn a_member_that_never_used_quorum_commit_records_nothing_about_it() {
     view.quorum_commit.setting.pending = None;
     view.decides(Decision::CandidacyOpened {
         term: Term(2),
-        kind: pgfo_core::events::CandidacyKind::Failover,
+        kind: pgfo_events::CandidacyKind::Failover,
         roster_number: 1,
     });
     assert_eq!(view.quorum_commit, Default::default());

@@ -6,12 +6,12 @@ use crate::member_support::quorum::{
     store, version,
 };
 use crate::member_support::{A, B, C, Member, SECOND, announcement, lineage};
-use pgfo_core::core::{MemberView, Nanos};
-use pgfo_core::events::SyncObstacle::{
+use pgfo_core::{MemberView, Nanos};
+use pgfo_events::SyncObstacle::{
     Cascades, Delayed, Diverged, FsyncOff, KeepsNoWal, MayHaveGoneBack, OptedOut, StoreFails,
 };
-use pgfo_core::events::SyncRule::{Blocked, Unmanaged};
-use pgfo_core::events::{
+use pgfo_events::SyncRule::{Blocked, Unmanaged};
+use pgfo_events::{
     Decision, Heartbeat, ListedRoster, Lsn, MemberId, Observation, StandbySettings, SyncDecision,
     SyncObstacle, SyncPolicy, SyncReport, SyncRule, SyncStanding, SyncState, Term, Unelectable,
 };

@@ -5,8 +5,8 @@ use crate::member_support::quorum::{
 };
 use crate::member_support::{A, B, C, leads, vote_ask};
 use bincode::Options;
-use pgfo_core::events::extension::Field;
-use pgfo_core::events::{
+use pgfo_events::extension::Field;
+use pgfo_events::{
     CandidacyKind, Capabilities, Heartbeat, Lsn, MemberId, Message, SyncMessage, SyncObstacle, SyncPolicy,
     SyncRule, SyncStanding, SyncState, VoteAsk, VoteExtensions, for_peer,
 };
@@ -152,7 +152,7 @@ fn a_peer_of_an_earlier_release_receives_nothing_of_quorum_commit() {
 fn a_heartbeat_keeps_its_first_format_until_it_reports_quorum_commit() {
     let said = leads().flushed();
     let sent = said.iter().find_map(|d| match d {
-        pgfo_core::events::Decision::HeartbeatSent(heartbeat) => Some(Heartbeat::clone(heartbeat)),
+        pgfo_events::Decision::HeartbeatSent(heartbeat) => Some(Heartbeat::clone(heartbeat)),
         _ => None,
     });
     let mut h = sent.unwrap();

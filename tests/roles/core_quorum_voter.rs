@@ -5,8 +5,8 @@ use crate::member_support::quorum::{
     ALONE, Host, any, at, healthy, keeper, state, store, sync_decisions, version,
 };
 use crate::member_support::{A, B, C, Member, SECOND, announcement, ask, lineage, process, roster, vote_ask};
-use pgfo_core::core::{Effect, Urgency, WalStoreOrder, assert_allowed, effects, urgency};
-use pgfo_core::events::{
+use pgfo_core::{Effect, Urgency, WalStoreOrder, assert_allowed, effects, urgency};
+use pgfo_events::{
     BootId, CandidacyKind, Capabilities, Decision, Event, Incarnation, LogFound, MemberId, Message,
     Observation, Position, ProcessIdentity, Refusal, SyncDecision, SyncMessage, SyncOrder, SyncRule,
     SyncState, Term, Verdict,

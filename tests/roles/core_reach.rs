@@ -4,9 +4,9 @@ use crate::core_switchover::{ask, primary};
 use crate::member_support;
 
 use member_support::{A, B, C, Member, SECOND, announcement, lineage};
-use pgfo_core::core::KeepsRole;
-use pgfo_core::events::ClientAccess::{InterfaceDown, NotReady, Ready, Unanswered, Unknown};
-use pgfo_core::events::{
+use pgfo_core::KeepsRole;
+use pgfo_events::ClientAccess::{InterfaceDown, NotReady, Ready, Unanswered, Unknown};
+use pgfo_events::{
     ClientAccess, Decision, Heartbeat, Lsn, MemberId, Message, Observation, PauseId, Reach, ReachCheck,
     SwitchoverFailure, Term, Unelectable,
 };

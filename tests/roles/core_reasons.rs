@@ -4,8 +4,8 @@ use member_support::{
     A, B, C, Member, SECOND, announcement, answer, ask, freezes, lineage, process, vote_ask, vote_asked,
     voted,
 };
-use pgfo_core::core::{BootNanos, Nanos};
-use pgfo_core::events::{
+use pgfo_core::{BootNanos, Nanos};
+use pgfo_events::{
     Announcement, CandidacyKind, Deadline, Decision, FenceOutcome, FenceReason, GuardReport, Incarnation,
     LeaseAsk, LogFound, Lsn, MemberId, Message, Observation, OperatorRequest, PauseId, Position,
     PostgresIdentity, ProbeFailure, ProbeReport, Refusal, Term, VoteAsk,
@@ -258,7 +258,7 @@ fn an_incumbent_gets_the_vote_of_who_sees_it_or_promised_it() {
             system_id: member_support::SYSTEM,
             roster: None,
             accepts_loss: false,
-            extensions: pgfo_core::events::VoteExtensions::default(),
+            extensions: pgfo_events::VoteExtensions::default(),
         };
         voted(&c.hear(from, Message::VoteRequested(Box::new(request))))
     };

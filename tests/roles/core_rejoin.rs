@@ -4,9 +4,9 @@ use crate::core_view::decided;
 use crate::member_support;
 
 use member_support::{A, B, C, Member, leads};
-use pgfo_core::core::{Effect, Nanos, Urgency, effects, urgency};
-use pgfo_core::events::rejoin::{News, RejoinReport, RejoinRequest, RunId, Step};
-use pgfo_core::events::{Decision, Event, MemberId, Message, Observation, OperatorRequest, Term};
+use pgfo_core::{Effect, Nanos, Urgency, effects, urgency};
+use pgfo_events::rejoin::{News, RejoinReport, RejoinRequest, RunId, Step};
+use pgfo_events::{Decision, Event, MemberId, Message, Observation, OperatorRequest, Term};
 use std::sync::Arc;
 
 fn rejoin_request(term: u64) -> RejoinRequest {

@@ -1,7 +1,7 @@
 //! When a standby is pointed at its configured upstream, or back at the primary (M11).
 
 use crate::member_support::{A, B, C, Member, SECOND, announcement, answer, lineage};
-use pgfo_core::events::{
+use pgfo_events::{
     Answer, Decision, HistoryCheck, MemberId, Observation, PauseId, ProbeReport, RepointOutcome,
     StandbySettings, Term, Unelectable,
 };

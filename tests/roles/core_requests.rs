@@ -2,9 +2,9 @@
 
 use crate::core_view::decided;
 use crate::member_support::{A, B, C, Member, forwarded, leads, pause_request};
-use pgfo_core::core::{Effect, Nanos, effects};
-use pgfo_core::events::rejoin::{RejoinRequest, RunId};
-use pgfo_core::events::{
+use pgfo_core::{Effect, Nanos, effects};
+use pgfo_events::rejoin::{RejoinRequest, RunId};
+use pgfo_events::{
     Capabilities, Decision, MemberId, Message, NoSwitchover, Observation, OperatorRequest, PauseId,
     RequestAnswer, RequestEnvelope, RequestId, RequestRefusal, Term, for_peer,
 };

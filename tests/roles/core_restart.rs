@@ -2,8 +2,8 @@
 
 use crate::core_operators_pause::paused;
 use crate::member_support::{A, Member, SECOND, leads};
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Capabilities, Decision, FenceOutcome, MemberId, Message, Observation, OperatorRequest, PauseRequest,
     PlannedPause, RestartNotice, Service, StartCheck, Unelectable, for_peer,
 };

@@ -1,9 +1,9 @@
 //! A subscriber routes clients to a member only while the member is the primary, whichever updates it has missed (L13).
 
 use crate::member_support::{B, Member, SECOND, answer, fence_is_over, leads, pause_request};
-use pgfo_core::core::BootNanos;
-use pgfo_core::core::routing::{LeaseEnd, PrimaryCheck, PrimaryLease, Route};
-use pgfo_core::events::{Decision, LogFound, Message, Observation, OperatorRequest, Term};
+use pgfo_core::BootNanos;
+use pgfo_core::routing::{LeaseEnd, PrimaryCheck, PrimaryLease, Route};
+use pgfo_events::{Decision, LogFound, Message, Observation, OperatorRequest, Term};
 
 const POSTMASTER: Option<u32> = Some(1);
 

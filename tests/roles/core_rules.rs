@@ -4,7 +4,7 @@ use member_support::{
     A, B, C, Member, SECOND, SYSTEM, announcement, answer, ask, freezes, frozen_on, lineage, process, roster,
     vote_ask, voted,
 };
-use pgfo_core::events::{
+use pgfo_events::{
     Announcement, Answer, Decision, FlushedMark, FreezeOutcome, GuardReport, Heartbeat, Incarnation,
     LogFound, Lsn, MemberId, Message, Observation, Refusal, Roster, Term, Timeline, Unelectable, Verdict,
 };

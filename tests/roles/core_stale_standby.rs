@@ -1,8 +1,8 @@
 //! A standby that lacks more than 16 MB waits for a reachable old primary, within bounds (E14).
 
 use crate::member_support::{A, B, C, Member, SECOND, answer, fence_is_over, leads, vote_ask};
-use pgfo_core::core::{Nanos, TAKEOVER_GAP_MAX};
-use pgfo_core::events::{Decision, Lsn, NoElection, Observation, OperatorRequest, Refusal, Unelectable};
+use pgfo_core::{Nanos, TAKEOVER_GAP_MAX};
+use pgfo_events::{Decision, Lsn, NoElection, Observation, OperatorRequest, Refusal, Unelectable};
 
 /// The standbys of these tests are at this position.
 const STANDBYS: u64 = 0x200;

@@ -1,8 +1,8 @@
 //! When a member has its PostgreSQL started again: stepped record by record (E12).
 
 use member_support::{A, B, C, Member, SECOND, announcement, answer, lineage};
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Decision, FenceOutcome, Lsn, NoElection, Observation, OperatorRequest, PauseId, ProbeFailure,
     ProbeReport, StartOutcome, Term,
 };
@@ -76,9 +76,9 @@ fn its_unit_goes_first() {
 fn nothing_is_started_within_a_pause_or_while_the_daemon_ends() {
     let mut b = left(false);
     let pause = PauseId { term: Term(1), number: 1, primary: A };
-    b.hear(A, pgfo_core::events::Message::PauseRequested(pause));
+    b.hear(A, pgfo_events::Message::PauseRequested(pause));
     assert_eq!(after(&mut b, 60), None);
-    b.hear(A, pgfo_core::events::Message::Resumed(pause));
+    b.hear(A, pgfo_events::Message::Resumed(pause));
     assert_eq!(after(&mut b, 1), Some(1));
     let mut b = left(false);
     b.see(Observation::OperatorRequested(OperatorRequest::Stop));
@@ -114,7 +114,7 @@ fn nothing_is_started_before_the_first_primary() {
     b.see(Observation::PostmasterGone { sealed: false });
     b.see(Observation::PostgresLeft { clean_shutdown: false, end: None });
     assert_eq!(after(&mut b, 60), None);
-    b.hear(A, pgfo_core::events::Message::PrimaryAnnounced(announcement(1, A, lineage(1, 1))));
+    b.hear(A, pgfo_events::Message::PrimaryAnnounced(announcement(1, A, lineage(1, 1))));
     let refused = ProbeReport::Failed(ProbeFailure::Refused);
     b.probe(B, refused);
     assert_eq!(after(&mut b, 60), Some(1));

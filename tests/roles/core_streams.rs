@@ -10,8 +10,8 @@ use member_support::{
     A, B, C, Member, SECOND, SYSTEM, announcement, answer, fence_is_over, freezes, frozen_on, leads, lineage,
     process, roster,
 };
-use pgfo_core::core::{Freeze, MemberView, Nanos};
-use pgfo_core::events::{
+use pgfo_core::{Freeze, MemberView, Nanos};
+use pgfo_events::{
     Announcement, Answer, Deadline, Decision, GuardReport, Lineage, LogFound, Lsn, Message, Observation,
     PauseId, PostgresIdentity, ProbeReport, SystemId, Term, Timeline,
 };

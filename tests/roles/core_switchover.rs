@@ -3,8 +3,8 @@
 use crate::member_support;
 
 use member_support::{A, B, C, Member, SECOND, announcement, answer, lineage, process};
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Answer, Deadline, Decision, FenceReason, LogFound, Lsn, MemberId, Message, NoSwitchover, Observation,
     OperatorRequest, PauseId, ProbeReport, Refusal, Switchover, SwitchoverFailure, Term, Unelectable,
     Verdict, WentOn,

@@ -8,8 +8,8 @@ use crate::core_switchover::{ask, primary, refused};
 use member_support::{
     A, B, C, Member, SECOND, announcement, answer, fence_is_over, lineage, process, vote_asked,
 };
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Answer, Decision, FenceReason, GuardReport, LogFound, MemberId, Message, NoSwitchover, Observation,
     PostgresIdentity, Switchover, SwitchoverFailure, Term,
 };

@@ -4,8 +4,8 @@ use member_support::{
     A, B, C, Member, SECOND, SYSTEM, announcement, answer, ask, fence_is_over, lineage, process, roster,
     vote_asked, voted,
 };
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Announcement, Answer, CandidacyKind, CommandRun, Deadline, Decision, FenceReason, Fencing, FlushedMark,
     GuardReport, Heartbeat, Incarnation, LogFound, MemberId, Message, Observation, OperatorRequest, PauseId,
     PostgresState, ProbeFailure, ProbeKind, ProbeReport, PromotionOutcome, Refusal, Service, SignOfLife,
@@ -121,7 +121,7 @@ fn a_voter_that_failed_finds_a_rolled_back_log_with_the_next_heartbeat() {
     b.led_by_a();
     let finds = |d: &[Decision]| d.iter().any(|d| matches!(d, Decision::RollbackDetected { .. }));
     let remembered = FlushedMark { incarnation: process(B).incarnation, seq: Seq(10_000) };
-    let role = pgfo_core::events::Actor::Voter.number();
+    let role = pgfo_events::Actor::Voter.number();
     b.decides_again(Decision::RoleFailed { role, why: "a panic".to_owned(), quarantined: false });
     assert!(!finds(&b.hear(C, heartbeat_of(C, remembered))));
     b.flushed();
@@ -456,7 +456,7 @@ fn a_log_without_a_roster_votes_for_the_one_named_only_while_it_hears_all() {
                 system_id: SYSTEM,
                 roster: Some(roster(1)),
                 accepts_loss: false,
-                extensions: pgfo_core::events::VoteExtensions::default(),
+                extensions: pgfo_events::VoteExtensions::default(),
             })),
         ))
     };
@@ -588,7 +588,7 @@ fn a_pause_that_a_primary_does_not_know_ends_once_its_guard_is_armed() {
         let said = a.hear_heartbeat(B, Some(announcement(1, A, lineage(1, 1))), 1);
         said.iter().any(|d| matches!(d, Decision::PauseEnded(_)))
     };
-    let until = pgfo_core::core::BootNanos(2_000 * SECOND);
+    let until = pgfo_core::BootNanos(2_000 * SECOND);
     assert!(ends(GuardReport::Armed { term: Term(1), until }));
     assert!(!ends(GuardReport::Lost));
     assert!(!ends(GuardReport::Present { armed: None }));

@@ -4,8 +4,8 @@ use crate::member_support;
 
 use crate::core_departures::{heartbeats, is_granted};
 use member_support::{A, B, C, Member, SECOND, announcement, answer, leads, lineage, roster};
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Decision, Message, Observation, ProbeFailure, ProbeKind, ProbeReport, SignOfLife, Verdict,
 };
 

@@ -4,10 +4,8 @@ use member_support::{
     A, B, C, Member, SECOND, SYSTEM, announcement, answer, ask, fence_is_over, freezes, frozen_on, lineage,
     process, roster, vote_ask, vote_asked, voted,
 };
-use pgfo_core::core::{
-    BootNanos, CORE_REVISION, Effect, Lease, MemberView, Nanos, Watch, assert_allowed, effects,
-};
-use pgfo_core::events::{
+use pgfo_core::{BootNanos, CORE_REVISION, Effect, Lease, MemberView, Nanos, Watch, assert_allowed, effects};
+use pgfo_events::{
     Actor, Announcement, Answer, CandidacyKind, Deadline, Decision, Event, FenceReason, GuardReport,
     Heartbeat, Incarnation, Lineage, LogFound, Lsn, MemberId, Message, Observation, OperatorRequest, PauseId,
     Position, PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, ProcessStart,
@@ -221,7 +219,7 @@ fn only_a_later_roster_takes_the_place_of_another() {
         let other = Roster { incarnations: vec![None; 3], ..roster(number) };
         let mut b = member_support::Member::new(B, false);
         for reported in [roster(2), other.clone()] {
-            b.hear(A, pgfo_core::events::Message::RosterCommitted(reported));
+            b.hear(A, pgfo_events::Message::RosterCommitted(reported));
         }
         assert!([&roster(2), &other].contains(&&b.view.membership.roster));
         b.view.membership.roster == other
@@ -628,7 +626,7 @@ fn a_member_that_has_not_checked_votes_for_no_first_primary() {
             system_id: SYSTEM,
             roster: Some(roster(1)),
             accepts_loss: false,
-            extensions: pgfo_core::events::VoteExtensions::default(),
+            extensions: pgfo_events::VoteExtensions::default(),
         };
         new_beside(checked, None).hear(A, Message::VoteRequested(Box::new(request)))
     };

@@ -3,9 +3,9 @@
 use member_support::{
     A, B, C, Member, SECOND, announcement, answer, ask, lineage, process, roster, vote_ask, vote_asked,
 };
-use pgfo_core::core::Nanos;
-use pgfo_core::events::CandidacyKind::{Failover, Incumbent, OperatorAdoption, OperatorConfirmed};
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::CandidacyKind::{Failover, Incumbent, OperatorAdoption, OperatorConfirmed};
+use pgfo_events::{
     Answer, CandidacyKind, Deadline, Decision, FenceOutcome, GuardReport, LeaseAsk, LogFound, Lsn, MemberId,
     Message, Observation, OperatorRequest, PauseId, Position, PostgresState, ProbeFailure, ProbeKind,
     ProbeReport, Refusal, Term, Timeline, Verdict, VoteAsk,
@@ -74,7 +74,7 @@ pub(crate) fn freezes(voter: &mut Member, from: MemberId, term: u64) -> Result<(
 fn who_fences_no_more_still_grants_the_lease_of_a_primary_that_does() {
     let mut b = Member::new(B, false);
     b.led_by_a();
-    b.reload(|s| s.fencing = pgfo_core::events::Fencing::Off);
+    b.reload(|s| s.fencing = pgfo_events::Fencing::Off);
     assert_eq!(grants(&mut b, A, 1), Ok(()));
 }
 

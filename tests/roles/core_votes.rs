@@ -3,7 +3,7 @@
 use member_support::{
     A, B, C, Member, SECOND, SYSTEM, answer, ask, freezes, process, roster, vote_ask, vote_asked, voted,
 };
-use pgfo_core::events::{
+use pgfo_events::{
     Answer, CandidacyKind, Deadline, Decision, FollowOutcome, FreezeOutcome, GuardReport, LogFound, Lsn,
     MemberId, Message, NoElection, Observation, OperatorRequest, PauseId, Refusal, SystemId, Term, Timeline,
     Unelectable, Verdict, VoteAsk,
@@ -30,7 +30,7 @@ fn catches_up(decisions: &[Decision]) -> bool {
 fn asks_at(term: Term, lsn: u64) -> Message {
     let mut request = vote_ask(A, term.0);
     if let Message::VoteRequested(ask) = &mut request {
-        ask.position = ask.position.map(|p| pgfo_core::events::Position { lsn: Lsn(lsn), ..p });
+        ask.position = ask.position.map(|p| pgfo_events::Position { lsn: Lsn(lsn), ..p });
     }
     request
 }
@@ -205,7 +205,7 @@ fn what_one_reason_waives_does_not_hide_the_next() {
             system_id: SYSTEM,
             roster: None,
             accepts_loss: false,
-            extensions: pgfo_core::events::VoteExtensions::default(),
+            extensions: pgfo_events::VoteExtensions::default(),
         }))
     };
     let said = c.hear(A, by_name(1));

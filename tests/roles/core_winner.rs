@@ -4,7 +4,7 @@ use member_support::{
     A, B, C, Member, SECOND, SYSTEM, announcement, answer, fence_is_over, frozen_on, lineage, process,
     roster, vote_asked,
 };
-use pgfo_core::events::{
+use pgfo_events::{
     Announcement, Answer, Deadline, Decision, Fencing, FollowOutcome, GuardReport, LeaseAsk, Lineage,
     LogFound, Lsn, MemberId, Message, Observation, ProbeReport, PromotionOutcome, Roster, Term, Timeline,
     Unelectable,

@@ -2,8 +2,8 @@
 
 use crate::core_membership::{proposed, requested_list};
 use crate::member_support::{A, B, C, Member, announcement, leads, lineage, roster, vote_ask};
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     Decision, Heartbeat, ListedRoster, MemberList, Message, Observation, OperatorRequest, Refusal, Term,
 };
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 
 use crate::simulate_support;
 
-use pgfo::events::{Decision, MemberId};
-use pgfo::simulator::{Fault, Scenario};
+use pgfo_events::{Decision, MemberId};
+use pgfo_simulator::{Fault, Scenario};
 use simulate_support::*;
 
 /// Every change takes effect, and the primary keeps its lease, though daemons die all the while.

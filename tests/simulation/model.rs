@@ -8,7 +8,7 @@ use model_support::{
     Exploration, Reach, catching_up, explore, failover, gone, killed, leases, log_lost, pause,
     paused_at_the_witness, rejoin, rejoined_at_the_witness, switchover, voters,
 };
-use pgfo::simulator::model::{Action, Bounds, ClusterModel, LOST, REFUSED, RESTARTED, State, UNREGISTERED};
+use pgfo_simulator::model::{Action, Bounds, ClusterModel, LOST, REFUSED, RESTARTED, State, UNREGISTERED};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// More states than any of these models has.
@@ -244,8 +244,8 @@ fn what_is_left_out_of_a_state_is_noticed() {
 mod planted {
     use super::*;
     use model_support::planted::{Case, cases};
-    use pgfo::core::{Plant, Planting};
-    use pgfo::simulator::model::INVARIANTS;
+    use pgfo_core::{Plant, Planting};
+    use pgfo_simulator::model::INVARIANTS;
 
     /// The switch belongs to the thread: each step sets it in whatever thread the checker takes, and the whole
     /// exploration has threads of its own.

@@ -5,9 +5,9 @@
 
 use crate::simulate_support;
 
-use pgfo::core::Plant;
-use pgfo::events::{Fencing, MemberId};
-use pgfo::simulator::{CrashPoint, Fault, PromotionFault, Scenario, ScenarioMember, Timings, Unserving, run};
+use pgfo_core::Plant;
+use pgfo_events::{Fencing, MemberId};
+use pgfo_simulator::{CrashPoint, Fault, PromotionFault, Scenario, ScenarioMember, Timings, Unserving, run};
 use simulate_support::*;
 
 /// A bug must be caught within so many seeds of its scenario.

@@ -2,10 +2,10 @@
 //! place, and nothing that the swarm draws or that is kept is.
 
 use crate::simulate_support;
-use pgfo::lab::scenario_check::check;
+use pgfo_lab::scenario_check::check;
 
-use pgfo::events::{Fencing, MemberId};
-use pgfo::simulator::{Fault, Scenario, ScenarioMember, TimedFault, Timings, swarm, swarm_lasting};
+use pgfo_events::{Fencing, MemberId};
+use pgfo_simulator::{Fault, Scenario, ScenarioMember, TimedFault, Timings, swarm, swarm_lasting};
 use simulate_support::*;
 
 fn with(fault: Fault) -> Scenario {

@@ -1,7 +1,7 @@
 //! `docs/scenarios.md` against the code: every key with its default, every kind of fault with an example that is one.
 
-use pgfo::lab::scenario_check::check;
-use pgfo::simulator::{Fault, Scenario, ScenarioMember, TimedFault, Timings};
+use pgfo_lab::scenario_check::check;
+use pgfo_simulator::{Fault, Scenario, ScenarioMember, TimedFault, Timings};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -2,8 +2,8 @@
 
 use crate::simulate_support;
 
-use pgfo::events::{Decision, Refusal, Unelectable};
-use pgfo::simulator::{Fault, HostEvent, PromotionFault, Scenario, ScenarioMember};
+use pgfo_events::{Decision, Refusal, Unelectable};
+use pgfo_simulator::{Fault, HostEvent, PromotionFault, Scenario, ScenarioMember};
 use simulate_support::*;
 
 // ---- who is promoted ------------------------------------------------------------------------

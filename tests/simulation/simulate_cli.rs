@@ -1,9 +1,9 @@
 //! `pgfo simulate` as a user runs it: its logs are real ones, a run repeats itself in another process, and
 //! what breaks is named, reproduced by its last line, and shrunk.
 
-use pgfo::events::{Event, MemberId, Observation};
-use pgfo::log::LogReader;
-use pgfo::simulator::{Fault, Scenario, TimedFault, run, swarm};
+use pgfo_events::{Event, MemberId, Observation};
+use pgfo_log::LogReader;
+use pgfo_simulator::{Fault, Scenario, TimedFault, run, swarm};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -35,7 +35,7 @@ fn audited_as_identical(simulate: &[&str], dir: &Path) -> usize {
     assert_eq!(replayed.status.code(), Some(0), "{}", out(&replayed));
     assert_eq!(out(&replayed).matches("identical").count(), logs.len(), "{}", out(&replayed));
     let is_start =
-        |r: &pgfo::events::Record| matches!(r.event, Event::Observed(Observation::ProcessStarted(_)));
+        |r: &pgfo_events::Record| matches!(r.event, Event::Observed(Observation::ProcessStarted(_)));
     let starts =
         |log: &String| LogReader::<Event>::open(log).unwrap().map(Result::unwrap).filter(is_start).count();
     logs.iter().map(starts).sum()
@@ -336,7 +336,7 @@ fn one_scenario_is_rehearsed_with_a_planted_bug() {
     let seed = ["simulate", "--plant", "WritesWithoutLease", "--seed", "0"];
     let printed = out(&pgfo(&[&seed[..], &["--print-scenario"]].concat()));
     let scenario: Scenario = serde_json::from_str(&printed).unwrap();
-    assert_eq!(scenario.planted.map(pgfo::core::Plant::name), Some("WritesWithoutLease"));
+    assert_eq!(scenario.planted.map(pgfo_core::Plant::name), Some("WritesWithoutLease"));
     let whole = pgfo(&[&seed[..], &["--story"]].concat());
     let again = run(&scenario);
     assert_eq!(whole.status.code(), Some(i32::from(again.broken.is_some())));

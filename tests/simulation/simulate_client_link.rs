@@ -2,8 +2,8 @@
 
 use crate::simulate_support;
 
-use pgfo::events::{Decision, Term};
-use pgfo::simulator::{HostEvent, Replication, Scenario};
+use pgfo_events::{Decision, Term};
+use pgfo_simulator::{HostEvent, Replication, Scenario};
 use simulate_support::*;
 
 #[test]

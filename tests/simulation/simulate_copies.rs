@@ -1,8 +1,8 @@
 //! Clones of a host, and snapshots that are restored during a pause (I5, I6, M7).
 
 use crate::simulate_support::*;
-use pgfo::events::Decision;
-use pgfo::simulator::{Fault, HostEvent};
+use pgfo_events::Decision;
+use pgfo_simulator::{Fault, HostEvent};
 
 #[test]
 fn a_clone_of_any_member_changes_nothing() {

@@ -4,7 +4,7 @@
 //!
 //! `UPDATE_GOLDEN=1` writes the lines anew; read the difference before committing it.
 
-use pgfo::simulator::{Course, Runner, Scenario, swarm};
+use pgfo_simulator::{Course, Runner, Scenario, swarm};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;

@@ -3,8 +3,8 @@
 
 use crate::simulate_support;
 
-use pgfo::events::{Decision, MemberId};
-use pgfo::simulator::{
+use pgfo_events::{Decision, MemberId};
+use pgfo_simulator::{
     ActorReport, FailingRole, Fault, HostEvent, Mark, PromotionFault, Rejection, Scenario, Timings, run,
 };
 use simulate_support::*;

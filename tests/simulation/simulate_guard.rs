@@ -3,8 +3,8 @@
 
 use crate::simulate_support;
 
-use pgfo::events::Decision;
-use pgfo::simulator::{Fault, HostEvent, Mark};
+use pgfo_events::Decision;
+use pgfo_simulator::{Fault, HostEvent, Mark};
 use simulate_support::*;
 
 const GUARD: Fault = Fault::KillGuard { member: A };

@@ -4,9 +4,9 @@
 
 use crate::simulate_support;
 
-use pgfo::events::MemberId;
-use pgfo::simulator::{Fault, Scenario, ScenarioMember, TimedFault, run_with_story};
+use pgfo_events::MemberId;
 use pgfo_replay::simulation::{Draw, Draws};
+use pgfo_simulator::{Fault, Scenario, ScenarioMember, TimedFault, run_with_story};
 use simulate_support::*;
 
 /// When the primary is lost; whatever else breaks is broken before.

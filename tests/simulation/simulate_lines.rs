@@ -2,7 +2,7 @@
 
 use crate::simulate_support;
 
-use pgfo::events::{Decision, NoSwitchover, Refusal, Term, Unelectable};
+use pgfo_events::{Decision, NoSwitchover, Refusal, Term, Unelectable};
 use simulate_support::*;
 
 /// E11: an order to promote would tell the fork of long ago as that of a new line, which all standbys are past.

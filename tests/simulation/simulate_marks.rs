@@ -3,7 +3,7 @@
 
 use crate::simulate_support;
 
-use pgfo::simulator::{Fault, Mark, Marks, Scenario, Timings, run, swarm, swarm_asynchronous};
+use pgfo_simulator::{Fault, Mark, Marks, Scenario, Timings, run, swarm, swarm_asynchronous};
 use simulate_support::*;
 use std::process::{Command, Output};
 

@@ -2,12 +2,12 @@
 
 use crate::simulate_support;
 
-use pgfo::events::Decision;
-use pgfo::events::{FenceReason, MemberId, Term};
-use pgfo::simulator::{Fault, HostEvent, Scenario, TimedFault, TranscriptEvent};
+use pgfo_events::Decision;
+use pgfo_events::{FenceReason, MemberId, Term};
+use pgfo_simulator::{Fault, HostEvent, Scenario, TimedFault, TranscriptEvent};
 use simulate_support::*;
 
-fn five() -> Vec<pgfo::simulator::ScenarioMember> {
+fn five() -> Vec<pgfo_simulator::ScenarioMember> {
     vec![data(); 5]
 }
 

@@ -9,8 +9,8 @@
 
 use crate::simulate_support;
 
-use pgfo::events::{Decision, MemberId, NoElection, Observation, Term};
-use pgfo::simulator::{Fault, HostEvent, PromotionFault, Scenario, ScenarioMember, World};
+use pgfo_events::{Decision, MemberId, NoElection, Observation, Term};
+use pgfo_simulator::{Fault, HostEvent, PromotionFault, Scenario, ScenarioMember, World};
 use simulate_support::*;
 
 fn split(one: &[MemberId], other: &[MemberId], at: u64, for_ms: u64) -> (u64, Fault) {

@@ -2,8 +2,8 @@
 
 use crate::simulate_support;
 
-use pgfo::events::{Decision, FenceReason, MemberId, NoElection, SyncDecision, SyncOrder, SyncRule};
-use pgfo::simulator::{
+use pgfo_events::{Decision, FenceReason, MemberId, NoElection, SyncDecision, SyncOrder, SyncRule};
+use pgfo_simulator::{
     Fault, HostEvent, Outcome, PromotionFault, Replication, Scenario, ScenarioMember, TranscriptEvent, World,
     run_with_story,
 };

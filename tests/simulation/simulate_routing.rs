@@ -1,7 +1,7 @@
 //! The primary check (L13) under the faults that matter to a load balancer. The invariant checks that one member passes at a time.
 
 use crate::simulate_support::*;
-use pgfo::simulator::Fault;
+use pgfo_simulator::Fault;
 
 #[test]
 fn a_primary_keeps_passing_while_its_daemon_is_stopped_or_restarted() {

@@ -2,8 +2,8 @@
 
 use crate::simulate_support;
 
-use pgfo::events::{Decision, FenceReason, NoElection, Refusal};
-use pgfo::simulator::{Fault, HostEvent, Scenario};
+use pgfo_events::{Decision, FenceReason, NoElection, Refusal};
+use pgfo_simulator::{Fault, HostEvent, Scenario};
 use simulate_support::*;
 
 // ---- adoption -------------------------------------------------------------------------------

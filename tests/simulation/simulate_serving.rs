@@ -2,8 +2,8 @@
 
 use crate::simulate_support;
 
-use pgfo::events::{Decision, Observation, ProbeFailure, ProbeReport, Term};
-use pgfo::simulator::{Fault, HostEvent, Scenario, ScenarioMember, Unserving};
+use pgfo_events::{Decision, Observation, ProbeFailure, ProbeReport, Term};
+use pgfo_simulator::{Fault, HostEvent, Scenario, ScenarioMember, Unserving};
 use simulate_support::*;
 
 #[test]

@@ -1,8 +1,8 @@
 //! The roles start automatic rejoins (R2, R6) and repoint standbys (M11) in the simulator as they do in a daemon.
 
 use crate::simulate_support::*;
-use pgfo::events::{Decision, MemberId, Observation};
-use pgfo::simulator::{Fault, Scenario, ScenarioMember, World};
+use pgfo_events::{Decision, MemberId, Observation};
+use pgfo_simulator::{Fault, Scenario, ScenarioMember, World};
 
 fn source(world: &World, member: MemberId) -> Option<MemberId> {
     world.node(member).postgres.as_ref()?.receiver.map(|receiver| receiver.source)

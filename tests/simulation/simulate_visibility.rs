@@ -2,7 +2,7 @@
 
 use crate::simulate_support;
 
-use pgfo::simulator::{Fault, HostEvent, Scenario};
+use pgfo_simulator::{Fault, HostEvent, Scenario};
 use simulate_support::*;
 
 /// A standby that would come first, of which its daemon sees no process.

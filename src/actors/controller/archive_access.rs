@@ -4,9 +4,9 @@
 
 use super::PostgresController;
 use super::operations::{POLL_INTERVAL, QUERY_TIMEOUT, Tools};
-use crate::events::{Lsn, Timeline};
-use crate::postgres::{UpstreamSettings, archived_history, local_history, remove_unused_histories};
 use actix::prelude::*;
+use pgfo_events::{Lsn, Timeline};
+use pgfo_postgres::{UpstreamSettings, archived_history, local_history, remove_unused_histories};
 use slog::warn;
 use tokio::time::Instant;
 

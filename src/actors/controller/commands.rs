@@ -1,9 +1,9 @@
 //! Runs the commands from the configuration and records how they ended. This module makes no decisions based on the result.
 
 use super::operations::Tools;
-use crate::core::Nanos;
-use crate::events::{CommandRun, MemberId};
-use crate::postgres::{CommandEnd, expand, run_command};
+use pgfo_core::Nanos;
+use pgfo_events::{CommandRun, MemberId};
+use pgfo_postgres::{CommandEnd, expand, run_command};
 use tokio::time::Instant;
 
 /// The maximum number of characters of a command's output that a record stores.

@@ -1,7 +1,7 @@
 //! The configuration for operating this member's PostgreSQL instance.
 
-use crate::events::MemberId;
-use crate::postgres::{ConnInfo, Connector, PgCtl};
+use pgfo_events::MemberId;
+use pgfo_postgres::{ConnInfo, Connector, PgCtl};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;

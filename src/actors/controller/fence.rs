@@ -3,13 +3,13 @@
 //! whereas waiting for a hung guard would let a primary write after its lease has expired.
 
 use super::guard_link::{FENCE_ANSWER_MAX, ask};
-use crate::actors::held::Held;
-use crate::core::{BootNanos, Nanos};
-use crate::events::FenceOutcome;
-use crate::guard::procs::DataDir;
-use crate::guard::protocol::{Reply, Request};
-use crate::guard::{GuardClient, describe};
-use crate::os;
+use crate::held::Held;
+use pgfo_core::{BootNanos, Nanos};
+use pgfo_events::FenceOutcome;
+use pgfo_postgres::guard::procs::DataDir;
+use pgfo_postgres::guard::protocol::{Reply, Request};
+use pgfo_postgres::guard::{GuardClient, describe};
+use pgfo_system::os;
 use slog::{Logger, error, warn};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -66,7 +66,7 @@ async fn hangs(guard: Option<GuardClient>) {
 }
 
 /// Converts the outcome of a fence. The fence counts as incomplete if the tracked postmaster is still running (L7).
-fn outcome_of(o: &crate::guard::protocol::FenceOutcome, held: &Held) -> FenceOutcome {
+fn outcome_of(o: &pgfo_postgres::guard::protocol::FenceOutcome, held: &Held) -> FenceOutcome {
     let left = (o.left > 0).then(|| format!("{}, {} uninterruptible", o.describe_left(), o.uninterruptible));
     let survivor = held.survivor_of(o.started);
     let lives = survivor.map(|pid| {
@@ -84,7 +84,7 @@ fn outcome_of(o: &crate::guard::protocol::FenceOutcome, held: &Held) -> FenceOut
 /// Evaluates the guard's fence. If the guard did not find the postmaster, the daemon fences it directly; otherwise the guard
 /// would be asked again forever. The guard itself keeps working on processes that it did find.
 pub(super) async fn judged(
-    o: &crate::guard::protocol::FenceOutcome,
+    o: &pgfo_postgres::guard::protocol::FenceOutcome,
     dir: PathBuf,
     held: &Held,
     logger: &Logger,
@@ -100,7 +100,8 @@ pub(super) async fn judged(
 async fn fence_without_guard(dir: PathBuf, held: &Held, begun: BootNanos, why: String) -> Fenced {
     let postmaster = held.to_be_fenced();
     let fenced = tokio::task::spawn_blocking(move || {
-        DataDir::resolve(&dir).map(|dir| crate::guard::fence::fence_directly(&dir, postmaster.as_ref()))
+        DataDir::resolve(&dir)
+            .map(|dir| pgfo_postgres::guard::fence::fence_directly(&dir, postmaster.as_ref()))
     });
     let outcome = match fenced.await {
         Ok(Ok(outcome)) => outcome_of(&outcome, held),

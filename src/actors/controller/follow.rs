@@ -4,8 +4,8 @@
 use super::commands::ended;
 use super::operations::{QUERY_TIMEOUT, Tools};
 use super::slots::Slot;
-use crate::events::{Answer, CommandRun, FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, Term};
-use crate::postgres::{CommandEnd, Followed, Obstacle, OperationError};
+use pgfo_events::{Answer, CommandRun, FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, Term};
+use pgfo_postgres::{CommandEnd, Followed, Obstacle, OperationError};
 use tokio::time::Instant;
 
 impl Tools {
@@ -47,7 +47,7 @@ impl Tools {
     pub(super) async fn point_at(
         &self,
         upstream: MemberId,
-        timeline: Option<crate::events::Timeline>,
+        timeline: Option<pgfo_events::Timeline>,
         slot: &Slot,
         in_passing: bool,
         deadline: Instant,
@@ -58,7 +58,7 @@ impl Tools {
             };
         };
         let (former, own_name) = self.standby_name().await;
-        let target = crate::postgres::FollowTarget {
+        let target = pgfo_postgres::FollowTarget {
             primary_conninfo: conninfo.to_primary_conninfo(&former, &own_name),
             timeline,
             without_slot: *slot == Slot::Missing,
@@ -101,7 +101,7 @@ impl Tools {
 
     async fn await_streaming(
         &self,
-        timeline: Option<crate::events::Timeline>,
+        timeline: Option<pgfo_events::Timeline>,
         deadline: Instant,
     ) -> FollowOutcome {
         let streams = |a: &Answer| {
@@ -137,7 +137,7 @@ impl Tools {
 
     async fn await_position(
         &self,
-        timeline: crate::events::Timeline,
+        timeline: pgfo_events::Timeline,
         until: Lsn,
         deadline: Instant,
     ) -> FollowOutcome {

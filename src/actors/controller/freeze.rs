@@ -3,8 +3,8 @@
 
 use super::operations::Tools;
 use super::saved_upstream;
-use crate::events::{FreezeOutcome, Observation, Term};
-use crate::postgres::{ConnInfo, UpstreamSettings};
+use pgfo_events::{FreezeOutcome, Observation, Term};
+use pgfo_postgres::{ConnInfo, UpstreamSettings};
 use tokio::time::{Instant, timeout_at};
 
 impl Tools {
@@ -60,7 +60,7 @@ impl Tools {
         if self.runs_not() { FreezeOutcome::NothingRuns } else { FreezeOutcome::NotObserved { why } }
     }
 
-    async fn system_id(&self, deadline: Instant) -> Option<crate::events::SystemId> {
+    async fn system_id(&self, deadline: Instant) -> Option<pgfo_events::SystemId> {
         if let Some(winner) = self.winner() {
             // The probes have already compared it, and the freeze has no time for another connection.
             return Some(winner.system_id);
@@ -81,7 +81,7 @@ impl Tools {
         }
         self.save_upstream(&settings).await?;
         let conninfo = settings.primary_conninfo.value.clone();
-        let environment = crate::postgres::Environment::of_process();
+        let environment = pgfo_postgres::Environment::of_process();
         let redacted = ConnInfo::parse(&conninfo, &environment)
             .map_or_else(|_| "(not readable)".to_owned(), |c| c.redacted());
         *self.upstream.borrow_mut() = Some(settings);

@@ -1,7 +1,7 @@
 //! Sends requests to the guard, and triggers the search for a new guard if none is connected.
 
-use crate::guard::protocol::{Reply, Request};
-use crate::guard::{GuardClient, GuardError, place};
+use pgfo_postgres::guard::protocol::{Reply, Request};
+use pgfo_postgres::guard::{GuardClient, GuardError, place};
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

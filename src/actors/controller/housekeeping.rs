@@ -4,8 +4,8 @@
 
 use super::config::ControllerConfig;
 use super::operations::{QUERY_TIMEOUT, Tools};
-use crate::actors::complaint::Complaint;
-use crate::postgres::{OperationError, Outcome, Session, UpstreamSettings};
+use crate::complaint::Complaint;
+use pgfo_postgres::{OperationError, Outcome, Session, UpstreamSettings};
 use slog::warn;
 use std::time::Duration;
 use tokio::sync::watch;

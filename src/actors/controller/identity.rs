@@ -4,12 +4,12 @@
 
 use super::fence::Fenced;
 use super::operations::{QUERY_TIMEOUT, Tools};
-use crate::actors::held::Held;
-use crate::actors::observer::Observer;
-use crate::events::{MemberId, Observation, PostgresIdentity};
-use crate::guard::identity::{Identification, identify};
-use crate::guard::protocol::ProcessId;
-use crate::postgres::{Answer, Postmaster, ProbeOutcome, Prober};
+use crate::held::Held;
+use crate::observer::Observer;
+use pgfo_events::{MemberId, Observation, PostgresIdentity};
+use pgfo_postgres::guard::identity::{Identification, identify};
+use pgfo_postgres::guard::protocol::ProcessId;
+use pgfo_postgres::{Answer, Postmaster, ProbeOutcome, Prober};
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -148,10 +148,10 @@ impl Tools {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::observer::Observe;
-    use crate::events::{Actor as ActorName, SystemId, Timeline};
-    use crate::postgres::{ConnInfo, Connector, Environment, PostmasterStart, StartupWait};
+    use crate::observer::Observe;
     use actix::{Actor, Context, Handler, System};
+    use pgfo_events::{Actor as ActorName, SystemId, Timeline};
+    use pgfo_postgres::{ConnInfo, Connector, Environment, PostmasterStart, StartupWait};
     use std::sync::mpsc;
 
     struct Recorder(mpsc::Sender<Observation>);

@@ -4,15 +4,15 @@ use super::commands::ended;
 use super::guard_link::GUARD_ANSWER_MAX;
 use super::operations::{QUERY_TIMEOUT, Tools};
 use super::saved_upstream;
-use crate::core::Nanos;
-use crate::events::{CommandRun, Observation, ProbeKind, ProbeReport, PromotionOutcome, Term};
-use crate::guard::describe;
-use crate::guard::protocol::{GuardState, Reply, Request};
-use crate::guard::{GuardClient, seal};
-use crate::postgres::{
+use pgfo_core::Nanos;
+use pgfo_events::{CommandRun, Observation, ProbeKind, ProbeReport, PromotionOutcome, Term};
+use pgfo_postgres::guard::describe;
+use pgfo_postgres::guard::protocol::{GuardState, Reply, Request};
+use pgfo_postgres::guard::{GuardClient, seal};
+use pgfo_postgres::{
     CONFLICT_GRACE, CommandEnd, FirstSegment, OperationError, Outcome, PostmasterStart, Promotion,
 };
-use crate::restore_command::{end_asking, forget_question, give_up_partials, let_ask};
+use pgfo_system::restore_command::{end_asking, forget_question, give_up_partials, let_ask};
 use slog::{debug, info, warn};
 use std::convert::Infallible;
 use std::sync::mpsc;

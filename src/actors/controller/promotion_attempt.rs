@@ -3,8 +3,8 @@
 //! still happen must never be reported as failed.
 
 use super::fence::Fenced;
-use crate::core::BootNanos;
-use crate::events::{Term, Timeline};
+use pgfo_core::BootNanos;
+use pgfo_events::{Term, Timeline};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
@@ -47,8 +47,8 @@ pub(super) fn histories(wal: &Path) -> io::Result<BTreeSet<Timeline>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::Nanos;
-    use crate::events::FenceOutcome;
+    use pgfo_core::Nanos;
+    use pgfo_events::FenceOutcome;
 
     #[test]
     fn a_promotion_shows_among_the_histories() {

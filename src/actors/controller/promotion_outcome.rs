@@ -3,9 +3,9 @@
 use super::fence::Fenced;
 use super::operations::Tools;
 use super::promotion_attempt::{Attempt, histories};
-use crate::core::Nanos;
-use crate::events::{FenceDate, Observation, PromotionOutcome, Term, Timeline};
-use crate::os;
+use pgfo_core::Nanos;
+use pgfo_events::{FenceDate, Observation, PromotionOutcome, Term, Timeline};
+use pgfo_system::os;
 use std::collections::BTreeSet;
 
 /// A fence that is reported this long after it happened is reported with its time.

@@ -3,8 +3,8 @@
 
 use super::PostgresController;
 use super::operations::{QUERY_TIMEOUT, Tools};
-use crate::events::{FollowOutcome, MemberId, Observation, RepointOutcome};
-use crate::postgres::ConnInfo;
+use pgfo_events::{FollowOutcome, MemberId, Observation, RepointOutcome};
+use pgfo_postgres::ConnInfo;
 
 impl PostgresController {
     /// M11: points the standby at `upstream`, which is the primary or follows it, and reports the outcome.

@@ -2,8 +2,8 @@
 //! (M8). The start itself is a separate decision.
 
 use super::operations::Tools;
-use crate::events::{Observation, RestartNotice, StartCheck};
-use crate::postgres::{Postmaster, ServerLog, Shutdown, ShutdownLimits, check_start};
+use pgfo_events::{Observation, RestartNotice, StartCheck};
+use pgfo_postgres::{Postmaster, ServerLog, Shutdown, ShutdownLimits, check_start};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

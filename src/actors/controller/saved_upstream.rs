@@ -2,8 +2,8 @@
 //! daemon, this file is the only copy (E2). It may contain a password, so only its owner can read it, and this module never
 //! displays its content.
 
-use crate::os::{if_there, write_whole};
-use crate::postgres::UpstreamSettings;
+use pgfo_postgres::UpstreamSettings;
+use pgfo_system::os::{if_there, write_whole};
 use std::io;
 use std::path::Path;
 
@@ -17,7 +17,7 @@ pub(super) fn save(dir: &Path, settings: &UpstreamSettings) -> io::Result<()> {
 
 /// Reads the saved settings. Returns `None` if there are none.
 pub(super) fn load(dir: &Path) -> io::Result<Option<UpstreamSettings>> {
-    let Some(text) = if_there(crate::limited::read(dir.join(NAME)))? else { return Ok(None) };
+    let Some(text) = if_there(pgfo_system::limited::read(dir.join(NAME)))? else { return Ok(None) };
     // The parser's own error message would quote a value.
     let bad =
         |_| io::Error::new(io::ErrorKind::InvalidData, "the file does not contain valid saved settings");
@@ -32,7 +32,7 @@ pub(super) fn forget(dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::postgres::Setting;
+    use pgfo_postgres::Setting;
     use std::os::unix::fs::PermissionsExt;
 
     #[test]

@@ -2,13 +2,13 @@
 //! the action's outcome, so that the roles continue as they normally would.
 
 use super::operations::Tools;
-use crate::actors::PostgresController;
-use crate::core::{Effect, Nanos};
-use crate::events::{
+use crate::PostgresController;
+use pgfo_core::{Effect, Nanos};
+use pgfo_events::{
     FenceOutcome, FenceReason, FollowOutcome, FreezeOutcome, GuardReport, Observation, PromotionOutcome,
     StartOutcome, Term,
 };
-use crate::guard::seal;
+use pgfo_postgres::guard::seal;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -133,7 +133,7 @@ impl Tools {
     }
 
     async fn see_following(&self, term: Term) {
-        let streams = |a: &crate::events::Answer| {
+        let streams = |a: &pgfo_events::Answer| {
             let timeline = a.timeline.filter(|_| a.streaming)?;
             Some(FollowOutcome::Streaming { timeline, lsn: a.received })
         };

@@ -2,8 +2,8 @@
 //! where it is no longer used. A missing slot must never prevent a standby from streaming.
 
 use super::operations::{QUERY_TIMEOUT, Tools};
-use crate::events::MemberId;
-use crate::postgres::{ConnInfo, Connector, NO_SLOT, OperationError, WalReceiver};
+use pgfo_events::MemberId;
+use pgfo_postgres::{ConnInfo, Connector, NO_SLOT, OperationError, WalReceiver};
 use slog::{info, warn};
 use std::time::Duration;
 

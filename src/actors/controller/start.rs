@@ -4,12 +4,12 @@
 
 use super::config::Starter;
 use super::operations::{POLL_INTERVAL, Tools};
-use crate::actors::complaint::Complaint;
-use crate::actors::held::Held;
-use crate::actors::postmaster::note_remains;
-use crate::events::{Observation, StartOutcome};
-use crate::postgres::{CommandEnd, Postmaster, Remains, START_LOG, ServerLog, start_error};
-use crate::rejoin::StartLock;
+use crate::complaint::Complaint;
+use crate::held::Held;
+use crate::postmaster::note_remains;
+use pgfo_events::{Observation, StartOutcome};
+use pgfo_postgres::rejoin::StartLock;
+use pgfo_postgres::{CommandEnd, Postmaster, Remains, START_LOG, ServerLog, start_error};
 use std::convert::Infallible;
 use std::time::Duration;
 

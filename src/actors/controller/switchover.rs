@@ -3,11 +3,11 @@
 //! request. This module decides nothing. The postmaster watch reports that PostgreSQL has exited.
 
 use super::operations::{POLL_INTERVAL, Tools};
-use crate::core::BootNanos;
-use crate::events::{Observation, SwitchoverFailure};
-use crate::guard::seal;
-use crate::os;
-use crate::postgres::{BEHIND_BYTES_MAX, OperationError, Postmaster, Shutdown, ShutdownLimits};
+use pgfo_core::BootNanos;
+use pgfo_events::{Observation, SwitchoverFailure};
+use pgfo_postgres::guard::seal;
+use pgfo_postgres::{BEHIND_BYTES_MAX, OperationError, Postmaster, Shutdown, ShutdownLimits};
+use pgfo_system::os;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -2,9 +2,9 @@
 
 use super::PostgresController;
 use super::operations::QUERY_TIMEOUT;
-use crate::events::{Observation, SyncObservation, SyncOrder, SyncRule};
-use crate::postgres::{SyncSession, Synchronized};
 use actix::prelude::*;
+use pgfo_events::{Observation, SyncObservation, SyncOrder, SyncRule};
+use pgfo_postgres::{SyncSession, Synchronized};
 use slog::{info, warn};
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Tracks whether a guard is present. Without one, nothing stops PostgreSQL at the end of its lease if the daemon also dies.
 //! The operator must learn of this while it can still be fixed.
 
-use crate::guard::GuardClient;
+use pgfo_postgres::guard::GuardClient;
 use std::time::Duration;
 use tokio::time::Instant;
 

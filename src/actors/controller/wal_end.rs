@@ -2,8 +2,8 @@
 //! old, and a bulk load writes many megabytes in that time.
 
 use super::operations::Tools;
-use crate::events::Observation;
-use crate::postgres::{Remains, end_of_wal};
+use pgfo_events::Observation;
+use pgfo_postgres::{Remains, end_of_wal};
 use std::io;
 use std::path::Path;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 
 use super::operations::Tools;
 use super::wal_source::StoredWal;
-use crate::events::{FollowOutcome, FreezeOutcome, Lineage, Lsn, MemberId, Observation, Term};
-use crate::postgres::{OperationError, Outcome, WalImport};
+use pgfo_events::{FollowOutcome, FreezeOutcome, Lineage, Lsn, MemberId, Observation, Term};
+use pgfo_postgres::{OperationError, Outcome, WalImport};
 use std::io;
 use tokio::time::{Instant, timeout_at};
 
@@ -95,7 +95,7 @@ impl Tools {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::Timeline;
+    use pgfo_events::Timeline;
 
     #[test]
     fn a_fetch_resumes_only_where_the_written_wal_continues_the_replayed_wal() {

@@ -1,7 +1,7 @@
 //! What a candidate can ask of a witness's WAL store (Q9). The daemon provides the calls.
 
-use crate::events::{Lineage, Lsn, MemberId, Position};
-use crate::postgres::WalLayout;
+use pgfo_events::{Lineage, Lsn, MemberId, Position};
+use pgfo_postgres::WalLayout;
 use serde::{Deserialize, Serialize};
 use std::pin::Pin;
 use std::rc::Rc;

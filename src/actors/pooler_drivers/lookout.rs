@@ -1,16 +1,16 @@
 //! Watches one pooler on behalf of the next failover, on the primary and on the standbys. It reports what would keep this
 //! member from redirecting the pooler, and ends a pause of pgfo that the primary does not end.
 
-use crate::actors::poolers::{POOLER_FILE_REMEDY, Poolers, could_lead};
-use crate::core::instances::takes_writes;
-use crate::core::{BootNanos, MemberView};
-use crate::events::Term;
-use crate::finding::{Check, Finding, Findings};
-use crate::os;
-use crate::pooler::{
+use crate::poolers::{POOLER_FILE_REMEDY, Poolers, could_lead};
+use pgfo_core::instances::takes_writes;
+use pgfo_core::{BootNanos, MemberView};
+use pgfo_events::Term;
+use pgfo_postgres::pooler::{
     Activity, Console, Mandate, Mark, Paused, Pooler, Sight, Trouble, is_paused_as_a_whole, pause,
     point_here, prove, release, settle, try_file,
 };
+use pgfo_system::finding::{Check, Finding, Findings};
+use pgfo_system::os;
 use slog::{Logger, warn};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -5,14 +5,14 @@
 
 use super::passing::Passing;
 use super::{ROUND, ReadinessConfig, SOON, postgres_of};
-use crate::core::MemberView;
-use crate::events::MemberId;
-use crate::finding::fixed_words::{cannot_query, leads_to};
-use crate::finding::{Check, Finding};
-use crate::postgres::{
-    self, ConnInfo, Connector, Instance, InstanceReadiness, ProbeOutcome, ReadinessChecker, Refused, Stream,
+use pgfo_core::MemberView;
+use pgfo_events::MemberId;
+use pgfo_postgres::{
+    ConnInfo, Connector, Instance, InstanceReadiness, ProbeOutcome, ReadinessChecker, Refused, Stream,
     Streamed,
 };
+use pgfo_system::finding::fixed_words::{cannot_query, leads_to};
+use pgfo_system::finding::{Check, Finding};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -180,7 +180,7 @@ impl Other {
         let there = match checker.identify(deadline).await {
             Ok(there) => there,
             Err(error) => {
-                let because = postgres::refused(&error, self.connector.conninfo());
+                let because = pgfo_postgres::refused(&error, self.connector.conninfo());
                 let what = |words: &str| cannot_query(name, words);
                 let is_closed = stands_by && matches!(error.outcome, ProbeOutcome::Refused);
                 return match self.answered(because, Check::LoginElsewhere, what, false) {
@@ -195,7 +195,7 @@ impl Other {
         }
         let mut found = Vec::new();
         // A setting that is lower than on the primary has already paused replay, and is reported as that.
-        for low in own.filter(|_| !leads).map(|own| postgres::too_low(own, &there)).unwrap_or_default() {
+        for low in own.filter(|_| !leads).map(|own| pgfo_postgres::too_low(own, &there)).unwrap_or_default() {
             let what = format!("if {name} became the primary, this member could not follow it: {low}");
             let remedy = "raise the setting on this member and restart PostgreSQL";
             found.push(Finding::new(Check::LowerSetting, what, remedy));

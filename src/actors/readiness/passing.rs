@@ -1,7 +1,7 @@
 //! Tracks conditions that may be transient, and reports them only if they persist. A single restart or slow response is not a
 //! finding.
 
-use crate::finding::{Check, Finding};
+use pgfo_system::finding::{Check, Finding};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -3,10 +3,10 @@
 
 use super::passing::Passing;
 use super::{QUERY_TIMEOUT, ROUND, ReadinessConfig};
-use crate::core::MemberView;
-use crate::events::MemberId;
-use crate::finding::{Check, Finding};
-use crate::postgres::{Instance, InstanceReadiness, Sender};
+use pgfo_core::MemberView;
+use pgfo_events::MemberId;
+use pgfo_postgres::{Instance, InstanceReadiness, Sender};
+use pgfo_system::finding::{Check, Finding};
 use tokio::time::Instant;
 
 /// What the local standby streams from.

@@ -4,11 +4,11 @@ mod output;
 mod socket;
 
 use super::{load, pipe};
-use crate::api::assessment::Level;
-use crate::api::check::{CHECK_DIRECTORY, CHECK_SOCKET};
-use crate::config::{read_duration, read_size};
-use crate::exit::Exit;
 use output::Thresholds;
+use pgfo_api::assessment::Level;
+use pgfo_api::check::{CHECK_DIRECTORY, CHECK_SOCKET};
+use pgfo_config::{read_duration, read_size};
+use pgfo_host::exit::Exit;
 use socket::Failure;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -110,7 +110,7 @@ fn read_timeout(text: &str) -> Result<Duration, String> {
 }
 
 fn read_cluster(text: &str) -> Result<String, String> {
-    crate::config::is_name(text)
+    pgfo_config::is_name(text)
         .then(|| text.to_owned())
         .ok_or_else(|| "this is not the name of a cluster".to_owned())
 }

@@ -1,9 +1,9 @@
 //! Formats the result by the conventions for Nagios plugins: one line with the performance data after a `|`, then the details.
 
-use crate::api::assessment::{Level, Problem};
-use crate::api::check::CheckReport;
-use crate::api::status::{FailoverTime, HealthFault, REPLAY_BACKLOG_LARGE, bytes};
-use crate::runbook::Heading;
+use pgfo_api::assessment::{Level, Problem};
+use pgfo_api::check::CheckReport;
+use pgfo_api::status::{FailoverTime, HealthFault, REPLAY_BACKLOG_LARGE, bytes};
+use pgfo_system::runbook::Heading;
 
 /// The maximum length of the summary in bytes. NRPE 2 passes on 1,023 bytes, which must include the performance data.
 const SUMMARY_BYTES_MAX: usize = 600;

@@ -1,7 +1,7 @@
 //! Finds a daemon's check socket, and reads its answer within the timeout.
 
-use crate::api::assessment::Level;
-use crate::api::check::CheckReport;
+use pgfo_api::assessment::Level;
+use pgfo_api::check::CheckReport;
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixStream;
@@ -30,7 +30,7 @@ impl Failure {
 /// Returns the socket of the only cluster on this host. With several, choosing one could hide the faults of another.
 pub(super) fn only_one_in(directory: &Path) -> Result<PathBuf, Failure> {
     let listed = std::fs::read_dir(directory).and_then(|entries| entries.map(|it| Ok(it?.path())).collect());
-    let mut sockets: Vec<PathBuf> = crate::os::if_there(listed)
+    let mut sockets: Vec<PathBuf> = pgfo_system::os::if_there(listed)
         .map_err(|why| Failure::unknown(format!("could not read {}: {why}", directory.display())))?
         .unwrap_or_default();
     sockets.retain(|path| path.extension().is_some_and(|extension| extension == "sock"));

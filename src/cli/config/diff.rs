@@ -1,16 +1,16 @@
 //! `pgfo config diff`: prints a table of the differences between the members.
 
 use super::Common;
-use crate::api::call::CallError;
-use crate::api::comparison::{Compare, Comparison, Difference, Kind, Severity};
-use crate::cli::call::call;
-use crate::cli::width::{width, wrapped};
-use crate::cli::{load, pipe};
-use crate::config::{Config, Conninfo};
-use crate::events::printable;
-use crate::exit::{Exit, Refusal};
-use crate::set_up::network::ports_hint;
+use crate::call::call;
+use crate::width::{width, wrapped};
+use crate::{load, pipe};
 use comfy_table::{ContentArrangement, Table, presets};
+use pgfo_api::call::CallError;
+use pgfo_api::comparison::{Compare, Comparison, Difference, Kind, Severity};
+use pgfo_config::{Config, Conninfo};
+use pgfo_events::printable;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_set_up::network::ports_hint;
 use std::io::{self, Write};
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ mod diff;
 mod set;
 mod sync;
 
-use crate::exit::Exit;
+use pgfo_host::exit::Exit;
 use std::path::PathBuf;
 
 /// Arguments of `pgfo config`.

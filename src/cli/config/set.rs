@@ -1,15 +1,15 @@
 //! `pgfo config set` and `pgfo config reset`: change PostgreSQL settings on every member, after all of them have checked the
 //! change.
 
-use crate::api::call::CallError;
-use crate::api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME};
-use crate::cli::call::{call, concurrently};
-use crate::cli::pause::operator;
-use crate::cli::report::Report;
-use crate::cli::{load, member};
-use crate::config::Config;
-use crate::exit::{Exit, Refusal};
-use crate::postgres::{SettingChange, SettingReport, SettingState};
+use crate::call::{call, concurrently};
+use crate::pause::operator;
+use crate::report::Report;
+use crate::{load, member};
+use pgfo_api::call::CallError;
+use pgfo_api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME};
+use pgfo_config::Config;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_postgres::{SettingChange, SettingReport, SettingState};
 use serde::Serialize;
 use std::path::Path;
 use std::time::Duration;

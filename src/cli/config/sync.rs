@@ -1,16 +1,16 @@
 //! `pgfo config sync`: shows how the standbys differ from the primary, and gives them its settings and authentication rules.
 
-use crate::api::call::CallError;
-use crate::api::sync::{ApplySnapshot, NO_ANSWER, ReadSnapshot, Synced};
-use crate::cli::call::call;
-use crate::cli::difference::{changes, printable};
-use crate::cli::init::agreed;
-use crate::cli::pause::operator;
-use crate::cli::pipe::say;
-use crate::cli::report::{Key, Report};
-use crate::cli::{load, member};
-use crate::config::Config;
-use crate::exit::{Exit, Refusal};
+use crate::call::call;
+use crate::difference::{changes, printable};
+use crate::init::agreed;
+use crate::pause::operator;
+use crate::pipe::say;
+use crate::report::{Key, Report};
+use crate::{load, member};
+use pgfo_api::call::CallError;
+use pgfo_api::sync::{ApplySnapshot, NO_ANSWER, ReadSnapshot, Synced};
+use pgfo_config::Config;
+use pgfo_host::exit::{Exit, Refusal};
 use serde::Serialize;
 use std::path::Path;
 use std::time::Duration;

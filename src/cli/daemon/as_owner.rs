@@ -2,9 +2,9 @@
 //! that user.
 
 use super::DaemonArgs;
-use crate::cli::owner;
-use crate::config::Config;
-use crate::exit::Exit;
+use crate::owner;
+use pgfo_config::Config;
+use pgfo_host::exit::Exit;
 use std::io::Write as _;
 
 /// The exit codes of `setpriv` when it cannot run the program as that user.
@@ -27,6 +27,6 @@ pub(super) fn check(args: &DaemonArgs, config: &Config) -> anyhow::Result<Option
         "pgfo: checked as user {uid}, because the daemon runs as the owner of the data directory"
     );
     std::io::stderr().write_all(&out.stderr)?;
-    crate::cli::pipe::stdout().write_all(&out.stdout)?;
+    crate::pipe::stdout().write_all(&out.stdout)?;
     Ok(Some(exit))
 }

@@ -1,9 +1,9 @@
 //! The text output of `pgfo explain`: one report for each incident.
 
-use crate::analysis::incidents::{Both, Gathered, Kind, Line, Page, no_incident};
-use crate::analysis::{Audit, Verdict, missing as missing_senders, span, time};
-use crate::cli::replay::text::{BAD, BOLD, DIM, GOOD, WARNING, missing, printable, verdict};
+use crate::replay::text::{BAD, BOLD, DIM, GOOD, WARNING, missing, printable, verdict};
 use comfy_table::{ContentArrangement, Table, presets};
+use pgfo_log::analysis::incidents::{Both, Gathered, Kind, Line, Page, no_incident};
+use pgfo_log::analysis::{Audit, Verdict, missing as missing_senders, span, time};
 use pgfo_replay::WallNanos;
 use std::io::{self, Write};
 

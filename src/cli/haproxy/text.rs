@@ -1,7 +1,7 @@
 //! Writes the text of HAProxy's configuration. Every name and address in it has been validated, and needs no quotes.
 
-use crate::cli::servers::Server;
-use crate::config::{ByteCount, PeerAddress, read_duration, read_size};
+use crate::servers::Server;
+use pgfo_config::{ByteCount, PeerAddress, read_duration, read_size};
 use std::net::{IpAddr, SocketAddr};
 
 /// How long HAProxy keeps a new connection waiting for a primary. A failover after a lost host takes 4 s.

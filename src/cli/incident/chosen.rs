@@ -1,11 +1,11 @@
 //! Selects an incident in a log and determines its records. It must always select the same incident as `pgfo explain`.
 
-use crate::analysis::incidents::{Choice, Gathered, Incident, Page, gather, incidents, no_primary};
-use crate::analysis::time;
-use crate::cli::replay::text::printable;
-use crate::detection::Outcome;
-use crate::events::Term;
-use crate::retention::{IncidentName, LEAD_NANOS, SETTLE_NANOS, Span, Window};
+use crate::replay::text::printable;
+use pgfo_events::Term;
+use pgfo_log::analysis::incidents::{Choice, Gathered, Incident, Page, gather, incidents, no_primary};
+use pgfo_log::analysis::time;
+use pgfo_log::detection::Outcome;
+use pgfo_log::retention::{IncidentName, LEAD_NANOS, SETTLE_NANOS, Span, Window};
 use pgfo_replay::{Seq, WallNanos};
 use std::path::Path;
 

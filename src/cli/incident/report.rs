@@ -1,17 +1,17 @@
 //! `pgfo incident report`: the HTTP server's child process that collects the members' records of one incident and prints the HTML
 //! report.
 
-use crate::analysis::Moment;
-use crate::analysis::incidents::{Choice, Page, gather, incidents};
-use crate::api::incidents::ReadIncident;
-use crate::api::monitoring::Monitoring;
-use crate::cli::call::call_at;
-use crate::cli::explain::html::{Origin, document};
-use crate::control::{Client, Request};
-use crate::exit::Exit;
+use crate::call::call_at;
+use crate::explain::html::{Origin, document};
 use anyhow::Context as _;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use pgfo_api::incidents::ReadIncident;
+use pgfo_api::monitoring::Monitoring;
+use pgfo_host::exit::Exit;
+use pgfo_log::analysis::Moment;
+use pgfo_log::analysis::incidents::{Choice, Page, gather, incidents};
 use pgfo_replay::WallNanos;
+use pgfo_system::control::{Client, Request};
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::fs::File;
 use std::io::Write;

@@ -1,9 +1,9 @@
 //! `pgfo incident summarize`: the daemon's child process that analyzes logs for the incident history.
 
-use crate::analysis::Verdict;
-use crate::analysis::incidents::{Page, gather, incidents};
-use crate::api::incidents::{IncidentSummary, Summarized};
-use crate::exit::Exit;
+use pgfo_api::incidents::{IncidentSummary, Summarized};
+use pgfo_host::exit::Exit;
+use pgfo_log::analysis::Verdict;
+use pgfo_log::analysis::incidents::{Page, gather, incidents};
 use std::io::Write;
 use std::path::PathBuf;
 

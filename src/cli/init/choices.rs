@@ -1,13 +1,13 @@
 //! The replication mode and the timing preset of a new cluster.
 
-use crate::cli::difference::printable;
-use crate::config::{
+use crate::difference::printable;
+use anyhow::Context as _;
+use pgfo_config::{
     Config, ConfigWriter, Preset, Replication, ReplicationMode, ReplicationPolicy, STANDBYS_MAX,
     check_synchronous_name,
 };
-use crate::exit::Refusal;
-use crate::set_up::instance::Instance;
-use anyhow::Context as _;
+use pgfo_host::exit::Refusal;
+use pgfo_set_up::instance::Instance;
 
 /// The options of `pgfo init` that the members who join later take over.
 #[derive(clap::Args, Debug)]

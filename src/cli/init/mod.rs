@@ -11,21 +11,21 @@ use super::member::with_port;
 use super::pipe::say;
 use super::report::{Change, Key, Report};
 use super::{cert, load, vip};
-use crate::config::{Http, Overrides, PeerAddress, VipAddress, copy_members, is_name};
-use crate::events::ListedMember;
-use crate::exit::{Exit, Refusal};
-use crate::finding::Check;
-use crate::host::unit::Units;
-use crate::postgres::MAJOR_MIN;
-use crate::rejoin::free_bytes;
-use crate::set_up::access::Access;
-use crate::set_up::files::{self, AUTHORITY, CONFIG, Owner, PASSWORDS, TLS_DIR, USER};
-use crate::set_up::instance::{self, Instance};
-use crate::set_up::network::{self, Reach};
-use crate::set_up::settings::{self, Changes, Server, SetupOptions};
-use crate::set_up::{role, systemd};
 use anyhow::Context as _;
 use choices::Choices;
+use pgfo_config::{Http, Overrides, PeerAddress, VipAddress, copy_members, is_name};
+use pgfo_events::ListedMember;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_host::unit::Units;
+use pgfo_postgres::MAJOR_MIN;
+use pgfo_postgres::rejoin::free_bytes;
+use pgfo_set_up::access::Access;
+use pgfo_set_up::files::{self, AUTHORITY, CONFIG, Owner, PASSWORDS, TLS_DIR, USER};
+use pgfo_set_up::instance::{self, Instance};
+use pgfo_set_up::network::{self, Reach};
+use pgfo_set_up::settings::{self, Changes, Server, SetupOptions};
+use pgfo_set_up::{role, systemd};
+use pgfo_system::finding::Check;
 use std::io::{self, IsTerminal as _};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -309,7 +309,7 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
         held_bytes: if server.in_recovery { 0 } else { settings::held_bytes(&instance)? },
         ..SetupOptions::default()
     };
-    let hba = crate::limited::read(&server.hba_file).context("could not read pg_hba.conf")?;
+    let hba = pgfo_system::limited::read(&server.hba_file).context("could not read pg_hba.conf")?;
     let written = Access::written(&hba);
     let networks = if args.networks.is_empty() {
         written.clone().unwrap_or_default().networks
@@ -487,7 +487,7 @@ impl HostState {
             let log = Path::new(files::STATE_DIR).join(&self.cluster);
             Overrides::default().store(&log).context("could not remove former overrides")?;
             let signed = cert::signed(&member.name, Path::new(AUTHORITY), &[], CERTIFICATE_DAYS)?;
-            let ca = crate::limited::read_to_string(Path::new(AUTHORITY).join("ca.crt"))
+            let ca = pgfo_system::limited::read_to_string(Path::new(AUTHORITY).join("ca.crt"))
                 .context("could not read the CA certificate")?;
             host::write_certificates(&member.name, &ca, &signed.certificate, &signed.key)?;
             let beside = Beside {

@@ -1,22 +1,22 @@
 //! Gives the joining host the configuration that the primary has at this moment.
 
 use super::place::{Data, LocalInstallation};
-use crate::cli::consent::Consent;
-use crate::cli::difference;
-use crate::cli::pipe::say;
-use crate::cli::report::{Change, Report};
-use crate::config::{Config, Http, Sharing};
-use crate::exit::Refusal;
-use crate::postgres::Postmaster;
-use crate::postgres::format::auth_file::AuthFile;
-use crate::set_up::access::Access;
-use crate::set_up::files::{self, CONFIG, Owner, USER};
-use crate::set_up::invitation::Invitation;
-use crate::set_up::marked::{self, BlockPosition};
-use crate::set_up::sources::Source;
-use crate::set_up::transfer::{Plan, Purpose, Snapshot, Target, apply, backup_directory, sections};
-use crate::set_up::{network, settings, systemd};
+use crate::consent::Consent;
+use crate::difference;
+use crate::pipe::say;
+use crate::report::{Change, Report};
 use anyhow::Context as _;
+use pgfo_config::{Config, Http, Sharing};
+use pgfo_host::exit::Refusal;
+use pgfo_postgres::Postmaster;
+use pgfo_postgres::format::auth_file::AuthFile;
+use pgfo_set_up::access::Access;
+use pgfo_set_up::files::{self, CONFIG, Owner, USER};
+use pgfo_set_up::invitation::Invitation;
+use pgfo_set_up::marked::{self, BlockPosition};
+use pgfo_set_up::sources::Source;
+use pgfo_set_up::transfer::{Plan, Purpose, Snapshot, Target, apply, backup_directory, sections};
+use pgfo_set_up::{network, settings, systemd};
 use rustix::process::Signal;
 use std::path::Path;
 

@@ -1,14 +1,14 @@
 //! Tests the network between this host and the other members, for `pgfo join`.
 
-use crate::api::trial::TryConninfo;
-use crate::cli::call::call_all;
-use crate::cli::member;
-use crate::cli::report::Report;
-use crate::config::{Config, PeerAddress};
-use crate::exit::{Exit, Refusal};
-use crate::set_up::invitation::Invitation;
-use crate::set_up::{network, systemd};
+use crate::call::call_all;
+use crate::member;
+use crate::report::Report;
 use anyhow::Context as _;
+use pgfo_api::trial::TryConninfo;
+use pgfo_config::{Config, PeerAddress};
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_set_up::invitation::Invitation;
+use pgfo_set_up::{network, systemd};
 use std::time::Duration;
 
 /// The timeout for a member's reply. Its own attempt ends earlier.
@@ -68,7 +68,7 @@ pub(super) fn test_own_postgres(config: &Config, report: &mut Report) -> Result<
     for (name, reply) in call_all(config, &others, &trial, REPLY_MAX)? {
         // The readiness checks of a member that does not reply report the same problem in `pgfo status`.
         if let Ok(Err(why)) = reply {
-            let why = crate::events::printable(why);
+            let why = pgfo_events::printable(why);
             report.warn(format!(
                 "{name} cannot connect to this host at {host}, port {port} (PostgreSQL): {why}"
             ));

@@ -1,18 +1,18 @@
 //! Finds the existing or future data directory of a new standby. It never takes over a directory whose PostgreSQL instance
 //! contains user data.
 
-use crate::cli::report::Report;
-use crate::control_file::ControlFile;
-use crate::exit::Refusal;
-use crate::guard::seal;
-use crate::host::unit::Units;
-use crate::postgres::program_major;
-use crate::set_up::files::{Owner, USER};
-use crate::set_up::instance::{self, Instance};
-use crate::set_up::layout::{self, Programs};
-use crate::set_up::sources::Source;
-use crate::set_up::{no_archive, settings, systemd};
+use crate::report::Report;
 use anyhow::Context as _;
+use pgfo_host::exit::Refusal;
+use pgfo_host::unit::Units;
+use pgfo_postgres::guard::seal;
+use pgfo_postgres::program_major;
+use pgfo_set_up::files::{Owner, USER};
+use pgfo_set_up::instance::{self, Instance};
+use pgfo_set_up::layout::{self, Programs};
+use pgfo_set_up::sources::Source;
+use pgfo_set_up::{no_archive, settings, systemd};
+use pgfo_system::control_file::ControlFile;
 use std::path::{Path, PathBuf};
 
 /// The contents of the data directory.

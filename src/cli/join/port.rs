@@ -2,18 +2,18 @@
 
 use super::AGREED_WITHIN;
 use super::place::LocalInstallation;
-use crate::api::membership::Members;
-use crate::cli::pipe::say;
-use crate::cli::wait::{Progress, poll};
-use crate::cli::{host, load, member};
-use crate::config::Config;
-use crate::events::ListedMember;
-use crate::exit::Refusal;
-use crate::postgres::ConnInfo;
-use crate::set_up::files::CONFIG;
-use crate::set_up::instance::{self, Instance};
-use crate::set_up::{network, systemd};
+use crate::pipe::say;
+use crate::wait::{Progress, poll};
+use crate::{host, load, member};
 use anyhow::Context as _;
+use pgfo_api::membership::Members;
+use pgfo_config::Config;
+use pgfo_events::ListedMember;
+use pgfo_host::exit::Refusal;
+use pgfo_postgres::ConnInfo;
+use pgfo_set_up::files::CONFIG;
+use pgfo_set_up::instance::{self, Instance};
+use pgfo_set_up::{network, systemd};
 use std::path::Path;
 use std::time::Duration;
 

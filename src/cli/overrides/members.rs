@@ -1,11 +1,11 @@
 //! Asks all members about their overrides, and gives them new ones.
 
-use crate::api::call::{Call, CallError};
-use crate::api::overrides::{InForce, Inspect, Inspected, Offer};
-use crate::cli::call::{call, call_all};
-use crate::cli::report::{Key, Report};
-use crate::config::{Config, Member, Overrides};
-use crate::exit::{Exit, Refusal};
+use crate::call::{call, call_all};
+use crate::report::{Key, Report};
+use pgfo_api::call::{Call, CallError};
+use pgfo_api::overrides::{InForce, Inspect, Inspected, Offer};
+use pgfo_config::{Config, Member, Overrides};
+use pgfo_host::exit::{Exit, Refusal};
 use serde_json::{Value, json};
 use std::time::Duration;
 

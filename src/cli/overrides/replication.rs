@@ -1,16 +1,16 @@
 //! `pgfo replication`: shows the replication mode, and switches the running cluster to quorum commit and back.
 
 use super::members::{KEYS, Replies, inspect_one, offer, source};
-use crate::api::overrides::{InForce, Inspected};
-use crate::cli::difference::printable;
-use crate::cli::report::Report;
-use crate::cli::wait::{Progress, poll};
-use crate::cli::{Target, load};
-use crate::config::{
+use crate::difference::printable;
+use crate::report::Report;
+use crate::wait::{Progress, poll};
+use crate::{Target, load};
+use pgfo_api::overrides::{InForce, Inspected};
+use pgfo_config::{
     Config, Override, Overrides, Replication, ReplicationMode, ReplicationPolicy, STANDBYS_MAX, read_duration,
 };
-use crate::core::Nanos;
-use crate::exit::{Exit, Refusal};
+use pgfo_core::Nanos;
+use pgfo_host::exit::{Exit, Refusal};
 use serde_json::json;
 use std::time::Duration;
 

@@ -1,12 +1,12 @@
 //! `pgfo timing`: shows the timing preset of all members, and changes it while the cluster runs.
 
 use super::members::{KEYS, Replies, offer, source};
-use crate::api::call::CallError;
-use crate::api::overrides::Inspected;
-use crate::cli::report::Report;
-use crate::cli::{Target, load};
-use crate::config::{Config, Override, Overrides, Preset};
-use crate::exit::{Exit, Refusal};
+use crate::report::Report;
+use crate::{Target, load};
+use pgfo_api::call::CallError;
+use pgfo_api::overrides::Inspected;
+use pgfo_config::{Config, Override, Overrides, Preset};
+use pgfo_host::exit::{Exit, Refusal};
 use serde_json::json;
 
 /// Arguments of `pgfo timing`.

@@ -1,12 +1,12 @@
 //! The output of `pgfo rejoin`: text and a progress bar on a terminal, or one JSON object per line.
 
 use super::reporter::Reporter;
-use crate::cli::pipe::say;
-use crate::events::printable;
-use crate::events::rejoin::{Loss, Method, News, Outcome, Plan, Progress};
-use crate::exit::{Exit, Refusal};
-use crate::story::{rejoin_plan, rejoin_step};
+use crate::pipe::say;
 use indicatif::{ProgressBar, ProgressStyle};
+use pgfo_events::printable;
+use pgfo_events::rejoin::{Loss, Method, News, Outcome, Plan, Progress};
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_story::{rejoin_plan, rejoin_step};
 use serde_json::json;
 use std::io::{self, IsTerminal as _};
 use std::time::Instant;
@@ -14,7 +14,7 @@ use std::time::Instant;
 /// The maximum number of tables listed. The report contains all of them.
 const TABLES_MAX: usize = 10;
 
-pub(in crate::cli) struct ProgressPrinter {
+pub(crate) struct ProgressPrinter {
     json: bool,
     member: String,
     begun: Instant,
@@ -28,7 +28,7 @@ pub(in crate::cli) struct ProgressPrinter {
 
 impl ProgressPrinter {
     /// Creates the printer for the rejoin of `member`.
-    pub(in crate::cli) fn new(json: bool, member: &str) -> Self {
+    pub(crate) fn new(json: bool, member: &str) -> Self {
         Self {
             json,
             member: member.to_owned(),
@@ -45,7 +45,7 @@ impl ProgressPrinter {
         Self { reporter, ..self }
     }
 
-    pub(in crate::cli) fn report(&mut self, news: &News) {
+    pub(crate) fn report(&mut self, news: &News) {
         if let Some(reporter) = &self.reporter {
             reporter.report(news);
         }
@@ -67,7 +67,7 @@ impl ProgressPrinter {
     }
 
     /// Reports the result and returns the exit code.
-    pub(in crate::cli) fn end(mut self, outcome: Outcome, ended: Result<(), Refusal>) -> Exit {
+    pub(crate) fn end(mut self, outcome: Outcome, ended: Result<(), Refusal>) -> Exit {
         let (exit, why) =
             ended.map_or_else(|refusal| (refusal.exit, Some(refusal.why)), |()| (Exit::Ok, None));
         let member = self.member.clone();

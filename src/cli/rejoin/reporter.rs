@@ -1,9 +1,9 @@
 //! Reports a rejoin's progress to the local daemon, for the event log, for `pgfo status`, and for an operator on another
 //! member. It must never delay the rejoin: a daemon that is down misses some reports and receives the later ones.
 
-use crate::config::Config;
-use crate::control::{CONTROL_SOCKET, Client, Request};
-use crate::events::rejoin::{News, RejoinReport, RunId};
+use pgfo_config::Config;
+use pgfo_events::rejoin::{News, RejoinReport, RunId};
+use pgfo_system::control::{CONTROL_SOCKET, Client, Request};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};

@@ -2,10 +2,10 @@
 //! rejoin that is stuck.
 
 use super::output::ProgressPrinter;
-use crate::config::Config;
-use crate::events::rejoin::{Method, News, Step};
-use crate::exit::Refusal;
-use crate::rejoin::{self, Inspection, Job};
+use pgfo_config::Config;
+use pgfo_events::rejoin::{Method, News, Step};
+use pgfo_host::exit::Refusal;
+use pgfo_postgres::rejoin::{self, Inspection, Job};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,8 +1,8 @@
 //! The command line of `pgfo replay`.
 
-use crate::analysis::{Bound, Moment, time};
-use crate::cli::own_log;
+use crate::own_log;
 use clap::Args;
+use pgfo_log::analysis::{Bound, Moment, time};
 use pgfo_replay::{Seq, WallNanos};
 use std::path::{Path, PathBuf};
 

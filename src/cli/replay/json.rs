@@ -1,9 +1,9 @@
 //! The output of `pgfo replay --json`: one object, whose keys are a stable interface.
 
 use super::ReplayArgs;
-use crate::analysis::{Deviation, Log, StoryLine, Timeline};
-use crate::core::CORE_REVISION;
-use crate::exit::Exit;
+use pgfo_core::CORE_REVISION;
+use pgfo_host::exit::Exit;
+use pgfo_log::analysis::{Deviation, Log, StoryLine, Timeline};
 use pgfo_replay::WallNanos;
 use serde::Serialize;
 use std::borrow::Cow;

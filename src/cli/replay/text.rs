@@ -2,11 +2,11 @@
 
 use super::ReplayArgs;
 use super::differing::differing;
-use crate::analysis::{Audit, Deviation, Log, Missing, StoryLine, Timeline, Verdict, time};
-use crate::core::CORE_REVISION;
-use crate::story::{Level, grouped};
-use crate::text::counted;
 use anstyle::{AnsiColor, Style};
+use pgfo_core::CORE_REVISION;
+use pgfo_log::analysis::{Audit, Deviation, Log, Missing, StoryLine, Timeline, Verdict, time};
+use pgfo_story::{Level, grouped};
+use pgfo_system::text::counted;
 use std::io::{self, Write};
 
 /// The minimum number of omitted records between two lines for which a summary line is printed.
@@ -256,7 +256,7 @@ fn divergences(audit: &Audit, out: &mut impl Write) -> io::Result<()> {
 }
 
 pub fn printable(text: &str) -> String {
-    crate::events::printable(text.to_owned())
+    pgfo_events::printable(text.to_owned())
 }
 
 fn side(text: Option<&str>) -> String {

@@ -1,11 +1,11 @@
 //! Runs a command on a daemon of release 0.1 or 0.2, which is still running after the executable was upgraded. Such a daemon
 //! has no request IDs, so the outcome is derived from its other answers. A new command needs nothing here.
 
-use crate::api::adoption::TRANSIENT;
-use crate::api::requests::Outcome;
-use crate::cli::{ask, connect};
-use crate::config::Config;
-use crate::control::{ClientError, Command, Request, StreamPart};
+use crate::{ask, connect};
+use pgfo_api::adoption::TRANSIENT;
+use pgfo_api::requests::Outcome;
+use pgfo_config::Config;
+use pgfo_system::control::{ClientError, Command, Request, StreamPart};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 

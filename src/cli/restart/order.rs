@@ -1,8 +1,8 @@
 //! Chooses the order of restarts. A standby needs limits such as `max_connections` at least as high as its primary: with a
 //! lower value it does not start, and it pauses replay when the primary restarts with a higher one.
 
-use crate::api::restart::MemberLimits;
-use crate::postgres::Limits;
+use pgfo_api::restart::MemberLimits;
+use pgfo_postgres::Limits;
 
 /// A member's name and its limits.
 pub(super) type Known<'a> = (&'a str, &'a MemberLimits);

@@ -2,19 +2,19 @@
 
 use super::order::{self, Known};
 use super::progress::reporting;
-use crate::api::call::CallError;
-use crate::api::restart::{Checked, MemberLimits, QueryLimits};
-use crate::api::status::{Role, StatusReport};
-use crate::api::switchover::Answer;
-use crate::cli::ask;
-use crate::cli::call::call;
-use crate::cli::exclusion::{self, Absence};
-use crate::cli::request::submit;
-use crate::config::Config;
-use crate::control::{ClientError, Command, Request};
-use crate::exit::Refusal;
-use crate::finding::fixed_words::is_below_primary;
+use crate::ask;
+use crate::call::call;
+use crate::exclusion::{self, Absence};
+use crate::request::submit;
 use anyhow::Context as _;
+use pgfo_api::call::CallError;
+use pgfo_api::restart::{Checked, MemberLimits, QueryLimits};
+use pgfo_api::status::{Role, StatusReport};
+use pgfo_api::switchover::Answer;
+use pgfo_config::Config;
+use pgfo_host::exit::Refusal;
+use pgfo_system::control::{ClientError, Command, Request};
+use pgfo_system::finding::fixed_words::is_below_primary;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -131,7 +131,7 @@ impl Plan {
     /// Runs the checks of the switchover, keeps their warnings, and returns the successor. A check that fails now does not end
     /// the command, because the restart of the standbys may be what fixes it.
     fn try_switchover(&mut self, config: &Config) -> Option<String> {
-        let drain_ms = crate::cli::switchover::DEFAULT_DRAIN.as_millis();
+        let drain_ms = crate::switchover::DEFAULT_DRAIN.as_millis();
         let command = Command::Switchover { to: None, drain_ms, dry_run: true };
         let checking = || submit::<Answer>(config, command, QUERY_TIMEOUT);
         let answer = reporting(config, self.primary.as_ref()?, "the checks of the switchover", checking);

@@ -1,9 +1,9 @@
 //! Says what a restart is waiting for, so that the command is never silent for long.
 
-use crate::api::status::StatusReport;
-use crate::cli::ask;
-use crate::config::Config;
-use crate::control::Request;
+use crate::ask;
+use pgfo_api::status::StatusReport;
+use pgfo_config::Config;
+use pgfo_system::control::Request;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 

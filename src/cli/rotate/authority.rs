@@ -3,12 +3,12 @@
 
 use super::certificate::{chosen, renew};
 use super::cluster::{Cluster, Rotation, unfinished};
-use crate::api::credentials::TrustAuthority;
-use crate::cli::cert::{self, CaArgs};
-use crate::exit::Refusal;
-use crate::host::credential_files::replace;
-use crate::limited;
+use crate::cert::{self, CaArgs};
 use anyhow::Context as _;
+use pgfo_api::credentials::TrustAuthority;
+use pgfo_host::credential_files::replace;
+use pgfo_host::exit::Refusal;
+use pgfo_system::limited;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;

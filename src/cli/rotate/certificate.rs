@@ -1,11 +1,11 @@
 //! `pgfo rotate certificate`. Each daemon creates its own private key, and this command signs the public key.
 
 use super::cluster::{Changed, Cluster, Rotation, cannot_take_part, unfinished};
-use crate::api::credentials::{CreateKey, InstallCertificate};
-use crate::cli::cert;
-use crate::cli::init::CERTIFICATE_DAYS;
-use crate::exit::Refusal;
-use crate::peer::Fingerprint;
+use crate::cert;
+use crate::init::CERTIFICATE_DAYS;
+use pgfo_api::credentials::{CreateKey, InstallCertificate};
+use pgfo_host::exit::Refusal;
+use pgfo_peer::Fingerprint;
 use std::path::Path;
 
 pub(super) fn rotate(

@@ -1,14 +1,14 @@
 //! The members as a rotation sees them, and the result of a rotation.
 
-use crate::api::call::{Call, CallError};
-use crate::api::credentials::{CredentialState, InspectCredentials};
-use crate::cli::call::{call, call_all};
-use crate::cli::member;
-use crate::cli::report::Report;
-use crate::cli::wait::{Progress, poll};
-use crate::config::Config;
-use crate::exit::{Exit, Refusal};
-use crate::peer::Fingerprint;
+use crate::call::{call, call_all};
+use crate::member;
+use crate::report::Report;
+use crate::wait::{Progress, poll};
+use pgfo_api::call::{Call, CallError};
+use pgfo_api::credentials::{CredentialState, InspectCredentials};
+use pgfo_config::Config;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_peer::Fingerprint;
 use serde::Serialize;
 use std::time::{Duration, Instant};
 

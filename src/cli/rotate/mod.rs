@@ -7,12 +7,12 @@ mod password;
 
 use super::report::Report;
 use super::{host, load};
-use crate::config::read_duration;
-use crate::core::Nanos;
-use crate::exit::Exit;
-use crate::finding::Check;
-use crate::set_up::files::AUTHORITY;
 use cluster::Cluster;
+use pgfo_config::read_duration;
+use pgfo_core::Nanos;
+use pgfo_host::exit::Exit;
+use pgfo_set_up::files::AUTHORITY;
+use pgfo_system::finding::Check;
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! `pgfo rotate password`. The primary's daemon creates the password, and the other daemons fetch it, so this command never sees it.
 
 use super::cluster::{Changed, Cluster, Rotation, cannot_take_part};
-use crate::api::call::CallError;
-use crate::api::credentials::ChangePassword;
-use crate::exit::Refusal;
+use pgfo_api::call::CallError;
+use pgfo_api::credentials::ChangePassword;
+use pgfo_host::exit::Refusal;
 
 pub(super) fn rotate(cluster: &Cluster<'_>) -> Result<Rotation, Refusal> {
     let primary =

@@ -1,8 +1,8 @@
 //! `pgfo status --connection-string`: the connection string with which a driver finds the primary. It contains no user, password or
 //! database.
 
-use crate::cli::servers;
-use crate::config::{Config, PeerAddress};
+use crate::servers;
+use pgfo_config::{Config, PeerAddress};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -1,13 +1,13 @@
 //! `pgfo status --matrix`: prints who reaches whom.
 
-use crate::api::matrix::{Link, Matrix, MeasureMatrix, Measurement, Row};
-use crate::cli::call::call;
-use crate::cli::replay::text::{BAD, BOLD, DIM};
-use crate::cli::width::{width, wrapped};
-use crate::config::Config;
-use crate::events::printable;
-use crate::exit::{Exit, Refusal};
+use crate::call::call;
+use crate::replay::text::{BAD, BOLD, DIM};
+use crate::width::{width, wrapped};
 use anstyle::Style;
+use pgfo_api::matrix::{Link, Matrix, MeasureMatrix, Measurement, Row};
+use pgfo_config::Config;
+use pgfo_events::printable;
+use pgfo_host::exit::{Exit, Refusal};
 use std::io::{self, Write};
 use std::time::Duration;
 

@@ -1,12 +1,12 @@
 //! The text output of `pgfo status`. Faults come first. If the terminal is too narrow for the whole table, the least important
 //! columns are omitted.
 
-use crate::api::status::{Health, Member, REPLAY_BACKLOG_LARGE, Role, SeesPrimary, StatusReport, bytes};
-use crate::cli::replay::text::{BAD, BOLD, DIM, GOOD, WARNING, printable};
-use crate::cli::width::wrapped;
-use crate::events::Lsn;
-use crate::runbook::{Heading, PAGE};
+use crate::replay::text::{BAD, BOLD, DIM, GOOD, WARNING, printable};
+use crate::width::wrapped;
 use anstyle::Style;
+use pgfo_api::status::{Health, Member, REPLAY_BACKLOG_LARGE, Role, SeesPrimary, StatusReport, bytes};
+use pgfo_events::Lsn;
+use pgfo_system::runbook::{Heading, PAGE};
 use std::io::{self, Write};
 
 /// One column of the table.
@@ -240,8 +240,8 @@ fn seconds(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::replication::Replication;
-    use crate::api::status::{HealthFault, State};
+    use pgfo_api::replication::Replication;
+    use pgfo_api::status::{HealthFault, State};
 
     fn member(name: &str, role: Role, state: State) -> Member {
         Member {

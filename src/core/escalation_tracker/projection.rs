@@ -1,7 +1,7 @@
 //! The escalation tracker's shape, for the model checker.
 
 use super::EscalationTracker;
-use crate::core::Shape;
+use crate::Shape;
 
 impl EscalationTracker {
     /// Adds the tracker's state, without the view, to the shape.

@@ -1,9 +1,9 @@
 //! The types exchanged between the guard's loop and its state machine: inputs and actions. This module contains no policy.
 
 use super::protocol::{FenceOutcome, FenceReason, Notice, Postmaster, Reply, Request, RequestNumber};
-use crate::core::Nanos;
-use crate::events::Term;
-use crate::prelude::*;
+use crate::Nanos;
+use pgfo_events::Term;
+use pgfo_events::prelude::*;
 use pgfo_replay::BootNanos;
 
 /// Identifies one connection. An ID is never reused during the guard's lifetime.

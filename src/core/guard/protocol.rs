@@ -1,10 +1,10 @@
 //! What the daemon and the guard say to each other, over a local socket. Holds no policy; both ends
 //! decode with the bounds of `guard::frame`.
 
-use crate::core::Nanos;
-use crate::events::{Incarnation, Term};
-use crate::prelude::*;
+use crate::Nanos;
 use core::fmt;
+use pgfo_events::prelude::*;
+use pgfo_events::{Incarnation, Term};
 use pgfo_replay::BootNanos;
 use serde::{Deserialize, Serialize};
 

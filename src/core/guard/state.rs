@@ -6,9 +6,9 @@ use super::protocol::{
     FenceOutcome, FenceReason, GuardState, Notice, Postmaster, Refusal, Reply, Request, Status,
 };
 use super::text::cut_text;
-use crate::core::Nanos;
-use crate::events::{Incarnation, Term};
-use crate::prelude::*;
+use crate::Nanos;
+use pgfo_events::prelude::*;
+use pgfo_events::{Incarnation, Term};
 use pgfo_replay::BootNanos;
 
 /// The furthest that a deadline may lie in the future. A lease lasts seconds. A deadline that is minutes ahead comes from an

@@ -1,6 +1,6 @@
 //! Limits the length of the texts in the guard's messages, so that every message fits into a frame.
 
-use crate::prelude::*;
+use pgfo_events::prelude::*;
 
 /// The maximum length of a text in a message.
 pub const TEXT_BYTES_MAX: usize = 400;

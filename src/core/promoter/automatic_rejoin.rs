@@ -2,11 +2,11 @@
 //! (R5). The machine reads only its own state and the view. It is inactive until its settings are observed.
 
 use super::rejoin_turns::RejoinTurns;
-use crate::core::instances::{divergence_of, is_primary};
-use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
-use crate::events::rejoin::{RunId, STUCK_AFTER};
-use crate::events::{Decision, Event, Message, Observation, RejoinCheck, RejoinSettings, Term};
-use crate::prelude::*;
+use crate::instances::{divergence_of, is_primary};
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::rejoin::{RunId, STUCK_AFTER};
+use pgfo_events::{Decision, Event, Message, Observation, RejoinCheck, RejoinSettings, Term};
 use serde::{Deserialize, Serialize};
 
 /// The need for a rejoin must last this long, so that transient states are ignored.

@@ -4,14 +4,14 @@
 use super::candidate::{FreezeAnswer, Phase, YIELDS_MAX};
 use super::lease::counts_until;
 use super::{Promoter, decided};
-use crate::core::{BootNanos, Plant, planted};
-use crate::events::{
+use crate::{BootNanos, Plant, planted};
+use alloc::collections::BTreeMap;
+use core::cmp::Reverse;
+use pgfo_events::prelude::*;
+use pgfo_events::{
     CandidacyKind, Decision, Event, LeaseAsk, MemberId, NoElection, Position, Preference, Refusal, Roster,
     Term, Unelectable, VoteAsk, VoteExtensions,
 };
-use crate::prelude::*;
-use alloc::collections::BTreeMap;
-use core::cmp::Reverse;
 
 impl Promoter {
     /// H4: the deadline may fire early, and must not decide anything in that case.

@@ -15,14 +15,14 @@
 use super::heard;
 use super::lease::counts_until;
 use super::promotion::naming_forbidden;
-use crate::core::{BootNanos, MemberView, Nanos};
-use crate::events::{
+use crate::{BootNanos, MemberView, Nanos};
+use alloc::collections::BTreeMap;
+use pgfo_events::prelude::*;
+use pgfo_events::{
     CandidacyKind, Deadline, Decision, FollowOutcome, GuardReport, LeaseAsk, Lineage, Lsn, MemberId, Message,
     NoElection, Observation, OperatorRequest, Position, PreVoteResponse, ProbeReport, Refusal, Roster, Term,
     Unelectable, Verdict,
 };
-use crate::prelude::*;
-use alloc::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// The timeout for pre-vote responses is doubled at most this many times.

@@ -2,12 +2,12 @@
 
 use super::candidate::Phase;
 use super::{Promoter, decided, guard_said};
-use crate::core::{BootNanos, Plant, Vote, planted};
-use crate::events::{
+use crate::{BootNanos, Plant, Vote, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{
     CandidacyKind, Deadline, Decision, Event, GuardReport, MemberId, Message, NoElection, Observation,
     Refusal, SyncMessage, Term, Verdict,
 };
-use crate::prelude::*;
 
 impl Promoter {
     pub(super) fn decide_election(&self, observation: &Observation, out: &mut Vec<Event>) {

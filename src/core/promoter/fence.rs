@@ -2,9 +2,9 @@
 
 use super::candidate::Phase;
 use super::{Promoter, decided};
-use crate::core::{BootNanos, MemberView, Nanos, Plant, freeze_overdue, planted, report_overdue};
-use crate::events::{Announcement, Decision, Event, FenceReason, Observation, ProbeReport, Term, Verdict};
-use crate::prelude::*;
+use crate::{BootNanos, MemberView, Nanos, Plant, freeze_overdue, planted, report_overdue};
+use pgfo_events::prelude::*;
+use pgfo_events::{Announcement, Decision, Event, FenceReason, Observation, ProbeReport, Term, Verdict};
 
 /// After a fence that cannot have found the answering PostgreSQL instance, the next fence waits this many retry intervals.
 const UNSEEN_RETRIES: u64 = 30;

@@ -2,12 +2,12 @@
 
 use super::candidate::Phase;
 use super::{Promoter, decided};
-use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
-use crate::events::{
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Announcement, Deadline, Decision, Event, FollowOutcome, HistoryCheck, Observation, ProbeReport, Term,
     Verdict,
 };
-use crate::prelude::*;
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 
@@ -272,7 +272,7 @@ impl Promoter {
 
     /// E3: timeline numbers can collide. A member's own data is on its lineage's timeline, or on the next one if it ordered a
     /// promotion that was not announced. Any higher timeline came from elsewhere.
-    fn cannot_have_made(&self, timeline: crate::events::Timeline) -> bool {
+    fn cannot_have_made(&self, timeline: pgfo_events::Timeline) -> bool {
         let own = u32::from(self.view.diverged());
         self.view.data.lineage.is_some_and(|mine| mine.timeline.0 + own < timeline.0)
     }

@@ -4,11 +4,11 @@
 use super::candidate::Phase;
 use super::roster::commit;
 use super::{Promoter, decided, heard};
-use crate::events::{
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, Lineage, MemberId, MemberList, Message,
     NoAdoption, Observation, RequestAnswer, RequestRefusal, Roster, Term,
 };
-use crate::prelude::*;
 
 /// A survivor continues at the next multiple of this number, in terms and in rosters. The lost members may have elected primaries
 /// and changed their list without it, and must find the survivor's numbers higher when they return.

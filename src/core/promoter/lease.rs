@@ -2,12 +2,12 @@
 
 use super::candidate::Phase;
 use super::{Promoter, decided, guard_said};
-use crate::core::{BootNanos, MemberView, Plant, Quorum, kth_largest, planted};
-use crate::events::{
+use crate::{BootNanos, MemberView, Plant, Quorum, kth_largest, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Deadline, Decision, Event, FenceReason, GuardReport, LeaseAsk, MemberId, Message, Observation,
     PromotionOutcome, Term,
 };
-use crate::prelude::*;
 
 /// The share of a promise that its holder relies on. Clocks run within 2 % of each other (L1).
 const LEASE_PERCENT: u64 = 98;

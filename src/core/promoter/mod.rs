@@ -31,18 +31,18 @@ mod stored;
 mod switchover;
 mod sync_proof;
 
-use crate::core::{BootNanos, MemberView, Plant, ViewRole, planted};
-use crate::events::{
-    CandidacyKind, Deadline, Decision, Event, GuardReport, LeaseAsk, MemberId, Message, Observation,
-    OperatorRequest, Record, Settings, Term,
-};
-use crate::prelude::*;
+use crate::{BootNanos, MemberView, Plant, ViewRole, planted};
 use automatic_rejoin::AutomaticRejoin;
 pub use candidacy::precedes;
 use candidate::{Candidate, Phase};
 use fence::Orders;
 use follow::Follower;
 use lease::LeaseHolder;
+use pgfo_events::prelude::*;
+use pgfo_events::{
+    CandidacyKind, Deadline, Decision, Event, GuardReport, LeaseAsk, MemberId, Message, Observation,
+    OperatorRequest, Record, Settings, Term,
+};
 use pgfo_replay::{Machine, Seq};
 use repoint::Repoint;
 use reunion::Reunion;

@@ -3,13 +3,13 @@
 
 use super::shutdown::begin_again;
 use super::{Promoter, decided};
-use crate::core::{Plant, planted};
-use crate::events::{
+use crate::{Plant, planted};
+use alloc::sync::Arc;
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Decision, Event, MemberId, Message, Observation, PauseId, PauseRequest, PlannedPause, RequestAnswer,
     RequestRefusal, Verdict,
 };
-use crate::prelude::*;
-use alloc::sync::Arc;
 use pgfo_replay::WallNanos;
 
 /// The operator may have started PostgreSQL just before resuming. Such a start is detected within this many heartbeats.

@@ -4,12 +4,12 @@
 use super::candidacy::precedes;
 use super::candidate::{Answers, Phase};
 use super::{Promoter, decided};
-use crate::core::{BootNanos, Nanos, Plant, planted};
-use crate::events::{
+use crate::{BootNanos, Nanos, Plant, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Decision, Event, MemberId, NoElection, Placement, PlacementExtensions, Position, PreVoteResponse,
     Refusal, Term, Unelectable, Verdict,
 };
-use crate::prelude::*;
 
 impl Promoter {
     /// E1: if the verdict is that the primary is down, queries all members. The term does not change.

@@ -4,9 +4,9 @@ use super::Promoter;
 use super::candidate::{FreezeAnswer, Phase};
 use super::lease::counts_until;
 use super::reunion::REUNION_LEASES;
-use crate::core::{BootNanos, Shape, request};
-use crate::events::{LeaseAsk, MemberId, Refusal, Term};
-use crate::prelude::*;
+use crate::{BootNanos, Shape, request};
+use pgfo_events::prelude::*;
+use pgfo_events::{LeaseAsk, MemberId, Refusal, Term};
 
 impl Promoter {
     /// Returns the term for which the promoter waits for freezes.

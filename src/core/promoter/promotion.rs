@@ -3,12 +3,12 @@
 use super::candidate::Phase;
 use super::roster::commit;
 use super::{Promoter, decided};
-use crate::core::{MemberView, Plant, planted};
-use crate::events::{
+use crate::{MemberView, Plant, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, Lineage, PromotionOutcome, Refusal,
     RequestAnswer, RequestRefusal, Roster, Term, Timeline,
 };
-use crate::prelude::*;
 
 impl Promoter {
     pub(super) fn ask_as_primary(&self, term: Term, kind: CandidacyKind, out: &mut Vec<Event>) {

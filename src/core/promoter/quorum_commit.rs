@@ -4,13 +4,13 @@
 
 use super::candidate::Phase;
 use super::{Promoter, decided};
-use crate::core::{Nanos, Plant, planted};
-use crate::events::{
+use crate::{Nanos, Plant, planted};
+use alloc::sync::Arc;
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Capability, Decision, Event, MemberId, Message, Observation, RequestAnswer, RequestRefusal, SyncDecision,
     SyncMessage, SyncObservation, SyncOrder, SyncPolicy, SyncRule, SyncState, SyncVersion, Term,
 };
-use crate::prelude::*;
-use alloc::sync::Arc;
 
 impl Promoter {
     pub(super) fn decide_quorum_commit(&self, event: &Event, out: &mut Vec<Event>) {

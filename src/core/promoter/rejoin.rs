@@ -2,10 +2,10 @@
 //! discard diverged WAL (R4).
 
 use super::{Promoter, decided};
-use crate::core::{Plant, planted};
-use crate::events::rejoin::RejoinRequest;
-use crate::events::{Decision, Event, Observation, RequestAnswer, RequestRefusal};
-use crate::prelude::*;
+use crate::{Plant, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::rejoin::RejoinRequest;
+use pgfo_events::{Decision, Event, Observation, RequestAnswer, RequestRefusal};
 
 impl Promoter {
     pub(super) fn decide_rejoin(&self, observation: &Observation, out: &mut Vec<Event>) {

@@ -1,9 +1,9 @@
 //! R2: tracks the reports of all members' rejoins, so that an automatic rejoin waits for its turn.
 
-use crate::core::{BootNanos, Nanos};
-use crate::events::MemberId;
-use crate::events::rejoin::{News, RejoinReport, RunId, SILENCE_MAX, STUCK_AFTER, Step};
+use crate::{BootNanos, Nanos};
 use alloc::collections::BTreeMap;
+use pgfo_events::MemberId;
+use pgfo_events::rejoin::{News, RejoinReport, RunId, SILENCE_MAX, STUCK_AFTER, Step};
 use serde::{Deserialize, Serialize};
 
 /// The latest report of a rejoin that has not ended.

@@ -1,10 +1,10 @@
 //! M11: points the local standby at its configured upstream while that upstream follows the primary, and otherwise at the
 //! primary. The machine reads only its own state and the view. It also repoints a standby that has missed a failover.
 
-use crate::core::instances::{has_diverged, postgres_of};
-use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
-use crate::events::{Decision, Event, MemberId, Observation, RepointOutcome, Verdict};
-use crate::prelude::*;
+use crate::instances::{has_diverged, postgres_of};
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{Decision, Event, MemberId, Observation, RepointOutcome, Verdict};
 use serde::{Deserialize, Serialize};
 
 /// A choice must last this long, so that transient states are ignored. This is also the delay before a retry.

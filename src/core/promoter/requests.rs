@@ -1,11 +1,11 @@
 //! Performs the operator's requests whose target is this member, and answers each one under its ID.
 
 use super::{Promoter, decided};
-use crate::events::{
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Addressee, CandidacyKind, Decision, Event, OperatorRequest, Record, RequestAnswer, RequestEnvelope,
     RequestId, RequestRefusal,
 };
-use crate::prelude::*;
 use pgfo_replay::WallNanos;
 
 impl Promoter {

@@ -3,8 +3,8 @@
 
 use super::candidate::Phase;
 use super::{Promoter, decided};
-use crate::events::{Answer, Decision, Event, RequestAnswer, RequestRefusal};
-use crate::prelude::*;
+use pgfo_events::prelude::*;
+use pgfo_events::{Answer, Decision, Event, RequestAnswer, RequestRefusal};
 
 impl Promoter {
     /// Restarts a standby that no election needs, or a primary for which the operator has paused the cluster.

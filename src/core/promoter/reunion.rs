@@ -2,8 +2,8 @@
 
 use super::Promoter;
 use super::candidate::Answers;
-use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
-use crate::events::{
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use pgfo_events::{
     Decision, MemberId, Observation, PreVoteResponse, ProbeReport, Refusal, Unelectable, Verdict,
 };
 

@@ -6,14 +6,14 @@
 //! intersects the voters that keep a primary writing under the other.
 
 use super::{Promoter, decided, heard};
-use crate::core::{BootNanos, MemberView, Nanos, Plant, Quorum, planted};
-use crate::events::{
+use crate::{BootNanos, MemberView, Nanos, Plant, Quorum, planted};
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Decision, Event, Heartbeat, Incarnation, ListedRoster, MemberId, MemberList, Message, Observation,
     RequestAnswer, RequestRefusal, Roster, Term,
 };
-use crate::prelude::*;
-use alloc::collections::BTreeMap;
-use alloc::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 /// A proposal is sent this many times under one number.

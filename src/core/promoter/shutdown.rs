@@ -3,11 +3,11 @@
 //! this member holds too.
 
 use super::{Promoter, decided, guard_said, heard};
-use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
-use crate::events::{
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Deadline, Decision, Event, GuardReport, MemberId, Message, Observation, OperatorRequest, PauseId,
 };
-use crate::prelude::*;
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 

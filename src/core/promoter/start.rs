@@ -3,9 +3,9 @@
 //! over (E14). This module does not decide whether the instance may accept writes (L9).
 
 use super::{Promoter, decided};
-use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
-use crate::events::{Decision, Event, Observation, OperatorRequest, ProbeReport, StartOutcome};
-use crate::prelude::*;
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{Decision, Event, Observation, OperatorRequest, ProbeReport, StartOutcome};
 use serde::{Deserialize, Serialize};
 
 /// The election that follows PostgreSQL's exit goes first. It needs this member's responses, not an instance that is starting

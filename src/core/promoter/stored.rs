@@ -12,10 +12,10 @@ use super::reunion::Reunion;
 use super::roster::{Proposal, Registrar};
 use super::shutdown::{Departure, Pausing};
 use super::start::Starting;
-use crate::core::{BootNanos, MemberView};
-use crate::events::{Incarnation, MemberId, Roster, Term, Unelectable};
-use crate::prelude::*;
+use crate::{BootNanos, MemberView};
 use alloc::collections::BTreeMap;
+use pgfo_events::prelude::*;
+use pgfo_events::{Incarnation, MemberId, Roster, Term, Unelectable};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 

@@ -2,13 +2,13 @@
 //! ordinary election, except that the successor runs first.
 
 use super::{Promoter, decided};
-use crate::core::view::Stop;
-use crate::core::{Nanos, Plant, planted};
-use crate::events::{
+use crate::view::Stop;
+use crate::{Nanos, Plant, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Decision, Event, FenceReason, MemberId, NoSwitchover, Observation, ProbeReport, RequestAnswer,
     RequestEnvelope, RequestRefusal, Switchover, SwitchoverFailure, WentOn,
 };
-use crate::prelude::*;
 
 /// An upper bound for the checkpoint, the shutdown and the following election. The wait for open transactions is added to it.
 const SWITCHOVER_MAX: Nanos = Nanos::from_millis(60_000);

@@ -3,13 +3,13 @@
 
 use super::candidate::{FreezeAnswer, Phase};
 use super::{Promoter, decided};
-use crate::core::{Plant, planted};
-use crate::events::{
-    Decision, Event, MemberId, NoElection, Position, SyncDecision, SyncProof, SyncState, Term,
-};
-use crate::prelude::*;
+use crate::{Plant, planted};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
+use pgfo_events::prelude::*;
+use pgfo_events::{
+    Decision, Event, MemberId, NoElection, Position, SyncDecision, SyncProof, SyncState, Term,
+};
 
 type Answers = BTreeMap<MemberId, FreezeAnswer>;
 

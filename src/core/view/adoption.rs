@@ -2,8 +2,8 @@
 //! replaced, and which data belongs to a history that the operator gave up.
 
 use super::MemberView;
-use crate::core::{BootNanos, Nanos, Plant, planted};
-use crate::events::{
+use crate::{BootNanos, Nanos, Plant, planted};
+use pgfo_events::{
     Announcement, Answer, CandidacyKind, DataChange, Decision, Lsn, MemberId, Message, NoAdoption,
     Observation, ProbeReport, Term, Unelectable, Verdict,
 };
@@ -243,7 +243,7 @@ impl MemberView {
 
     /// E17: returns whether this member may register all logs because the operator has named it. A member that knows a newer
     /// roster or synchronous state shares it within a heartbeat.
-    pub(in crate::core) fn may_register_all_logs(&self) -> bool {
+    pub(crate) fn may_register_all_logs(&self) -> bool {
         let agrees = |m: MemberId| {
             self.heartbeat(m).filter(|_| !self.has_left(m)).is_none_or(|h| {
                 h.roster_number == self.membership.roster.number
@@ -257,7 +257,7 @@ impl MemberView {
     }
 
     /// Returns whether the survivor can win its own vote now (O1).
-    pub(in crate::core) fn survivor_may_run(&self) -> bool {
+    pub(crate) fn survivor_may_run(&self) -> bool {
         let waits = self.silence_left() > Nanos(0) || self.promotion_failed_lately() || self.is_unguarded();
         self.adoption.sole_survivor && !waits && self.may_replace_history().is_ok()
     }

@@ -1,8 +1,8 @@
 //! Rules for copies of a member: a clone that runs beside the original (I5, I6), and a host that was restored from a snapshot (M7).
 
 use super::MemberView;
-use crate::core::{Nanos, Plant, planted};
-use crate::events::{BootId, MemberId};
+use crate::{Nanos, Plant, planted};
+use pgfo_events::{BootId, MemberId};
 
 /// A daemon that has just started delays the start of a paused primary for at most this long, while it waits for its peers.
 const PEERS_WAIT_MAX: Nanos = Nanos::from_millis(10_000);

@@ -2,8 +2,8 @@
 //! earlier position is really behind. `pgfo status` uses it; no decision depends on it.
 
 use super::MemberView;
-use crate::core::BootNanos;
-use crate::events::{Lsn, Term};
+use crate::BootNanos;
+use pgfo_events::{Lsn, Term};
 use serde::{Deserialize, Serialize};
 
 /// The number of heartbeat intervals between samples. A standby's position is up to two intervals old when it arrives.

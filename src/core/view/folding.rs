@@ -1,13 +1,13 @@
 //! How the view folds records. The meaning of an old event never changes here.
 
 use super::{Freeze, HISTORY_MAX, Lease, Local, MemberView, Peer, Promise, RoleFailures, Vote};
-use crate::core::{BootNanos, Plant, planted};
-use crate::events::{
+use crate::{BootNanos, Plant, planted};
+use alloc::sync::Arc;
+use pgfo_events::{
     Announcement, Answer, Decision, Event, FenceReason, FollowOutcome, GuardReport, ListedRoster, MemberId,
     Message, Observation, PauseId, ProbeFailure, ProbeReport, Record, Roster, StartOutcome, Term,
     Unelectable, Verdict,
 };
-use alloc::sync::Arc;
 use pgfo_replay::Seq;
 
 impl MemberView {
@@ -103,7 +103,7 @@ impl MemberView {
                 }
             }
             Observation::RestartNoticed(notice) => {
-                if let crate::events::RestartNotice::StartFailed { why } = &**notice {
+                if let pgfo_events::RestartNotice::StartFailed { why } = &**notice {
                     self.instance.start_trouble = Some(why.clone());
                 }
             }
@@ -162,7 +162,7 @@ impl MemberView {
                 }
             }
             Observation::PromotionCompleted { term, outcome, .. } => {
-                use crate::events::PromotionOutcome;
+                use pgfo_events::PromotionOutcome;
                 match outcome {
                     PromotionOutcome::Promoted { timeline, .. } => {
                         self.local.sealed = false;
@@ -214,7 +214,7 @@ impl MemberView {
         }
     }
 
-    fn restart(&mut self, start: &crate::events::ProcessStart) {
+    fn restart(&mut self, start: &pgfo_events::ProcessStart) {
         let same_boot = self.process.boot_id == start.process.boot_id;
         self.settings = start.settings.clone();
         // Until a roster exists, each process is given the list of members again.
@@ -235,7 +235,7 @@ impl MemberView {
         self.health.role_failures = None;
         self.health.unguarded_since = None;
         self.membership.forgetful =
-            !matches!(start.log, crate::events::LogFound::Fresh | crate::events::LogFound::Intact)
+            !matches!(start.log, pgfo_events::LogFound::Fresh | pgfo_events::LogFound::Intact)
                 || (self.membership.forgetful && self.process.incarnation == start.process.incarnation);
         self.process = start.process;
         self.primary_status.verdict = Verdict::Unknown;
@@ -537,7 +537,7 @@ impl MemberView {
                 self.health.quarantined |= *quarantined;
                 let count = self.health.role_failures.map_or(0, |f| f.count).saturating_add(1);
                 self.health.role_failures = Some(RoleFailures { role: *role, count, last_at: self.now });
-                if *role == crate::events::Actor::Voter.number() {
+                if *role == pgfo_events::Actor::Voter.number() {
                     // L4: a restarted voter may have lost a grant.
                     self.voting.silent_until =
                         self.voting.silent_until.max(self.now.plus_nanos(self.voting.promise_longest.0));

@@ -3,8 +3,8 @@
 //! their positions with it.
 
 use super::MemberView;
-use crate::core::{BootNanos, Nanos, Plant, planted};
-use crate::events::{
+use crate::{BootNanos, Nanos, Plant, planted};
+use pgfo_events::{
     Decision, Event, Heartbeat, Lsn, MemberId, Observation, Position, StartOutcome, Timeline, Unelectable,
 };
 use serde::{Deserialize, Serialize};
@@ -117,7 +117,7 @@ impl MemberView {
     }
 
     /// Returns where the WAL of the restarting old primary ends, whichever member that is.
-    pub(in crate::core) fn announced_wal_end(&self) -> Option<Lsn> {
+    pub(crate) fn announced_wal_end(&self) -> Option<Lsn> {
         match self.old_primary_heartbeat().map(|h| h.electable) {
             Some(Err(Unelectable::Restarting { wal_end })) => Some(wal_end),
             _ => self.returning_wal_end(),

@@ -1,8 +1,8 @@
 //! The part of the view that holds the condition of this process and of its event log, roles and guard.
 
-use crate::core::BootNanos;
-use crate::events::Readiness;
+use crate::BootNanos;
 use alloc::sync::Arc;
+use pgfo_events::Readiness;
 use serde::{Deserialize, Serialize};
 
 /// The condition of this process and of its event log, roles and guard.

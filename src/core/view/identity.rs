@@ -3,8 +3,8 @@
 //! answer, so the absence of a report means that the check found no problem.
 
 use super::MemberView;
-use crate::core::{Plant, planted};
-use crate::events::{
+use crate::{Plant, planted};
+use pgfo_events::{
     FenceOutcome, MemberId, Observation, PostgresIdentity, ProbeFailure, ProbeReport, Unelectable, Verdict,
 };
 

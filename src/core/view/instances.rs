@@ -2,8 +2,8 @@
 //! roles and the status use the same functions.
 
 use super::MemberView;
-use crate::events::{MemberId, PostgresState, Unelectable, Verdict};
-use crate::prelude::*;
+use pgfo_events::prelude::*;
+use pgfo_events::{MemberId, PostgresState, Unelectable, Verdict};
 
 /// Returns the last known state of a member's PostgreSQL instance.
 pub fn postgres_of(view: &MemberView, member: MemberId) -> Option<PostgresState> {

@@ -1,8 +1,8 @@
 //! The part of the view that holds this member's own time as the primary: promotion, lease and switchover.
 
 use super::{BegunSwitchover, RefusedSwitchover};
-use crate::core::BootNanos;
-use crate::events::Term;
+use crate::BootNanos;
+use pgfo_events::Term;
 use serde::{Deserialize, Serialize};
 
 /// This member's own time as the primary: promotion, lease and switchover.

@@ -2,10 +2,8 @@
 //! to E5). A timeline number alone never identifies a timeline history.
 
 use super::{HISTORY_MAX, MemberView};
-use crate::core::{BootNanos, Plant, planted};
-use crate::events::{
-    Announcement, Answer, Frozen, HistoryCheck, Lineage, MemberId, Position, Term, Timeline,
-};
+use crate::{BootNanos, Plant, planted};
+use pgfo_events::{Announcement, Answer, Frozen, HistoryCheck, Lineage, MemberId, Position, Term, Timeline};
 
 impl MemberView {
     /// Returns the local PostgreSQL's answer, if it is up.
@@ -266,7 +264,7 @@ impl MemberView {
 
     /// E16: returns the lineage of the local data if it shows that the last promotion never happened. The fence at the end of the
     /// tenure has voided the order, and the restarted standby has replayed all of its WAL without reaching a new timeline.
-    pub(in crate::core) fn lineage_after_undone_promotion(&self) -> Option<Lineage> {
+    pub(crate) fn lineage_after_undone_promotion(&self) -> Option<Lineage> {
         let (term, lineage) = self.leadership.promotion_ordered.zip(self.data.lineage)?;
         let answer = self.answer().filter(|a| a.in_recovery && a.waits_for_wal && !a.receiver)?;
         let is_void = self.leadership.tenure.is_none() && self.voting.released >= term && self.left_history();

@@ -1,9 +1,9 @@
 //! The part of the view that holds the timeline history and the WAL of the local data directory.
 
 use super::replay::Backlog;
-use crate::core::BootNanos;
-use crate::events::{Lineage, Lsn, Term};
-use crate::prelude::*;
+use crate::BootNanos;
+use pgfo_events::prelude::*;
+use pgfo_events::{Lineage, Lsn, Term};
 use pgfo_replay::WallNanos;
 
 /// The timeline history and the WAL of the local data directory.

@@ -2,9 +2,9 @@
 
 use super::Unserved;
 use super::former_primary::Outage;
-use crate::core::BootNanos;
-use crate::events::{Answer, PostgresIdentity};
-use crate::prelude::*;
+use crate::BootNanos;
+use pgfo_events::prelude::*;
+use pgfo_events::{Answer, PostgresIdentity};
 
 /// The identity, availability and outages of the local PostgreSQL instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,11 +3,11 @@
 //! Members merge their lists entry by entry. The merge does not depend on the order of messages, so the list needs no leader.
 
 use super::MemberView;
-use crate::core::{Plant, planted};
-use crate::events::loss::{
+use crate::{Plant, planted};
+use pgfo_events::loss::{
     Count, DiscardVerdict, Divergence, LOSSES_MAX, Limit, LostCommits, Protection, UNKNOWN_FORK,
 };
-use crate::events::{Announcement, Decision, Event, Lsn, Message, Observation, OperatorRequest, Record};
+use pgfo_events::{Announcement, Decision, Event, Lsn, Message, Observation, OperatorRequest, Record};
 use pgfo_replay::{Nanos, WallNanos};
 
 /// A standby that was seen streaming may receive WAL for this many heartbeats before the next probe shows that it stopped.

@@ -2,10 +2,10 @@
 //! quorum is a majority of each list.
 
 use super::{MemberView, Peer};
-use crate::core::{Nanos, Plant, planted};
-use crate::events::{ListedMember, ListedRoster, MemberId, MemberList, Refusal, Roster};
-use crate::prelude::*;
+use crate::{Nanos, Plant, planted};
 use alloc::sync::Arc;
+use pgfo_events::prelude::*;
+use pgfo_events::{ListedMember, ListedRoster, MemberId, MemberList, Refusal, Roster};
 
 /// The registered event logs and the member list, in force and proposed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,11 +51,7 @@ impl MemberView {
     /// Returns whether this member, which holds the lease, can commit a roster with the acceptances in `of`. They must be a
     /// quorum of the voters that could elect another primary without this member. A member that is about to become a voter may
     /// not even be running. `registered` is the member with a new log.
-    pub(in crate::core) fn may_commit(
-        &self,
-        of: impl Fn(MemberId) -> bool,
-        registered: Option<MemberId>,
-    ) -> bool {
+    pub(crate) fn may_commit(&self, of: impl Fn(MemberId) -> bool, registered: Option<MemberId>) -> bool {
         let voters: Vec<MemberId> = match self.voters_before() {
             [] => self.settings.ids().filter(|m| self.settings.votes(*m)).collect(),
             before => before.to_vec(),
@@ -71,7 +67,7 @@ impl MemberView {
 
     /// Returns the edition of the list that follows the one in force, including a list that settles it. A member with another
     /// list in force computes another edition, because each list came with its own roster number.
-    pub(in crate::core) fn next_edition(&self) -> u32 {
+    pub(crate) fn next_edition(&self) -> u32 {
         let now = self.membership.listed.as_ref().map_or(0, |listed| listed.list.edition);
         now.max(self.membership.roster.number).saturating_add(1)
     }
@@ -139,7 +135,7 @@ impl MemberView {
 
     /// M10: returns whether a roster from `sender` may replace the list in this member's file. An older list may come from a log that
     /// was rolled back. Only a primary that holds a lease or a pause shows that a quorum still works with that list.
-    pub(in crate::core) fn may_replace_kept(&self, sender: MemberId, edition: u32) -> bool {
+    pub(crate) fn may_replace_kept(&self, sender: MemberId, edition: u32) -> bool {
         let leads = self.heartbeat(sender).is_some_and(|h| {
             let protected = h.lease_left.is_some() || h.paused.is_some_and(|pause| pause.primary == sender);
             protected && h.able != Err(Refusal::NotRegistered)

@@ -1,8 +1,8 @@
 //! The part of the view that holds the pauses that this member holds, has planned or has seen end.
 
-use crate::core::BootNanos;
-use crate::events::{PauseId, PlannedPause};
+use crate::BootNanos;
 use alloc::sync::Arc;
+use pgfo_events::{PauseId, PlannedPause};
 
 /// The pauses that this member holds, has planned or has seen end.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 //! precedence over locations and priorities.
 
 use super::MemberView;
-use crate::events::{MemberId, Preference};
+use pgfo_events::{MemberId, Preference};
 
 impl MemberView {
     /// Returns this member's preference as the next primary.
@@ -11,14 +11,14 @@ impl MemberView {
     }
 
     /// Returns the preference of a peer that reported `priority`. The rank of its location comes from its last heartbeat.
-    pub(in crate::core) fn peer_preference(&self, member: MemberId, priority: u32) -> Preference {
+    pub(crate) fn peer_preference(&self, member: MemberId, priority: u32) -> Preference {
         let heartbeat = self.peer(member).and_then(|peer| peer.heartbeat.as_ref());
         Preference::new(priority, heartbeat.map_or(0, |h| h.extensions.location_rank))
     }
 
     /// Returns the rank of this member's location; a higher rank is preferred. The order of `failover.locations` applies if it
     /// is set. Otherwise the primary's location has rank 1. If all members are in one location, only the priority counts.
-    pub(in crate::core) fn location_rank(&self) -> u32 {
+    pub(crate) fn location_rank(&self) -> u32 {
         let settings = &self.settings;
         let Some(own) = settings.location(self.me()) else { return 0 };
         let is_here = |member| settings.location(member) == Some(own);

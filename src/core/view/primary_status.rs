@@ -1,7 +1,7 @@
 //! The part of the view that holds what this member knows about the reachability and the position of the primary.
 
 use super::earlier_position::PrimarySamples;
-use crate::events::{Lsn, ProbeReport, Term, Verdict};
+use pgfo_events::{Lsn, ProbeReport, Term, Verdict};
 
 /// What this member knows about the reachability and the position of the primary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 //! that are only identifiers, and treats all past instants as equal.
 
 use super::{FAILED_PROMOTION_RETRIES, MemberView, Peer};
-use crate::core::{Shape, request};
-use crate::events::{FreezeOutcome, ProbeReport};
+use crate::{Shape, request};
 use core::hash::{Hash, Hasher};
+use pgfo_events::{FreezeOutcome, ProbeReport};
 
 impl Hash for MemberView {
     fn hash<H: Hasher>(&self, state: &mut H) {

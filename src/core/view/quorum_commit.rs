@@ -8,14 +8,14 @@ mod stall;
 mod standbys;
 
 use super::MemberView;
-use crate::core::{BootNanos, Quorum};
-use crate::events::{
+use crate::{BootNanos, Quorum};
+use alloc::sync::Arc;
+use evidence::Evidence;
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Decision, Event, Lsn, MemberId, Message, Observation, Record, SyncDecision, SyncMessage, SyncObservation,
     SyncOrder, SyncPolicy, SyncReport, SyncRule, SyncState, SyncVersion, Term, WalStoreReport,
 };
-use crate::prelude::*;
-use alloc::sync::Arc;
-use evidence::Evidence;
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 pub use sources::LossRisk;

@@ -2,12 +2,12 @@
 //! (G6). Each member judges itself and announces the result in its heartbeats, so that all members use the same value.
 
 use super::MemberView;
-use crate::core::{BootNanos, Nanos, Plant, planted};
-use crate::events::{
+use crate::{BootNanos, Nanos, Plant, planted};
+use core::cmp::Reverse;
+use pgfo_events::prelude::*;
+use pgfo_events::{
     ClientAccess, Decision, Event, Heartbeat, MemberId, NoSwitchover, Observation, Reach, ReachCheck,
 };
-use crate::prelude::*;
-use core::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 
 /// A network manager or a bond that reconfigures a link takes less time than this.
@@ -73,7 +73,7 @@ impl MemberView {
     }
 
     /// Returns the value for this member's next heartbeat.
-    pub(in crate::core) fn own_reach(&self) -> Reach {
+    pub(crate) fn own_reach(&self) -> Reach {
         let own = &self.reach;
         let primary_has_address = || {
             let primary = self.primary().filter(|primary| *primary != self.me());
@@ -107,7 +107,7 @@ impl MemberView {
     }
 
     /// G6: returns for how long the local interface has been down, if an attempt to switch over is due.
-    pub(in crate::core) fn unreachable_for(&self) -> Option<Nanos> {
+    pub(crate) fn unreachable_for(&self) -> Option<Nanos> {
         let since = self.reach.link_changed_at.filter(|_| self.reach.is_down())?;
         let down_for = Nanos(self.now.nanos_since(since));
         let has_lasted = down_for >= self.link_settles() || planted(Plant::FlapSwitchesOver);
@@ -156,7 +156,7 @@ impl MemberView {
     }
 
     /// G6: returns why the switchover to `to` has lost its purpose, if no operator requested it.
-    pub(in crate::core) fn needless_switchover(&self, to: MemberId) -> Option<&'static str> {
+    pub(crate) fn needless_switchover(&self, to: MemberId) -> Option<&'static str> {
         let can_serve = self.reach_of(to).is_some_and(|it| it.clients.can_serve());
         if !self.reach.gives_way || planted(Plant::SwitchesToUnreachable) {
             None

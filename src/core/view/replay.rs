@@ -3,8 +3,8 @@
 
 use super::instances::postgres_of;
 use super::{MemberView, TAKEOVER_GAP_MAX};
-use crate::core::{BootNanos, Nanos, Plant, planted};
-use crate::events::{Answer, Lsn, MemberId};
+use crate::{BootNanos, Nanos, Plant, planted};
+use pgfo_events::{Answer, Lsn, MemberId};
 use serde::{Deserialize, Serialize};
 
 /// A standby is late once it has not replayed WAL that it received this long ago.
@@ -38,7 +38,7 @@ impl MemberView {
     }
 
     /// Returns whether the last record showed that the local standby has replayed a part of its backlog.
-    pub(in crate::core) fn has_just_replayed(&self) -> bool {
+    pub(crate) fn has_just_replayed(&self) -> bool {
         self.data.backlog.is_some_and(|backlog| backlog.advanced_at == Some(self.now))
     }
 

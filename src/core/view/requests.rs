@@ -2,12 +2,12 @@
 //! of an earlier release.
 
 use super::MemberView;
-use crate::events::{Addressee, MemberId, Message, Observation, OperatorRequest, RequestEnvelope, RequestId};
 use alloc::sync::Arc;
+use pgfo_events::{Addressee, MemberId, Message, Observation, OperatorRequest, RequestEnvelope, RequestId};
 
 impl MemberView {
     /// Returns the request that an observation contains. A request from another member always has this member as its target.
-    pub(in crate::core) fn request_in(&self, observation: &Observation) -> Option<RequestEnvelope> {
+    pub(crate) fn request_in(&self, observation: &Observation) -> Option<RequestEnvelope> {
         let local = |id, command: &OperatorRequest| {
             Some(self.envelope(id, self.me(), self.target_of(command), command.clone()))
         };

@@ -2,8 +2,8 @@
 //! alive but does not serve has failed. It must never be stopped if no other member can take over.
 
 use super::MemberView;
-use crate::core::{BootNanos, Nanos, Plant, planted};
-use crate::events::{Heartbeat, MemberId, ProbeReport, Service, SignOfLife, Unelectable};
+use crate::{BootNanos, Nanos, Plant, planted};
+use pgfo_events::{Heartbeat, MemberId, ProbeReport, Service, SignOfLife, Unelectable};
 use serde::{Deserialize, Serialize};
 
 /// A PostgreSQL instance that is alive but does not serve.
@@ -72,7 +72,7 @@ impl MemberView {
     }
 
     /// Returns whether the last record is the first to show that this member's PostgreSQL, the primary, does not serve.
-    pub(in crate::core) fn has_just_stopped_serving(&self) -> bool {
+    pub(crate) fn has_just_stopped_serving(&self) -> bool {
         self.own_unserved().is_some_and(|u| u.since == self.now)
     }
 

@@ -2,9 +2,9 @@
 //! a name, and no reason hides another.
 
 use super::{FAILED_PROMOTION_RETRIES, HEARTBEAT_FRESH_INTERVALS, MemberView, Promise};
-use crate::core::{Nanos, Plant, Quorum, planted};
-use crate::events::{Ability, MemberId, ProcessIdentity, Refusal, Unelectable};
-use crate::prelude::*;
+use crate::{Nanos, Plant, Quorum, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{Ability, MemberId, ProcessIdentity, Refusal, Unelectable};
 
 impl MemberView {
     pub fn quorum(&self) -> Quorum {

@@ -10,14 +10,14 @@ use super::{
     MemberView, Membership, Pauses, Peer, PrimaryStatus, Promise, QuorumCommit, RefusedSwitchover,
     RoleFailures, Unserved, Vote, Voting, Winners,
 };
-use crate::core::{BootNanos, Nanos};
-use crate::events::loss::LostCommits;
-use crate::events::{
+use crate::{BootNanos, Nanos};
+use alloc::sync::Arc;
+use pgfo_events::loss::LostCommits;
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Announcement, Answer, BootId, Lineage, ListedRoster, Lsn, PauseId, PlannedPause, PostgresIdentity,
     ProbeReport, ProcessIdentity, Readiness, Roster, Settings, Term, Verdict,
 };
-use crate::prelude::*;
-use alloc::sync::Arc;
 use pgfo_replay::{Seq, WallNanos};
 use serde::{Deserialize, Serialize};
 

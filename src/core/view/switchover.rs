@@ -1,13 +1,13 @@
 //! The successor in a switchover, and whether it can take over (G1, G4).
 
 use super::MemberView;
-use crate::core::{BootNanos, Nanos};
-use crate::events::{
+use crate::{BootNanos, Nanos};
+use core::cmp::Reverse;
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Announcement, Decision, Heartbeat, MemberId, Message, NoSwitchover, Observation, Preference, Switchover,
     SwitchoverFailure, Term, Unelectable, WentOn,
 };
-use crate::prelude::*;
-use core::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 
 /// A switchover that a primary began.
@@ -79,7 +79,7 @@ impl MemberView {
     }
 
     /// Returns the switchover that this member began as the primary, if it is still in progress.
-    pub(in crate::core) fn switchover_in_progress(&self) -> Option<Switchover> {
+    pub(crate) fn switchover_in_progress(&self) -> Option<Switchover> {
         let leads = self.primary() == Some(self.me()) && self.successor().is_some();
         let g = self.leadership.begun_switchover.as_ref().filter(|_| leads)?;
         Some(Switchover { term: g.term, to: g.to, length_max: Nanos(g.until.nanos_since(self.now)) })
@@ -173,7 +173,7 @@ impl MemberView {
 
     /// Checks whether `member` can take over. A member that the operator named may do so even if it is not elected
     /// automatically.
-    pub(in crate::core) fn can_take_over(&self, member: MemberId, named: bool) -> Result<(), NoSwitchover> {
+    pub(crate) fn can_take_over(&self, member: MemberId, named: bool) -> Result<(), NoSwitchover> {
         if self.primary() == Some(member) {
             return Err(NoSwitchover::IsPrimary);
         }

@@ -1,7 +1,7 @@
 //! The part of the view that holds the votes and promises that bind this member.
 
-use crate::core::{BootNanos, Nanos};
-use crate::events::{BootId, FreezeOutcome, LeaseAsk, MemberId, Term};
+use crate::{BootNanos, Nanos};
+use pgfo_events::{BootId, FreezeOutcome, LeaseAsk, MemberId, Term};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
 //! The part of the view that holds the announced primaries, and the commits that were lost between them.
 
-use crate::events::Announcement;
-use crate::events::loss::LostCommits;
-use crate::prelude::*;
+use pgfo_events::Announcement;
+use pgfo_events::loss::LostCommits;
+use pgfo_events::prelude::*;
 use pgfo_replay::Seq;
 
 /// The announced primaries, and the commits that were lost between them.

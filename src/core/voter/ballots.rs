@@ -1,12 +1,12 @@
 //! Ballots: the outcome of a vote request (E6, E7, E9, E10). This module does not change the voter's state.
 
 use super::{CastOn, Voter};
-use crate::core::{Freeze, Plant, planted};
-use crate::events::{
+use crate::{Freeze, Plant, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{
     CandidacyKind, Decision, Event, FreezeOutcome, Lineage, Lsn, MemberId, Position, Refusal, Unelectable,
     Verdict, VoteAsk,
 };
-use crate::prelude::*;
 
 /// The outcome of a vote request.
 enum Ballot {

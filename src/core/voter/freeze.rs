@@ -3,10 +3,10 @@
 
 use super::Voter;
 use super::grants::left;
-use crate::core::promoter::precedes;
-use crate::core::{Plant, planted};
-use crate::events::{Decision, Event, FreezeOutcome, MemberId, Position, Refusal, Term};
-use crate::prelude::*;
+use crate::promoter::precedes;
+use crate::{Plant, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{Decision, Event, FreezeOutcome, MemberId, Position, Refusal, Term};
 
 impl Voter {
     pub(super) fn refuses_freeze(
@@ -104,7 +104,7 @@ impl Voter {
         };
         // The standby may attach to a winner of that term or a later one, and it is attached to one because the operator set
         // it up again.
-        let follows = |a: &&crate::events::Announcement| a.term >= freeze.term && a.primary != view.me();
+        let follows = |a: &&pgfo_events::Announcement| a.term >= freeze.term && a.primary != view.me();
         let winner = view.announced().filter(|a| !view.primary_status.verdict.is_down() && follows(a));
         if winner.is_some_and(|w| !answer.receiver || view.sender() == Some(w.primary)) {
             return;

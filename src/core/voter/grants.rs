@@ -2,9 +2,9 @@
 //! in a term (E6). This module does not change the voter's state.
 
 use super::Voter;
-use crate::core::{BootNanos, Plant, Vote, planted};
-use crate::events::{Decision, Event, LeaseAsk, MemberId, Refusal, Term};
-use crate::prelude::*;
+use crate::{BootNanos, Plant, Vote, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{Decision, Event, LeaseAsk, MemberId, Refusal, Term};
 
 impl Voter {
     /// Grants or refuses regardless of this member's `fencing.mode`. That setting is changed on one member at a time, and the
@@ -188,6 +188,6 @@ impl Voter {
 }
 
 /// Returns the time remaining until `until`.
-pub(super) fn left(until: BootNanos, now: BootNanos) -> crate::core::Nanos {
-    crate::core::Nanos(until.nanos_since(now))
+pub(super) fn left(until: BootNanos, now: BootNanos) -> crate::Nanos {
+    crate::Nanos(until.nanos_since(now))
 }

@@ -3,8 +3,8 @@
 //! A peer remembers the last flushed position that it received. A position that this log passed in isolation was never sent, so
 //! a peer that remembers such a position received it from the log as it was before a rollback.
 
-use crate::core::MemberView;
-use crate::events::{Event, Observation, Record};
+use crate::MemberView;
+use pgfo_events::{Event, Observation, Record};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 

@@ -1,10 +1,10 @@
 //! Pauses: no votes are cast while a primary's daemon is away, and no pause outlasts its reason (M3).
 
 use super::Voter;
-use crate::core::{Plant, planted};
-use crate::events::{Decision, Event, MemberId, PauseId, PlannedPause, Term, Verdict};
-use crate::prelude::*;
+use crate::{Plant, planted};
 use alloc::sync::Arc;
+use pgfo_events::prelude::*;
+use pgfo_events::{Decision, Event, MemberId, PauseId, PlannedPause, Term, Verdict};
 
 impl Voter {
     /// M3: agrees only if a lease for that term could be granted as well. A member that voted for another candidate must not

@@ -1,7 +1,7 @@
 //! The voter's shape, for the model checker.
 
 use super::Voter;
-use crate::core::{Shape, request};
+use crate::{Shape, request};
 
 impl Voter {
     /// Adds the voter's state, without the view, to the shape.

@@ -2,12 +2,12 @@
 //! state (Q3). This module does not change the voter's state.
 
 use super::Voter;
-use crate::core::{Plant, planted};
-use crate::events::{
+use crate::{Plant, planted};
+use alloc::sync::Arc;
+use pgfo_events::prelude::*;
+use pgfo_events::{
     CandidacyKind, Decision, Event, MemberId, Refusal, SyncDecision, SyncMessage, SyncState, Term, VoteAsk,
 };
-use crate::prelude::*;
-use alloc::sync::Arc;
 
 impl Voter {
     pub(super) fn hear_sync(&self, from: MemberId, message: &SyncMessage, out: &mut Vec<Event>) {

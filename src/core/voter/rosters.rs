@@ -2,10 +2,10 @@
 //! not change the voter's state.
 
 use super::Voter;
-use crate::core::{Plant, planted};
-use crate::events::{Decision, Event, ListedRoster, MemberId, Roster};
-use crate::prelude::*;
+use crate::{Plant, planted};
 use alloc::sync::Arc;
+use pgfo_events::prelude::*;
+use pgfo_events::{Decision, Event, ListedRoster, MemberId, Roster};
 
 impl Voter {
     /// M1: only registered members register others, and only at the lease holder's request.

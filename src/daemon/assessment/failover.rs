@@ -1,17 +1,17 @@
 //! Predicts the election that would follow if the primary's host failed now.
 
 use super::planned::Work;
-use crate::api::assessment::{Blocker, BlockerKind, Failover};
-use crate::api::status::{Member, Role, State, StatusReport};
-use crate::core::instances::postgres_of;
-use crate::core::{MemberView, precedes};
-use crate::daemon::health::exposure::{is_behind_for_long, momentary_loss};
-use crate::daemon::health::local_status::Beside;
-use crate::daemon::health::readiness::{bars_promotion, is_cut_off};
-use crate::daemon::health::replication::election::{is_lossless, would_await};
-use crate::events::{MemberId, Position, Preference, Refusal, Unelectable};
-use crate::runbook::Heading;
-use crate::story::listed;
+use crate::health::exposure::{is_behind_for_long, momentary_loss};
+use crate::health::local_status::Beside;
+use crate::health::readiness::{bars_promotion, is_cut_off};
+use crate::health::replication::election::{is_lossless, would_await};
+use pgfo_api::assessment::{Blocker, BlockerKind, Failover};
+use pgfo_api::status::{Member, Role, State, StatusReport};
+use pgfo_core::instances::postgres_of;
+use pgfo_core::{MemberView, precedes};
+use pgfo_events::{MemberId, Position, Preference, Refusal, Unelectable};
+use pgfo_story::listed;
+use pgfo_system::runbook::Heading;
 
 pub(super) struct Prospects<'a> {
     pub(super) view: &'a MemberView,

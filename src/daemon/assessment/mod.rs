@@ -5,16 +5,16 @@ pub(crate) mod notices;
 mod planned;
 mod sync_watch;
 
-use crate::api::assessment::{
-    Assessment, BlockerKind, FAILOVER_IMPOSSIBLE, Level, PlannedWork, Problem, WORK_OVERDUE,
-};
-use crate::api::status::{HealthFault, StatusReport};
-use crate::core::MemberView;
-use crate::daemon::health::local_status::Beside;
-use crate::runbook::Heading;
+use crate::health::local_status::Beside;
 use failover::Prospects;
 use notices::NoticesSeen;
+use pgfo_api::assessment::{
+    Assessment, BlockerKind, FAILOVER_IMPOSSIBLE, Level, PlannedWork, Problem, WORK_OVERDUE,
+};
+use pgfo_api::status::{HealthFault, StatusReport};
+use pgfo_core::MemberView;
 use pgfo_replay::WallNanos;
+use pgfo_system::runbook::Heading;
 use planned::Work;
 use std::time::Duration;
 

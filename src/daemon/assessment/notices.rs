@@ -4,12 +4,12 @@
 //! decision depends on it, and a notice that is lost only makes a monitor report the work as a fault.
 
 use super::sync_watch::SyncWatch;
-use crate::api::assessment::WorkKind;
-use crate::api::call::Call;
-use crate::core::MemberView;
-use crate::daemon::calls::Calls;
-use crate::daemon::health::replay::ReplaySpeeds;
-use crate::events::{
+use crate::calls::Calls;
+use crate::health::replay::ReplaySpeeds;
+use pgfo_api::assessment::WorkKind;
+use pgfo_api::call::Call;
+use pgfo_core::MemberView;
+use pgfo_events::{
     Decision, Event, Heartbeat, MemberId, Message, Observation, Record, Refusal, Settings, Switchover, Term,
     Unelectable,
 };
@@ -206,9 +206,9 @@ impl Notices {
     /// Continues the work for which the previous daemon ended, if it left a note.
     pub(crate) fn recall(&self, run_directory: &Path, settings: &Settings, logger: &Logger) {
         let path = run_directory.join(FILE_NAME);
-        let read =
-            crate::limited::read_to_string(&path).and_then(|word| std::fs::remove_file(&path).map(|()| word));
-        let word = crate::os::if_there(read).unwrap_or_else(|why| {
+        let read = pgfo_system::limited::read_to_string(&path)
+            .and_then(|word| std::fs::remove_file(&path).map(|()| word));
+        let word = pgfo_system::os::if_there(read).unwrap_or_else(|why| {
             warn!(logger, "could not read why the previous daemon ended"; "file" => %path.display(), "why" => %why);
             None
         });

@@ -1,16 +1,15 @@
 //! The planned work in progress, the faults that each kind of work explains, and how long it may take.
 
 use super::notices::{NoticeSeen, NoticesSeen};
-use crate::api::assessment::WorkKind;
-use crate::api::status::{HealthFault, StatusReport};
-use crate::core::instances::postgres_of;
-use crate::core::{MemberView, Nanos};
-use crate::daemon::health::local_status::Beside;
-use crate::daemon::health::replication::election::would_await;
-use crate::events::{MemberId, Refusal, Service, SignOfLife};
-use crate::runbook::Heading;
-use crate::story;
+use crate::health::local_status::Beside;
+use crate::health::replication::election::would_await;
+use pgfo_api::assessment::WorkKind;
+use pgfo_api::status::{HealthFault, StatusReport};
+use pgfo_core::instances::postgres_of;
+use pgfo_core::{MemberView, Nanos};
+use pgfo_events::{MemberId, Refusal, Service, SignOfLife};
 use pgfo_replay::WallNanos;
+use pgfo_system::runbook::Heading;
 use std::time::Duration;
 
 /// How long a pause may outlast its expiry. The primary needs a moment to end it.
@@ -143,7 +142,7 @@ pub(super) fn in_progress(
     work.extend(announced.flat_map(|notice| of_notice(notice, view, beside, is_paused)));
     let name = |member: MemberId| view.settings.name(member);
     for (member, rejoin) in beside.rejoins.under_way.iter().filter(|(member, _)| !view.has_left(**member)) {
-        let what = format!("{} is rejoining ({})", name(*member), story::rejoin_step(rejoin.step));
+        let what = format!("{} is rejoining ({})", name(*member), pgfo_story::rejoin_step(rejoin.step));
         let is_overdue = beside.rejoins.stuck.contains(member);
         work.push(Work { is_overdue, ..Work::new(WorkKind::Rejoin, what, Some(*member), REJOINING) });
     }
@@ -218,7 +217,7 @@ fn pause(view: &MemberView, notices: &NoticesSeen, wall: WallNanos) -> Vec<Work>
         );
     };
     let is_overdue = view.planned_pause_over_for(wall).is_some_and(|over| over > PAUSE_GRACE);
-    let what = format!("the cluster is paused {}", story::planned(planned));
+    let what = format!("the cluster is paused {}", pgfo_story::planned(planned));
     let of =
         |member, explains| Work { is_overdue, ..Work::new(WorkKind::Pause, what.clone(), member, explains) };
     let shuts_down =

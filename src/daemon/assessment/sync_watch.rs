@@ -3,18 +3,18 @@
 //!
 //! The heartbeats drive the task, so it has no timer, and it never runs in a cluster that has not used quorum commit.
 
-use crate::api::call::Call;
-use crate::core::instances::{is_primary, postgres_of};
-use crate::core::{BootNanos, MemberView, Nanos};
-use crate::daemon::calls::Calls;
-use crate::daemon::health::replication::commits::has_wrong_setting;
-use crate::daemon::health::replication::faults::{SyncSeen, with_primary};
-use crate::events::{
+use crate::calls::Calls;
+use crate::health::replication::commits::has_wrong_setting;
+use crate::health::replication::faults::{SyncSeen, with_primary};
+use pgfo_api::call::Call;
+use pgfo_core::instances::{is_primary, postgres_of};
+use pgfo_core::{BootNanos, MemberView, Nanos};
+use pgfo_events::{
     Decision, Event, Heartbeat, MemberId, Message, NoElection, Observation, Record, SyncDecision,
     SyncObservation,
 };
-use crate::finding::{Check, Finding, Findings};
-use crate::runbook::Heading;
+use pgfo_system::finding::{Check, Finding, Findings};
+use pgfo_system::runbook::Heading;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

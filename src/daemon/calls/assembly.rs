@@ -1,7 +1,7 @@
 //! Splits a request or a reply into frames, and joins the frames again.
 
-use crate::events::MemberId;
-use crate::peer::{CALL_FRAME_BYTES, CallFrame};
+use pgfo_events::MemberId;
+use pgfo_peer::{CALL_FRAME_BYTES, CallFrame};
 use std::collections::VecDeque;
 
 /// The maximum size of a request or a reply. Heartbeats share the connection, and wait for the bytes before them.

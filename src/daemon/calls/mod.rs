@@ -5,12 +5,12 @@ pub(crate) mod permission;
 pub(crate) mod set_settings;
 pub(crate) mod sync;
 
-use crate::actors::Envelope;
-use crate::api::call::{Call, CallError};
-use crate::control::ControlError;
-use crate::events::{Capability, MemberId};
-use crate::peer::{CallFrame, PeerHandle, SendOutcome};
 use assembly::{Assembly, BODY_BYTES_MAX, split};
+use pgfo_actors::Envelope;
+use pgfo_api::call::{Call, CallError};
+use pgfo_events::{Capability, MemberId};
+use pgfo_peer::{CallFrame, PeerHandle, SendOutcome};
+use pgfo_system::control::ControlError;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::cell::RefCell;

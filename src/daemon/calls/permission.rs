@@ -1,7 +1,7 @@
 //! The permission that every call needs before it changes PostgreSQL's configuration.
 
-use crate::config::Config;
-use crate::control::ControlError;
+use pgfo_config::Config;
+use pgfo_system::control::ControlError;
 
 /// Refuses unless this member's own file accepts configuration changes. A change is as powerful as a superuser.
 pub(crate) fn require_accepted(config: &Config) -> Result<(), ControlError> {

@@ -1,14 +1,14 @@
 //! Checks or changes settings of the local PostgreSQL instance when a member asks for it, and logs each change.
 
 use super::permission::require_accepted;
-use crate::api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME};
-use crate::config::{Config, Postgres};
-use crate::control::ControlError;
-use crate::events::{MemberId, StartCheck};
-use crate::postgres::{
+use pgfo_api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME};
+use pgfo_config::{Config, Postgres};
+use pgfo_events::{MemberId, StartCheck};
+use pgfo_postgres::{
     ConnInfo, Connector, EditError, Environment, MANAGED_SETTINGS, SettingChange, SettingEditor,
     SettingReport, SettingState, SyncMarker, check_start_with,
 };
+use pgfo_system::control::ControlError;
 use slog::{Logger, info, warn};
 use std::time::Duration;
 use tokio::time::Instant;

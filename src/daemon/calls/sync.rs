@@ -1,18 +1,18 @@
 //! Serves the calls that read the primary's configuration and apply it to this member. The work blocks, so it has its own thread.
 
 use super::permission::require_accepted;
-use crate::api::sync::{ApplySnapshot, NO_ANSWER, Synced};
-use crate::config::{Config, Postgres};
-use crate::control::ControlError;
-use crate::limited;
-use crate::postgres::format::files::LocalFiles;
-use crate::postgres::{ConnInfo, Connector, Environment, Postmaster, PostmasterError};
-use crate::set_up::files::Owner;
-use crate::set_up::transfer::{
+use anyhow::Context as _;
+use pgfo_api::sync::{ApplySnapshot, NO_ANSWER, Synced};
+use pgfo_config::{Config, Postgres};
+use pgfo_postgres::format::files::LocalFiles;
+use pgfo_postgres::{ConnInfo, Connector, Environment, Postmaster, PostmasterError};
+use pgfo_set_up::files::Owner;
+use pgfo_set_up::transfer::{
     AutoConf, Login, Plan, Purpose, Running, Server, Snapshot, Target, apply, backup_directory,
     needed_logins, sections,
 };
-use anyhow::Context as _;
+use pgfo_system::control::ControlError;
+use pgfo_system::limited;
 use slog::{Logger, info, warn};
 use std::path::PathBuf;
 use std::sync::{Mutex, TryLockError};

@@ -1,12 +1,12 @@
 //! Serves the calls with which the members describe themselves to each other. One query runs at a time, and callers that arrive
 //! together share its result.
 
-use crate::api::call::Call;
-use crate::config::Config;
-use crate::control::ControlError;
-use crate::daemon::calls::Calls;
-use crate::postgres::inventory::{Inventory, InventoryError, RuleMemory, ServerFacts, Usage, digest, usage};
-use crate::postgres::{ConnInfo, Connector, Environment, Refused, refused};
+use crate::calls::Calls;
+use pgfo_api::call::Call;
+use pgfo_config::Config;
+use pgfo_postgres::inventory::{Inventory, InventoryError, RuleMemory, ServerFacts, Usage, digest, usage};
+use pgfo_postgres::{ConnInfo, Connector, Environment, Refused, refused};
+use pgfo_system::control::ControlError;
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Finds the differences between the members' descriptions, and decides how much each one matters.
 
 use super::description::Description;
-use crate::api::comparison::{Difference, MemberValue, NotCompared, Severity};
-use crate::config::Sharing;
-use crate::postgres::inventory::{Kind, Property, Usage, Value};
+use pgfo_api::comparison::{Difference, MemberValue, NotCompared, Severity};
+use pgfo_config::Sharing;
+use pgfo_postgres::inventory::{Kind, Property, Usage, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The name of the difference between files that have the same rules in another order.

@@ -1,11 +1,11 @@
 //! Turns a comparison into the faults and hints of `pgfo status`, and into the checks of a switchover.
 
 use super::differences::RULE_ORDER;
-use crate::api::comparison::{Comparison, Difference, Kind, MemberValue, NotCompared, Severity};
-use crate::api::status::HealthFault;
-use crate::api::switchover::Check;
-use crate::events::printable;
-use crate::runbook::Heading;
+use pgfo_api::comparison::{Comparison, Difference, Kind, MemberValue, NotCompared, Severity};
+use pgfo_api::status::HealthFault;
+use pgfo_api::switchover::Check;
+use pgfo_events::printable;
+use pgfo_system::runbook::Heading;
 
 /// How many differences get a sentence of their own. One more sentence names the others.
 const SENTENCES_MAX: usize = 12;

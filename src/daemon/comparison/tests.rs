@@ -1,7 +1,7 @@
 //! Compares made-up descriptions, and checks what the status and a switchover say about them.
 
 use super::*;
-use crate::postgres::inventory::{Inventory, Kind, Property, Value};
+use pgfo_postgres::inventory::{Inventory, Kind, Property, Value};
 
 fn property(kind: Kind, name: &str, value: &str) -> Property {
     Property::new(kind, name, Value::plain(value))

@@ -1,11 +1,11 @@
 //! Replaces this member's certificate and its trusted authorities. Each write leaves files with which the daemon can start.
 
-use crate::config::Config;
-use crate::daemon::certificate::Peers;
-use crate::host::credential_files::{self as files, off_thread};
-use crate::peer::tls::{self, REPLACEMENT_MARK};
-use crate::peer::{Fingerprint, TlsMaterial, TlsPaths};
+use crate::certificate::Peers;
 use anyhow::{Context as _, ensure};
+use pgfo_config::Config;
+use pgfo_host::credential_files::{self as files, off_thread};
+use pgfo_peer::tls::{self, REPLACEMENT_MARK};
+use pgfo_peer::{Fingerprint, TlsMaterial, TlsPaths};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

@@ -1,12 +1,12 @@
 //! The logins of the role on this host, and the password files from which they take the password.
 
-use crate::config::Config;
-use crate::daemon::settings;
-use crate::host::credential_files as files;
-use crate::limited;
-use crate::os::if_there;
-use crate::postgres::{ConnInfo, Environment, with_password};
+use crate::settings;
 use anyhow::{Context as _, bail, ensure};
+use pgfo_config::Config;
+use pgfo_host::credential_files as files;
+use pgfo_postgres::{ConnInfo, Environment, with_password};
+use pgfo_system::limited;
+use pgfo_system::os::if_there;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

@@ -6,25 +6,25 @@ mod certificates;
 mod logins;
 mod password;
 
-use crate::actors::{PostgresController, ReadinessConfig};
-use crate::api::call::{Call, CallError};
-use crate::api::credentials::{
-    ChangePassword, CreateKey, CredentialState, ExchangeKeys, FetchPassword, InspectCredentials,
-    InstallCertificate, Password, SetKey, TrustAuthority,
-};
-use crate::config::Config;
-use crate::control::ControlError;
-use crate::daemon::calls::Calls;
-use crate::daemon::certificate::Peers;
-use crate::events::MemberId;
-use crate::finding::{Check, Finding};
-use crate::host::credential_files::{self as files, KEYS, PASSWORD, off_thread};
-use crate::peer::tls::key_in;
-use crate::peer::{KeyList, unix_now};
+use crate::calls::Calls;
+use crate::certificate::Peers;
 use actix::Addr;
 use anyhow::{Context as _, anyhow};
 use logins::Logins;
 use password::PasswordState;
+use pgfo_actors::{PostgresController, ReadinessConfig};
+use pgfo_api::call::{Call, CallError};
+use pgfo_api::credentials::{
+    ChangePassword, CreateKey, CredentialState, ExchangeKeys, FetchPassword, InspectCredentials,
+    InstallCertificate, Password, SetKey, TrustAuthority,
+};
+use pgfo_config::Config;
+use pgfo_events::MemberId;
+use pgfo_host::credential_files::{self as files, KEYS, PASSWORD, off_thread};
+use pgfo_peer::tls::key_in;
+use pgfo_peer::{KeyList, unix_now};
+use pgfo_system::control::ControlError;
+use pgfo_system::finding::{Check, Finding};
 use slog::{Logger, info, warn};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -2,16 +2,16 @@
 //! continues after an interruption.
 
 use super::logins::{Logins, parse};
-use crate::actors::{PostgresController, UsePassfile};
-use crate::api::credentials::Password;
-use crate::config::Config;
-use crate::daemon::settings;
-use crate::host::credential_files::{self as files, PASSWORD, off_thread};
-use crate::peer::unix_now;
-use crate::postgres::{Connector, OperationError, accepts_login, set_role_password};
-use crate::set_up::role;
+use crate::settings;
 use actix::Addr;
 use anyhow::{Context as _, bail};
+use pgfo_actors::{PostgresController, UsePassfile};
+use pgfo_api::credentials::Password;
+use pgfo_config::Config;
+use pgfo_host::credential_files::{self as files, PASSWORD, off_thread};
+use pgfo_peer::unix_now;
+use pgfo_postgres::{Connector, OperationError, accepts_login, set_role_password};
+use pgfo_set_up::role;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::sync::oneshot;

@@ -4,15 +4,15 @@
 mod server;
 mod sync_role;
 
-use crate::actors::{postgres_of, sleep_about};
-use crate::api::call::CallError;
-use crate::api::details::{Details, FailoverSettings, GetDetails, MemberInfo, ServerDetails, SyncRole};
-use crate::config::{Config, Member, NO_LOAD_BALANCE, RejoinMode, TagValue, Tags};
-use crate::core::MemberView;
-use crate::daemon::calls::Calls;
-use crate::daemon::health::readiness::has_wrong_upstream;
-use crate::events::{MemberId, ProbeReport, SignOfLife};
-use crate::postgres::ConnInfo;
+use crate::calls::Calls;
+use crate::health::readiness::has_wrong_upstream;
+use pgfo_actors::{postgres_of, sleep_about};
+use pgfo_api::call::CallError;
+use pgfo_api::details::{Details, FailoverSettings, GetDetails, MemberInfo, ServerDetails, SyncRole};
+use pgfo_config::{Config, Member, NO_LOAD_BALANCE, RejoinMode, TagValue, Tags};
+use pgfo_core::MemberView;
+use pgfo_events::{MemberId, ProbeReport, SignOfLife};
+use pgfo_postgres::ConnInfo;
 use server::Connection;
 use slog::{Logger, warn};
 use std::cell::{Cell, RefCell};

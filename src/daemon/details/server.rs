@@ -1,9 +1,9 @@
 //! Queries the local PostgreSQL instance for the details that the probes do not record. The connection is kept between the queries.
 
-use crate::api::details::{PendingValue, ServerDetails};
-use crate::config::{MASK, Postgres};
-use crate::postgres::{ConnInfo, Connector, Environment, Link, is_secret_setting};
 use anyhow::Context as _;
+use pgfo_api::details::{PendingValue, ServerDetails};
+use pgfo_config::{MASK, Postgres};
+use pgfo_postgres::{ConnInfo, Connector, Environment, Link, is_secret_setting};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;

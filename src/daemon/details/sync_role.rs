@@ -1,10 +1,10 @@
 //! Decides whether a standby is synchronous. This is the only place that does, for the health checks, `/cluster` and the metrics.
 
-use crate::api::details::{SyncRole, WalSender};
-use crate::core::MemberView;
-use crate::core::instances::postgres_of;
-use crate::daemon::health::replication::commits::Confirmations;
-use crate::events::MemberId;
+use crate::health::replication::commits::Confirmations;
+use pgfo_api::details::{SyncRole, WalSender};
+use pgfo_core::MemberView;
+use pgfo_core::instances::postgres_of;
+use pgfo_events::MemberId;
 
 /// Returns the role of a member under quorum commit, or `None` with asynchronous replication. As in Patroni's quorum mode, the
 /// recorded state decides, and no standby is `sync`.

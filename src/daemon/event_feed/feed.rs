@@ -1,11 +1,11 @@
 //! The events from a given record on, each exactly once and in order. The stream of durable records provides the new events, and the
 //! event log provides the earlier ones and those that the stream dropped.
 
-use crate::actors::{Delivery, RecordStream};
-use crate::cluster_events::derive::Deriver;
-use crate::cluster_events::history::{Found, collect};
-use crate::events::{Event, Settings};
-use crate::log::EventLog;
+use pgfo_actors::{Delivery, RecordStream};
+use pgfo_api::cluster_events::derive::Deriver;
+use pgfo_api::cluster_events::history::{Found, collect};
+use pgfo_events::{Event, Settings};
+use pgfo_log::EventLog;
 use pgfo_replay::Seq;
 use std::io;
 use std::sync::Arc;

@@ -1,14 +1,14 @@
 //! Answers `pgfo events` on the control socket.
 
 use super::feed::{Feed, on_thread};
-use crate::actors::RecordStream;
-use crate::api::events::EventBatch;
-use crate::cluster_events::history::{Found, first_since};
-use crate::control::{ClientGone, ControlError, Replier};
-use crate::events::{Event, Settings};
-use crate::log::EventLog;
-use crate::os;
+use pgfo_actors::RecordStream;
+use pgfo_api::cluster_events::history::{Found, first_since};
+use pgfo_api::events::EventBatch;
+use pgfo_events::{Event, Settings};
+use pgfo_log::EventLog;
 use pgfo_replay::{Seq, WallNanos};
+use pgfo_system::control::{ClientGone, ControlError, Replier};
+use pgfo_system::os;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;

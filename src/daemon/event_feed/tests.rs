@@ -1,11 +1,11 @@
 //! Derives events from recorded logs, and from records that repeat or that a restarted daemon writes.
 
 use super::feed::Feed;
-use crate::actors::DurableRecords;
-use crate::cluster_events::derive::Deriver;
-use crate::core::BootNanos;
-use crate::events::{Decision, Event, FenceReason, GuardReport, Observation, Record, Settings, Term};
-use crate::log::{Durability, EventLog, LogOptions, LogReader};
+use pgfo_actors::DurableRecords;
+use pgfo_api::cluster_events::derive::Deriver;
+use pgfo_core::BootNanos;
+use pgfo_events::{Decision, Event, FenceReason, GuardReport, Observation, Record, Settings, Term};
+use pgfo_log::{Durability, EventLog, LogOptions, LogReader};
 use pgfo_replay::{Seq, WallNanos};
 use std::sync::Arc;
 

@@ -4,13 +4,13 @@
 //! Heartbeats have different ages, so a standby of a busy primary often appears to be ahead. This module therefore queries the
 //! primary again. That answer is newer than every heartbeat, so a standby beyond that position really is ahead.
 
-use crate::actors::postgres_of;
-use crate::api::status::HealthFault;
-use crate::core::MemberView;
-use crate::events::{Lsn, MemberId, PostgresState};
-use crate::postgres::{Connector, ProbeOutcome, Prober};
-use crate::runbook::Heading;
-use crate::story::grouped;
+use pgfo_actors::postgres_of;
+use pgfo_api::status::HealthFault;
+use pgfo_core::MemberView;
+use pgfo_events::{Lsn, MemberId, PostgresState};
+use pgfo_postgres::{Connector, ProbeOutcome, Prober};
+use pgfo_story::grouped;
+use pgfo_system::runbook::Heading;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -2,9 +2,9 @@
 //! otherwise be discovered only during a failover. This module runs none of the commands, and skips command lines that only a
 //! shell can interpret.
 
-use crate::config::{Config, HookCommand};
-use crate::finding::Check;
-use crate::postgres::{Environment, shell_quote};
+use pgfo_config::{Config, HookCommand};
+use pgfo_postgres::{Environment, shell_quote};
+use pgfo_system::finding::Check;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 use std::io::Read as _;
@@ -72,7 +72,7 @@ fn hook_trouble(command: &HookCommand) -> Option<Unrunnable> {
 /// Returns why the kernel would not run an executable script. Without a shell, nothing else runs it.
 fn no_interpreter(script: &Path) -> Option<Unrunnable> {
     let mut start = Vec::new();
-    crate::limited::open(script).ok()?.0.take(256).read_to_end(&mut start).ok()?;
+    pgfo_system::limited::open(script).ok()?.0.take(256).read_to_end(&mut start).ok()?;
     let start = String::from_utf8_lossy(&start);
     let Some(line) = start.strip_prefix("#!").and_then(|rest| rest.split('\n').next()) else {
         return (!start.contains('\0'))

@@ -3,20 +3,20 @@
 
 use super::saved_config::SavedConfig;
 use super::{command_checks, duplicates};
-use crate::actors::{GetView, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch, sleep_about};
-use crate::api::http_endpoint::HttpEndpoint;
-use crate::api::reload::NotApplied;
-use crate::config::{Config, FencingMode};
-use crate::core::RoleFailures;
-use crate::daemon::certificate;
-use crate::daemon::credentials::Credentials;
-use crate::events::{Actor, GuardReport, Observation};
-use crate::finding::{Check, Finding, Findings};
-use crate::guard::protocol::{GuardState, Reply, Request};
-use crate::guard::{GuardClient, GuardError};
-use crate::host::unit::{Units, monitor};
-use crate::set_up::systemd;
+use crate::certificate;
+use crate::credentials::Credentials;
 use actix::Addr;
+use pgfo_actors::{GetView, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch, sleep_about};
+use pgfo_api::http_endpoint::HttpEndpoint;
+use pgfo_api::reload::NotApplied;
+use pgfo_config::{Config, FencingMode};
+use pgfo_core::RoleFailures;
+use pgfo_events::{Actor, GuardReport, Observation};
+use pgfo_host::unit::{Units, monitor};
+use pgfo_postgres::guard::protocol::{GuardState, Reply, Request};
+use pgfo_postgres::guard::{GuardClient, GuardError};
+use pgfo_set_up::systemd;
+use pgfo_system::finding::{Check, Finding, Findings};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -216,7 +216,7 @@ fn failing(failures: &RoleFailures) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::BootNanos;
+    use pgfo_core::BootNanos;
 
     #[test]
     fn a_role_that_fails_again_and_again_is_a_complaint() {

@@ -1,9 +1,9 @@
 //! Reports duplicate processes that use a member's name (I5). The findings are sent to all members, so the original member also
 //! shows them.
 
-use crate::daemon::certificate::Peers;
-use crate::finding::{Check, Finding};
-use crate::peer::Duplicate;
+use crate::certificate::Peers;
+use pgfo_peer::Duplicate;
+use pgfo_system::finding::{Check, Finding};
 
 /// Returns a finding for each process that this member refuses.
 pub(crate) fn findings(peers: &Peers) -> Vec<Finding> {

@@ -1,10 +1,10 @@
 //! Reports how much WAL a failover would lose now, and why no standby takes over from a former primary that has far more WAL
 //! (E14).
 
-use crate::actors::postgres_of;
-use crate::api::status::{FailoverLoss, Member, Role, State, bytes};
-use crate::core::MemberView;
-use crate::events::{Lsn, MemberId, Unelectable};
+use pgfo_actors::postgres_of;
+use pgfo_api::status::{FailoverLoss, Member, Role, State, bytes};
+use pgfo_core::MemberView;
+use pgfo_events::{Lsn, MemberId, Unelectable};
 
 /// A standby's position excludes an incomplete record, so a streaming standby may stay up to one WAL page behind an idle
 /// primary.

@@ -11,13 +11,13 @@ use super::renumbered::removed_primary;
 use super::replication::faults::{member_needed, with_primary};
 use super::replication::waiting;
 use super::serving::unserved;
-use crate::api::status::{HealthFault, Member, Role, State};
-use crate::core::MemberView;
-use crate::core::instances::{Diverged, divergence_of, postgres_of};
-use crate::events::{MemberId, Unelectable};
-use crate::rejoin::RejoinState;
-use crate::runbook::Heading;
-use crate::story::{self, grouped, identity, unelectable};
+use pgfo_api::status::{HealthFault, Member, Role, State};
+use pgfo_core::MemberView;
+use pgfo_core::instances::{Diverged, divergence_of, postgres_of};
+use pgfo_events::{MemberId, Unelectable};
+use pgfo_postgres::rejoin::RejoinState;
+use pgfo_story::{grouped, identity, unelectable};
+use pgfo_system::runbook::Heading;
 
 /// Returns the faults, the most severe first.
 pub(crate) fn faults(
@@ -205,7 +205,7 @@ fn paused(view: &MemberView, primary: Option<MemberId>) -> Option<String> {
                 format!("; {whose} is unreachable, and the pause cannot expire until it is reachable again")
             }
         };
-        let who = story::planned(planned);
+        let who = pgfo_story::planned(planned);
         return Some(format!("paused {who}: automatic failover is off; `pgfo resume` ends the pause{more}"));
     }
     let lost = match primary {
@@ -237,7 +237,7 @@ fn of_member(
     let own_trouble = view.instance.start_trouble.as_ref().filter(|_| id == view.me());
     let start_trouble = own_trouble.or_else(|| beside.start_failures.get(&id));
     let rejoin = rejoin(view, id, m, beside);
-    let other_data = crate::daemon::health::other_data::fault(view, id);
+    let other_data = crate::health::other_data::fault(view, id);
     let of_its_state = match (m.state, start_trouble) {
         _ if rejoin.is_some() => rejoin.map(|why| HealthFault::new(Heading::CannotFollow, why)),
         _ if other_data.is_some() => other_data,
@@ -331,13 +331,13 @@ fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Optio
             beside,
         )),
         (_, Some(rejoin)) => {
-            let step = || story::rejoin_step(rejoin.step).to_owned();
-            let far = rejoin.progress.as_ref().map_or_else(step, story::rejoin_progress);
+            let step = || pgfo_story::rejoin_step(rejoin.step).to_owned();
+            let far = rejoin.progress.as_ref().map_or_else(step, pgfo_story::rejoin_progress);
             Some(format!("{name}: a rejoin is in progress: {far}"))
         }
         (Some(RejoinState::UnderWay), None) => Some(format!("{name}: a rejoin is in progress")),
         _ => beside.rejoins.broken_off.get(&id).filter(|_| is_down).map(|step| {
-            let step = story::rejoin_step(*step);
+            let step = pgfo_story::rejoin_step(*step);
             let fault =
                 format!("{name}: the rejoin was aborted ({step}); run `pgfo rejoin {name}` to continue");
             with_last_rejoin(fault, id, beside)

@@ -1,15 +1,15 @@
 //! The daemon's side of lost commits: it returns the core's verdict to a rejoin (R4), and shows losses in the status
 //! (R5).
 
-use crate::actors::{Delivery, Observer, RecordStream};
-use crate::api::status::{HealthFault, LossSeen};
-use crate::control::ControlError;
-use crate::core::MemberView;
-use crate::events::loss::{Count, Divergence, Limit, LostCommits};
-use crate::events::rejoin::RunId;
-use crate::events::{Decision, Event, Observation};
-use crate::runbook::Heading;
-use crate::story::lost_commits;
+use pgfo_actors::{Delivery, Observer, RecordStream};
+use pgfo_api::status::{HealthFault, LossSeen};
+use pgfo_core::MemberView;
+use pgfo_events::loss::{Count, Divergence, Limit, LostCommits};
+use pgfo_events::rejoin::RunId;
+use pgfo_events::{Decision, Event, Observation};
+use pgfo_story::lost_commits;
+use pgfo_system::control::ControlError;
+use pgfo_system::runbook::Heading;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //! to check. They must never state as a fact what only the unreachable members can know.
 
 use super::instances::seers;
-use crate::core::{MemberView, Nanos};
-use crate::events::MemberId;
+use pgfo_core::{MemberView, Nanos};
+use pgfo_events::MemberId;
 
 /// Returns whether this member reaches fewer voters than a quorum. The others may then have decided anything since the last
 /// contact.

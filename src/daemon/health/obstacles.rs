@@ -2,10 +2,10 @@
 //! replay because a setting is too low. The roles do not know about this, so each standby is queried when the status is refreshed. The
 //! queries must never delay the status for long.
 
-use crate::actors::{ReadinessConfig, postgres_of};
-use crate::core::MemberView;
-use crate::events::MemberId;
-use crate::postgres::{Connector, Obstacle, obstacle_of};
+use pgfo_actors::{ReadinessConfig, postgres_of};
+use pgfo_core::MemberView;
+use pgfo_events::MemberId;
+use pgfo_postgres::{Connector, Obstacle, obstacle_of};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;

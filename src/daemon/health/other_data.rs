@@ -1,10 +1,10 @@
 //! Detects a member whose data is not the cluster's, and names the remedy (O3).
 
-use crate::api::status::HealthFault;
-use crate::control::ControlError;
-use crate::core::MemberView;
-use crate::events::{MemberId, Unelectable};
-use crate::runbook::Heading;
+use pgfo_api::status::HealthFault;
+use pgfo_core::MemberView;
+use pgfo_events::{MemberId, Unelectable};
+use pgfo_system::control::ControlError;
+use pgfo_system::runbook::Heading;
 
 /// Returns the fault of a member whose data is not on the cluster's history.
 pub(crate) fn fault(view: &MemberView, member: MemberId) -> Option<HealthFault> {

@@ -4,10 +4,10 @@
 use super::instances::past_fork_of;
 use super::local_status::Beside;
 use super::readiness::bars_promotion;
-use crate::core::MemberView;
-use crate::events::MemberId;
-use crate::postgres::Obstacle;
-use crate::story::unelectable;
+use pgfo_core::MemberView;
+use pgfo_events::MemberId;
+use pgfo_postgres::Obstacle;
+use pgfo_story::unelectable;
 
 /// Returns the reason. Returns `None` if the member could be promoted or is unreachable.
 pub(crate) fn unpromotable(view: &MemberView, member: MemberId, beside: &Beside) -> Option<String> {

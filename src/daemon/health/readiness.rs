@@ -1,11 +1,11 @@
 //! Collects the readiness findings of all members. Each member sends its findings to the others, so the status of any member
 //! shows them all.
 
-use crate::api::status::{HealthFault, MemberFinding};
-use crate::core::MemberView;
-use crate::events::{MemberId, ReadinessFinding};
-use crate::finding::fixed_words::misses_postgres_of;
-use crate::finding::{Check, Effect};
+use pgfo_api::status::{HealthFault, MemberFinding};
+use pgfo_core::MemberView;
+use pgfo_events::{MemberId, ReadinessFinding};
+use pgfo_system::finding::fixed_words::misses_postgres_of;
+use pgfo_system::finding::{Check, Effect};
 
 /// Returns every finding with the member that reported it.
 fn all(view: &MemberView) -> impl Iterator<Item = (MemberId, &ReadinessFinding)> {

@@ -1,9 +1,9 @@
 //! Tracks the rejoins of all members from the event log records, for `pgfo status` and for `pgfo rejoin NAME`. It starts
 //! no rejoin itself. `pgfo rejoin` uses this state to wait for its turn (R2).
 
-use crate::api::rejoin::SILENCE_MAX;
-use crate::events::rejoin::{News, Outcome, Progress, RejoinReport, RunId, Step};
-use crate::events::{Decision, Event, Heartbeat, MemberId, Message, Observation, Record};
+use pgfo_api::rejoin::SILENCE_MAX;
+use pgfo_events::rejoin::{News, Outcome, Progress, RejoinReport, RunId, Step};
+use pgfo_events::{Decision, Event, Heartbeat, MemberId, Message, Observation, Record};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 const WAITING_MAX: usize = 64;
 
 /// A rejoin that makes no progress for this long counts as stuck, and other rejoins stop waiting for it.
-const STUCK_AFTER: Duration = Duration::from_nanos(crate::events::rejoin::STUCK_AFTER.0);
+const STUCK_AFTER: Duration = Duration::from_nanos(pgfo_events::rejoin::STUCK_AFTER.0);
 
 /// A rejoin that is changing a member's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

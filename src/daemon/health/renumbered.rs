@@ -1,13 +1,13 @@
 //! Members are numbered in the order of their names, and the event log refers to them by number. A log must not be used if its
 //! numbers now refer to different members. This module detects that case and returns a remedy, but changes nothing.
 
-use crate::api::status::HealthFault;
-use crate::control::{Client, Request};
-use crate::core::{MemberView, States};
-use crate::events::{Event, Observation, Settings};
-use crate::log::{LogReader, is_open};
-use crate::retention::open_state;
-use crate::runbook::Heading;
+use pgfo_api::status::HealthFault;
+use pgfo_core::{MemberView, States};
+use pgfo_events::{Event, Observation, Settings};
+use pgfo_log::retention::open_state;
+use pgfo_log::{LogReader, is_open};
+use pgfo_system::control::{Client, Request};
+use pgfo_system::runbook::Heading;
 use std::path::Path;
 
 /// Returns why the log cannot be used with these settings, including the remedy. Returns `None` if it can be used.
@@ -81,9 +81,9 @@ pub(crate) fn removed_primary(view: &MemberView, new: &Settings) -> Option<Healt
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::{Announcement, Lineage, LogFound, ProcessIdentity, ProcessStart};
-    use crate::events::{MemberId, SystemId, Term};
-    use pgfo_simulator::simulator::Scenario;
+    use pgfo_events::{Announcement, Lineage, LogFound, ProcessIdentity, ProcessStart};
+    use pgfo_events::{MemberId, SystemId, Term};
+    use pgfo_simulator::Scenario;
 
     /// The member may have been down during a failover, after which the former primary was removed as documented.
     #[test]

@@ -1,10 +1,10 @@
 //! Measures from the heartbeats how fast each standby replays a large backlog, and reports a backlog that would make a failover
 //! slow. A standby must replay all WAL that it has received before it accepts writes.
 
-use crate::api::status::{FailoverTime, HealthFault, Member, REPLAY_BACKLOG_LARGE, bytes, seconds};
-use crate::core::{BootNanos, MemberView, Nanos};
-use crate::events::{Lsn, MemberId, PostgresState};
-use crate::runbook::Heading;
+use pgfo_api::status::{FailoverTime, HealthFault, Member, REPLAY_BACKLOG_LARGE, bytes, seconds};
+use pgfo_core::{BootNanos, MemberView, Nanos};
+use pgfo_events::{Lsn, MemberId, PostgresState};
+use pgfo_system::runbook::Heading;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A speed is not estimated from a shorter observation.

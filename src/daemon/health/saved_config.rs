@@ -1,8 +1,8 @@
 //! Notices that the configuration file was saved with an error, so that the daemon would not start again, or with
 //! changes that the daemon has not loaded.
 
-use crate::config::{Applies, Change, Config, diff};
-use crate::finding::{Check, Finding};
+use pgfo_config::{Applies, Change, Config, diff};
+use pgfo_system::finding::{Check, Finding};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::task::{JoinHandle, spawn_blocking};

@@ -1,9 +1,9 @@
 //! The `pgfo status` message for a primary that runs but does not serve clients (I4): the duration, the symptom and what
 //! happens next.
 
-use crate::core::{MemberView, Nanos, Unserved};
-use crate::events::{Service, SignOfLife, Unelectable};
-use crate::story::service;
+use pgfo_core::{MemberView, Nanos, Unserved};
+use pgfo_events::{Service, SignOfLife, Unelectable};
+use pgfo_story::service;
 
 /// Describes why the announced primary does not serve clients, as far as this member knows.
 pub(crate) fn unserved(view: &MemberView) -> Option<String> {

@@ -1,7 +1,7 @@
 //! Determines which locations the cluster can lose entirely: a quorum and a possible primary must remain elsewhere.
 
-use crate::api::status::{Member, Role, Site};
-use crate::config::Config;
+use pgfo_api::status::{Member, Role, Site};
+use pgfo_config::Config;
 use std::collections::BTreeSet;
 
 /// Evaluates each location. Returns an empty list if all members are in one location.

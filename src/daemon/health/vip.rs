@@ -1,13 +1,13 @@
 //! The checks of the virtual address that need facts about other members. `pgfo vip` checks everything else.
 
-use crate::api::status::HealthFault;
-use crate::config::Config;
-use crate::core::{KeepsRole, MemberView};
-use crate::events::{ClientAccess, MemberId, Verdict};
-use crate::finding::{Check, Finding};
-use crate::runbook::Heading;
-use crate::set_up::network::server_of;
-use crate::story::no_switchover;
+use pgfo_api::status::HealthFault;
+use pgfo_config::Config;
+use pgfo_core::{KeepsRole, MemberView};
+use pgfo_events::{ClientAccess, MemberId, Verdict};
+use pgfo_set_up::network::server_of;
+use pgfo_story::no_switchover;
+use pgfo_system::finding::{Check, Finding};
+use pgfo_system::runbook::Heading;
 
 /// Returns whether another member is a running primary that reports no problem with the virtual address.
 pub(crate) fn should_be_held_by_other(view: &MemberView) -> bool {

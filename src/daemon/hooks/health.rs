@@ -1,8 +1,8 @@
 //! Decides when a change of the cluster's health becomes an event. Restarts and planned work cause faults that clear by themselves,
 //! and those must alert no operator.
 
-use crate::api::status::{Health, HealthFault};
-use crate::finding::Check;
+use pgfo_api::status::{Health, HealthFault};
+use pgfo_system::finding::Check;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

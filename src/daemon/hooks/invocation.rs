@@ -3,8 +3,8 @@
 use super::process::Invocation;
 use super::repmgr;
 use super::state::Job;
-use crate::config::{Config, Hook, HookCommand};
-use crate::set_up::network::server_of;
+use pgfo_config::{Config, Hook, HookCommand};
+use pgfo_set_up::network::server_of;
 use serde_json::{Value, json};
 
 /// `is_primary` is whether this member is the primary now, which may be later than the event.

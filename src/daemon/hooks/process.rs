@@ -1,9 +1,9 @@
 //! Runs the process of one hook. All waiting happens on a thread of its own, because starting a program blocks while its disk hangs.
 
-use crate::core::Nanos;
-use crate::daemon::event_feed::feed::on_thread;
-use crate::events::HookEnd;
-use crate::os::ProcessStat;
+use crate::event_feed::feed::on_thread;
+use pgfo_core::Nanos;
+use pgfo_events::HookEnd;
+use pgfo_system::os::ProcessStat;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, waitpid};

@@ -1,7 +1,7 @@
 //! Presents events to a command that was written for repmgr's `event_notification_command`.
 
-use crate::api::events::{ClusterEvent, EventKind};
-use crate::config::{Config, Conninfo};
+use pgfo_api::events::{ClusterEvent, EventKind};
+use pgfo_config::{Config, Conninfo};
 
 /// The placeholders, each with the variable that carries its value.
 const PLACEHOLDERS: [(char, &str); 8] = [

@@ -3,11 +3,11 @@
 use super::health::Reported;
 use super::process::Leader;
 use super::repmgr;
-use crate::api::events::{ClusterEvent, EventKind, RunSeen};
-use crate::config::{Hook, Hooks};
-use crate::events::Incarnation;
-use crate::finding::fixed_words::HOOK_FAILED;
-use crate::finding::{Check, Finding};
+use pgfo_api::events::{ClusterEvent, EventKind, RunSeen};
+use pgfo_config::{Hook, Hooks};
+use pgfo_events::Incarnation;
+use pgfo_system::finding::fixed_words::HOOK_FAILED;
+use pgfo_system::finding::{Check, Finding};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use tokio::sync::oneshot;

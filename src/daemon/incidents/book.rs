@@ -1,9 +1,9 @@
 //! Merges the summaries from the incident files and from the tail of the event log. An incident is usually found several times,
 //! with more detail each time, and must count only once.
 
-use crate::api::incidents::{IncidentHistory, IncidentOutcome, IncidentSummary, IncidentTotals, Summarized};
-use crate::api::status::LossSeen;
-use crate::retention::IncidentName;
+use pgfo_api::incidents::{IncidentHistory, IncidentOutcome, IncidentSummary, IncidentTotals, Summarized};
+use pgfo_api::status::LossSeen;
+use pgfo_log::retention::IncidentName;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many incidents the history shows.
@@ -153,7 +153,7 @@ fn is_same(one: &IncidentSummary, other: &IncidentSummary) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::incidents::{PhaseSummary, PhaseTotal};
+    use pgfo_api::incidents::{PhaseSummary, PhaseTotal};
 
     fn failover(vote_ns: u64) -> IncidentSummary {
         IncidentSummary {

@@ -6,12 +6,12 @@ mod reading;
 
 pub(crate) use reading::serve;
 
-use crate::api::incidents::IncidentHistory;
-use crate::api::status::{LossSeen, Role, SeesPrimary, State, StatusReport};
-use crate::daemon::handle::Daemon;
-use crate::events::Event;
-use crate::log::EventLog;
+use crate::handle::Daemon;
 use book::Book;
+use pgfo_api::incidents::IncidentHistory;
+use pgfo_api::status::{LossSeen, Role, SeesPrimary, State, StatusReport};
+use pgfo_events::Event;
+use pgfo_log::EventLog;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;

@@ -2,16 +2,16 @@
 //! so it runs on another thread than the actors.
 
 use super::book::Found;
-use crate::analysis::Moment;
-use crate::api::incidents::{ReadIncident, Summarized};
-use crate::control::ControlError;
-use crate::daemon::calls::Calls;
-use crate::events::Event;
-use crate::log::{Checkpoint, EventLog};
-use crate::retention::{INCIDENTS_DIR, IncidentFile, IncidentName, list};
+use crate::calls::Calls;
 use anyhow::Context as _;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use pgfo_api::incidents::{ReadIncident, Summarized};
+use pgfo_events::Event;
+use pgfo_log::analysis::Moment;
+use pgfo_log::retention::{INCIDENTS_DIR, IncidentFile, IncidentName, list};
+use pgfo_log::{Checkpoint, EventLog};
 use pgfo_replay::Seq;
+use pgfo_system::control::ControlError;
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -111,7 +111,7 @@ fn parts(log: &EventLog<Event>, incident: ReadIncident) -> anyhow::Result<Vec<St
     for file in files {
         let Some(left) = room.checked_sub(file.bytes) else { continue };
         room = left;
-        let bytes = crate::limited::read(&file.path);
+        let bytes = pgfo_system::limited::read(&file.path);
         parts.push(
             BASE64_STANDARD.encode(bytes.with_context(|| format!("could not read {}", file.path.display()))?),
         );

@@ -1,11 +1,11 @@
 //! The daemon's side of `pgfo acknowledge` (R5).
 
 use super::goal::{Delivery, Goal, Prepared, Step};
-use crate::api::requests::{Done, Receipt};
-use crate::core::MemberView;
-use crate::daemon::health::losses::seen;
-use crate::events::OperatorRequest;
-use crate::events::loss::LostCommits;
+use crate::health::losses::seen;
+use pgfo_api::requests::{Done, Receipt};
+use pgfo_core::MemberView;
+use pgfo_events::OperatorRequest;
+use pgfo_events::loss::LostCommits;
 use std::sync::Arc;
 
 /// Prepares the acknowledgement of the losses that this member shows. The receipt lists them.

@@ -3,20 +3,20 @@
 
 use super::adoption_loss;
 use super::goal::{self, Goal, Prepared};
-use crate::actors::postgres_of;
-use crate::api::adoption::{Answer, Plan};
-use crate::api::requests::{Primary, Receipt};
-use crate::config::{Config, members_file};
-use crate::control::{Adoption, ControlError};
-use crate::core::MemberView;
-use crate::daemon::calls::Calls;
-use crate::daemon::certificate::Peers;
-use crate::daemon::health::instances::is_primary;
-use crate::daemon::health::other_data::{has_other_data, other_data_refusal};
-use crate::daemon::member_list::{known, unknown};
-use crate::events::{Lsn, MemberId, OperatorRequest, PostgresState, Refusal, Unelectable, Verdict};
-use crate::runbook::Heading;
-use crate::story::grouped;
+use crate::calls::Calls;
+use crate::certificate::Peers;
+use crate::health::instances::is_primary;
+use crate::health::other_data::{has_other_data, other_data_refusal};
+use crate::member_list::{known, unknown};
+use pgfo_actors::postgres_of;
+use pgfo_api::adoption::{Answer, Plan};
+use pgfo_api::requests::{Primary, Receipt};
+use pgfo_config::{Config, members_file};
+use pgfo_core::MemberView;
+use pgfo_events::{Lsn, MemberId, OperatorRequest, PostgresState, Refusal, Unelectable, Verdict};
+use pgfo_story::grouped;
+use pgfo_system::control::{Adoption, ControlError};
+use pgfo_system::runbook::Heading;
 
 /// Prepares the request that the named member runs for election in the next term.
 pub(super) async fn adopt(

@@ -2,14 +2,14 @@
 //! unless the operator accepts the loss (Q3, Q12).
 
 use super::feed::{RequestFeed, Unproven};
-use crate::actors::postgres_of;
-use crate::api::adoption::CheckLossless;
-use crate::api::call::CallError;
-use crate::control::ControlError;
-use crate::core::{LossRisk, MemberView};
-use crate::daemon::calls::Calls;
-use crate::events::{MemberId, Unelectable};
-use crate::story::{listed, sync_state, unelectable};
+use crate::calls::Calls;
+use pgfo_actors::postgres_of;
+use pgfo_api::adoption::CheckLossless;
+use pgfo_api::call::CallError;
+use pgfo_core::{LossRisk, MemberView};
+use pgfo_events::{MemberId, Unelectable};
+use pgfo_story::{listed, sync_state, unelectable};
+use pgfo_system::control::ControlError;
 use std::time::Duration;
 use tokio::sync::watch;
 

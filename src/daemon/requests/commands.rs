@@ -5,18 +5,18 @@ use super::switchover::SwitchoverRequest;
 use super::{
     acknowledge, adoption, exclusion, forced_adoption, membership, pause, rejoin, restart, switchover,
 };
-use crate::actors::{GetView, Sequencer};
-use crate::api::requests::{Done, Receipt};
-use crate::config::Config;
-use crate::control::{Command, ControlError};
-use crate::core::{MemberView, Nanos};
-use crate::daemon::calls::Calls;
-use crate::daemon::certificate::Peers;
-use crate::daemon::comparison::Comparer;
-use crate::daemon::tasks::start_checks::StartChecks;
-use crate::events::PauseRequest;
-use crate::events::rejoin::News;
+use crate::calls::Calls;
+use crate::certificate::Peers;
+use crate::comparison::Comparer;
+use crate::tasks::start_checks::StartChecks;
 use actix::Addr;
+use pgfo_actors::{GetView, Sequencer};
+use pgfo_api::requests::{Done, Receipt};
+use pgfo_config::Config;
+use pgfo_core::{MemberView, Nanos};
+use pgfo_events::PauseRequest;
+use pgfo_events::rejoin::News;
+use pgfo_system::control::{Command, ControlError};
 use std::time::Duration;
 use tokio::sync::watch;
 

@@ -2,16 +2,16 @@
 //! and recognizes when commits no longer wait for that member, and when it confirms them again. It decides nothing.
 
 use super::goal::{Delivery, Goal, Prepared, Step};
-use crate::actors::postgres_of;
-use crate::api::exclusion::{EXCLUDED_FOR, Impact, STRICT_REMEDY};
-use crate::api::requests::{Done, Receipt};
-use crate::config::Config;
-use crate::control::ControlError;
-use crate::core::{BootNanos, MemberView, Nanos};
-use crate::daemon::health::instances::takes_writes;
-use crate::daemon::member_list::unknown;
-use crate::events::{MemberId, OperatorRequest, SyncObstacle, SyncPolicy, SyncRule, SyncState};
-use crate::story::sync_obstacle;
+use crate::health::instances::takes_writes;
+use crate::member_list::unknown;
+use pgfo_actors::postgres_of;
+use pgfo_api::exclusion::{EXCLUDED_FOR, Impact, STRICT_REMEDY};
+use pgfo_api::requests::{Done, Receipt};
+use pgfo_config::Config;
+use pgfo_core::{BootNanos, MemberView, Nanos};
+use pgfo_events::{MemberId, OperatorRequest, SyncObstacle, SyncPolicy, SyncRule, SyncState};
+use pgfo_story::sync_obstacle;
+use pgfo_system::control::ControlError;
 
 /// The synchronous standbys, as the primary reports them.
 pub(super) struct Standbys {
@@ -215,7 +215,7 @@ pub(super) fn confirming_step(member: MemberId, view: &MemberView, config: &Conf
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::{SyncVersion, Term};
+    use pgfo_events::{SyncVersion, Term};
 
     const B: MemberId = MemberId(1);
     const C: MemberId = MemberId(2);

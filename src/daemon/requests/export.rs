@@ -1,9 +1,9 @@
 //! Sends a consistent copy of the event log over the control socket.
 
-use crate::control::{ControlError, Replier};
-use crate::events::Event;
-use crate::log::EventLog;
+use pgfo_events::Event;
+use pgfo_log::EventLog;
 use pgfo_replay::Seq;
+use pgfo_system::control::{ControlError, Replier};
 use serde_json::{Value, json};
 use std::io::{self, Write};
 

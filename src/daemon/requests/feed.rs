@@ -1,7 +1,7 @@
 //! Passes the records of the event log to the requests that await an outcome, and to the publisher of the role. It costs nothing
 //! while neither listens.
 
-use crate::events::{
+use pgfo_events::{
     Decision, Event, MemberId, Message, NoElection, Observation, Record, RequestAnswer, RequestId,
 };
 use std::cell::RefCell;

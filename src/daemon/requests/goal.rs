@@ -1,11 +1,11 @@
 //! The state that a command is to reach. Each command's module prepares a goal, and compares it with the view.
 
-use crate::api::requests::{Done, Outcome, Primary, Receipt};
-use crate::control::Adoption;
-use crate::core::{BootNanos, MemberView};
-use crate::daemon::health::instances::is_primary;
-use crate::events::rejoin::RunId;
-use crate::events::{ListedMember, MemberId, OperatorRequest, Term};
+use crate::health::instances::is_primary;
+use pgfo_api::requests::{Done, Outcome, Primary, Receipt};
+use pgfo_core::{BootNanos, MemberView};
+use pgfo_events::rejoin::RunId;
+use pgfo_events::{ListedMember, MemberId, OperatorRequest, Term};
+use pgfo_system::control::Adoption;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

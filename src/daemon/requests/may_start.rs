@@ -1,7 +1,7 @@
 //! Answers `pgfo guard`, which asks whether the local PostgreSQL may start unsealed.
 
-use crate::control::ControlError;
-use crate::core::MemberView;
+use pgfo_core::MemberView;
+use pgfo_system::control::ControlError;
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -2,15 +2,15 @@
 //! whether the cluster would still work after a change, but decides nothing.
 
 use super::goal::{Goal, Prepared, Step};
-use crate::api::membership::{Listed, Members};
-use crate::api::requests::{Done, Receipt, WithdrawalReceipt};
-use crate::config::{Config, Conninfo, MEMBERS_MAX, Member, PeerAddress};
-use crate::control::ControlError;
-use crate::core::{MemberView, Quorum};
-use crate::daemon::health::instances::is_primary;
-use crate::daemon::member_list::unknown;
-use crate::daemon::settings::connector;
-use crate::events::{Capability, ListedMember, MemberId, MemberList, OperatorRequest};
+use crate::health::instances::is_primary;
+use crate::member_list::unknown;
+use crate::settings::connector;
+use pgfo_api::membership::{Listed, Members};
+use pgfo_api::requests::{Done, Receipt, WithdrawalReceipt};
+use pgfo_config::{Config, Conninfo, MEMBERS_MAX, Member, PeerAddress};
+use pgfo_core::{MemberView, Quorum};
+use pgfo_events::{Capability, ListedMember, MemberId, MemberList, OperatorRequest};
+use pgfo_system::control::ControlError;
 use std::sync::Arc;
 
 /// Returns the members, and whether a quorum knows this list.
@@ -130,7 +130,7 @@ pub(super) fn change(
     usable(&wanted, &members).map_err(|(problem, remedy)| ControlError::new("no-member", problem, remedy))?;
     usable_here(&wanted, before.map(|place| &members[place]), config)?;
     if before.is_none() && (config.replication.is_quorum() || view.sync_state().is_some()) {
-        crate::config::check_synchronous_name(&wanted.name)
+        pgfo_config::check_synchronous_name(&wanted.name)
             .map_err(|fault| ControlError::new("no-member", fault.problem, fault.remedy))?;
     }
     match before {
@@ -170,7 +170,7 @@ pub(super) fn change_step(wanted: &ListedMember, edition: u32, view: &MemberView
 /// Validates an entry, on its own and against the other members. The error holds the problem and its remedy.
 fn usable(wanted: &ListedMember, members: &[ListedMember]) -> Result<(), (String, &'static str)> {
     let name = &wanted.name;
-    if !crate::config::is_name(name) {
+    if !pgfo_config::is_name(name) {
         return Err((
             format!("{name:?} is not a valid member name"),
             "use up to 63 letters, digits, \"-\", \"_\" and \".\"",

@@ -2,15 +2,15 @@
 //! beginning and the end of a pause. It decides nothing.
 
 use super::goal::{self, Delivery, Goal, Prepared, Step};
-use crate::actors::postgres_of;
-use crate::api::requests::{Done, PauseReceipt, Receipt, ResumeReceipt};
-use crate::api::status::PauseSeen;
-use crate::control::ControlError;
-use crate::core::MemberView;
-use crate::daemon::health::instances::is_primary;
-use crate::daemon::health::other_data::{has_other_data, other_data_refusal};
-use crate::events::{MemberId, OperatorRequest, PauseRequest};
-use crate::story::moment;
+use crate::health::instances::is_primary;
+use crate::health::other_data::{has_other_data, other_data_refusal};
+use pgfo_actors::postgres_of;
+use pgfo_api::requests::{Done, PauseReceipt, Receipt, ResumeReceipt};
+use pgfo_api::status::PauseSeen;
+use pgfo_core::MemberView;
+use pgfo_events::{MemberId, OperatorRequest, PauseRequest};
+use pgfo_story::moment;
+use pgfo_system::control::ControlError;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

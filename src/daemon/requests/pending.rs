@@ -2,10 +2,10 @@
 //! process awaits the outcome.
 
 use super::goal::{Delivery, Goal};
-use crate::control::Command;
-use crate::core::{BootNanos, Nanos};
-use crate::events::{BootId, RequestId};
-use crate::os::{boot_now, if_there};
+use pgfo_core::{BootNanos, Nanos};
+use pgfo_events::{BootId, RequestId};
+use pgfo_system::control::Command;
+use pgfo_system::os::{boot_now, if_there};
 use serde::{Deserialize, Serialize};
 use slog::{Logger, warn};
 use std::cell::RefCell;
@@ -73,5 +73,6 @@ impl PendingFile {
 }
 
 fn read(path: &Path) -> io::Result<Vec<Pending>> {
-    if_there(crate::limited::read(path))?.map_or(Ok(Vec::new()), |text| Ok(serde_json::from_slice(&text)?))
+    if_there(pgfo_system::limited::read(path))?
+        .map_or(Ok(Vec::new()), |text| Ok(serde_json::from_slice(&text)?))
 }

@@ -1,15 +1,15 @@
 //! The daemon's side of `pgfo rejoin NAME`: checks that the member can rejoin, and derives the outcome from its reports.
 
 use super::goal::{Goal, Prepared, Step};
-use crate::api::requests::{Done, Outcome, Receipt};
-use crate::config::Config;
-use crate::control::ControlError;
-use crate::core::{MemberView, Nanos};
-use crate::daemon::health::instances::is_primary;
-use crate::daemon::member_list::unknown;
-use crate::events::rejoin::{News, RejoinRequest, RunId};
-use crate::events::{MemberId, OperatorRequest};
-use crate::exit::Exit;
+use crate::health::instances::is_primary;
+use crate::member_list::unknown;
+use pgfo_api::requests::{Done, Outcome, Receipt};
+use pgfo_config::Config;
+use pgfo_core::{MemberView, Nanos};
+use pgfo_events::rejoin::{News, RejoinRequest, RunId};
+use pgfo_events::{MemberId, OperatorRequest};
+use pgfo_host::exit::Exit;
+use pgfo_system::control::ControlError;
 
 pub(super) fn rejoin(
     name: &str,

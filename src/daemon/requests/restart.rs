@@ -2,17 +2,17 @@
 //! run is back.
 
 use super::goal::{Goal, Prepared, Restart, Step};
-use crate::actors::Observer;
-use crate::api::requests::{Done, Outcome, Receipt};
-use crate::api::restart::{Checked, MemberLimits, Run};
-use crate::config::Config;
-use crate::control::ControlError;
-use crate::core::{MemberView, Nanos};
-use crate::daemon::member_list::unknown;
-use crate::daemon::settings;
-use crate::daemon::tasks::start_checks::StartChecks;
-use crate::events::{Capability, MemberId, OperatorRequest, StartCheck};
-use crate::postgres::{Connector, current_run, prospects, wal_position};
+use crate::member_list::unknown;
+use crate::settings;
+use crate::tasks::start_checks::StartChecks;
+use pgfo_actors::Observer;
+use pgfo_api::requests::{Done, Outcome, Receipt};
+use pgfo_api::restart::{Checked, MemberLimits, Run};
+use pgfo_config::Config;
+use pgfo_core::{MemberView, Nanos};
+use pgfo_events::{Capability, MemberId, OperatorRequest, StartCheck};
+use pgfo_postgres::{Connector, current_run, prospects, wal_position};
+use pgfo_system::control::ControlError;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -1,11 +1,11 @@
 //! Adapts the API for commands to the control socket.
 
-use crate::api::requests::{Outcome, Progress, Receipt};
-use crate::control::{Command, ControlError, Replier};
-use crate::daemon::awaited::Update;
-use crate::daemon::handle::Daemon;
-use crate::events::RequestId;
-use crate::events::rejoin::{News, SILENCE_MAX};
+use crate::awaited::Update;
+use crate::handle::Daemon;
+use pgfo_api::requests::{Outcome, Progress, Receipt};
+use pgfo_events::RequestId;
+use pgfo_events::rejoin::{News, SILENCE_MAX};
+use pgfo_system::control::{Command, ControlError, Replier};
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::timeout;

@@ -2,12 +2,12 @@
 //! instances, and runs no queries itself.
 
 use super::exclusion::Standbys;
-use crate::api::exclusion::STRICT_REMEDY;
-use crate::api::switchover::Check;
-use crate::core::{MemberView, Nanos};
-use crate::events::{Ability, MemberId, NoSwitchover, Refusal, SyncObstacle};
-use crate::postgres::{BEHIND_BYTES_MAX, Primary, Prospects, REPLAY_QUICK, ReplayProgress, Unlogged};
-use crate::story::{grouped, no_switchover, refusal};
+use pgfo_api::exclusion::STRICT_REMEDY;
+use pgfo_api::switchover::Check;
+use pgfo_core::{MemberView, Nanos};
+use pgfo_events::{Ability, MemberId, NoSwitchover, Refusal, SyncObstacle};
+use pgfo_postgres::{BEHIND_BYTES_MAX, Primary, Prospects, REPLAY_QUICK, ReplayProgress, Unlogged};
+use pgfo_story::{grouped, no_switchover, refusal};
 use std::time::Duration;
 
 /// The longest acceptable time to replay the backlog. A promotion first replays the remaining WAL, and writes wait meanwhile.
@@ -397,8 +397,7 @@ mod tests {
 
     #[test]
     fn only_the_old_primary_gets_its_settings_on_the_way() {
-        let raise =
-            |limits: &mut crate::postgres::Limits| limits.extend([("max_connections".to_owned(), 200)]);
+        let raise = |limits: &mut pgfo_postgres::Limits| limits.extend([("max_connections".to_owned(), 200)]);
         let raised = |s: &mut Seen<'_>| {
             raise(&mut s.successor.limits);
             raise(&mut s.old.1.limits_after_restart);

@@ -1,18 +1,18 @@
 //! Collects what the switchover checks evaluate. Every instance is asked about itself, once for all possible successors.
 
 use super::switchover_checks::Seen;
-use crate::actors::postgres_of;
-use crate::api::switchover::{Check, ListUnlogged};
-use crate::config::Config;
-use crate::control::ControlError;
-use crate::core::{MemberView, Nanos};
-use crate::daemon::calls::Calls;
-use crate::daemon::settings;
-use crate::events::MemberId;
-use crate::postgres::{
+use crate::calls::Calls;
+use crate::settings;
+use pgfo_actors::postgres_of;
+use pgfo_api::switchover::{Check, ListUnlogged};
+use pgfo_config::Config;
+use pgfo_core::{MemberView, Nanos};
+use pgfo_events::MemberId;
+use pgfo_postgres::{
     Connector, OBSERVED_MAX, Outcome, Primary, Prospects, ReplayProgress, Unlogged, before_switchover,
     prospects, replay_progress, unlogged,
 };
+use pgfo_system::control::ControlError;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;

@@ -4,27 +4,27 @@ use super::background;
 use super::parts::Parts;
 use super::recovery::recover;
 use super::signals::Running;
-use crate::actors::{GetLog, spawn_vital};
-use crate::config::Config;
-use crate::control::{CONTROL_SOCKET, ControlServer};
-use crate::daemon::event_feed::serve::EventServer;
-use crate::daemon::handle::Daemon;
-use crate::daemon::health::obstacles::Obstacles;
-use crate::daemon::listen::{self, Listening};
-use crate::daemon::logging::LogFlusher;
-use crate::daemon::requests::answers;
-use crate::daemon::requests::commands::Commands;
-use crate::daemon::requests::registry::Requests;
-use crate::daemon::settings;
-use crate::daemon::status::{LastRefresh, Status};
-use crate::events::{Actor, Event};
-use crate::exit::Exit;
-use crate::host::last_role;
-use crate::log::EventLog;
-use crate::names;
-use crate::os;
-use crate::retention::{INCIDENTS_DIR, Keeper, KeeperConfig};
+use crate::event_feed::serve::EventServer;
+use crate::handle::Daemon;
+use crate::health::obstacles::Obstacles;
+use crate::listen::{self, Listening};
+use crate::logging::LogFlusher;
+use crate::requests::answers;
+use crate::requests::commands::Commands;
+use crate::requests::registry::Requests;
+use crate::settings;
+use crate::status::{LastRefresh, Status};
 use anyhow::Context as _;
+use pgfo_actors::{GetLog, spawn_vital};
+use pgfo_config::Config;
+use pgfo_events::{Actor, Event};
+use pgfo_host::exit::Exit;
+use pgfo_host::last_role;
+use pgfo_log::EventLog;
+use pgfo_log::retention::{INCIDENTS_DIR, Keeper, KeeperConfig};
+use pgfo_system::control::{CONTROL_SOCKET, ControlServer};
+use pgfo_system::names;
+use pgfo_system::os;
 use slog::{Logger, info, warn};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -62,7 +62,7 @@ pub(crate) async fn serve(
     background::keep_wal(&parts, &config, inputs.wal_store_orders);
     let control_path = config.node.run_directory.join(CONTROL_SOCKET);
     let api = new_api(&parts)?;
-    crate::daemon::check_socket::start(&config, api.clone(), &logger).await;
+    crate::check_socket::start(&config, api.clone(), &logger).await;
     background::run_hooks(&parts, &config, api.clone());
     let _control = serve_control_socket(&parts, &config, api, &control_path)?;
     background::keep_http_server(&parts);
@@ -148,7 +148,7 @@ fn serve_control_socket(
         .with_context(|| format!("could not listen on the control socket {}", path.display()))?;
     link_to_control(&config.log.directory, path, &parts.logger);
     let around = answers::Around {
-        incidents: crate::daemon::incidents::Incidents::new(api.clone(), parts.log.clone()),
+        incidents: crate::incidents::Incidents::new(api.clone(), parts.log.clone()),
         api,
         calls: parts.calls.clone(),
         publisher: parts.publisher.clone(),
@@ -173,7 +173,7 @@ fn start_requests(parts: &Parts) -> anyhow::Result<Requests> {
         calls: parts.calls.clone(),
         start_checks: parts.start_checks.clone(),
     };
-    let boot = crate::os::boot_id().context("could not read the kernel's boot ID")?;
+    let boot = pgfo_system::os::boot_id().context("could not read the kernel's boot ID")?;
     let (feed, rejoins) = (parts.request_feed.clone(), parts.rejoins.clone());
     Ok(Requests::start(commands, parts.observer(Actor::Daemon), feed, rejoins, boot, parts.logger.clone()))
 }
@@ -195,7 +195,7 @@ fn make_run_directory(path: &Path) -> anyhow::Result<()> {
 
 /// Creates the link by which `pgfo replay` finds the daemon that has this log open.
 fn link_to_control(log_dir: &Path, control: &Path, logger: &Logger) {
-    let link = log_dir.join(crate::control::LIVE_LOG_LINK);
+    let link = log_dir.join(pgfo_system::control::LIVE_LOG_LINK);
     let removed = os::if_there(std::fs::remove_file(&link));
     if let Err(why) = removed.and_then(|_| std::os::unix::fs::symlink(control, &link)) {
         warn!(logger, "could not create the link from the log directory to the control socket"; "link" => %link.display(), "why" => %why);

@@ -1,35 +1,35 @@
 //! Starts the tasks that run beside the actors for as long as the daemon runs.
 
 use super::parts::{EventSources, Parts, PostgresInputs};
-use crate::actors::{
+use crate::certificate;
+use crate::handle::Daemon;
+use crate::health::components::{OwnParts, check_units};
+use crate::health::saved_config::SavedConfig;
+use crate::hooks::HookParts;
+use crate::overrides;
+use crate::tasks::archive_gap::ArchiveGapWatch;
+use crate::tasks::disk::watch_the_disk;
+use crate::tasks::guard::keep_guard;
+use crate::tasks::history::HistoryWatch;
+use crate::tasks::http::HttpKeeper;
+use crate::tasks::member_slots::MemberSlots;
+use crate::tasks::own_settings;
+use crate::tasks::places;
+use crate::tasks::rejoin::Rejoining;
+use crate::tasks::shadow::{suppose_a_guard, watch_others};
+use crate::tasks::standby_settings;
+use crate::tasks::vip;
+use crate::wal_store::{self, LoginChecks, SharedFiles, StoreParts, StoreTask};
+use pgfo_actors::{
     PoolerDrivers, StorageWatch, Watchdog, beat, listen_to_peers, run_readiness_checks, sleep_about,
     spawn_vital, watch_postmaster,
 };
-use crate::config::Config;
-use crate::core::{RejoinJob, WalStoreOrder};
-use crate::daemon::certificate;
-use crate::daemon::handle::Daemon;
-use crate::daemon::health::components::{OwnParts, check_units};
-use crate::daemon::health::saved_config::SavedConfig;
-use crate::daemon::hooks::HookParts;
-use crate::daemon::overrides;
-use crate::daemon::tasks::archive_gap::ArchiveGapWatch;
-use crate::daemon::tasks::disk::watch_the_disk;
-use crate::daemon::tasks::guard::keep_guard;
-use crate::daemon::tasks::history::HistoryWatch;
-use crate::daemon::tasks::http::HttpKeeper;
-use crate::daemon::tasks::member_slots::MemberSlots;
-use crate::daemon::tasks::own_settings;
-use crate::daemon::tasks::places;
-use crate::daemon::tasks::rejoin::Rejoining;
-use crate::daemon::tasks::shadow::{suppose_a_guard, watch_others};
-use crate::daemon::tasks::standby_settings;
-use crate::daemon::tasks::vip;
-use crate::daemon::wal_store::{self, LoginChecks, SharedFiles, StoreParts, StoreTask};
-use crate::events::Actor;
-use crate::events::rejoin::RejoinRequest;
-use crate::postgres::WalFiles;
-use crate::retention::Keeper;
+use pgfo_config::Config;
+use pgfo_core::{RejoinJob, WalStoreOrder};
+use pgfo_events::Actor;
+use pgfo_events::rejoin::RejoinRequest;
+use pgfo_log::retention::Keeper;
+use pgfo_postgres::WalFiles;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -121,8 +121,7 @@ pub(super) fn drive_poolers(parts: &Parts) {
     };
     spawn_vital("pooler drivers", &parts.logger, drivers.run(parts.driven.subscribe()));
     let (calls, findings) = (parts.calls.clone(), parts.findings.clone());
-    let comparing =
-        crate::daemon::poolers::compare(calls, parts.driven.subscribe(), parts.view.clone(), findings);
+    let comparing = crate::poolers::compare(calls, parts.driven.subscribe(), parts.view.clone(), findings);
     spawn_vital("pooler comparison", &parts.logger, comparing);
 }
 
@@ -168,7 +167,7 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
         parts.readiness.subscribe(),
         parts.findings.clone(),
         parts.check_now.clone(),
-        crate::daemon::trial::instance_of(parts.calls.clone()),
+        crate::trial::instance_of(parts.calls.clone()),
         parts.sequencer.clone(),
         parts.observer(Actor::HeartbeatProber),
     );
@@ -269,7 +268,7 @@ pub(super) async fn release_unused_memory() {
     const INTERVAL: Duration = Duration::from_secs(300);
     sleep_about(START).await;
     loop {
-        crate::allocator::release_free_heap();
+        pgfo_system::allocator::release_free_heap();
         sleep_about(INTERVAL).await;
     }
 }

@@ -1,46 +1,42 @@
 //! Registers the handler of each call that this member serves.
 
 use super::parts::Parts;
-use crate::actors::AskCommitsWaiting;
-use crate::api::call::Ping;
-use crate::api::http_endpoint::{FindHttp, HttpEndpoint};
-use crate::api::restart::QueryLimits;
-use crate::api::sync::{ApplySnapshot, ReadSnapshot};
-use crate::daemon::calls::set_settings;
-use crate::daemon::calls::sync;
-use crate::daemon::requests::restart::query_limits;
+use crate::calls::set_settings;
+use crate::calls::sync;
+use crate::requests::restart::query_limits;
+use pgfo_actors::AskCommitsWaiting;
+use pgfo_api::call::Ping;
+use pgfo_api::http_endpoint::{FindHttp, HttpEndpoint};
+use pgfo_api::restart::QueryLimits;
+use pgfo_api::sync::{ApplySnapshot, ReadSnapshot};
 
 pub(super) fn register(parts: &Parts) {
     register_sync(parts);
     parts.calls.serve(|_, Ping {}| async { Ok(env!("CARGO_PKG_VERSION").to_owned()) });
     parts.credentials.serve();
     parts.notices.serve(&parts.calls, parts.view.clone());
-    crate::daemon::incidents::serve(&parts.calls, parts.log.clone());
+    crate::incidents::serve(&parts.calls, parts.log.clone());
     parts.details.serve();
     let commits = parts.commits.clone();
     parts.calls.serve(move |_, AskCommitsWaiting {}| std::future::ready(Ok(commits.waiting())));
-    crate::daemon::overrides::serve(
+    crate::overrides::serve(
         &parts.calls,
         parts.configured.subscribe(),
         parts.view.clone(),
         parts.guard.clone(),
         parts.offers.clone(),
     );
-    crate::daemon::timelines::serve(&parts.calls, parts.view.clone(), &parts.configured.borrow());
-    crate::daemon::trial::serve(
+    crate::timelines::serve(&parts.calls, parts.view.clone(), &parts.configured.borrow());
+    crate::trial::serve(
         &parts.calls,
         parts.view.clone(),
         parts.configured.subscribe(),
         parts.peers.clone(),
         parts.offered_address.clone(),
     );
-    crate::daemon::requests::switchover_facts::serve(&parts.calls, parts.configured.subscribe());
-    crate::daemon::requests::adoption_loss::serve(
-        &parts.calls,
-        parts.view.clone(),
-        parts.request_feed.clone(),
-    );
-    crate::daemon::poolers::serve(&parts.calls, parts.driven.subscribe(), parts.poolers.clone());
+    crate::requests::switchover_facts::serve(&parts.calls, parts.configured.subscribe());
+    crate::requests::adoption_loss::serve(&parts.calls, parts.view.clone(), parts.request_feed.clone());
+    crate::poolers::serve(&parts.calls, parts.driven.subscribe(), parts.poolers.clone());
     let config = parts.configured.subscribe();
     parts.calls.serve(move |_, QueryLimits { member }| query_limits(member, config.borrow().clone()));
     let (config, view, logger) = (parts.configured.subscribe(), parts.view.clone(), parts.logger.clone());
@@ -48,7 +44,7 @@ pub(super) fn register(parts: &Parts) {
         let has_unit = view.borrow().instance.unit.is_some();
         set_settings::serve(from, call, config.borrow().clone(), has_unit, logger.clone())
     });
-    crate::daemon::matrix::serve(
+    crate::matrix::serve(
         &parts.calls,
         parts.configured.subscribe(),
         parts.readiness.subscribe(),

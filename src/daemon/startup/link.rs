@@ -1,9 +1,9 @@
 //! The configuration of the connections to the other members.
 
-use crate::config::Config;
-use crate::daemon::{member_list, settings};
-use crate::events::{Capabilities, Incarnation, ProcessIdentity};
-use crate::peer::{
+use crate::{member_list, settings};
+use pgfo_config::Config;
+use pgfo_events::{Capabilities, Incarnation, ProcessIdentity};
+use pgfo_peer::{
     Hello, HelloExtensions, KeyList, LinkConfig, LinkTiming, PeerMember, ProcessNonce, Security, TlsPaths,
 };
 use std::net::SocketAddr;

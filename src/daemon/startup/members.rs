@@ -5,12 +5,12 @@
 use super::link::link_config;
 use super::parts::Parts;
 use super::retiming;
-use crate::actors::{ChangeTargets, end_at_once};
-use crate::config::{Config, Member, PeerAddress};
-use crate::daemon::{listen, member_list, settings};
-use crate::events::MemberList;
-use crate::finding::{Check, Finding};
+use crate::{listen, member_list, settings};
 use anyhow::Context as _;
+use pgfo_actors::{ChangeTargets, end_at_once};
+use pgfo_config::{Config, Member, PeerAddress};
+use pgfo_events::MemberList;
+use pgfo_system::finding::{Check, Finding};
 use slog::{info, warn};
 use std::sync::Arc;
 use std::time::Duration;

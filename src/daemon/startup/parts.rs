@@ -2,39 +2,39 @@
 
 use super::link::link_config;
 use super::recovery::Recovery;
-use crate::actors::{
+use crate::assessment::notices::Notices;
+use crate::calls::Calls;
+use crate::certificate::Peers;
+use crate::comparison::Comparer;
+use crate::credentials::{CredentialParts, Credentials, stored_keys};
+use crate::details::Collector;
+use crate::health::rejoin::Rejoins;
+use crate::listen::Listening;
+use crate::member_state::StateReader;
+use crate::overrides::Offered;
+use crate::record_log::new_record_logger;
+use crate::requests::feed::RequestFeed;
+use crate::routing::Publisher;
+use crate::settings;
+use crate::tasks::start_checks::StartChecks;
+use crate::trial::OfferedAddress;
+use actix::Addr;
+use anyhow::Context as _;
+use pgfo_actors::{
     Clock, CommitWatch, ControllerConfig, ControllerShared, DaemonOrder, DurableRecords, EffectDispatcher,
     Envelope, GuardSeen, HeartbeatProber, Held, IdentityWatch, Notes, Observer, Poolers, PoolersSeen,
     PostgresController, ProbeTargets, ReadinessConfig, ReceiverWatch, Reconfigure, RoleShell, Sequencer,
     SequencerConfig,
 };
-use crate::api::reload::{NotApplied, ReloadRequest};
-use crate::config::Config;
-use crate::core::{MemberView, Nanos, RejoinJob, WalStoreOrder};
-use crate::daemon::assessment::notices::Notices;
-use crate::daemon::calls::Calls;
-use crate::daemon::certificate::Peers;
-use crate::daemon::comparison::Comparer;
-use crate::daemon::credentials::{CredentialParts, Credentials, stored_keys};
-use crate::daemon::details::Collector;
-use crate::daemon::health::rejoin::Rejoins;
-use crate::daemon::listen::Listening;
-use crate::daemon::member_state::StateReader;
-use crate::daemon::overrides::Offered;
-use crate::daemon::record_log::new_record_logger;
-use crate::daemon::requests::feed::RequestFeed;
-use crate::daemon::routing::Publisher;
-use crate::daemon::settings;
-use crate::daemon::tasks::start_checks::StartChecks;
-use crate::daemon::trial::OfferedAddress;
-use crate::events::rejoin::RejoinRequest;
-use crate::events::{Actor, Announcement, Event, Observation, Term};
-use crate::finding::Findings;
-use crate::log::{EventLog, LogCondition};
-use crate::peer::{LinkConfig, PeerEvent, PeerLink};
-use crate::pooler::Pooler;
-use actix::Addr;
-use anyhow::Context as _;
+use pgfo_api::reload::{NotApplied, ReloadRequest};
+use pgfo_config::Config;
+use pgfo_core::{MemberView, Nanos, RejoinJob, WalStoreOrder};
+use pgfo_events::rejoin::RejoinRequest;
+use pgfo_events::{Actor, Announcement, Event, Observation, Term};
+use pgfo_log::{EventLog, LogCondition};
+use pgfo_peer::{LinkConfig, PeerEvent, PeerLink};
+use pgfo_postgres::pooler::Pooler;
+use pgfo_system::finding::Findings;
 use slog::Logger;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -182,7 +182,7 @@ impl Parts {
                 notes: notes.clone(),
                 guard: guard_in,
                 poolers: poolers.clone(),
-                fetcher: crate::daemon::wal_store::fetcher(&calls),
+                fetcher: crate::wal_store::fetcher(&calls),
                 shadow: config.shadow.then_some(taken),
             },
         };

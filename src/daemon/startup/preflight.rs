@@ -3,17 +3,17 @@
 //! such as an address that is not assigned yet, is a warning. The checks must never change anything.
 
 use super::link::link_config;
-use crate::config::{Config, ConfigErrors, FencingMode, HostCheck, Postgres, Warning};
-use crate::control::{CONTROL_SOCKET, Client};
-use crate::daemon::health::command_checks;
-use crate::daemon::listen::{Listening, listening};
-use crate::daemon::{certificate, settings};
-use crate::events::ProcessIdentity;
-use crate::log::{HEAD_NAME, STORE_NAME};
-use crate::peer::{ConfigError as LinkError, StartError, TlsFileError};
-use crate::pooler::CONSOLE;
-use crate::postgres::{Connector, Host, MAJOR_MIN, expand, program_major};
-use crate::retention::INCIDENTS_DIR;
+use crate::health::command_checks;
+use crate::listen::{Listening, listening};
+use crate::{certificate, settings};
+use pgfo_config::{Config, ConfigErrors, FencingMode, HostCheck, Postgres, Warning};
+use pgfo_events::ProcessIdentity;
+use pgfo_log::retention::INCIDENTS_DIR;
+use pgfo_log::{HEAD_NAME, STORE_NAME};
+use pgfo_peer::{ConfigError as LinkError, StartError, TlsFileError};
+use pgfo_postgres::pooler::CONSOLE;
+use pgfo_postgres::{Connector, Host, MAJOR_MIN, expand, program_major};
+use pgfo_system::control::{CONTROL_SOCKET, Client};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ pub fn check_host(config: &Config, file: &Path) -> Result<(Vec<Warning>, Listeni
 /// Returns the major version of the data directory, or of the binaries if there is no data yet.
 fn versions(postgres: &Postgres, check: &mut HostCheck) -> Option<u32> {
     let data = &postgres.data_directory;
-    let written = crate::limited::read_to_string(data.join("PG_VERSION")).ok();
+    let written = pgfo_system::limited::read_to_string(data.join("PG_VERSION")).ok();
     let of_data = written.as_deref().and_then(|text| text.trim().split('.').next()?.parse::<u32>().ok());
     let of_programs = program_major(&mut Command::new(postgres.bin_directory.join("pg_ctl")));
     let places = [("postgres.data_directory", of_data), ("postgres.bin_directory", of_programs)];

@@ -1,16 +1,16 @@
 //! Opens the event log, restores the state of the roles from it, and checks that the member may run with that state.
 
-use crate::config::Config;
-use crate::core::{CORE_REVISION, States};
-use crate::daemon::health::renumbered::{removed_primary, renumbered};
-use crate::daemon::{member_list, settings};
-use crate::events::{Event, LogFound, Observation, ProcessIdentity, ProcessStart};
-use crate::exit::Exit;
-use crate::log::{Condition, EventLog, LogCondition, LogOptions};
-use crate::os;
-use crate::retention::open_log;
+use crate::health::renumbered::{removed_primary, renumbered};
+use crate::{member_list, settings};
 use anyhow::Context as _;
+use pgfo_config::Config;
+use pgfo_core::{CORE_REVISION, States};
+use pgfo_events::{Event, LogFound, Observation, ProcessIdentity, ProcessStart};
+use pgfo_host::exit::Exit;
+use pgfo_log::retention::open_log;
+use pgfo_log::{Condition, EventLog, LogCondition, LogOptions};
 use pgfo_replay::Seq;
+use pgfo_system::os;
 use slog::{Logger, crit, info, warn};
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -4,11 +4,11 @@
 //! whatever its own timing is.
 
 use super::parts::Parts;
-use crate::config::{Config, Preset};
-use crate::core::Nanos;
-use crate::daemon::settings;
-use crate::daemon::tasks::guard::set_reserve;
-use crate::events::{Actor, Observation};
+use crate::settings;
+use crate::tasks::guard::set_reserve;
+use pgfo_config::{Config, Preset};
+use pgfo_core::Nanos;
+use pgfo_events::{Actor, Observation};
 use tokio::time::{sleep, timeout};
 
 /// The number of heartbeats that daemons of earlier releases wait before they restart, during which the primary extends its lease.

@@ -1,11 +1,11 @@
 //! Handles a shutdown request. If PostgreSQL has already stopped, the seal and the lease release complete first. This module
 //! decides nothing and never waits long.
 
-use crate::actors::{GetView, Observe, Sequencer};
-use crate::core::MemberView;
-use crate::events::{Actor, Observation, OperatorRequest};
-use crate::postgres::{Postmaster, PostmasterError};
 use actix::Addr;
+use pgfo_actors::{GetView, Observe, Sequencer};
+use pgfo_core::MemberView;
+use pgfo_events::{Actor, Observation, OperatorRequest};
+use pgfo_postgres::{Postmaster, PostmasterError};
 use slog::{Logger, info, warn};
 use std::path::PathBuf;
 use std::time::Duration;

@@ -5,22 +5,22 @@ use super::members::MemberChanges;
 use super::parts::Parts;
 use super::retiming;
 use super::shutdown::ask_to_end;
-use crate::actors::{DaemonOrder, Retime, end_at_once};
-use crate::api::assessment::WorkKind;
-use crate::api::reload::{NotApplied, ReloadRequest, Reloaded, moved_checks_warning};
-use crate::config::{Config, Overrides, reload_changes};
-use crate::control::ControlError;
-use crate::core::MemberView;
-use crate::daemon::assessment::notices::{announce, leave_note};
-use crate::daemon::logging::LogFlusher;
-use crate::daemon::overrides::Offered;
-use crate::daemon::{certificate, settings};
-use crate::exit::Exit;
-use crate::finding::Check;
-use crate::host::http_files;
-use crate::log::HEAD_NAME;
-use crate::retention::Keeper;
+use crate::assessment::notices::{announce, leave_note};
+use crate::logging::LogFlusher;
+use crate::overrides::Offered;
+use crate::{certificate, settings};
 use anyhow::Context as _;
+use pgfo_actors::{DaemonOrder, Retime, end_at_once};
+use pgfo_api::assessment::WorkKind;
+use pgfo_api::reload::{NotApplied, ReloadRequest, Reloaded, moved_checks_warning};
+use pgfo_config::{Config, Overrides, reload_changes};
+use pgfo_core::MemberView;
+use pgfo_host::exit::Exit;
+use pgfo_host::http_files;
+use pgfo_log::HEAD_NAME;
+use pgfo_log::retention::Keeper;
+use pgfo_system::control::ControlError;
+use pgfo_system::finding::Check;
 use slog::{Logger, crit, info, warn};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
@@ -264,7 +264,7 @@ impl Running<'_> {
         &self,
         old: &Config,
         new: &Config,
-        changes: &[crate::config::Change],
+        changes: &[pgfo_config::Change],
         logger: &Logger,
     ) -> anyhow::Result<()> {
         let targets = settings::targets(new)?;

@@ -1,14 +1,14 @@
 //! The checks that query PostgreSQL or read a disk for the status. They run only for a refresh or for a monitor. A check that
 //! fails or times out reports nothing.
 
-use crate::config::members_stored_at;
-use crate::core::MemberView;
-use crate::daemon::health::ahead;
-use crate::daemon::health::obstacles::Obstacles;
-use crate::events::MemberId;
-use crate::guard::identity::stale_lock;
-use crate::postgres::Obstacle;
-use crate::rejoin::{RejoinState, rejoin_state};
+use crate::health::ahead;
+use crate::health::obstacles::Obstacles;
+use pgfo_config::members_stored_at;
+use pgfo_core::MemberView;
+use pgfo_events::MemberId;
+use pgfo_postgres::Obstacle;
+use pgfo_postgres::guard::identity::stale_lock;
+use pgfo_postgres::rejoin::{RejoinState, rejoin_state};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};

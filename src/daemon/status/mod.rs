@@ -4,28 +4,28 @@ mod checks;
 mod report;
 mod snapshot;
 
-use crate::actors::{
+use crate::assessment::assess;
+use crate::assessment::notices::Notices;
+use crate::calls::Calls;
+use crate::certificate::{self, Peers};
+use crate::comparison::{Comparer, Patience};
+use crate::handle::StatusSource;
+use crate::health::components::unguarded;
+use crate::health::local_status::Beside;
+use crate::health::obstacles::Obstacles;
+use crate::health::rejoin::Rejoins;
+use crate::listen::Listening;
+use crate::requests::membership::members;
+use crate::tasks::start_checks::StartChecks;
+use checks::Checked;
+use pgfo_actors::{
     AskCommitsWaiting, CommitWatch, CommitsWaiting, GuardSeen, Notes, Poolers, PoolersSeen, sleep_about,
 };
-use crate::api::assessment::Assessment;
-use crate::api::status::StatusReport;
-use crate::config::Config;
-use crate::core::MemberView;
-use crate::daemon::assessment::assess;
-use crate::daemon::assessment::notices::Notices;
-use crate::daemon::calls::Calls;
-use crate::daemon::certificate::{self, Peers};
-use crate::daemon::comparison::{Comparer, Patience};
-use crate::daemon::handle::StatusSource;
-use crate::daemon::health::components::unguarded;
-use crate::daemon::health::local_status::Beside;
-use crate::daemon::health::obstacles::Obstacles;
-use crate::daemon::health::rejoin::Rejoins;
-use crate::daemon::listen::Listening;
-use crate::daemon::requests::membership::members;
-use crate::daemon::tasks::start_checks::StartChecks;
-use crate::os;
-use checks::Checked;
+use pgfo_api::assessment::Assessment;
+use pgfo_api::status::StatusReport;
+use pgfo_config::Config;
+use pgfo_core::MemberView;
+use pgfo_system::os;
 use snapshot::Snapshot;
 use std::cell::RefCell;
 use std::pin::Pin;

@@ -1,30 +1,30 @@
 //! Builds the report for `pgfo status` from this member's view of the cluster.
 
 use super::snapshot::{Snapshot, reported_lease_end};
-use crate::actors::postgres_of;
-use crate::api::status::{
+use crate::assessment::successor;
+use crate::comparison::sentences;
+use crate::health::exposure::failover_loss;
+use crate::health::faults::faults;
+use crate::health::instances::{has_diverged, is_unidentified, past_fork_of, takes_writes};
+use crate::health::local_status::Beside;
+use crate::health::no_quorum::is_apart;
+use crate::health::promotable::unpromotable;
+use crate::health::readiness;
+use crate::health::replay::backlog;
+use crate::health::replication;
+use crate::health::sites::{sites, words};
+use crate::requests::{pause, switchover};
+use pgfo_actors::postgres_of;
+use pgfo_api::status::{
     FailoverLoss, Health, Member, Pooler, RejoinSeen, Role, SeesPrimary, State, StatusReport,
 };
-use crate::config::{Config, Conninfo, MemberRole};
-use crate::core::{MemberView, Nanos};
-use crate::daemon::assessment::successor;
-use crate::daemon::comparison::sentences;
-use crate::daemon::health::exposure::failover_loss;
-use crate::daemon::health::faults::faults;
-use crate::daemon::health::instances::{has_diverged, is_unidentified, past_fork_of, takes_writes};
-use crate::daemon::health::local_status::Beside;
-use crate::daemon::health::no_quorum::is_apart;
-use crate::daemon::health::promotable::unpromotable;
-use crate::daemon::health::readiness;
-use crate::daemon::health::replay::backlog;
-use crate::daemon::health::replication;
-use crate::daemon::health::sites::{sites, words};
-use crate::daemon::requests::{pause, switchover};
-use crate::events::{Fencing, Heartbeat, MemberId, PostgresState, Verdict};
-use crate::finding::fixed_words::SETTLING;
-use crate::pooler::Trouble;
-use crate::set_up::network::ports_hint;
-use crate::story::refusal;
+use pgfo_config::{Config, Conninfo, MemberRole};
+use pgfo_core::{MemberView, Nanos};
+use pgfo_events::{Fencing, Heartbeat, MemberId, PostgresState, Verdict};
+use pgfo_postgres::pooler::Trouble;
+use pgfo_set_up::network::ports_hint;
+use pgfo_story::refusal;
+use pgfo_system::finding::fixed_words::SETTLING;
 
 pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> StatusReport {
     let (view, primary) = (&snapshot.view, snapshot.primary());
@@ -94,7 +94,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
         members,
         poolers: beside.poolers.iter().map(pooler).collect(),
         vip: config.vip.as_ref().map(|vip| vip.address.ip.to_string()),
-        lost_commits: crate::daemon::health::losses::seen(view),
+        lost_commits: crate::health::losses::seen(view),
         replication: replication::commits::report(view, primary, beside.sync.refused.as_deref()),
     };
     if let Some(seen) = replication::waiting::current(view, primary, beside.commits_waiting.as_ref()) {

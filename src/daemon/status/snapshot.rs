@@ -1,11 +1,11 @@
 //! The view that the sequencer last published, evaluated against the clock. Time passes even if the sequencer hangs, so a
 //! lease can end and the view can become stale without any record.
 
-use crate::api::status::HealthFault;
-use crate::core::{BootNanos, MemberView, Nanos};
-use crate::daemon::health::instances::{is_primary, is_unidentified};
-use crate::events::MemberId;
-use crate::runbook::Heading;
+use crate::health::instances::{is_primary, is_unidentified};
+use pgfo_api::status::HealthFault;
+use pgfo_core::{BootNanos, MemberView, Nanos};
+use pgfo_events::MemberId;
+use pgfo_system::runbook::Heading;
 
 /// Every heartbeat adds a record. A view without a record for more than this many intervals is stale.
 const STALE_AFTER_INTERVALS: u64 = 3;

@@ -3,9 +3,9 @@
 mod assessment_tests;
 
 use super::*;
-use crate::api::status::{Health, Role};
-use crate::core::{BootNanos, Lease, Nanos};
-use crate::events::{
+use pgfo_api::status::{Health, Role};
+use pgfo_core::{BootNanos, Lease, Nanos};
+use pgfo_events::{
     Announcement, Answer, Fencing, FlushedMark, Heartbeat, Incarnation, Lineage, MemberId, PauseId,
     ProbeReport, SystemId, Term, Verdict,
 };

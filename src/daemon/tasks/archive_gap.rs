@@ -2,13 +2,13 @@
 //! archived. After its promotion it archives the segments from there to the fork. None of this is part of the promotion.
 
 use super::history::{copy_if, in_thread, leading};
-use crate::actors::sleep_about;
-use crate::config::Config;
-use crate::core::MemberView;
-use crate::daemon::settings;
-use crate::events::{Answer, Lsn, MemberId};
-use crate::postgres::{ArchiveCommands, ArchiveGap, Link};
-use crate::restore_command::{is_pgfos, original};
+use crate::settings;
+use pgfo_actors::sleep_about;
+use pgfo_config::Config;
+use pgfo_core::MemberView;
+use pgfo_events::{Answer, Lsn, MemberId};
+use pgfo_postgres::{ArchiveCommands, ArchiveGap, Link};
+use pgfo_system::restore_command::{is_pgfos, original};
 use slog::{Logger, info, warn};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Monitors the event log's disk and reports when it accepts no records, because of an error or a call that does not return. It
 //! decides nothing. Meanwhile the roles neither vote nor run for election, but keep their lease.
 
-use crate::actors::Observer;
-use crate::events::{Event, Observation};
-use crate::log::{EventLog, LogCondition};
+use pgfo_actors::Observer;
+use pgfo_events::{Event, Observation};
+use pgfo_log::{EventLog, LogCondition};
 use slog::{Logger, crit, info, warn};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,13 +1,13 @@
 //! Keeps the daemon connected to a guard: connects to it, starts it if necessary, and reconnects (L6). This module does not arm
 //! the guard.
 
-use crate::actors::{GuardReached, GuardSeen, PostgresController};
-use crate::config::{Config, FencingMode};
-use crate::core::Nanos;
-use crate::guard::protocol::Request;
-use crate::guard::{self, GuardClient, GuardError, GuardEvents};
 use actix::Addr;
 use anyhow::Context as _;
+use pgfo_actors::{GuardReached, GuardSeen, PostgresController};
+use pgfo_config::{Config, FencingMode};
+use pgfo_core::Nanos;
+use pgfo_postgres::guard::protocol::Request;
+use pgfo_postgres::guard::{self, GuardClient, GuardError, GuardEvents};
 use slog::{Logger, info, warn};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

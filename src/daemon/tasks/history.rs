@@ -1,12 +1,12 @@
 //! Monitors the timeline history of the local standby's data (R3, E13). It compares that history with the primary's, marks
 //! diverged data, reports the mark to the roles, and has the controller adjust the standby's access to the WAL archive.
 
-use crate::actors::{AdjustArchiveAccess, Observer, PostgresController, sleep_about};
-use crate::config::Config;
-use crate::core::MemberView;
-use crate::events::{Announcement, Answer, HistoryCheck, Observation, Term, Timeline, Verdict};
-use crate::rejoin::{Compared, DivergenceMark, compare_history};
 use actix::Addr;
+use pgfo_actors::{AdjustArchiveAccess, Observer, PostgresController, sleep_about};
+use pgfo_config::Config;
+use pgfo_core::MemberView;
+use pgfo_events::{Announcement, Answer, HistoryCheck, Observation, Term, Timeline, Verdict};
+use pgfo_postgres::rejoin::{Compared, DivergenceMark, compare_history};
 use slog::{Logger, warn};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -180,7 +180,7 @@ impl HistoryWatch {
             let config = self.config.borrow();
             let Some(postgres) = &config.postgres else { return Ok(()) };
             let primary = view.settings.name(winner.primary);
-            crate::host::local_postgres::job(&config, postgres, primary, false)
+            pgfo_host::local_postgres::job(&config, postgres, primary, false)
                 .map_err(|refusal| refusal.why)?
         };
         let logged = view.data.lineage.map(|lineage| lineage.timeline);

@@ -1,16 +1,16 @@
 //! Keeps an HTTP server running while `[http]` is configured. The packaged systemd unit has `pgfo-http.service` for that; everywhere
 //! else the daemon starts the server itself. Nothing here may delay or end the daemon.
 
-use crate::api::reload::NotApplied;
-use crate::config::Config;
-use crate::control::{Subscriber, SubscriberProblem};
-use crate::daemon::routing::Publisher;
-use crate::daemon::subscribers::Expected;
-use crate::finding::{Check, Finding, Findings};
-use crate::host::http_lock::HttpLock;
-use crate::os::if_there;
-use crate::set_up::systemd;
+use crate::routing::Publisher;
+use crate::subscribers::Expected;
 use anyhow::Context as _;
+use pgfo_api::reload::NotApplied;
+use pgfo_config::Config;
+use pgfo_host::http_lock::HttpLock;
+use pgfo_set_up::systemd;
+use pgfo_system::control::{Subscriber, SubscriberProblem};
+use pgfo_system::finding::{Check, Finding, Findings};
+use pgfo_system::os::if_there;
 use slog::{Logger, warn};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

@@ -2,16 +2,17 @@
 //! if it becomes the primary. A standby copies the positions of the primary's slots. The primary advances the slots of members
 //! that stream without them. A cluster in which no member uses a slot gets none.
 
-use crate::actors::{postgres_of, sleep_about};
-use crate::config::{Config, Member};
-use crate::core::MemberView;
-use crate::daemon::settings;
-use crate::events::{Announcement, Lsn, MemberId};
-use crate::finding::{Check, Finding, Findings};
-use crate::postgres::{Link, ServerSlots, SlotChange, primary_slot_name, streamed_up_to, valid_slot_name};
-use crate::rejoin::slot_name;
-use crate::{limited, os};
+use crate::settings;
 use anyhow::Context as _;
+use pgfo_actors::{postgres_of, sleep_about};
+use pgfo_config::{Config, Member};
+use pgfo_core::MemberView;
+use pgfo_events::{Announcement, Lsn, MemberId};
+use pgfo_postgres::rejoin::slot_name;
+use pgfo_postgres::{Link, ServerSlots, SlotChange, primary_slot_name, streamed_up_to, valid_slot_name};
+use pgfo_system::finding::{Check, Finding, Findings};
+use pgfo_system::limited;
+use pgfo_system::os;
 use serde::{Deserialize, Serialize};
 use slog::{Logger, info, warn};
 use std::collections::{BTreeMap, BTreeSet};
@@ -311,7 +312,7 @@ fn settled_winner(view: &MemberView) -> Option<Announcement> {
     let winner = view.announced()?;
     let is_frozen = view.voting.freeze.as_ref().is_some_and(|freeze| freeze.term > winner.term);
     let runs = view.answer().is_some_and(|answer| answer.system_id == winner.system_id);
-    let has_primary = crate::core::instances::is_primary(view, winner.primary);
+    let has_primary = pgfo_core::instances::is_primary(view, winner.primary);
     (runs && has_primary && !is_frozen && !view.is_unidentified()).then_some(*winner)
 }
 

@@ -1,9 +1,9 @@
 //! Moves the settings that release 0.2.0 appended to `postgresql.conf` before the operator's includes, once, at the start.
 
-use crate::config::Postgres;
-use crate::set_up::files::Owner;
-use crate::set_up::own_settings::move_before_includes;
-use crate::set_up::transfer::Target;
+use pgfo_config::Postgres;
+use pgfo_set_up::files::Owner;
+use pgfo_set_up::own_settings::move_before_includes;
+use pgfo_set_up::transfer::Target;
 use slog::{Logger, info, warn};
 
 /// Blocks while PostgreSQL is asked for its configuration file. `host` is the address of this member.

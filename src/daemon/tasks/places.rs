@@ -1,8 +1,8 @@
 //! Records where the data keeps its WAL and its tablespaces, so that a rebuild finds those disks after the data is lost.
 
-use crate::actors::sleep_about;
-use crate::core::MemberView;
-use crate::rejoin::record_places;
+use pgfo_actors::sleep_about;
+use pgfo_core::MemberView;
+use pgfo_postgres::rejoin::record_places;
 use slog::{Logger, warn};
 use std::path::PathBuf;
 use std::time::Duration;

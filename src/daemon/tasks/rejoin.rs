@@ -1,16 +1,16 @@
 //! Runs `pgfo rejoin` when the core orders it, and reports the outcome. The command outlives the daemon and reports its own
 //! progress. An automatic run asks the core before it discards anything (R4). This module makes no decisions.
 
-use crate::actors::Observer;
-use crate::config::Config;
-use crate::core::{Nanos, RejoinJob};
-use crate::daemon::health::rejoin::Rejoins;
-use crate::daemon::settings;
-use crate::events::rejoin::{News, Outcome, RejoinReport, RejoinRequest, RunId};
-use crate::events::{Observation, RejoinCheck};
-use crate::exit::Exit;
-use crate::postgres::replay_delay;
-use crate::rejoin::{RejoinState, rejoin_state};
+use crate::health::rejoin::Rejoins;
+use crate::settings;
+use pgfo_actors::Observer;
+use pgfo_config::Config;
+use pgfo_core::{Nanos, RejoinJob};
+use pgfo_events::rejoin::{News, Outcome, RejoinReport, RejoinRequest, RunId};
+use pgfo_events::{Observation, RejoinCheck};
+use pgfo_host::exit::Exit;
+use pgfo_postgres::rejoin::{RejoinState, rejoin_state};
+use pgfo_postgres::replay_delay;
 use std::io;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};

@@ -1,10 +1,10 @@
 //! Lets a shadow daemon follow the actions of the cluster's actual manager. A PostgreSQL instance that the manager promoted, or
 //! left as the primary, is treated as if an operator had adopted it (E10).
 
-use crate::actors::{GetView, Observer, Sequencer, not_promoted};
-use crate::core::MemberView;
-use crate::events::{FollowOutcome, GuardReport, MemberId, Observation, OperatorRequest, Term};
 use actix::Addr;
+use pgfo_actors::{GetView, Observer, Sequencer, not_promoted};
+use pgfo_core::MemberView;
+use pgfo_events::{FollowOutcome, GuardReport, MemberId, Observation, OperatorRequest, Term};
 use std::time::Duration;
 use tokio::sync::watch;
 

@@ -1,10 +1,10 @@
 //! Records the settings that automatic rejoins (R6) and cascading replication (M11) depend on: at the start, and whenever a
 //! reload changes them.
 
-use crate::actors::Observer;
-use crate::config::{Config, Keep, RejoinMode};
-use crate::events::loss::Limit;
-use crate::events::{Observation, RejoinSettings, StandbySettings};
+use pgfo_actors::Observer;
+use pgfo_config::{Config, Keep, RejoinMode};
+use pgfo_events::loss::Limit;
+use pgfo_events::{Observation, RejoinSettings, StandbySettings};
 use std::sync::Arc;
 use tokio::sync::watch;
 

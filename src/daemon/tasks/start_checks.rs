@@ -1,11 +1,11 @@
 //! Tracks the restart notices of all members (M8). It runs the configuration checks that are requested from this member, passes
 //! the results to the waiting command, and records which members' PostgreSQL failed to start.
 
-use crate::actors::{GetView, Observer, Sequencer};
-use crate::config::Config;
-use crate::events::{Decision, Event, MemberId, Message, Observation, Record, RestartNotice, StartCheck};
-use crate::postgres::{START_CHECK_MAX, check_start};
 use actix::Addr;
+use pgfo_actors::{GetView, Observer, Sequencer};
+use pgfo_config::Config;
+use pgfo_events::{Decision, Event, MemberId, Message, Observation, Record, RestartNotice, StartCheck};
+use pgfo_postgres::{START_CHECK_MAX, check_start};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;

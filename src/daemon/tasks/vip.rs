@@ -1,15 +1,15 @@
 //! Starts `pgfo-vip.service` when a reload adds `[vip]`, reports the problems of its process, and records whether clients can reach
 //! this member (G6). The daemon cannot start that process itself, because it lacks the capabilities.
 
-use crate::actors::Observer;
-use crate::config::Config;
-use crate::control::{Subscriber, SubscriberProblem};
-use crate::daemon::health::vip::port_finding;
-use crate::daemon::routing::Publisher;
-use crate::daemon::subscribers::Expected;
-use crate::events::{ClientAccess, Observation, ReachCheck};
-use crate::finding::{Check, Findings};
-use crate::set_up::systemd;
+use crate::health::vip::port_finding;
+use crate::routing::Publisher;
+use crate::subscribers::Expected;
+use pgfo_actors::Observer;
+use pgfo_config::Config;
+use pgfo_events::{ClientAccess, Observation, ReachCheck};
+use pgfo_set_up::systemd;
+use pgfo_system::control::{Subscriber, SubscriberProblem};
+use pgfo_system::finding::{Check, Findings};
 use slog::{Logger, warn};
 use tokio::sync::watch;
 

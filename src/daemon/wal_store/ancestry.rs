@@ -1,8 +1,8 @@
 //! What the elections say about the stored WAL: which part of it a winner has, and whether the rest may contain an acknowledged
 //! commit (Q9).
 
-use crate::events::{Announcement, Lineage, Lsn, SyncState, Term};
-use crate::postgres::WalLayout;
+use pgfo_events::{Announcement, Lineage, Lsn, SyncState, Term};
+use pgfo_postgres::WalLayout;
 
 /// A winner, and the winners before it that this member knows, the oldest first.
 pub(super) struct Ancestry<'a> {
@@ -65,8 +65,8 @@ impl Ancestry<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::{MemberId, SyncPolicy, SyncRule, SyncVersion, SystemId, Timeline};
-    use crate::postgres::TimelineSpan;
+    use pgfo_events::{MemberId, SyncPolicy, SyncRule, SyncVersion, SystemId, Timeline};
+    use pgfo_postgres::TimelineSpan;
 
     #[test]
     fn only_lossless_elections_prove_that_wal_after_a_fork_was_not_acknowledged() {

@@ -1,11 +1,11 @@
 //! The WAL store's findings for the status, and the check that it can log in to every server that may become the primary.
 
-use crate::actors::sleep_about;
-use crate::config::{Config, Member};
-use crate::core::MemberView;
-use crate::daemon::settings::connector;
-use crate::finding::{Check, Finding, Findings};
-use crate::postgres::{Refused, refused_replication};
+use crate::settings::connector;
+use pgfo_actors::sleep_about;
+use pgfo_config::{Config, Member};
+use pgfo_core::MemberView;
+use pgfo_postgres::{Refused, refused_replication};
+use pgfo_system::finding::{Check, Finding, Findings};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};

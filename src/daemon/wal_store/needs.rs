@@ -1,8 +1,8 @@
 //! Which WAL the data members still lack, according to their heartbeats.
 
-use crate::core::MemberView;
-use crate::events::{Announcement, Lsn, MemberId, PostgresState};
-use crate::postgres::WalLayout;
+use pgfo_core::MemberView;
+use pgfo_events::{Announcement, Lsn, MemberId, PostgresState};
+use pgfo_postgres::WalLayout;
 use std::collections::BTreeMap;
 
 /// The positions that the data members have reported.

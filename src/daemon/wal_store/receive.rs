@@ -8,18 +8,18 @@ use super::ancestry::Ancestry;
 use super::findings::finding;
 use super::needs::Needs;
 use super::shared::SharedFiles;
-use crate::actors::Observer;
-use crate::config::{ByteCount, Config};
-use crate::core::{MemberView, WalStoreOrder};
-use crate::daemon::settings::{connector, length};
-use crate::events::{
+use crate::settings::{connector, length};
+use pgfo_actors::Observer;
+use pgfo_config::{ByteCount, Config};
+use pgfo_core::{MemberView, WalStoreOrder};
+use pgfo_events::{
     Announcement, Lsn, Observation, Position, SyncObservation, Term, Timeline, WalStoreReport,
 };
-use crate::finding::{Finding, Findings};
-use crate::postgres::{
+use pgfo_postgres::{
     LinkError, ProbeOutcome, Refused, ReplicationLink, SetAside, StoreError, TimelineSpan, WalFiles,
     WalLayout, refused_replication,
 };
+use pgfo_system::finding::{Finding, Findings};
 use slog::{Logger, info, warn};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -406,7 +406,7 @@ impl StoreTask {
         Ok((link, layout, server.flushed))
     }
 
-    fn connector(&self, winner: &Announcement) -> Result<crate::postgres::Connector, LinkError> {
+    fn connector(&self, winner: &Announcement) -> Result<pgfo_postgres::Connector, LinkError> {
         let config = self.parts.config.borrow();
         let member = config.membership.members().get(usize::from(winner.primary.0));
         let text = member.and_then(|member| member.conninfo.as_ref());

@@ -1,13 +1,13 @@
 //! The calls by which a candidate fetches WAL from a witness's store.
 
 use super::shared::SharedFiles;
-use crate::actors::{StoredWal, WalFetcher};
-use crate::api::call::Call;
-use crate::control::ControlError;
-use crate::daemon::calls::Calls;
-use crate::events::{Lineage, Lsn};
+use crate::calls::Calls;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use pgfo_actors::{StoredWal, WalFetcher};
+use pgfo_api::call::Call;
+use pgfo_events::{Lineage, Lsn};
+use pgfo_system::control::ControlError;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::rc::Rc;
@@ -48,7 +48,7 @@ pub(crate) fn serve(calls: &Calls, files: &SharedFiles) {
     let shared = files.clone();
     calls.serve(move |_, DescribeWal {}| {
         let files = shared.clone();
-        let describe = |files: &mut crate::postgres::WalFiles| {
+        let describe = |files: &mut pgfo_postgres::WalFiles| {
             let stored = files.layout().cloned().zip(files.range());
             let (layout, (begin, end)) = stored.ok_or_else(|| io::Error::other("the store is empty"))?;
             Ok(StoredWal { layout, begin, end })
@@ -58,7 +58,7 @@ pub(crate) fn serve(calls: &Calls, files: &SharedFiles) {
     let shared = files.clone();
     calls.serve(move |_, ReadWal { lineage, from, until }| {
         let files = shared.clone();
-        let read = move |files: &mut crate::postgres::WalFiles| {
+        let read = move |files: &mut pgfo_postgres::WalFiles| {
             if files.range().is_none_or(|(_, end)| end.lineage != lineage) {
                 return Err(io::Error::other("the store has switched to another timeline"));
             }

@@ -1,6 +1,6 @@
 //! Gives the daemon's tasks access to the store's files without blocking the actors' thread.
 
-use crate::postgres::WalFiles;
+use pgfo_postgres::WalFiles;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::Mutex;

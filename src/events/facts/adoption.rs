@@ -1,6 +1,6 @@
 //! Forced adoptions (O1 to O3): why one is refused, and how a primary's data changed during a pause.
 
-use crate::events::MemberId;
+use crate::MemberId;
 use serde::{Deserialize, Serialize};
 
 /// Why `pgfo adopt --others-are-gone` or `--replace-history` cannot proceed.

@@ -1,6 +1,6 @@
 //! The reasons for a fence, and its outcome.
 
-use crate::events::Term;
+use crate::Term;
 use crate::prelude::*;
 use pgfo_replay::BootNanos;
 use pgfo_replay::Nanos;

@@ -1,7 +1,7 @@
 //! Timelines, WAL positions on them, and the primaries that created them.
 
-use crate::events::{Lsn, MemberId, SystemId, Term, Timeline};
 use crate::prelude::*;
+use crate::{Lsn, MemberId, SystemId, Term, Timeline};
 use serde::{Deserialize, Serialize};
 
 /// A timeline, with the term that created it. Two promotions can produce the same timeline ID, but never the same term (E3).

@@ -1,8 +1,8 @@
 //! Observations of a PostgreSQL instance, by remote members and by the local daemon.
 
-use crate::events::{Lsn, SystemId, Timeline};
 use crate::planted::{Plant, planted};
 use crate::prelude::*;
+use crate::{Lsn, SystemId, Timeline};
 use serde::{Deserialize, Serialize};
 
 /// One member's verdict about the primary of a term (D1).

@@ -1,8 +1,8 @@
 //! The cluster's own list of members, which replaces the list in the configuration files after a membership change (M6).
 
 use super::processes::Roster;
-use crate::events::{MemberId, MemberSettings, Settings};
 use crate::prelude::*;
+use crate::{MemberId, MemberSettings, Settings};
 use serde::{Deserialize, Serialize};
 
 /// One entry in the list of members. It contains no secrets.

@@ -1,7 +1,7 @@
 //! The observed outcomes of operations on the local PostgreSQL instance.
 
-use crate::events::{Lsn, SystemId, Timeline};
 use crate::prelude::*;
+use crate::{Lsn, SystemId, Timeline};
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! Pauses: their identity, and the operator's request.
 
-use crate::events::{MemberId, Term};
 use crate::prelude::*;
+use crate::{MemberId, Term};
 use pgfo_replay::{Nanos, WallNanos};
 use serde::{Deserialize, Serialize};
 

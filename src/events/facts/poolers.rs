@@ -1,7 +1,7 @@
 //! The state changes of a connection pooler. No decision depends on them.
 
-use crate::events::readiness::bounded;
 use crate::prelude::*;
+use crate::readiness::bounded;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! The identities of a member's process and log, and the requests and registrations that contain them.
 
-use crate::events::{BootId, Incarnation, Term};
 use crate::prelude::*;
+use crate::{BootId, Incarnation, Term};
 use pgfo_replay::Nanos;
 use pgfo_replay::{BootNanos, Seq};
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,8 @@
 //! What members exchange about a planned restart of PostgreSQL (M8). These notices bind no member.
 
-use crate::events::MemberId;
-use crate::events::readiness::bounded;
+use crate::MemberId;
 use crate::prelude::*;
+use crate::readiness::bounded;
 use serde::{Deserialize, Serialize};
 
 /// A notice that a daemon records and sends to all other members.

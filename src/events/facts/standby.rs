@@ -1,8 +1,8 @@
 //! The configuration of automatic rejoins and of cascading replication, and the outcomes of the operations that they lead to.
 
 use super::outcomes::FollowOutcome;
-use crate::events::MemberId;
-use crate::events::loss::Limit;
+use crate::MemberId;
+use crate::loss::Limit;
 use crate::prelude::*;
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use super::history::{Lineage, Position};
 use super::instances::Verdict;
-use crate::events::{Lsn, MemberId, Term};
+use crate::{Lsn, MemberId, Term};
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
 //! Switchovers, in which the primary deliberately passes its role to a standby.
 
 use super::standing::Unelectable;
-use crate::events::{MemberId, Term};
 use crate::prelude::*;
+use crate::{MemberId, Term};
 use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 

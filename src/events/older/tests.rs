@@ -1,7 +1,7 @@
 //! Tests that a message to a member of release 0.1.0 contains no variant that this release does not know.
 
 use super::*;
-use crate::events::{FlushedMark, Incarnation, LeaseAsk, MemberId, ProcessIdentity, Term};
+use crate::{FlushedMark, Incarnation, LeaseAsk, MemberId, ProcessIdentity, Term};
 use pgfo_replay::Nanos;
 use pgfo_replay::{BootNanos, Seq};
 use serde::Serialize;
@@ -158,7 +158,7 @@ fn a_message_needs_only_its_own_capability() {
 
 #[test]
 fn earlier_releases_receive_older_reasons_for_waiting_for_the_old_primary() {
-    let (member, lsn) = (MemberId(1), crate::events::Lsn(1));
+    let (member, lsn) = (MemberId(1), crate::Lsn(1));
     let sent =
         carriers(Err(Unelectable::Restarting { wal_end: lsn }), Refusal::MoreWalElsewhere { member, lsn });
     for (sent, wanted) in sent.into_iter().zip(carriers(Err(Unelectable::PostgresDown), Refusal::CatchingUp))

@@ -1,9 +1,9 @@
 //! Writes and removes pgfo's drop-in files. Only systemd can confirm whether a drop-in has any effect.
 
-use crate::os::if_there;
-use crate::set_up::service::{DROP_IN_NAME, Service};
-use crate::set_up::systemd;
 use anyhow::Context as _;
+use pgfo_set_up::service::{DROP_IN_NAME, Service};
+use pgfo_set_up::systemd;
+use pgfo_system::os::if_there;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -33,7 +33,7 @@ fn text(service: &Service, config: &Path) -> anyhow::Result<String> {
 
 fn read(unit: &str) -> anyhow::Result<Option<String>> {
     let file = directory(unit).join(DROP_IN_NAME);
-    if_there(crate::limited::read_to_string(&file))
+    if_there(pgfo_system::limited::read_to_string(&file))
         .with_context(|| format!("could not read {}", file.display()))
 }
 
@@ -59,7 +59,7 @@ pub(super) fn write(service: &Service, config: &Path) -> anyhow::Result<bool> {
     kept.and_then(|()| fs::create_dir_all(&dir))
         // The daemon has to read the directory, regardless of root's umask.
         .and_then(|()| fs::set_permissions(&dir, std::os::unix::fs::PermissionsExt::from_mode(0o755)))
-        .and_then(|()| crate::os::write_whole(&file, text.as_bytes(), 0o644))
+        .and_then(|()| pgfo_system::os::write_whole(&file, text.as_bytes(), 0o644))
         .with_context(|| format!("could not write {}", file.display()))?;
     Ok(true)
 }

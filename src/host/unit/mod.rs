@@ -6,14 +6,14 @@ pub mod monitor;
 
 pub use drop_in::remove;
 
-use crate::config::Postgres;
 use crate::exit::Refusal;
-use crate::postgres::Postmaster;
-use crate::set_up::files::CONFIG;
-use crate::set_up::service::{self, Service, Unguarded};
-use crate::set_up::starters::{self, Cluster, Origin};
-use crate::set_up::systemd;
 use anyhow::Context as _;
+use pgfo_config::Postgres;
+use pgfo_postgres::Postmaster;
+use pgfo_set_up::files::CONFIG;
+use pgfo_set_up::service::{self, Service, Unguarded};
+use pgfo_set_up::starters::{self, Cluster, Origin};
+use pgfo_set_up::systemd;
 use std::path::{Path, PathBuf};
 
 /// The PostgreSQL of a member, and the configuration with which its units have to run `pgfo guard`.

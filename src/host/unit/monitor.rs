@@ -4,15 +4,15 @@
 //! runs the same check there and writes its result to a file for the daemon.
 
 use super::{Units, drop_in, with_owner};
-use crate::events::ReadinessFinding;
-use crate::finding::{Check, Finding, Findings};
-use crate::os::{boot_now, write_whole};
-use crate::postgres::unit_of;
-use crate::set_up::files::CONFIG;
-use crate::set_up::service::{self, same_file};
-use crate::set_up::starters::Origin;
-use crate::set_up::systemd;
 use anyhow::Context as _;
+use pgfo_events::ReadinessFinding;
+use pgfo_postgres::unit_of;
+use pgfo_set_up::files::CONFIG;
+use pgfo_set_up::service::{self, same_file};
+use pgfo_set_up::starters::Origin;
+use pgfo_set_up::systemd;
+use pgfo_system::finding::{Check, Finding, Findings};
+use pgfo_system::os::{boot_now, write_whole};
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -155,7 +155,7 @@ impl Monitor {
 /// Returns the findings of `pgfo-unit-check.service`, if they are recent and concern this configuration.
 fn reported(config: &Path) -> Option<Vec<Finding>> {
     // Without a usable report, the daemon queries systemd itself and reports a finding if that fails.
-    let report: MonitorReport = serde_json::from_slice(&crate::limited::read(REPORT).ok()?).ok()?;
+    let report: MonitorReport = serde_json::from_slice(&pgfo_system::limited::read(REPORT).ok()?).ok()?;
     let age = Duration::from_nanos(boot_now().0.saturating_sub(report.at));
     let findings = report.findings.into_iter().map(|one| finding(one.what, one.remedy));
     (age < REPORT_AGE_MAX && same_file(&report.config, config)).then(|| findings.collect())

@@ -1,9 +1,9 @@
 //! The series about the present state of the cluster.
 
 use super::exposition::Exposition;
-use crate::api::assessment::{Assessment, BlockerKind, FAILOVER_IMPOSSIBLE, Level, WorkKind};
-use crate::api::status::{Member, Role, State, StatusReport};
-use crate::runbook::Heading;
+use pgfo_api::assessment::{Assessment, BlockerKind, FAILOVER_IMPOSSIBLE, Level, WorkKind};
+use pgfo_api::status::{Member, Role, State, StatusReport};
+use pgfo_system::runbook::Heading;
 use std::collections::BTreeMap;
 
 pub(super) fn write(out: &mut Exposition, status: &StatusReport, assessment: &Assessment) {

@@ -1,8 +1,8 @@
 //! The series about past failovers and their losses.
 
 use super::exposition::Exposition;
-use crate::api::incidents::{IncidentHistory, IncidentOutcome, IncidentSummary};
-use crate::api::status::StatusReport;
+use pgfo_api::incidents::{IncidentHistory, IncidentOutcome, IncidentSummary};
+use pgfo_api::status::StatusReport;
 use std::time::Duration;
 
 pub(super) fn write(out: &mut Exposition, status: &StatusReport, history: Option<&IncidentHistory>) {

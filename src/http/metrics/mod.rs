@@ -7,12 +7,12 @@ mod history;
 use super::patroni;
 use super::response::{self, Response};
 use super::source::Source;
-use crate::api::monitoring::Monitoring;
-use crate::core::routing::LeaseEnd;
-use crate::os;
-use crate::subscription::LocalRole;
 use exposition::Exposition;
 use hyper::StatusCode;
+use pgfo_api::monitoring::Monitoring;
+use pgfo_core::routing::LeaseEnd;
+use pgfo_host::subscription::LocalRole;
+use pgfo_system::os;
 use std::time::Duration;
 
 const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";

@@ -1,7 +1,7 @@
 //! Compares the series with the documentation and with the files in `contrib/`.
 
 use super::*;
-use crate::runbook::Heading;
+use pgfo_system::runbook::Heading;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -126,7 +126,7 @@ fn the_alerts_and_the_dashboard_use_only_metrics_that_exist() {
 fn every_alert_is_documented_and_links_to_a_heading_of_the_runbook() {
     let anchors: Vec<String> =
         RUNBOOK.lines().filter_map(|line| line.strip_prefix("### ")).map(cluster::anchor).collect();
-    let page = format!("runbook_url: \"file://{}#", crate::runbook::PAGE);
+    let page = format!("runbook_url: \"file://{}#", pgfo_system::runbook::PAGE);
     let mut names = BTreeSet::new();
     for alert in ALERTS.split("- alert: ").skip(1) {
         let name = alert.lines().next().unwrap();

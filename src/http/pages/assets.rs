@@ -1,6 +1,6 @@
 //! The files of the live page, which are part of the executable.
 
-use crate::http::response::{self, Response};
+use crate::response::{self, Response};
 use hyper::StatusCode;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue, LOCATION, REFERRER_POLICY};
 

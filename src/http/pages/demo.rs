@@ -2,17 +2,17 @@
 
 use super::events::{self, Frame};
 use super::{assets, report};
-use crate::api::incidents::IncidentHistory;
-use crate::api::monitoring::Monitoring;
-use crate::config::Config;
-use crate::control::{AsyncRequest, CONTROL_SOCKET, Request};
-use crate::http::response::{self, Response};
+use crate::response::{self, Response};
 use hyper::StatusCode;
 use hyper::body::Bytes;
 use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use pgfo_api::incidents::IncidentHistory;
+use pgfo_api::monitoring::Monitoring;
+use pgfo_config::Config;
+use pgfo_system::control::{AsyncRequest, CONTROL_SOCKET, Request};
 use serde::Serialize;
 use serde_json::json;
 use std::convert::Infallible;

@@ -1,14 +1,14 @@
 //! The server-sent events of the live page. Each event holds a complete state, so a page that reconnects has missed nothing.
 
-use crate::api::incidents::IncidentHistory;
-use crate::api::monitoring::Monitoring;
-use crate::config::Config;
-use crate::http::response::{self, Response};
+use crate::response::{self, Response};
 use http_body_util::BodyExt as _;
 use http_body_util::channel::Channel;
 use hyper::StatusCode;
 use hyper::body::Bytes;
 use hyper::header::HeaderValue;
+use pgfo_api::incidents::IncidentHistory;
+use pgfo_api::monitoring::Monitoring;
+use pgfo_config::Config;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::task::spawn_local;

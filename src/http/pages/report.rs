@@ -2,7 +2,7 @@
 //! neither its time nor its memory affects the health checks.
 
 use super::assets::{HTML, with_policy};
-use crate::http::response::{self, Response};
+use crate::response::{self, Response};
 use hyper::StatusCode;
 use hyper::body::Bytes;
 use hyper::http::request::Parts;

@@ -1,7 +1,7 @@
 //! Decides the health checks.
 
 use super::member::{Member, STREAMING};
-use crate::api::details::SyncRole;
+use pgfo_api::details::SyncRole;
 use std::collections::BTreeMap;
 
 /// The limit of `/readiness` if neither the request nor `failover.lag_max` sets one. It is Patroni's default.

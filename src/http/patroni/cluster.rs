@@ -3,13 +3,13 @@
 use super::member::{IN_ARCHIVE_RECOVERY, STREAMING};
 use super::status::add_pending_restart;
 use super::time;
-use crate::api::details::{MemberInfo, SyncRole};
-use crate::api::monitoring::Monitoring;
-use crate::api::replication::Policy;
-use crate::api::status::{Member, Role, State};
-use crate::api::timelines::TimelineSwitch;
-use crate::core::Nanos;
-use crate::events::Lsn;
+use pgfo_api::details::{MemberInfo, SyncRole};
+use pgfo_api::monitoring::Monitoring;
+use pgfo_api::replication::Policy;
+use pgfo_api::status::{Member, Role, State};
+use pgfo_api::timelines::TimelineSwitch;
+use pgfo_core::Nanos;
+use pgfo_events::Lsn;
 use serde_json::{Value, json};
 
 /// Lists the members with PostgreSQL. A member whose daemon is unreachable is left out, as in Patroni, unless it is the primary.

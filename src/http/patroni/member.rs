@@ -1,11 +1,11 @@
 //! This member at the moment of a request, in Patroni's terms.
 
-use crate::api::details::{ServerDetails, SyncRole};
-use crate::api::member_state::{Condition, MemberState};
-use crate::config::{Config, NO_LOAD_BALANCE, TagValue};
-use crate::events::Answer;
-use crate::os;
-use crate::subscription::LocalRole;
+use pgfo_api::details::{ServerDetails, SyncRole};
+use pgfo_api::member_state::{Condition, MemberState};
+use pgfo_config::{Config, NO_LOAD_BALANCE, TagValue};
+use pgfo_events::Answer;
+use pgfo_host::subscription::LocalRole;
+use pgfo_system::os;
 
 /// The release of Patroni whose API this one matches. Monitors derive from it which states to expect.
 pub(super) const PATRONI_VERSION: [u8; 3] = [4, 1, 5];

@@ -1,8 +1,8 @@
 //! Writes the `patroni_*` series, with Patroni's names, types and labels.
 
 use super::member::{IN_ARCHIVE_RECOVERY, Member, PATRONI_VERSION, STREAMING};
-use crate::api::details::SyncRole;
-use crate::events::Lsn;
+use pgfo_api::details::SyncRole;
+use pgfo_events::Lsn;
 
 /// The name without the prefix, the type, the description and the value.
 type Series = (&'static str, &'static str, &'static str, String);

@@ -2,8 +2,8 @@
 
 use super::member::{Member, PATRONI_VERSION};
 use super::time;
-use crate::api::details::{PendingValue, SyncRole, WalSender};
-use crate::events::Lsn;
+use pgfo_api::details::{PendingValue, SyncRole, WalSender};
+use pgfo_events::Lsn;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -3,10 +3,10 @@
 use super::checks::{Check, PATHS, Query};
 use super::member::Member;
 use super::{cluster, series, status};
-use crate::api::details::{MemberInfo, PendingValue, ServerDetails, SyncRole, WalSender};
-use crate::api::member_state::{Condition, InstanceState, Lag, MemberState};
-use crate::config::TagValue;
-use crate::events::{Answer, Lsn, SystemId, Timeline};
+use pgfo_api::details::{MemberInfo, PendingValue, ServerDetails, SyncRole, WalSender};
+use pgfo_api::member_state::{Condition, InstanceState, Lag, MemberState};
+use pgfo_config::TagValue;
+use pgfo_events::{Answer, Lsn, SystemId, Timeline};
 use serde_json::{Value, json};
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
 //! `pgfo demo`: starts temporary clusters, injects failures and shows what happens.
 
-use crate::cli::pipe;
-use crate::exit::Exit;
-use crate::lab::testbed::acts::{self, DemoOptions};
-use crate::lab::testbed::{Audience, Screen};
+use crate::testbed::acts::{self, DemoOptions};
+use crate::testbed::{Audience, Screen};
+use pgfo_cli::pipe;
+use pgfo_host::exit::Exit;
 use std::io::Write as _;
 use std::sync::Arc;
 

@@ -5,9 +5,9 @@ pub mod demo;
 pub mod simulate;
 pub mod sweep;
 
-use crate::events::{Event, Record};
-use crate::log::{AppendRefused, Durability, EventLog, Receipt};
 use indicatif::{ProgressBar, ProgressStyle};
+use pgfo_events::{Event, Record};
+use pgfo_log::{AppendRefused, Durability, EventLog, Receipt};
 use std::io::IsTerminal;
 
 /// Appends a batch to a log, and retries while the log's queue is full.

@@ -1,9 +1,9 @@
 //! Validates the faults of a scenario: the affected members, the start times and the parameters. This module injects no fault.
 
 use super::{DAY_MS, Findings, counted, lease, timings};
-use crate::events::{Fencing, MemberId};
-use crate::simulator::{Fault, TimedFault, Trait};
-use crate::simulator::{Scenario, Timings};
+use pgfo_events::{Fencing, MemberId};
+use pgfo_simulator::{Fault, TimedFault, Trait};
+use pgfo_simulator::{Scenario, Timings};
 
 /// The largest step of a wall clock, in seconds: one year.
 const WALL_STEP_S_MAX: u64 = 366 * 24 * 3600;

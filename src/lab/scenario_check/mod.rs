@@ -3,10 +3,10 @@
 
 mod faults;
 
-use crate::config::{ATTEMPTS_MAX, DURATION_MAX, LeaseTimes, MEMBERS_MAX, Trouble};
-use crate::core::Nanos;
-use crate::events::Fencing;
-use crate::simulator::{Scenario, Timings};
+use pgfo_config::{ATTEMPTS_MAX, DURATION_MAX, LeaseTimes, MEMBERS_MAX, Trouble};
+use pgfo_core::Nanos;
+use pgfo_events::Fencing;
+use pgfo_simulator::{Scenario, Timings};
 use std::ops::RangeInclusive;
 
 /// The maximum length of a scenario and of any duration in it, in milliseconds. The limit is one day, as in configuration

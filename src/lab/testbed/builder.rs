@@ -387,7 +387,7 @@ fn grants(primary: &Node) -> Result<String> {
     let major = primary.query_one("SELECT current_setting('server_version_num')::int / 10000")?;
     let major =
         major.parse().map_err(|_| DemoError::State(format!("invalid PostgreSQL version {major:?}")))?;
-    Ok(format!("ALTER ROLE {ROLE} NOSUPERUSER;\n{}", crate::set_up::role::statements(major, true).join("\n")))
+    Ok(format!("ALTER ROLE {ROLE} NOSUPERUSER;\n{}", pgfo_set_up::role::statements(major, true).join("\n")))
 }
 
 /// Creates the cluster's certificate authority and every member's certificate.
@@ -405,7 +405,7 @@ fn certify(cluster: &Cluster) -> Result<()> {
         let out = cluster.sandbox().directory(&format!("{}/tls", node.name()))?;
         let arguments = ["cert", "member", node.name(), "--ca", &authority, "--out", &out.to_string_lossy()];
         made.insert(node.name().to_owned(), node.pgfo(&arguments, CERTIFY_WITHIN)?);
-        let ca = crate::limited::read_to_string(Path::new(&*authority).join("ca.crt"));
+        let ca = pgfo_system::limited::read_to_string(Path::new(&*authority).join("ca.crt"));
         let ca = ca.map_err(DemoError::io("read the CA certificate for", node.dir()))?;
         cluster.sandbox().write(&out.join("ca.crt"), &ca)?;
     }

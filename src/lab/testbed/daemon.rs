@@ -124,7 +124,7 @@ impl Node {
 
     /// Returns the last lines of the daemon's log, for an error message.
     pub fn daemon_log_tail(&self) -> String {
-        tail(&crate::limited::read_to_string(self.daemon_log()).unwrap_or_default()).to_owned()
+        tail(&pgfo_system::limited::read_to_string(self.daemon_log()).unwrap_or_default()).to_owned()
     }
 
     /// Returns the event log's directory.

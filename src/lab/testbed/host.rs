@@ -217,7 +217,10 @@ pub fn check_hosts(options: &SandboxOptions) -> Result<()> {
     written.map_err(DemoError::io("write", &path))?;
     host.power_off()?;
     host.power_on()?;
-    match crate::limited::read_to_string(host.reach(&path)?).map_err(DemoError::io("read", &path))?.as_str() {
+    match pgfo_system::limited::read_to_string(host.reach(&path)?)
+        .map_err(DemoError::io("read", &path))?
+        .as_str()
+    {
         "flushed" => Ok(()),
         kept => Err(DemoError::State(format!("a power cut left {kept:?} instead of the flushed writes"))),
     }

@@ -10,7 +10,7 @@ use super::sandbox::{Sandbox, run_to_end, tail};
 use super::session::{Rows, Session};
 use super::template::ROLE;
 use super::wait::{Deadline, poll};
-use crate::events::Timeline;
+use pgfo_events::Timeline;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
@@ -209,7 +209,7 @@ impl Node {
     /// Returns the process that the lock file of the data directory names.
     fn lock_holder(&self, data: &Path) -> Option<Process> {
         let data = self.host.as_ref().map_or_else(|| Ok(data.to_path_buf()), |host| host.reach(data)).ok()?;
-        let file = crate::limited::read_to_string(data.join("postmaster.pid")).ok()?;
+        let file = pgfo_system::limited::read_to_string(data.join("postmaster.pid")).ok()?;
         Process::read(file.lines().next()?.trim().parse().ok()?)
     }
 
@@ -325,7 +325,7 @@ impl Node {
 
     /// Returns the last lines of PostgreSQL's log.
     pub fn postgres_log_tail(&self) -> String {
-        let log = self.postgres.as_ref().and_then(|p| crate::limited::read_to_string(&p.log).ok());
+        let log = self.postgres.as_ref().and_then(|p| pgfo_system::limited::read_to_string(&p.log).ok());
         tail(&log.unwrap_or_default()).to_owned()
     }
 }

@@ -3,7 +3,7 @@
 
 use super::error::{DemoError, Result};
 use super::wait::{Deadline, poll};
-use crate::os::ProcessStat;
+use pgfo_system::os::ProcessStat;
 use rustix::process::{Pid, WaitId, WaitIdOptions, WaitOptions};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -42,7 +42,7 @@ impl Process {
     pub(crate) fn read(pid: i32) -> Option<Self> {
         let dir = PathBuf::from(format!("/proc/{pid}"));
         let ProcessStat { state, parent, group, session, .. } = ProcessStat::read(pid).ok()??;
-        let cmdline = crate::limited::read(dir.join("cmdline")).unwrap_or_default();
+        let cmdline = pgfo_system::limited::read(dir.join("cmdline")).unwrap_or_default();
         let arguments = cmdline.split(|b| *b == 0).map(|a| String::from_utf8_lossy(a).into_owned());
         Some(Self {
             pid: Pid::from_raw(pid)?,
@@ -68,7 +68,7 @@ impl Process {
     fn is_marked(&self, dir: &Path) -> bool {
         let path = format!("/proc/{}/environ", self.pid.as_raw_nonzero());
         // The environment of another user's process is unreadable, and such a process does not belong to the sandbox.
-        let environment = crate::limited::read(path).unwrap_or_default();
+        let environment = pgfo_system::limited::read(path).unwrap_or_default();
         let mut variables = environment.split(|byte| *byte == 0);
         let mark =
             variables.find_map(|variable| variable.strip_prefix(NODE_MARK.as_bytes())?.strip_prefix(b"="));
@@ -206,7 +206,7 @@ fn reap_orphans() {
     let own_group = rustix::process::getpgrp().as_raw_nonzero().get();
     let tasks = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
     for task in tasks {
-        let children = crate::limited::read_to_string(task.path().join("children")).unwrap_or_default();
+        let children = pgfo_system::limited::read_to_string(task.path().join("children")).unwrap_or_default();
         for child in children.split_whitespace().filter_map(|pid| pid.parse::<i32>().ok()) {
             let Some(process) = Process::read(child) else { continue };
             let orphan = process.state == 'Z' && process.parent == own && process.group != own_group;

@@ -48,7 +48,7 @@ pub fn pgbouncer(cluster: &Cluster, primary: &Node) -> Result<Proxy> {
     );
     for node in cluster.nodes() {
         let path = node.config_file();
-        let text = crate::limited::read_to_string(&path).map_err(DemoError::io("read", &path))?;
+        let text = pgfo_system::limited::read_to_string(&path).map_err(DemoError::io("read", &path))?;
         sandbox.write(&path, &(text + &section))?;
         node.signal_daemon(Signal::HUP)?;
     }

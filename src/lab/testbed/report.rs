@@ -3,7 +3,7 @@
 use super::act::Act;
 use super::cluster::ReplayOutcome;
 use super::styles::{BAD, BOLD, DIM, GOOD};
-use crate::cli::width::wrapped;
+use pgfo_cli::width::wrapped;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -179,7 +179,7 @@ impl DemoReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::testbed::acts::ACTS;
+    use crate::testbed::acts::ACTS;
 
     fn good_act() -> ActReport {
         let mut act = ActReport::new(ACTS[0]);

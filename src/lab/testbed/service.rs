@@ -37,7 +37,7 @@ impl Service {
 
     /// Returns the last lines of the server's output.
     pub fn output(&self) -> String {
-        tail(&crate::limited::read_to_string(&self.log).unwrap_or_default()).to_owned()
+        tail(&pgfo_system::limited::read_to_string(&self.log).unwrap_or_default()).to_owned()
     }
 
     /// Waits until `check` returns `Ok`. After the deadline, the error quotes the server's output.

@@ -2,7 +2,7 @@
 
 use super::error::{DemoError, Result};
 use super::sandbox::tail;
-use crate::events::Term;
+use pgfo_events::Term;
 use serde_json::Value;
 use std::process::Output;
 

@@ -4,8 +4,8 @@ use super::error::Result;
 use super::report::{ActReport, WIDTH};
 use super::styles::{BOLD, DIM};
 use super::takeover_page::TakeoverPage;
-use crate::cli::width::wrapped;
-use crate::story::listed;
+use pgfo_cli::width::wrapped;
+use pgfo_story::listed;
 
 /// Returns the summary lines. Without a report from `pgfo explain`, they contain only the demo's own measurements.
 pub(super) fn lines(report: &ActReport, page: &Result<TakeoverPage>) -> Vec<String> {

@@ -28,7 +28,7 @@ impl RunAs {
         }
         let name = name.unwrap_or("postgres");
         let passwd = Path::new("/etc/passwd");
-        let text = crate::limited::read_to_string(passwd).map_err(DemoError::io("read", passwd))?;
+        let text = pgfo_system::limited::read_to_string(passwd).map_err(DemoError::io("read", passwd))?;
         match text.lines().find_map(|line| parse_passwd(line, name)) {
             Some(other) if other.uid != 0 => Ok(Self { other: Some(other) }),
             _ => Err(DemoError::NoSuchUser { user: name.to_owned() }),

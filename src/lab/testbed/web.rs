@@ -4,7 +4,7 @@ use super::cluster::Cluster;
 use super::error::{DemoError, Result};
 use super::node::Node;
 use super::report::ActReport;
-use crate::http::demo::{DemoServer, SceneReport};
+use pgfo_http::demo::{DemoServer, SceneReport};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -42,7 +42,7 @@ impl Web {
     /// Shows the healthy cluster through a standby, which the fault spares, and then announces the fault.
     pub(super) fn before_fault(&self, cluster: &Cluster, primary: &Node, fault: &str) -> Result<()> {
         let standby = cluster.data_nodes().find(|node| node.name() != primary.name()).unwrap_or(primary);
-        let config = crate::cli::load(&standby.config_file()).map_err(|e| DemoError::State(e.to_string()))?;
+        let config = pgfo_cli::load(&standby.config_file()).map_err(|e| DemoError::State(e.to_string()))?;
         self.0.show(|scene| scene.member = Some(config));
         let seconds = BEFORE_FAULT.as_secs();
         self.caption(format!("A client is writing to {}. In {seconds} seconds: {fault}.", primary.name()));

@@ -1,11 +1,11 @@
 //! The requested changes: configuration keys under their usual names, and members that are silent, slow or removed. This module
 //! must never accept a change and then ignore it.
 
-use crate::config::{ATTEMPTS_MAX, Config, FailoverMode, MemberRole, PRIORITY_MAX, read_duration, read_size};
-use crate::core::Nanos;
-use crate::events::{MemberId, Settings};
-use crate::simulator::ScenarioMember;
-use crate::text::closest;
+use pgfo_config::{ATTEMPTS_MAX, Config, FailoverMode, MemberRole, PRIORITY_MAX, read_duration, read_size};
+use pgfo_core::Nanos;
+use pgfo_events::{MemberId, Settings};
+use pgfo_simulator::ScenarioMember;
+use pgfo_system::text::closest;
 
 /// A change of one key, for all members or for one.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,11 +3,11 @@
 
 use super::struck::{Struck, log_of};
 use super::window::Window;
-use crate::analysis::incidents::{Gathered, Glance, Incident, Kept, Page, kept};
-use crate::detection::What;
-use crate::events::{Event, FenceReason, Observation};
-use crate::simulator::Fault;
+use pgfo_events::{Event, FenceReason, Observation};
+use pgfo_log::analysis::incidents::{Gathered, Glance, Incident, Kept, Page, kept};
+use pgfo_log::detection::What;
 use pgfo_replay::Seq;
+use pgfo_simulator::Fault;
 use serde::Serialize;
 
 /// What happened, as recorded.

@@ -3,12 +3,12 @@
 
 use super::changes::Changes;
 use super::struck::{Struck, log_of};
-use crate::analysis::incidents::{Gathered, Incident, Pause, kept};
-use crate::core::Nanos;
-use crate::detection::What;
-use crate::events::{Decision, Event, MemberId, Settings};
-use crate::lab::ordered_parallel::all_in_order;
-use crate::simulator::{Fault, Scenario, ScenarioMember, SimNanos, TimedFault, Timings, Trial, trial};
+use crate::ordered_parallel::all_in_order;
+use pgfo_core::Nanos;
+use pgfo_events::{Decision, Event, MemberId, Settings};
+use pgfo_log::analysis::incidents::{Gathered, Incident, Pause, kept};
+use pgfo_log::detection::What;
+use pgfo_simulator::{Fault, Scenario, ScenarioMember, SimNanos, TimedFault, Timings, Trial, trial};
 use serde::Serialize;
 
 /// The time of the fault. Every simulated cluster has a primary by then.

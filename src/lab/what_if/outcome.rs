@@ -6,9 +6,9 @@ use super::modelled::{Model, Outcomes};
 use super::recorded::{Recorded, recorded};
 use super::struck::log_of;
 use super::window::Window;
-use crate::analysis::incidents::{Gathered, Incident, Kind, Page};
-use crate::analysis::span;
-use crate::core::Nanos;
+use pgfo_core::Nanos;
+use pgfo_log::analysis::incidents::{Gathered, Incident, Kind, Page};
+use pgfo_log::analysis::span;
 use serde::Serialize;
 
 /// A takeover counts as worse if it is later by both this time and this percentage. Smaller differences are simulation noise.

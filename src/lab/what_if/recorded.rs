@@ -3,15 +3,15 @@
 
 use super::changes::{Changes, Value};
 use super::window::Window;
-use crate::analysis::incidents::Gathered;
-use crate::analysis::{AuditOptions, Seen, audit_path};
-use crate::core::{Nanos, Role, States, roles};
-use crate::events::{
+use pgfo_core::{Nanos, Role, States, roles};
+use pgfo_events::{
     Actor, Deadline, Decision, Event, LeaseAsk, MemberId, Message, Observation, Record, Settings, Unelectable,
 };
-use crate::log::ReadError;
-use crate::story::{StoryMemory, describe, describe_record};
+use pgfo_log::ReadError;
+use pgfo_log::analysis::incidents::Gathered;
+use pgfo_log::analysis::{AuditOptions, Seen, audit_path};
 use pgfo_replay::{Difference, Instead, Seq, Terms, TimedDecision, WallNanos, WhatIf};
+use pgfo_story::{StoryMemory, describe, describe_record};
 use serde::Serialize;
 use std::fmt::Debug;
 use std::mem::discriminant;

@@ -2,9 +2,9 @@
 //! must never reject the settings that the recorded cluster itself had.
 
 use super::changes::{Changes, Form, KEYS, Value};
-use crate::config::Config;
-use crate::core::Nanos;
-use crate::events::{Fencing, Settings};
+use pgfo_config::Config;
+use pgfo_core::Nanos;
+use pgfo_events::{Fencing, Settings};
 use std::path::Path;
 
 /// Probe timeouts are not in the logs. Assume the longest that `heartbeat.interval` allows, but at most this default.

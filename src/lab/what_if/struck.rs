@@ -1,11 +1,11 @@
 //! Infers which fault hit a primary, and when, from its log and the other members' logs. This module must never mistake the
 //! reaction of a guard or a daemon for the fault itself.
 
-use crate::analysis::incidents::{Gathered, Incident, Mark, Pause, kept, switchover_ordered};
-use crate::detection::What;
-use crate::events::{Event, MemberId, Observation, Settings, Verdict};
-use crate::simulator::Fault;
+use pgfo_events::{Event, MemberId, Observation, Settings, Verdict};
+use pgfo_log::analysis::incidents::{Gathered, Incident, Mark, Pause, kept, switchover_ordered};
+use pgfo_log::detection::What;
 use pgfo_replay::Seq;
+use pgfo_simulator::Fault;
 
 /// Longer than any simulation.
 const FOR_GOOD_MS: u64 = 3_600_000;
@@ -74,7 +74,7 @@ struct Scene<'a> {
 }
 
 impl<'a> Scene<'a> {
-    fn marks(&self) -> impl Iterator<Item = (i64, &'a crate::analysis::incidents::Kept)> {
+    fn marks(&self) -> impl Iterator<Item = (i64, &'a pgfo_log::analysis::incidents::Kept)> {
         let (logs, during) = (self.logs, self.incident.began..=self.until);
         let is_during = move |m: &&Mark| during.contains(&m.at);
         self.incident.marks.iter().filter(is_during).map(move |m| (m.at, kept(logs, *m)))

@@ -5,11 +5,11 @@ use super::modelled::Outcomes;
 use super::outcome::{Asked, Worse, length};
 use super::recorded::{Measured, Recorded};
 use super::{Case, LeftOut};
-use crate::analysis::{span, time};
-use crate::cli::replay::text::{BAD, BOLD, DIM, GOOD, printable};
-use crate::story::grouped;
 use comfy_table::{ContentArrangement, Table, presets};
+use pgfo_cli::replay::text::{BAD, BOLD, DIM, GOOD, printable};
+use pgfo_log::analysis::{span, time};
 use pgfo_replay::WallNanos;
+use pgfo_story::grouped;
 use std::io::{self, Write};
 
 pub(super) fn write(

@@ -1,8 +1,8 @@
 //! The part of the logs that is evaluated for one incident: from shortly before its first symptom until the next incident
 //! begins. Another incident must never influence the result.
 
-use crate::analysis::incidents::{Gathered, Incident};
-use crate::events::Term;
+use pgfo_events::Term;
+use pgfo_log::analysis::incidents::{Gathered, Incident};
 
 /// The part of the logs that covers one incident, on the common time scale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use super::range::{Decoder, Encoder, Number, Symbol};
 use super::shape::{self, Shape};
 use super::state::State;
 use super::{CLASSES_MAX, COLUMNS_MAX};
-use crate::log::codec::RECORD_BYTES_MAX;
+use crate::codec::RECORD_BYTES_MAX;
 
 /// A constant of at least this value is looked up among the earlier constants.
 const LARGE_MIN: u64 = 1 << 20;

@@ -4,8 +4,8 @@ use super::super::LogReader;
 use super::super::codec::encode_frame;
 use super::super::entry::{Entry, pack, pack_columns};
 use super::{compress, expand};
-use crate::events::{Actor, Event};
-use crate::log::hash::Hash;
+use crate::hash::Hash;
+use pgfo_events::{Actor, Event};
 use pgfo_replay::{BootNanos, Record, Seq, WallNanos};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -216,7 +216,7 @@ fn drawn_event(draw: &mut Draw) -> Event {
         return drawn_value(draw);
     }
     let (from, sent_by, message) = drawn_value(draw);
-    Event::Observed(crate::events::Observation::MessageReceived { from, sent_by, message })
+    Event::Observed(pgfo_events::Observation::MessageReceived { from, sent_by, message })
 }
 
 fn drawn(draw: &mut Draw, first: u64, count: u64) -> Vec<Record<Event>> {

@@ -6,15 +6,15 @@
 //! everything that the version string says.
 
 use super::{Hello, HelloExtensions};
-use crate::events::Capabilities;
-use crate::peer::known_members::KnownMembers;
+use crate::known_members::KnownMembers;
+use pgfo_events::Capabilities;
 
 const OFFER: &str = " ext";
 const SHADOW: &str = ", shadow";
 const MEMBERS: &str = ", members ";
 
 /// Returns the version string that is sent for `hello`.
-pub(in crate::peer) fn version_string(hello: &Hello) -> String {
+pub(crate) fn version_string(hello: &Hello) -> String {
     let shadow = if hello.extensions.shadow { SHADOW } else { "" };
     let members = hello.extensions.members.map(|KnownMembers { now, first, is_changed }| {
         format!("{MEMBERS}{now:012x}{}{first:012x}", if is_changed { '+' } else { '-' })
@@ -51,7 +51,7 @@ fn read_members(text: &str) -> Option<KnownMembers> {
 mod tests {
     use super::super::tests::{accept, local};
     use super::super::*;
-    use crate::events::Capability;
+    use pgfo_events::Capability;
     use tokio::io::AsyncReadExt;
 
     const ACCEPTED: [u8; 5] = [0, 0, 0, 1, 0];

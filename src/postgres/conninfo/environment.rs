@@ -108,7 +108,7 @@ impl fmt::Debug for Environment {
 /// `/etc/passwd` comes from `$USER`.
 fn passwd_entry() -> (String, Option<PathBuf>) {
     let uid = rustix::process::geteuid().as_raw().to_string();
-    let text = crate::limited::read_to_string("/etc/passwd").unwrap_or_default();
+    let text = pgfo_system::limited::read_to_string("/etc/passwd").unwrap_or_default();
     let entry = text.lines().map(|line| line.split(':').collect::<Vec<_>>());
     match entry.into_iter().find(|fields| fields.len() >= 6 && fields[2] == uid) {
         Some(fields) => (fields[0].to_owned(), Some(PathBuf::from(fields[5]))),

@@ -2,8 +2,8 @@
 //! remedy.
 
 use super::{ConnInfoError, SslMode};
-use crate::text;
-use crate::text::closest;
+use pgfo_system::text;
+use pgfo_system::text::closest;
 
 /// The valid values of a parameter. An empty value counts as unset and is always valid.
 #[derive(Clone, Copy)]

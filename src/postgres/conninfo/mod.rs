@@ -10,7 +10,7 @@ mod syntax;
 pub use environment::Environment;
 pub use passfile::with_password;
 
-use crate::text::Confusable;
+use pgfo_system::text::Confusable;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};

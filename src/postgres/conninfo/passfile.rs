@@ -16,7 +16,7 @@ pub(super) fn lookup(
 ) -> Result<Option<String>, ConnInfoError> {
     let refuse =
         |what: String| ConnInfoError::File { key: "passfile", path: path.display().to_string(), what };
-    let meta = match crate::limited::open(path) {
+    let meta = match pgfo_system::limited::open(path) {
         Ok((_, meta)) => meta,
         // As in libpq, a file that cannot even be examined counts as missing, for example one in root's home after `sudo -u
         // postgres`.
@@ -29,7 +29,8 @@ pub(super) fn lookup(
     if meta.mode() & 0o077 != 0 {
         return Err(refuse("has group or world access; run chmod 0600 on it".to_owned()));
     }
-    let bytes = crate::limited::read_at_most(path, FILE_BYTES_MAX).map_err(|e| refuse(e.to_string()))?;
+    let bytes =
+        pgfo_system::limited::read_at_most(path, FILE_BYTES_MAX).map_err(|e| refuse(e.to_string()))?;
     // PostgreSQL's WAL receiver also reads this file, through libpq, which supports neither byte order marks nor UTF-16.
     if bytes.starts_with(b"\xef\xbb\xbf") || bytes.contains(&0) {
         let what = "begins with a byte order mark or is UTF-16, which PostgreSQL does not support; save it as plain UTF-8";

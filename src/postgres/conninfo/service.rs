@@ -2,7 +2,7 @@
 //! completely or not at all.
 
 use super::{ConnInfoError, Environment, keyword};
-use crate::text;
+use pgfo_system::text;
 use std::path::{Path, PathBuf};
 
 /// The directories in which packages keep the system-wide file, unless `PGSYSCONFDIR` is set.
@@ -20,7 +20,7 @@ pub(super) fn lookup(
             let path = file.display().to_string();
             Err(ConnInfoError::File { key: "service", path, what })
         };
-        let bytes = match crate::limited::read(file) {
+        let bytes = match pgfo_system::limited::read(file) {
             Ok(bytes) => bytes,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
             Err(e) => return refuse(e.to_string()),

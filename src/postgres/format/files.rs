@@ -1,7 +1,8 @@
 //! Access to the configuration files of a host, and PostgreSQL's rules for including other files.
 
-use crate::os::if_there;
-use crate::{limited, raw_text};
+use pgfo_system::limited;
+use pgfo_system::os::if_there;
+use pgfo_system::raw_text;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! Finds the programs and paths that a shell command names and that this host lacks. The command never runs. The result is a
 //! guess, so it counts only if it differs between members.
 
-use crate::postgres::format::shell::simple_commands;
+use crate::format::shell::simple_commands;
 use rustix::fs::{Access, access};
 use std::path::{Path, PathBuf};
 

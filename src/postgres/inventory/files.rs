@@ -3,7 +3,7 @@
 use super::commands;
 use super::property::{Kind, Property, Value, digest};
 use super::settings::Settings;
-use crate::limited;
+use pgfo_system::limited;
 use rustix::fs::{Access, access};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -97,7 +97,7 @@ pub(super) fn referenced(settings: &Settings, data_dir: &Path) -> Vec<Property> 
     let mut found = Vec::new();
     for name in PATHS {
         let Some(path) = value_of(name).map(|path| path.trim_start_matches("FILE:")) else { continue };
-        let file = data_dir.join(crate::raw_text::os_string(path));
+        let file = data_dir.join(pgfo_system::raw_text::os_string(path));
         let value = match access(&file, Access::READ_OK) {
             Ok(()) => contents(name, &file),
             Err(_) => Some(Value::identified(format!("{path} is missing or unreadable"), "missing")),

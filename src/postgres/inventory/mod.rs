@@ -141,7 +141,7 @@ impl ServerFacts {
         for ((kind, setting), loaded) in
             [(Kind::Hba, "hba_file"), (Kind::Ident, "ident_file")].into_iter().zip(&mut memory.0)
         {
-            let path = data_dir.join(crate::raw_text::os_string(self.settings.running(setting)));
+            let path = data_dir.join(pgfo_system::raw_text::os_string(self.settings.running(setting)));
             let rules = rules::read(kind, &path).map_err(InventoryError::File)?;
             let key = kind.key("");
             if !loaded.confirms(&rules, loaded_at) {

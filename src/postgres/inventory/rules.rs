@@ -2,8 +2,8 @@
 //! no view of `pg_ident.conf`.
 
 use super::property::{Kind, Property, Value, digest};
-use crate::postgres::format::auth_file::{AuthFile, Rule, hide_secrets};
-use crate::postgres::format::files::{LocalFiles, unreadable};
+use crate::format::auth_file::{AuthFile, Rule, hide_secrets};
+use crate::format::files::{LocalFiles, unreadable};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::SystemTime;

@@ -4,10 +4,10 @@
 use super::observable::is_harmless;
 use super::property::{Kind, Property, Value};
 use super::{Row, text};
-use crate::postgres::format::values::Type;
-use crate::postgres::host_specific::{SettingScope, is_secret_setting};
-use crate::postgres::readiness::synchronous_words;
-use crate::restore_command::{is_pgfos, original};
+use crate::format::values::Type;
+use crate::host_specific::{SettingScope, is_secret_setting};
+use crate::readiness::synchronous_words;
+use pgfo_system::restore_command::{is_pgfos, original};
 use std::collections::BTreeMap;
 
 /// The settings that describe a session, and one that pgfo changes during each failover.
@@ -165,7 +165,7 @@ fn commit_rule(setting: &str, members: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::restore_command::{frozen, sealed};
+    use pgfo_system::restore_command::{frozen, sealed};
 
     fn row(columns: &[(&str, &str)]) -> Row {
         columns.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()

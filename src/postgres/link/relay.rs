@@ -5,8 +5,8 @@
 
 use super::replication::{ReplicationLink, framed, terminated};
 use super::{Connector, Link, LinkError};
-use crate::postgres::answer::{ProbeOutcome, Step};
-use crate::postgres::format::values;
+use crate::answer::{ProbeOutcome, Step};
+use crate::format::values;
 use std::collections::HashMap;
 use std::io;
 use std::os::linux::net::SocketAddrExt as _;

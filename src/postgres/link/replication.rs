@@ -2,9 +2,9 @@
 //! and authentication from the same libraries. It must never confirm a position that its caller did not pass to it.
 
 use super::{Connector, LinkError, NO_TIMEOUT_OPTIONS, WireSslMode, resolve};
-use crate::events::{Lsn, SystemId, Timeline};
-use crate::postgres::answer::{ProbeOutcome, SqlState, Step};
-use crate::postgres::conninfo::Host;
+use crate::answer::{ProbeOutcome, SqlState, Step};
+use crate::conninfo::Host;
+use pgfo_events::{Lsn, SystemId, Timeline};
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{
     ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256,
@@ -145,7 +145,7 @@ impl Connector {
         }
         let mut last = LinkError::new(ProbeOutcome::Unreachable, "the host name has no address");
         for address in resolve(host, deadline).await? {
-            match crate::tcp::connect(address).await.and_then(|s| self.tune(&s).map(|()| s)) {
+            match pgfo_system::tcp::connect(address).await.and_then(|s| self.tune(&s).map(|()| s)) {
                 Ok(stream) => return Ok(Box::new(stream)),
                 Err(error) => last.follow(LinkError::io(&error)),
             }
@@ -173,7 +173,7 @@ impl Connector {
             b'N' if mode == WireSslMode::Prefer => return Ok((stream, None)),
             _ => return Err(failed("the server does not support TLS".to_owned())),
         }
-        let config = crate::postgres::tls::config(&self.conninfo).map_err(|why| failed(why.to_string()))?;
+        let config = crate::tls::config(&self.conninfo).map_err(|why| failed(why.to_string()))?;
         let name = ServerName::try_from(host.name.clone()).map_err(|why| failed(why.to_string()))?;
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         let stream = stream.map_err(|why| failed(why.to_string()))?;
@@ -348,7 +348,7 @@ impl ReplicationLink {
     }
 
     async fn send_status(&mut self, received: Lsn, flushed: Lsn) -> Result<(), LinkError> {
-        let (lsn, now) = (flushed.0.to_be_bytes(), crate::os::wall_now().0 / 1_000 - EPOCH_MICROS);
+        let (lsn, now) = (flushed.0.to_be_bytes(), pgfo_system::os::wall_now().0 / 1_000 - EPOCH_MICROS);
         self.send(
             Some(b'd'),
             &[&b"r"[..], &received.0.to_be_bytes(), &lsn, &lsn, &now.to_be_bytes(), &[0]].concat(),

@@ -2,7 +2,7 @@
 //! UTF-8.
 
 use super::{Link, LinkError};
-use crate::raw_text;
+use pgfo_system::raw_text;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 use tokio_postgres::{SimpleColumn, SimpleQueryMessage, SimpleQueryRow};

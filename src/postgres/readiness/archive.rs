@@ -1,7 +1,7 @@
 //! Readiness checks of the WAL archive.
 
 use super::Query;
-use crate::finding::Check;
+use pgfo_system::finding::Check;
 
 pub(super) const QUERIES: &[Query] = &[Query::new(
     Check::ArchiveTimeline,

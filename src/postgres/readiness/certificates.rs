@@ -1,8 +1,8 @@
 //! Finds certificates that expire soon: PostgreSQL's own, and those that pgfo and the standbys authenticate with. After the
 //! expiry no new connection succeeds, and a healthy primary looks like a failed one.
 
-use crate::finding::{Check, Finding};
-use crate::os;
+use pgfo_system::finding::{Check, Finding};
+use pgfo_system::os;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use std::path::Path;
@@ -36,7 +36,7 @@ pub fn clients_certificate(file: &Path) -> Option<Finding> {
 /// Describes when the first certificate in a file expires, if that is soon. An unreadable file is reported by the code that
 /// needs it.
 fn ends(file: &Path) -> Option<String> {
-    let pem = crate::limited::read(file).ok()?;
+    let pem = pgfo_system::limited::read(file).ok()?;
     let first = CertificateDer::pem_slice_iter(&pem).next()?.ok()?;
     let (_, parsed) = x509_parser::parse_x509_certificate(&first).ok()?;
     let now_s = os::wall_now().0.div_euclid(1_000_000_000);

@@ -1,7 +1,7 @@
 //! Readiness checks that need the data directory.
 
 use super::super::process::postmaster_pid;
-use crate::finding::{Check, Finding};
+use pgfo_system::finding::{Check, Finding};
 use std::path::Path;
 
 /// At most this many entries are counted.

@@ -2,7 +2,7 @@
 //! finding that is reported again for every byte is noise.
 
 use super::Query;
-use crate::finding::Check;
+use pgfo_system::finding::Check;
 
 pub(super) const QUERIES: &[Query] = &[
     Query::new(

@@ -27,7 +27,7 @@ pub use synchronous::{Quorum, quorum};
 use super::instance::{Instance, Sender};
 use super::link::{Connector, Link, LinkError};
 use super::settings::Setting;
-use crate::finding::{Check, Finding};
+use pgfo_system::finding::{Check, Finding};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 

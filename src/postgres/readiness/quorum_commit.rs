@@ -1,7 +1,7 @@
 //! Checks for privileges and settings that would break the guarantee of quorum commit.
 
 use super::Query;
-use crate::finding::Check;
+use pgfo_system::finding::Check;
 
 const GRANT: Query = Query::new(
     Check::QuorumCommitGrant,

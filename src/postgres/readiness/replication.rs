@@ -1,7 +1,7 @@
 //! Checks for replication settings whose effect shows only after a change of the primary.
 
 use super::Query;
-use crate::finding::Check;
+use pgfo_system::finding::Check;
 
 pub(super) const QUERIES: &[Query] = &[
     // PostgreSQL starts a WAL receiver only when replay needs more WAL.

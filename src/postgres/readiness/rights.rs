@@ -1,7 +1,7 @@
 //! Checks that pgfo's role has the privileges that it will need. The remedies are the statements in docs/privileges.md.
 
 use super::Query;
-use crate::finding::Check;
+use pgfo_system::finding::Check;
 
 pub(super) const QUERIES: &[Query] = &[
     Query::new(

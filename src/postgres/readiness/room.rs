@@ -1,7 +1,7 @@
 //! Checks that the other members could stream from this server.
 
 use super::Query;
-use crate::finding::Check;
+use pgfo_system::finding::Check;
 
 pub(super) const QUERIES: &[Query] = &[
     Query::new(

@@ -1,11 +1,11 @@
 //! Checks for settings that a failover could not change, or that would be wrong after a failover.
 
 use super::Query;
-use crate::finding::Check;
+use pgfo_system::finding::Check;
 
 /// The settings that must be at least as high on a standby as on its primary. Otherwise the standby pauses replay. All of them
 /// are numbers.
-pub(in crate::postgres) const ALIKE: &str = "SELECT name, setting FROM pg_settings WHERE name IN ('max_connections', \
+pub(crate) const ALIKE: &str = "SELECT name, setting FROM pg_settings WHERE name IN ('max_connections', \
  'max_worker_processes', 'max_wal_senders', 'max_prepared_transactions', 'max_locks_per_transaction')";
 
 pub(super) const QUERIES: &[Query] = &[

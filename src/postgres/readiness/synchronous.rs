@@ -24,12 +24,12 @@ pub fn quorum(setting: &str, names: &[&str]) -> Option<Quorum> {
 }
 
 /// Returns whether the setting lists this very name. A wildcard does not count.
-pub(in crate::postgres) fn lists(setting: &str, name: &str) -> bool {
+pub(crate) fn lists(setting: &str, name: &str) -> bool {
     words(setting).iter().any(|word| word.eq_ignore_ascii_case(name))
 }
 
 /// Splits the setting into words. A quoted word may contain any character.
-pub(in crate::postgres) fn words(setting: &str) -> Vec<String> {
+pub(crate) fn words(setting: &str) -> Vec<String> {
     let mut out = Vec::new();
     let mut rest = setting.trim_start_matches(|c: char| c.is_whitespace() || c == ',');
     while let Some(first) = rest.chars().next() {

@@ -3,7 +3,7 @@
 //! receiver out of the report, so that it is never listed.
 
 use super::status::{Status, WalSender};
-use crate::events::Lsn;
+use pgfo_events::Lsn;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;

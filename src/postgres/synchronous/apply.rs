@@ -1,7 +1,7 @@
 //! Detects commits that wait for a standby's replay (`synchronous_commit = remote_apply`). Any session may ask for that, so only a
 //! commit that still waits after its flush was confirmed reveals it. Such a standby has confirmed only what it has replayed (Q7).
 
-use crate::events::{Lsn, MemberId, SyncReport};
+use pgfo_events::{Lsn, MemberId, SyncReport};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;

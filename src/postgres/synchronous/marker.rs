@@ -4,7 +4,7 @@
 //! The first line has the operator's values, and never changes. The second line has the value that pgfo wrote last. It changes
 //! during a failover, so it is not flushed: if it is lost, pgfo writes the setting again.
 
-use crate::os::{if_there, write_whole_for};
+use pgfo_system::os::{if_there, write_whole_for};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -33,7 +33,7 @@ impl SyncMarker {
 
     /// Reads the file. Returns `None` if pgfo does not manage the settings.
     pub fn load(data_dir: &Path) -> io::Result<Option<Self>> {
-        Ok(if_there(crate::limited::read(data_dir.join(Self::FILE)))?.map(|bytes| Self::parse(&bytes)))
+        Ok(if_there(pgfo_system::limited::read(data_dir.join(Self::FILE)))?.map(|bytes| Self::parse(&bytes)))
     }
 
     /// Returns whether pgfo manages the settings of this data directory.

@@ -1,10 +1,10 @@
 //! Reads everything that concerns quorum commit from PostgreSQL, in one round trip.
 
 use super::value::member_named;
-use crate::events::{Lsn, MemberId, SyncSender};
-use crate::postgres::outcome::{OperationError, Outcome};
-use crate::postgres::session::Session;
-use crate::postgres::{Naming, receiver_name, sql};
+use crate::outcome::{OperationError, Outcome};
+use crate::session::Session;
+use crate::{Naming, receiver_name, sql};
+use pgfo_events::{Lsn, MemberId, SyncSender};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 use tokio_postgres::Row;

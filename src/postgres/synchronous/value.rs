@@ -1,7 +1,7 @@
 //! Converts between a [`SyncRule`] and the value of `synchronous_standby_names` that pgfo writes for it.
 
-use crate::events::{MemberId, SyncRule};
-use crate::postgres::readiness::synchronous_words;
+use crate::readiness::synchronous_words;
+use pgfo_events::{MemberId, SyncRule};
 
 /// The value on every standby in quorum mode. No standby has this name, so no commit is acknowledged (Q2).
 pub const BLOCKED: &str = "ANY 1 (pgfo_awaits_promotion)";

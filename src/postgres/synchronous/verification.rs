@@ -3,11 +3,11 @@
 //! commits it releases.
 
 use super::status::{Process, Status};
-use crate::events::Lsn;
-use crate::postgres::outcome::Outcome;
-use crate::postgres::process::signal_member;
-use crate::postgres::readiness::lists;
-use crate::postgres::session::{POLL_INTERVAL, Session};
+use crate::outcome::Outcome;
+use crate::process::signal_member;
+use crate::readiness::lists;
+use crate::session::{POLL_INTERVAL, Session};
+use pgfo_events::Lsn;
 use rustix::process::Signal;
 use std::path::Path;
 use std::time::Duration;
@@ -129,7 +129,7 @@ struct Scheduling {
 impl Scheduling {
     /// Returns `None` if the process has not received a SIGHUP that was sent to it, or cannot be inspected.
     fn without_pending_reload(pid: i32) -> Option<Self> {
-        let text = crate::limited::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        let text = pgfo_system::limited::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
         let mask = |name: &str| u64::from_str_radix(field(name)?, 16).ok();
         let number = |name: &str| field(name)?.parse::<u64>().ok();

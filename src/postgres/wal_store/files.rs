@@ -4,9 +4,9 @@
 use super::aside::SetAside;
 use super::layout::WalLayout;
 use super::records::{InvalidWal, RecordScanner};
-use crate::events::{Lsn, Position, Term, Timeline};
-use crate::os::{if_there, write_whole};
-use crate::postgres::timelines::{history_name, is_segment_name, segment_start};
+use crate::timelines::{history_name, is_segment_name, segment_start};
+use pgfo_events::{Lsn, Position, Term, Timeline};
+use pgfo_system::os::{if_there, write_whole};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -83,10 +83,10 @@ impl WalFiles {
         if self.dir.join("archive_status").exists() || self.dir.join("PG_VERSION").exists() {
             return Err(io::Error::other("the directory belongs to a PostgreSQL instance"));
         }
-        let text = if_there(crate::limited::read(self.dir.join(LAYOUT_NAME)))?;
+        let text = if_there(pgfo_system::limited::read(self.dir.join(LAYOUT_NAME)))?;
         let names = self.segment_files()?;
         // A damaged file counts as the earliest term, which proves least.
-        let term = if_there(crate::limited::read(self.dir.join(TERM_NAME)))?;
+        let term = if_there(pgfo_system::limited::read(self.dir.join(TERM_NAME)))?;
         self.term = term.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or(Term(0));
         let Some(text) = text else {
             let foreign = format!(

@@ -2,14 +2,14 @@
 //! the fetched WAL belongs, as a WAL receiver would write them, so the standby never ends up with less WAL than it had.
 
 use super::layout::WalLayout;
-use crate::events::{Lsn, Timeline};
-use crate::os::{if_there, write_whole_for};
-use crate::postgres::answer::StartupWait;
-use crate::postgres::conflict::CONFLICT_GRACE;
-use crate::postgres::outcome::{OperationError, Outcome};
-use crate::postgres::process;
-use crate::postgres::session::{POLL_INTERVAL, Session, StandbyState, pause};
-use crate::postgres::timelines::history_name;
+use crate::answer::StartupWait;
+use crate::conflict::CONFLICT_GRACE;
+use crate::outcome::{OperationError, Outcome};
+use crate::process;
+use crate::session::{POLL_INTERVAL, Session, StandbyState, pause};
+use crate::timelines::history_name;
+use pgfo_events::{Lsn, Timeline};
+use pgfo_system::os::{if_there, write_whole_for};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use rustix::process::Signal;

@@ -1,9 +1,9 @@
 //! The description of the stored WAL: its server, its sizes and its timeline history. It is the stored format of `store.json`,
 //! and a candidate receives it before it fetches WAL.
 
-use crate::events::{Lineage, Lsn, Position, SystemId, Term, Timeline};
-use crate::postgres::promotion::parse_history;
-use crate::postgres::timelines::segment_name;
+use crate::promotion::parse_history;
+use crate::timelines::segment_name;
+use pgfo_events::{Lineage, Lsn, Position, SystemId, Term, Timeline};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

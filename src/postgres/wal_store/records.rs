@@ -1,11 +1,11 @@
 //! Follows a stream of WAL, verifies the checksum of each record, and knows where the last complete record ends.
 
-use crate::events::Lsn;
-use crate::postgres::format::wal::{
+use crate::format::wal::{
     CONTINUES, LONG_HEADER_BYTES, OVERWRITES, PageHeader, RECORD_BYTES_MAX, RECORD_HEADER_BYTES,
     SHORT_HEADER_BYTES, SWITCH, number,
 };
 use crc32c::crc32c_append;
+use pgfo_events::Lsn;
 
 /// The stream contains something other than the next WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,7 +1,7 @@
 //! Tests of the store's files with generated WAL.
 
 use super::{ImportStart, StoreError, TimelineSpan, WalFiles, WalImport, WalLayout};
-use crate::events::{Lineage, Lsn, Position, SystemId, Term, Timeline};
+use pgfo_events::{Lineage, Lsn, Position, SystemId, Term, Timeline};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt as _;

@@ -4,13 +4,13 @@
 use super::plan::Plan;
 use super::server::Server;
 use super::target::Target;
-use crate::events::StartCheck;
-use crate::os::{if_there, write_whole_for};
-use crate::postgres::format::values::{alter_system, literal};
-use crate::postgres::{ConnInfo, Connector, Postmaster, check_start, write_raw_bytes};
-use crate::set_up::conf_file::read_if_there;
-use crate::set_up::files::Owner;
+use crate::conf_file::read_if_there;
+use crate::files::Owner;
 use anyhow::{Context as _, anyhow, bail, ensure};
+use pgfo_events::StartCheck;
+use pgfo_postgres::format::values::{alter_system, literal};
+use pgfo_postgres::{ConnInfo, Connector, Postmaster, check_start, write_raw_bytes};
+use pgfo_system::os::{if_there, write_whole_for};
 use rustix::process::Signal;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
@@ -160,7 +160,7 @@ fn alter(target: &Target, server: &Server, name: &str, value: Option<&str>) -> a
         ))?;
     }
     server.value(&alter_system(name, value)).with_context(|| format!("ALTER SYSTEM failed for {name}"))?;
-    if value.is_some_and(crate::raw_text::has_raw_bytes) {
+    if value.is_some_and(pgfo_system::raw_text::has_raw_bytes) {
         write_raw_bytes(&target.data_dir).with_context(|| format!("could not write the value of {name}"))?;
     }
     Ok(())

@@ -1,8 +1,8 @@
 //! The logins that pgfo and replication need on a member, and the `pg_hba.conf` rule that decides each of them.
 
-use crate::config::Config;
-use crate::postgres::format::auth_file::{Rule, unquoted};
-use crate::postgres::{ConnInfo, Environment};
+use pgfo_config::Config;
+use pgfo_postgres::format::auth_file::{Rule, unquoted};
+use pgfo_postgres::{ConnInfo, Environment};
 use std::net::{IpAddr, ToSocketAddrs as _};
 
 /// A connection to this member's PostgreSQL.
@@ -129,7 +129,7 @@ fn contains(network: IpAddr, bits: u32, client: IpAddr) -> Option<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::postgres::format::auth_file::AuthFile;
+    use pgfo_postgres::format::auth_file::AuthFile;
 
     #[test]
     fn the_first_matching_rule_decides() {

@@ -2,13 +2,13 @@
 
 use super::snapshot::Snapshot;
 use super::target::Target;
-use crate::limited;
-use crate::postgres::format::shell::simple_commands;
-use crate::postgres::format::values::{boolean, list};
-use crate::postgres::start_error;
-use crate::raw_text::os_string;
-use crate::set_up::conf_file;
+use crate::conf_file;
 use anyhow::Context as _;
+use pgfo_postgres::format::shell::simple_commands;
+use pgfo_postgres::format::values::{boolean, list};
+use pgfo_postgres::start_error;
+use pgfo_system::limited;
+use pgfo_system::raw_text::os_string;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Seek as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -276,7 +276,7 @@ fn no_directory(dir: &Path, name: &str) -> String {
 
 /// Returns the locales of this host, or `None` if it has no `locale` program.
 fn locales() -> anyhow::Result<Option<BTreeSet<String>>> {
-    let output = crate::os::if_there(Command::new("locale").arg("-a").output())
+    let output = pgfo_system::os::if_there(Command::new("locale").arg("-a").output())
         .context("could not run `locale -a`")?;
     Ok(output.map(|output| String::from_utf8_lossy(&output.stdout).lines().map(locale_key).collect()))
 }
@@ -292,7 +292,7 @@ fn locale_key(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::set_up::files::Owner;
+    use crate::files::Owner;
 
     #[test]
     fn a_command_is_checked_only_as_far_as_it_is_certain() {

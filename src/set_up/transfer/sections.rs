@@ -1,7 +1,7 @@
 //! Copies the sections of `pgfo.toml` that are the same on all members.
 
-use crate::config::{Http, Key, Scope, Sharing};
 use anyhow::{Context as _, ensure};
+use pgfo_config::{Http, Key, Scope, Sharing};
 use toml::{Table, Value};
 
 /// The sections that have no meaning on a witness. It gets `[vip]` for the connection string that it prints.
@@ -16,7 +16,7 @@ fn cluster_wide() -> Vec<&'static str> {
 
 /// Returns the cluster-wide sections of the file of the named member, and `[http]`, which a new member adapts to its host.
 pub fn extract(file: &[u8], cluster: &str, member: &str) -> anyhow::Result<String> {
-    let text = crate::text::decode(file).map_err(|why| anyhow::anyhow!("{why}"))?;
+    let text = pgfo_system::text::decode(file).map_err(|why| anyhow::anyhow!("{why}"))?;
     // The parser's message would quote a line, which can hold a password.
     let mut table: Table = text.parse().ok().context("the file is not valid TOML")?;
     let name = |section: &str| table.get(section)?.get("name")?.as_str();
@@ -69,7 +69,7 @@ pub(super) fn commands(sections: &str) -> Vec<(String, String)> {
     let promote = promote.filter(|program| program.starts_with('/'));
     commands
         .filter_map(|(key, value)| Some((format!("failover.{key}"), value.as_str()?.to_owned())))
-        .chain(promote.map(|program| ("hooks.promote".to_owned(), crate::postgres::shell_quote(&program))))
+        .chain(promote.map(|program| ("hooks.promote".to_owned(), pgfo_postgres::shell_quote(&program))))
         .collect()
 }
 

@@ -1,10 +1,10 @@
 //! Blocking access to a PostgreSQL server, and to the files of its host.
 
-use crate::limited;
-use crate::postgres::format::files::{Files, unreadable};
-use crate::postgres::format::values::literal;
-use crate::postgres::{Connector, Link};
 use anyhow::anyhow;
+use pgfo_postgres::format::files::{Files, unreadable};
+use pgfo_postgres::format::values::literal;
+use pgfo_postgres::{Connector, Link};
+use pgfo_system::limited;
 use std::io;
 use std::path::Path;
 use std::time::Duration;

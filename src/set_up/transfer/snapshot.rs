@@ -3,16 +3,16 @@
 use super::sections;
 use super::server::Server;
 use super::values::Kind;
-use crate::config::Sharing;
-use crate::postgres::format::auth_file::AuthFile;
-use crate::postgres::format::files::Files;
-use crate::postgres::{Connector, MANAGED_SETTINGS, SettingScope, SyncMarker};
-use crate::restore_command::{is_of_other_file, is_pgfos, original};
-use crate::set_up::conf_file::{self, AUTO_CONF};
-use crate::set_up::files::CONFIG;
-use crate::set_up::marked;
-use crate::set_up::settings::ALIKE;
+use crate::conf_file::{self, AUTO_CONF};
+use crate::files::CONFIG;
+use crate::marked;
+use crate::settings::ALIKE;
 use anyhow::{Context as _, bail};
+use pgfo_config::Sharing;
+use pgfo_postgres::format::auth_file::AuthFile;
+use pgfo_postgres::format::files::Files;
+use pgfo_postgres::{Connector, MANAGED_SETTINGS, SettingScope, SyncMarker};
+use pgfo_system::restore_command::{is_of_other_file, is_pgfos, original};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -103,7 +103,7 @@ impl Snapshot {
     /// Reads the configuration of a running server through a new session.
     pub fn read(member: &str, server: &Server, files: &dyn Files) -> anyhow::Result<Self> {
         let running = server.rows::<7>(RUNNING)?;
-        server.value(&format!("SET search_path = pg_catalog; {}", crate::postgres::NO_TIMEOUTS))?;
+        server.value(&format!("SET search_path = pg_catalog; {}", pgfo_postgres::NO_TIMEOUTS))?;
         let place = |name: &str| {
             let row = running.iter().find(|row| row[0] == name).map(|row| PathBuf::from(&row[5]));
             row.with_context(|| format!("pgfo's role may not read {name}; grant it pg_monitor"))

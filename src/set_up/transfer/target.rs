@@ -1,10 +1,10 @@
 //! The PostgreSQL installation on this host that receives a configuration. It need not run, and need not have data.
 
 use super::snapshot::Snapshot;
-use crate::postgres::StartOptions;
-use crate::set_up::conf_file;
-use crate::set_up::files::Owner;
+use crate::conf_file;
+use crate::files::Owner;
 use anyhow::Context as _;
+use pgfo_postgres::StartOptions;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! What the transfer needs to know about the values of settings.
 
-use crate::postgres::format::values::Type;
+use pgfo_postgres::format::values::Type;
 use serde::{Deserialize, Serialize};
 
 /// The properties of a setting in `pg_settings`. They are empty for a setting that PostgreSQL does not know.

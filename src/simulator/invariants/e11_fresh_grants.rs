@@ -2,8 +2,8 @@
 //! grants, and they must be valid when it wins. This includes E6: a candidacy ends with its process.
 
 use super::{Fact, GRANTS, Invariant};
-use crate::core::Quorum;
-use crate::events::{Decision, MemberId, Message, Term};
+use pgfo_core::Quorum;
+use pgfo_events::{Decision, MemberId, Message, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn invariant() -> Invariant {

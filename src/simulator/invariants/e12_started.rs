@@ -2,10 +2,10 @@
 //! back a moment later.
 
 use super::{Fact, Invariant, REST, World};
-use crate::core::{Nanos, Quorum};
-use crate::events::{CandidacyKind, Decision, MemberId};
-use crate::simulator::node::Node;
-use crate::simulator::time::SimNanos;
+use crate::node::Node;
+use crate::time::SimNanos;
+use pgfo_core::{Nanos, Quorum};
+use pgfo_events::{CandidacyKind, Decision, MemberId};
 use std::collections::BTreeMap;
 
 /// The time that a start may take. A start is ordered two heartbeats after the exit, waits for the fence, and takes a few

@@ -2,7 +2,7 @@
 //! timeline by naming a primary on it.
 
 use super::{Fact, Invariant, REST};
-use crate::events::{CandidacyKind, Decision};
+use pgfo_events::{CandidacyKind, Decision};
 use std::collections::BTreeSet;
 
 pub(super) fn invariant() -> Invariant {

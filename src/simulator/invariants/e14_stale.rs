@@ -2,10 +2,10 @@
 //! restarts.
 
 use super::{Fact, Invariant, REST, World, loses_log};
-use crate::core::{Nanos, RESTART_WAIT, TAKEOVER_GAP_MAX};
-use crate::events::{CandidacyKind, Decision, MemberId};
-use crate::simulator::fault::Fault;
-use crate::simulator::time::SimNanos;
+use crate::fault::Fault;
+use crate::time::SimNanos;
+use pgfo_core::{Nanos, RESTART_WAIT, TAKEOVER_GAP_MAX};
+use pgfo_events::{CandidacyKind, Decision, MemberId};
 
 /// Any other fault may prevent the members from reaching each other for this long after it ends.
 const SETTLES: Nanos = Nanos::from_millis(30_000);

@@ -1,7 +1,7 @@
 //! E1: a voter that can reach the primary does not vote for another member.
 
 use super::{Fact, Invariant, REST};
-use crate::events::{CandidacyKind, Decision};
+use pgfo_events::{CandidacyKind, Decision};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn invariant() -> Invariant {

@@ -4,12 +4,12 @@
 //! longer than one probe and one freeze. During a catch-up (E7), the WAL receiver runs by order.
 
 use super::{ALL, Fact, Invariant, World};
-use crate::core::Nanos;
-use crate::events::{Decision, MemberId, Term};
-use crate::simulator::node::Node;
-use crate::simulator::postgres::Process;
-use crate::simulator::queue::Run;
-use crate::simulator::time::SimNanos;
+use crate::node::Node;
+use crate::postgres::Process;
+use crate::queue::Run;
+use crate::time::SimNanos;
+use pgfo_core::Nanos;
+use pgfo_events::{Decision, MemberId, Term};
 use std::collections::BTreeMap;
 
 /// The maximum duration of a catch-up.

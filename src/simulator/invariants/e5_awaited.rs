@@ -2,9 +2,9 @@
 //! standby that has more WAL and was just started.
 
 use super::{Fact, Invariant, REST, World};
-use crate::events::{Decision, MemberId, NoElection, Placement, Unelectable};
-use crate::simulator::fault::Fault;
-use crate::simulator::time::SimNanos;
+use crate::fault::Fault;
+use crate::time::SimNanos;
+use pgfo_events::{Decision, MemberId, NoElection, Placement, Unelectable};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of the invariant: since when each member has been waiting, and which members the operator named. The operator's

@@ -1,11 +1,11 @@
 //! G4: the standby that a primary names as its successor takes over, provided that no other fault interferes.
 
 use super::{Fact, Invariant, REST};
-use crate::core::Nanos;
-use crate::events::{Decision, MemberId, NoElection};
-use crate::simulator::fault::Fault;
-use crate::simulator::scenario::Scenario;
-use crate::simulator::time::SimNanos;
+use crate::fault::Fault;
+use crate::scenario::Scenario;
+use crate::time::SimNanos;
+use pgfo_core::Nanos;
+use pgfo_events::{Decision, MemberId, NoElection};
 
 /// A fault may have effects for this long after it ends.
 const SETTLES: Nanos = Nanos::from_millis(90_000);

@@ -4,10 +4,10 @@
 //! The invariant is checked only in scenarios without other kinds of faults, because those can delay a report or prevent a switchover.
 
 use super::{Fact, Fault, Hearing, Invariant, World};
-use crate::core::Nanos;
-use crate::events::{Decision, MemberId};
-use crate::simulator::node::Node;
-use crate::simulator::time::SimNanos;
+use crate::node::Node;
+use crate::time::SimNanos;
+use pgfo_core::Nanos;
+use pgfo_events::{Decision, MemberId};
 
 /// An interface that is down for less time than this has only flapped.
 const FLAP_MAX: Nanos = Nanos::from_millis(4_500);

@@ -4,10 +4,10 @@
 //! slow or loses its log is no reason to replace the primary, as long as a quorum remains unaffected.
 
 use super::{Fact, Invariant, REST, World};
-use crate::core::{Nanos, Quorum};
-use crate::events::{CandidacyKind, Decision, MemberId};
-use crate::simulator::fault::{Fault, Trait};
-use crate::simulator::time::SimNanos;
+use crate::fault::{Fault, Trait};
+use crate::time::SimNanos;
+use pgfo_core::{Nanos, Quorum};
+use pgfo_events::{CandidacyKind, Decision, MemberId};
 use std::collections::BTreeMap;
 
 /// A fault may have effects for this long after it ends.

@@ -4,7 +4,7 @@
 //! that is more often. The guard fences one lease minus the reserve after the last granted renewal.
 
 use super::{Fact, Invariant, REST, World};
-use crate::events::{CandidacyKind, Decision, Settings};
+use pgfo_events::{CandidacyKind, Decision, Settings};
 
 /// A fault that lasts this long may cause another failover.
 const LASTS_MS: u64 = 10_000;

@@ -5,8 +5,8 @@
 
 use super::h2_one_per_cause::cause_every_ms;
 use super::{Fact, Invariant, REST};
-use crate::events::{CandidacyKind, Decision};
-use crate::simulator::time::SimNanos;
+use crate::time::SimNanos;
+use pgfo_events::{CandidacyKind, Decision};
 
 /// More moves than this count as flapping, whatever the aftereffects of a fault are.
 const MOVES_MAX: u64 = 4;

@@ -2,7 +2,7 @@
 //! reports on it.
 
 use super::{Fact, Invariant, REST};
-use crate::events::Decision;
+use pgfo_events::Decision;
 
 pub(super) fn invariant() -> Invariant {
     let says = "a member that cannot identify its PostgreSQL instance wins no election, reports no position, and never confirms \

@@ -3,11 +3,11 @@
 //! The invariant counts only the time in which the primary's daemon was able to act and knew of a standby and a quorum.
 
 use super::{Hearing, Invariant};
-use crate::core::Nanos;
-use crate::events::MemberId;
-use crate::simulator::node::Node;
-use crate::simulator::serving::NOT_SERVING_MAX;
-use crate::simulator::time::SimNanos;
+use crate::node::Node;
+use crate::serving::NOT_SERVING_MAX;
+use crate::time::SimNanos;
+use pgfo_core::Nanos;
+use pgfo_events::MemberId;
 use std::collections::BTreeMap;
 
 /// The time allowed for the probe that detects the failure, and for the fence.
@@ -62,7 +62,7 @@ fn fails(node: &Node, now: SimNanos) -> bool {
     ];
     let acts =
         hampered.into_iter().all(|until| now >= until) && !node.is_poisoned(now) && !node.guard.fencing;
-    let leads = |l: &crate::core::MemberView| {
+    let leads = |l: &pgfo_core::MemberView| {
         l.leadership.tenure.is_some() && l.leadership.tenure == Some(l.announced_term())
     };
     acts && node.view().is_some_and(|view| leads(view) && view.can_be_replaced())

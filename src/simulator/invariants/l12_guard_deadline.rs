@@ -1,7 +1,7 @@
 //! L12: a restarted daemon does not fence for an expired lease while its guard holds a later deadline.
 
 use super::{Fact, Invariant, REST};
-use crate::events::{Decision, FenceReason};
+use pgfo_events::{Decision, FenceReason};
 
 pub(super) fn invariant() -> Invariant {
     let says =

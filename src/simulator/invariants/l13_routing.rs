@@ -5,10 +5,10 @@
 
 use super::s2_one_writer::is_excepted;
 use super::{Fact, Hearing, Invariant, World, is_live};
-use crate::core::routing::LeaseEnd;
-use crate::events::Fencing;
-use crate::simulator::node::Node;
-use crate::simulator::subscribers::Check;
+use crate::node::Node;
+use crate::subscribers::Check;
+use pgfo_core::routing::LeaseEnd;
+use pgfo_events::Fencing;
 
 pub(super) fn invariant() -> Invariant {
     let says =

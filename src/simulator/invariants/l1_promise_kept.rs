@@ -1,8 +1,8 @@
 //! L1: a member that granted a lease or a vote votes for no other member until that promise has expired or was released.
 
 use super::{Fact, GRANTS, Invariant, World};
-use crate::events::{Decision, MemberId, Message, Term};
-use crate::simulator::time::SimNanos;
+use crate::time::SimNanos;
+use pgfo_events::{Decision, MemberId, Message, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A promise that a voter has sent, as seen from outside.

@@ -5,7 +5,7 @@
 //! renewal is checked when it is sent. The voter need not remember records that it lost in a crash.
 
 use super::{Fact, GRANTS, Invariant};
-use crate::events::{Decision, MemberId, Message, Term};
+use pgfo_events::{Decision, MemberId, Message, Term};
 use std::collections::BTreeMap;
 
 /// The votes and winners that bind one voter.

@@ -5,9 +5,9 @@
 //! operator abandoned by naming a primary (E10), or one that a proven candidate skips, for which Q3 and Q8 apply instead (Q13).
 
 use super::{ALL, Fact, Invariant, World};
-use crate::core::Quorum;
-use crate::events::{CandidacyKind, Decision, MemberId, Message, Term};
-use crate::simulator::postgres::BranchId;
+use crate::postgres::BranchId;
+use pgfo_core::Quorum;
+use pgfo_events::{CandidacyKind, Decision, MemberId, Message, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An announced primary.

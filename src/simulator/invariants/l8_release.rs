@@ -10,7 +10,7 @@
 //! continues from a lower number, and a voter may still grant a request of an earlier process.
 
 use super::{Fact, GRANTS, Invariant};
-use crate::events::{Decision, MemberId, Message, Term};
+use pgfo_events::{Decision, MemberId, Message, Term};
 use std::collections::BTreeMap;
 
 /// A release.

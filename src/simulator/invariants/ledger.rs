@@ -3,11 +3,11 @@
 
 use super::s2_one_writer::is_excepted;
 use super::{Fact, Fault, World};
-use crate::events::{
+use crate::fact::Commit;
+use crate::postgres::{BranchId, Postgres};
+use pgfo_events::{
     CandidacyKind, Decision, Event, Lsn, MemberId, Record, SyncDecision, SyncRule, SyncVersion,
 };
-use crate::simulator::fact::Commit;
-use crate::simulator::postgres::{BranchId, Postgres};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The commits that must survive.

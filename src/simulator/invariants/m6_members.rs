@@ -3,7 +3,7 @@
 //! files then preserve the list (M10).
 
 use super::{Fact, Hearing, Invariant};
-use crate::events::{Decision, MemberId};
+use pgfo_events::{Decision, MemberId};
 use std::collections::BTreeMap;
 
 const CHANGES: &[Hearing] = &[Hearing::Rest, Hearing::Ended];

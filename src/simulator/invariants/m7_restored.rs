@@ -1,7 +1,7 @@
 //! M7: a primary that was restored from a snapshot accepts no writes until it is promoted again.
 
 use super::{Fact, Invariant, REST};
-use crate::events::Fencing;
+use pgfo_events::Fencing;
 use std::collections::BTreeSet;
 
 pub(super) fn invariant() -> Invariant {

@@ -3,7 +3,7 @@
 //! Time is counted in the primary's heartbeats, so a daemon that is down or suspended is not checked.
 
 use super::{Fact, Hearing, Invariant};
-use crate::events::{Message, PauseId};
+use pgfo_events::{Message, PauseId};
 use pgfo_replay::WallNanos;
 use std::collections::BTreeSet;
 

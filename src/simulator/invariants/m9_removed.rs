@@ -1,7 +1,7 @@
 //! M9: no member wins a failover with the vote of a member that has accepted its removal.
 
 use super::{Fact, Invariant, REST};
-use crate::events::{CandidacyKind, Decision, MemberId};
+use pgfo_events::{CandidacyKind, Decision, MemberId};
 
 pub(super) fn invariant() -> Invariant {
     Invariant::new("M9", REST, "a member that is being removed is not elected", |world, fact| {

@@ -3,7 +3,7 @@
 //! and earlier promises of its members no longer bind them (S8).
 
 use super::{Fact, World};
-use crate::events::{Decision, Event, MemberId, Record};
+use pgfo_events::{Decision, Event, MemberId, Record};
 use std::collections::BTreeSet;
 
 /// The members whose log contains a roster.

@@ -67,8 +67,8 @@ mod v7_writes_resume;
 use super::fact::{Fact, Hearing};
 use super::fault::Fault;
 use super::world::World;
-use crate::core::Quorum;
-use crate::events::MemberId;
+use pgfo_core::Quorum;
+use pgfo_events::MemberId;
 
 /// Checks a fact right after it has happened. The error describes the violation.
 type FactCheck = Box<dyn FnMut(&World, &Fact) -> Result<(), String>>;

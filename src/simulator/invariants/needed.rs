@@ -1,9 +1,9 @@
 //! Determines whether quorum commit lets any member be elected without the operator (Q3, Q5).
 
 use super::{World, has_left};
-use crate::core::MemberView;
-use crate::events::{MemberId, Position, SyncState};
-use crate::simulator::node::Node;
+use crate::node::Node;
+use pgfo_core::MemberView;
+use pgfo_events::{MemberId, Position, SyncState};
 
 /// Returns whether the candidate can obtain the WAL and the positions that the newest synchronous state requires.
 pub(super) fn can_be_proven(world: &World, candidate: &MemberView) -> bool {

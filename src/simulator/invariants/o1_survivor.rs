@@ -1,8 +1,8 @@
 //! O1: a member continues alone only while it cannot reach a quorum.
 
 use super::{Fact, Invariant, REST, loses_log};
-use crate::core::Quorum;
-use crate::events::Decision;
+use pgfo_core::Quorum;
+use pgfo_events::Decision;
 
 pub(super) fn invariant() -> Invariant {
     Invariant::new("O1", REST, "no member continues alone while it can reach a quorum", |world, fact| {

@@ -1,7 +1,7 @@
 //! O2: after the history was replaced, data that cannot follow the new history cannot be elected.
 
 use super::{Fact, Invariant, REST};
-use crate::events::{Decision, Term};
+use pgfo_events::{Decision, Term};
 
 pub(super) fn invariant() -> Invariant {
     let mut replaced_in = Term(0);

@@ -1,8 +1,8 @@
 //! O3: after its pause, a member does not remain the primary with a history other than the one that it announced.
 
 use super::{ALL, Fact, Fault, Invariant};
-use crate::events::{Decision, Message, Term};
-use crate::simulator::postgres::BranchId;
+use crate::postgres::BranchId;
+use pgfo_events::{Decision, Message, Term};
 use std::collections::BTreeMap;
 
 pub(super) fn invariant() -> Invariant {

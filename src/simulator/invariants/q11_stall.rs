@@ -1,8 +1,8 @@
 //! Q11: a primary keeps the second copy during a short stall of its healthy standbys. Only runs without another fault are checked.
 
 use super::{Fact, Fault, Invariant, REST};
-use crate::core::Nanos;
-use crate::events::{Decision, SyncDecision};
+use pgfo_core::Nanos;
+use pgfo_events::{Decision, SyncDecision};
 
 /// The primary waits at least this long for a standby that stalls.
 const KEPT_MIN: Nanos = Nanos::from_millis(3_000);

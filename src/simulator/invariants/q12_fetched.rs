@@ -2,7 +2,7 @@
 //! lost data hosts are checked, because any other fault may keep the fetch from succeeding.
 
 use super::{Fact, Fault, Invariant, REST};
-use crate::events::{CandidacyKind, Decision};
+use pgfo_events::{CandidacyKind, Decision};
 
 pub(super) fn invariant() -> Invariant {
     let says = "a member that is adopted with a loss has first fetched the WAL of the reachable WAL stores";

@@ -5,7 +5,7 @@
 
 use super::s2_one_writer::is_excepted;
 use super::{COMMITS, Fact, Invariant};
-use crate::events::{Decision, MemberId, SyncDecision, SyncPolicy};
+use pgfo_events::{Decision, MemberId, SyncDecision, SyncPolicy};
 
 pub(super) fn invariant() -> Invariant {
     // The policy of the last proposal, and the confirmations that a state in force has required under that policy.

@@ -1,7 +1,7 @@
 //! R1: a rejoin stops PostgreSQL, so no rejoin is ordered on the primary.
 
 use super::{Fact, Invariant, REST, loses_log};
-use crate::events::Decision;
+use pgfo_events::Decision;
 
 pub(super) fn invariant() -> Invariant {
     Invariant::new(

@@ -1,8 +1,8 @@
 //! R2: members rejoin one at a time. Reports can be lost or late, so only those in the member's own log count.
 
 use super::{Fact, Invariant, REST};
-use crate::events::rejoin::{News, SILENCE_MAX};
-use crate::events::{Decision, Event, Message, Observation};
+use pgfo_events::rejoin::{News, SILENCE_MAX};
+use pgfo_events::{Decision, Event, Message, Observation};
 use std::collections::BTreeSet;
 
 pub(super) fn invariant() -> Invariant {

@@ -2,8 +2,8 @@
 //! commit, the bound does not apply to WAL that has no acknowledged commit.
 
 use super::{COMMITS, Fact, Invariant, loses_log};
-use crate::events::Decision;
-use crate::simulator::postgres::BranchId;
+use crate::postgres::BranchId;
+use pgfo_events::Decision;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn invariant() -> Invariant {

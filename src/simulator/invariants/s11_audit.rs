@@ -1,7 +1,7 @@
 //! S11: replaying the log reproduces every recorded decision.
 
 use super::{AT_END, Invariant};
-use crate::core::roles;
+use pgfo_core::roles;
 use pgfo_replay::Auditor;
 
 /// An audit costs as much as the run itself, so only one in this many seeds is audited.

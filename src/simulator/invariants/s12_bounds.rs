@@ -1,7 +1,7 @@
 //! S12: queues and logs are bounded.
 
 use super::{AT_END, Invariant};
-use crate::core::Nanos;
+use pgfo_core::Nanos;
 
 /// The average number of records that a member may write per second and peer: heartbeats, probes and grants.
 const RECORDS_PER_S_AND_MEMBER: u64 = 40;

@@ -2,7 +2,7 @@
 
 use super::memory::Memory;
 use super::{Fact, Invariant, REST};
-use crate::events::Decision;
+use pgfo_events::Decision;
 use std::collections::BTreeMap;
 
 pub(super) fn invariant() -> Invariant {

@@ -5,8 +5,8 @@
 //! guard fences up to one second later.
 
 use super::{Fact, Invariant, REST, World};
-use crate::core::Nanos;
-use crate::events::{Fencing, MemberId};
+use pgfo_core::Nanos;
+use pgfo_events::{Fencing, MemberId};
 
 /// The maximum duration of the exception after a host resumes.
 const AFTER_THAW: Nanos = Nanos::from_millis(1_000);

@@ -1,7 +1,7 @@
 //! S3: the terms in which a member votes never decrease, even across crashes.
 
 use super::{Fact, Invariant, REST};
-use crate::events::{MemberId, Message, Term};
+use pgfo_events::{MemberId, Message, Term};
 use std::collections::BTreeMap;
 
 pub(super) fn invariant() -> Invariant {

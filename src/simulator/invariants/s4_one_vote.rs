@@ -2,7 +2,7 @@
 
 use super::memory::Memory;
 use super::{Fact, Invariant, REST};
-use crate::events::Message;
+use pgfo_events::Message;
 use std::collections::BTreeMap;
 
 pub(super) fn invariant() -> Invariant {

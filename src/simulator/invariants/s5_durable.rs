@@ -4,7 +4,7 @@
 //! need a flush. Only the first grant of a term has to be on disk (L5).
 
 use super::{Fact, GRANTS, Invariant};
-use crate::events::{Decision, Event, MemberId, Message, Term};
+use pgfo_events::{Decision, Event, MemberId, Message, Term};
 use std::collections::BTreeSet;
 
 pub(super) fn invariant() -> Invariant {

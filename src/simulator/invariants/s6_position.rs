@@ -4,8 +4,8 @@
 //! announced fork is already lost, and a history that was never announced does not count (E3).
 
 use super::{Fact, Invariant, REST};
-use crate::events::{CandidacyKind, Decision, MemberId, Term};
-use crate::simulator::postgres::BranchId;
+use crate::postgres::BranchId;
+use pgfo_events::{CandidacyKind, Decision, MemberId, Term};
 use std::collections::BTreeMap;
 
 pub(super) fn invariant() -> Invariant {

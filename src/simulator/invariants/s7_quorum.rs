@@ -1,8 +1,8 @@
 //! S7: no member is promoted without the votes of a quorum of registered voters.
 
 use super::{Fact, Invariant, REST, World};
-use crate::core::Quorum;
-use crate::events::{Decision, MemberId, Message, Term};
+use pgfo_core::Quorum;
+use pgfo_events::{Decision, MemberId, Message, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn invariant() -> Invariant {

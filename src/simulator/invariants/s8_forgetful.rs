@@ -2,7 +2,7 @@
 
 use super::memory::Memory;
 use super::{Fact, GRANTS, Invariant};
-use crate::events::{Decision, MemberId, Message};
+use pgfo_events::{Decision, MemberId, Message};
 use std::collections::BTreeSet;
 
 pub(super) fn invariant() -> Invariant {

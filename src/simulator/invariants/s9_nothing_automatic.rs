@@ -1,7 +1,7 @@
 //! S9: no automatic action happens while the cluster is paused or the member is in manual mode.
 
 use super::{Fact, Invariant, REST, World, is_named, loses_log};
-use crate::events::{CandidacyKind, Decision, FenceReason, MemberId, PauseId};
+use pgfo_events::{CandidacyKind, Decision, FenceReason, MemberId, PauseId};
 
 /// Returns whether the primary's log was lost, or rolled back past the confirmation of its pause. Such a primary cannot know
 /// that the other members wait for it, so it has to fence (L9).

@@ -2,10 +2,10 @@
 //! (D1). A member that probes another instance would not notice when the primary dies.
 
 use super::{Invariant, SETTLED, is_live};
-use crate::core::Nanos;
-use crate::events::{MemberId, Term};
-use crate::simulator::liveness_bound::silent_ms;
-use crate::simulator::node::Node;
+use crate::liveness_bound::silent_ms;
+use crate::node::Node;
+use pgfo_core::Nanos;
+use pgfo_events::{MemberId, Term};
 
 /// The time within which a member whose daemon started with an empty log learns the winner.
 const REBUILT_MAX: Nanos = Nanos::from_millis(10_000);

@@ -2,8 +2,8 @@
 //! forever for an election that no member won would violate neither V1 nor V2.
 
 use super::{AT_END, Invariant, World, has_left, is_live};
-use crate::events::MemberId;
-use crate::simulator::postgres::Postgres;
+use crate::postgres::Postgres;
+use pgfo_events::MemberId;
 
 pub(super) fn invariant() -> Invariant {
     Invariant::new(

@@ -2,9 +2,9 @@
 //! would be rebuilt needlessly, and the cluster would have one copy less until then.
 
 use super::{Fact, Invariant, REST, World, is_named};
-use crate::core::MemberView;
-use crate::events::{Announcement, Decision, MemberId};
-use crate::simulator::postgres::{Fit, Process};
+use crate::postgres::{Fit, Process};
+use pgfo_core::MemberView;
+use pgfo_events::{Announcement, Decision, MemberId};
 use std::collections::BTreeSet;
 
 pub(super) fn invariant() -> Invariant {

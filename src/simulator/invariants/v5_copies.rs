@@ -1,9 +1,9 @@
 //! V5: at the end, commits are acknowledged again, with as many confirmations as the policy asks for and the standbys can give.
 
 use super::{AT_END, Invariant, World, has_left, is_live};
-use crate::core::Nanos;
-use crate::events::{MemberId, SyncRule};
-use crate::simulator::node::Node;
+use crate::node::Node;
+use pgfo_core::Nanos;
+use pgfo_events::{MemberId, SyncRule};
 
 /// The time within which the last commit must have been acknowledged, beyond the interval between two writes.
 const ACKNOWLEDGED_WITHIN: Nanos = Nanos::from_millis(2_000);
@@ -55,9 +55,7 @@ pub(super) fn invariant() -> Invariant {
 
 /// Returns whether a member is a voter that streams from the primary and is configured to confirm commits.
 fn can_confirm(world: &World, node: &Node, primary: MemberId) -> bool {
-    let streams = |p: &crate::simulator::postgres::Postgres| {
-        p.receiver.is_some_and(|r| r.source == primary && !r.loops)
-    };
+    let streams = |p: &crate::postgres::Postgres| p.receiver.is_some_and(|r| r.source == primary && !r.loops);
     let stores = node
         .store
         .as_ref()

@@ -3,7 +3,7 @@
 //! at least 3 s (Q11).
 
 use super::{Fact, Fault, Hearing, Invariant};
-use crate::core::{Nanos, Quorum};
+use pgfo_core::{Nanos, Quorum};
 
 pub(super) fn invariant() -> Invariant {
     let (mut faults, mut applies, mut stalls) = (0, false, false);

@@ -5,12 +5,12 @@
 
 use super::needed::reach;
 use super::{Fact, Fault, Hearing, Invariant, World, has_left};
-use crate::core::{MemberView, Nanos, Quorum};
-use crate::events::SyncState;
-use crate::simulator::liveness_bound::resumes_within;
-use crate::simulator::node::Node;
-use crate::simulator::postgres::{BranchId, Fit, Postgres, Process};
-use crate::simulator::time::SimNanos;
+use crate::liveness_bound::resumes_within;
+use crate::node::Node;
+use crate::postgres::{BranchId, Fit, Postgres, Process};
+use crate::time::SimNanos;
+use pgfo_core::{MemberView, Nanos, Quorum};
+use pgfo_events::SyncState;
 
 pub(super) fn invariant() -> Invariant {
     let mut since = SimNanos(0);
@@ -82,7 +82,7 @@ fn known_standby<'w>(world: &World, node: &'w Node) -> Option<(&'w MemberView, &
 }
 
 /// Returns where a member would be promoted, if it may be elected and can be made complete.
-fn complete_at(world: &World, node: &Node, state: &SyncState) -> Option<(BranchId, crate::events::Lsn)> {
+fn complete_at(world: &World, node: &Node, state: &SyncState) -> Option<(BranchId, pgfo_events::Lsn)> {
     let (view, p) = known_standby(world, node)?;
     if !node.settings.automatic || node.settings.priority == 0 || p.slow_replay.is_some() {
         return None;
@@ -97,13 +97,13 @@ fn complete_at(world: &World, node: &Node, state: &SyncState) -> Option<(BranchI
         return Some((p.branch, p.lsn));
     }
     let is_on_lineage = world.histories.get(p.branch).timeline == lineage.timeline;
-    let own = crate::events::Position { lineage, lsn: p.lsn };
+    let own = pgfo_events::Position { lineage, lsn: p.lsn };
     let end = reach(world, state, node.id, own).filter(|_| is_on_lineage)?;
     (end.lineage == lineage).then_some((p.branch, end.lsn))
 }
 
 /// Returns whether a member could stream from a primary at `place`, and would count as a copy.
-fn can_confirm(world: &World, view: &MemberView, node: &Node, place: (BranchId, crate::events::Lsn)) -> bool {
+fn can_confirm(world: &World, view: &MemberView, node: &Node, place: (BranchId, pgfo_events::Lsn)) -> bool {
     let stores = node
         .store
         .as_ref()

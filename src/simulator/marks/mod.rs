@@ -6,7 +6,7 @@ mod recognise;
 
 pub(super) use recognise::{Noted, is_usual, of_fact};
 
-use pgfo_core::ruled;
+use pgfo_events::ruled;
 
 macro_rules! marks {
     ($($name:ident, $rule:literal, $one_in:literal, $says:literal;)*) => {

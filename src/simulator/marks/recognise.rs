@@ -2,23 +2,23 @@
 //! Only votes, wins and the latest process need to be remembered.
 
 use super::{Mark, Marks};
-use crate::core::{BootNanos, MemberView, Quorum};
-use crate::events::{
+use crate::fact::Fact;
+use crate::node::Node;
+use crate::queue::Run;
+use crate::world::World;
+use pgfo_core::{BootNanos, MemberView, Quorum};
+use pgfo_events::{
     CandidacyKind, Deadline, Decision, Event, FenceReason, FollowOutcome, GuardReport, LeaseAsk, MemberId,
     Message, NoElection, Observation, PostgresIdentity, ProbeReport, PromotionOutcome, Record, Refusal,
     SwitchoverFailure, Term, Unelectable, Verdict,
 };
-use crate::simulator::fact::Fact;
-use crate::simulator::node::Node;
-use crate::simulator::queue::Run;
-use crate::simulator::world::World;
 use std::collections::BTreeMap;
 
 /// The marks that a run has reached so far, and the state that is needed to recognize some of them.
 #[derive(Debug, Default)]
-pub(in crate::simulator) struct Noted {
+pub(crate) struct Noted {
     /// The marks that were reached.
-    pub(in crate::simulator) reached: Marks,
+    pub(crate) reached: Marks,
     /// The last vote of each member.
     votes: BTreeMap<MemberId, LeaseAsk>,
     /// The last win of each member, and the process that won.
@@ -26,7 +26,7 @@ pub(in crate::simulator) struct Noted {
 }
 
 /// Returns the marks that a fact shows.
-pub(in crate::simulator) fn of_fact(world: &World, fact: &Fact) -> Marks {
+pub(crate) fn of_fact(world: &World, fact: &Fact) -> Marks {
     let mut reached = Marks::default();
     let Fact::FenceBegan { member, by_guard: true, was_writable } = fact else { return reached };
     let (node, now) = (world.node(*member), world.now());
@@ -55,7 +55,7 @@ fn activity(node: &Node) -> &'static str {
 
 impl Noted {
     /// Examines a batch that a member has just recorded.
-    pub(in crate::simulator) fn examine(&mut self, node: &Node, batch: &[Record]) {
+    pub(crate) fn examine(&mut self, node: &Node, batch: &[Record]) {
         for record in batch {
             if is_usual(record) {
                 continue;
@@ -130,7 +130,7 @@ impl Noted {
             }
             Decision::VerdictChanged { from, to, evidence, .. } => match (from, to, evidence) {
                 (_, Verdict::Unreachable, Some(ProbeReport::Failed(f))) => {
-                    Mark::StandbyAnswered.when(*f == crate::events::ProbeFailure::InRecovery)
+                    Mark::StandbyAnswered.when(*f == pgfo_events::ProbeFailure::InRecovery)
                 }
                 (_, Verdict::Unreachable, Some(ProbeReport::Alive(_))) => {
                     Mark::SignOfLifeRanOut.when(view.voting.released < view.announced_term())
@@ -200,7 +200,7 @@ impl Noted {
                 Some(past_fork_bytes.map_or(Mark::DivergedRefused, |_| Mark::PastForkRefused))
             }
             Decision::AnnouncementAdopted(a) | Decision::PrimaryAnnounced(a) => {
-                let collides = |b: &crate::events::Announcement| {
+                let collides = |b: &pgfo_events::Announcement| {
                     b.lineage.timeline == a.lineage.timeline && b.lineage.opened != a.lineage.opened
                 };
                 Mark::TimelinesCollided.when(view.winners.history.iter().any(collides))
@@ -316,7 +316,7 @@ fn refused_anybody(view: &MemberView, why: &Refusal) -> Option<Mark> {
 /// Returns whether a record is routine and therefore shows no mark. This is checked first, because most records of a run are
 /// routine.
 #[inline]
-pub(in crate::simulator) fn is_usual(record: &Record) -> bool {
+pub(crate) fn is_usual(record: &Record) -> bool {
     match &record.event {
         Event::Observed(observation) => match observation {
             Observation::HeartbeatDue { .. } => true,

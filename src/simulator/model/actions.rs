@@ -4,7 +4,7 @@ use super::bounds::{Bounds, MOMENT};
 use super::commits::SyncMishap;
 use super::state::{Envelope, Host, State, Task};
 use super::steps::ClusterModel;
-use crate::events::{Deadline, MemberId, Term};
+use pgfo_events::{Deadline, MemberId, Term};
 use std::sync::Arc;
 
 /// How a promotion fails.

@@ -11,8 +11,8 @@
 //! - Leases use a shared clock, which advances to just after the next end of a lease, a promise or a silence. Each member's
 //!   clock may have its own rate.
 
-use crate::core::Nanos;
-use crate::events::{Fencing, MemberId, MemberSettings, Settings, SettingsExtensions, SyncPolicy};
+use pgfo_core::Nanos;
+use pgfo_events::{Fencing, MemberId, MemberSettings, Settings, SettingsExtensions, SyncPolicy};
 
 /// The initial state of a model. No unexpected fault has happened before this state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

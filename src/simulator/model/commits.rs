@@ -6,8 +6,8 @@
 use super::super::postgres::BranchId;
 use super::state::{Host, Postgres, State, Task};
 use super::steps::ClusterModel;
-use crate::core::WalStoreOrder;
-use crate::events::{
+use pgfo_core::WalStoreOrder;
+use pgfo_events::{
     Announcement, Lineage, Lsn, MemberId, Observation, Position, SyncObservation, SyncOrder, SyncReport,
     SyncRule, SyncSender, Term, WalStoreReport,
 };

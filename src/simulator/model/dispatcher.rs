@@ -4,8 +4,8 @@ use super::actions::Mishap;
 use super::commits::Commit;
 use super::state::{Postgres, State, Task};
 use super::steps::ClusterModel;
-use crate::core::Nanos;
-use crate::events::{
+use pgfo_core::Nanos;
+use pgfo_events::{
     FenceOutcome, FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, PromotionOutcome,
     SwitchoverFailure, Term,
 };

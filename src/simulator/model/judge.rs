@@ -4,8 +4,8 @@
 use super::mind::Mind;
 use super::state::{Cast, Host, State, Task};
 use super::steps::ClusterModel;
-use crate::core::{Effect, Quorum};
-use crate::events::{CandidacyKind, Decision, MemberId, Message, SyncRule, Term};
+use pgfo_core::{Effect, Quorum};
+use pgfo_events::{CandidacyKind, Decision, MemberId, Message, SyncRule, Term};
 use std::sync::atomic::Ordering;
 
 /// The name and the statement of each invariant.

@@ -1,9 +1,9 @@
 //! Represents a member's daemon as a value, and caches its steps. A step depends only on the daemon's state, its clock and the
 //! observation, so each step is computed once.
 
-use crate::core::{BootNanos, Effect, MemberView, Promoter, Shape, Urgency, effects, urgency};
-use crate::events::{Actor, Deadline, Decision, Event, MemberId, Observation, Settings};
-use crate::simulator::shared_view::Team;
+use crate::shared_view::Team;
+use pgfo_core::{BootNanos, Effect, MemberView, Promoter, Shape, Urgency, effects, urgency};
+use pgfo_events::{Actor, Deadline, Decision, Event, MemberId, Observation, Settings};
 use pgfo_replay::simulation::StateHash;
 use pgfo_replay::{Answers, Batch, Seq, WallNanos, step};
 use std::collections::HashMap;

@@ -5,14 +5,14 @@ use super::bounds::FRESH;
 use super::judge::{LOST, RESTARTED};
 use super::state::{Postgres, State, Task};
 use super::steps::ClusterModel;
-use crate::core::{CORE_REVISION, Effect, Nanos, Plant, planted};
-use crate::events::rejoin::{RejoinRequest, RunId};
-use crate::events::{
+use crate::guard::Guard;
+use crate::membership::voters_request;
+use pgfo_core::{CORE_REVISION, Effect, Nanos, Plant, planted};
+use pgfo_events::rejoin::{RejoinRequest, RunId};
+use pgfo_events::{
     BootId, GuardReport, Incarnation, LogFound, MemberId, Message, Observation, OperatorRequest,
     PauseRequest, ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, ProcessStart, Term,
 };
-use crate::simulator::guard::Guard;
-use crate::simulator::membership::voters_request;
 use pgfo_replay::Seq;
 use std::sync::Arc;
 

@@ -8,7 +8,7 @@ use super::bounds::Start;
 use super::commits::Replication;
 use super::state::{Host, Network, Postgres, Spent, State, Task};
 use super::steps::ClusterModel;
-use crate::events::{MemberId, Observation, Term};
+use pgfo_events::{MemberId, Observation, Term};
 use pgfo_replay::Seq;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -115,7 +115,7 @@ fn adopted(model: &ClusterModel) -> State {
         let view = host.mind.view();
         assert_eq!(view.announced_term(), Term(1), "the cluster is adopted in term 1");
         assert!(
-            view.primary_status.verdict == crate::events::Verdict::Reachable,
+            view.primary_status.verdict == pgfo_events::Verdict::Reachable,
             "all members can reach the primary"
         );
         assert!(

@@ -4,8 +4,8 @@
 use super::mind::Mind;
 use super::state::{Host, Promised, State};
 use super::steps::ClusterModel;
-use crate::core::{Effect, Quorum};
-use crate::events::{LeaseAsk, MemberId, Message, Term};
+use pgfo_core::{Effect, Quorum};
+use pgfo_events::{LeaseAsk, MemberId, Message, Term};
 
 /// The share of a promise that its holder may rely on, in percent (L1).
 const COUNTED: u64 = 98;

@@ -25,10 +25,8 @@ use super::judge::{REFUSED, UNREGISTERED};
 use super::mind::Mind;
 use super::state::{Cast, Envelope, State, Task};
 use super::steps::ClusterModel;
-use crate::core::Effect;
-use crate::events::{
-    Deadline, Decision, LeaseAsk, MemberId, Message, Observation, Refusal, SyncMessage, Term,
-};
+use pgfo_core::Effect;
+use pgfo_events::{Deadline, Decision, LeaseAsk, MemberId, Message, Observation, Refusal, SyncMessage, Term};
 use pgfo_replay::Seq;
 
 /// This limit is more local steps than one action can cause.

@@ -7,8 +7,8 @@ use super::super::postgres::{BranchId, Histories};
 use super::bounds::{BOOT_ORIGIN, MOMENT};
 use super::commits::{Clients, Replication};
 use super::mind::Mind;
-use crate::core::{BootNanos, request};
-use crate::events::{Answer, LeaseAsk, Lsn, MemberId, Message, SyncMessage, Term};
+use pgfo_core::{BootNanos, request};
+use pgfo_events::{Answer, LeaseAsk, Lsn, MemberId, Message, SyncMessage, Term};
 use pgfo_replay::simulation::StateHash;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -157,7 +157,7 @@ impl Postgres {
 
     pub(super) fn answer(&self, lines: &Histories) -> Answer {
         Answer {
-            system_id: crate::events::SystemId(7),
+            system_id: pgfo_events::SystemId(7),
             in_recovery: self.in_recovery,
             timeline: Some(lines.get(self.line).timeline),
             received: Some(Lsn(self.lsn)),

@@ -8,8 +8,8 @@ use super::mind::{Mind, Thinker};
 use super::prelude::begin;
 use super::reduce::is_idle_refusal;
 use super::state::{Envelope, State, Task};
-use crate::core::{BootNanos, Effect, Nanos};
-use crate::events::{Decision, GuardReport, MemberId, Message, Observation, ProbeKind, ProbeReport};
+use pgfo_core::{BootNanos, Effect, Nanos};
+use pgfo_events::{Decision, GuardReport, MemberId, Message, Observation, ProbeKind, ProbeReport};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -78,7 +78,7 @@ impl ClusterModel {
         Some(s)
     }
 
-    pub(super) fn settings(&self, id: MemberId) -> &crate::events::Settings {
+    pub(super) fn settings(&self, id: MemberId) -> &pgfo_events::Settings {
         self.thinker.settings(id)
     }
 
@@ -139,7 +139,7 @@ impl ClusterModel {
             Effect::Send { to, message } => return self.send(s, id, *to, message),
             Effect::Massage { target, attempt } => {
                 // Only a member that cannot reach the primary performs a heart massage, so the fresh connection fails too.
-                let report = ProbeReport::Failed(crate::events::ProbeFailure::TimedOut);
+                let report = ProbeReport::Failed(pgfo_events::ProbeFailure::TimedOut);
                 return self.observe(s, id, &Self::probe(*target, ProbeKind::Massage(*attempt), report));
             }
             Effect::ArmGuard { term, until } => {

@@ -2,7 +2,7 @@
 
 use super::Failover;
 use crate::support::{http, tools, within};
-use pgfo::lab::testbed::{Cluster, Node};
+use pgfo_lab::testbed::{Cluster, Node};
 use serde_json::json;
 use std::process::Command;
 
@@ -75,7 +75,7 @@ pub(super) fn watch<'a>(cluster: &'a Cluster, failover: Failover<'a>) {
 
     let file =
         std::fs::read_to_string(new.data_directory().unwrap().join("pg_wal/00000002.history")).unwrap();
-    let (_, fork) = pgfo::postgres::parse_history(&file)[0];
+    let (_, fork) = pgfo_postgres::parse_history(&file)[0];
     let history = http::wait_status(cluster, standby, "/history", 200).json();
     assert_eq!(history, json!([[1, fork.0, "no recovery target specified", history[0][3], new.name()]]));
     assert!(history[0][3].is_string(), "{history}");

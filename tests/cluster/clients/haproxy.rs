@@ -2,8 +2,8 @@
 
 use super::Failover;
 use crate::support::{self, within};
-use pgfo::lab::testbed::proxies::{self, await_members};
-use pgfo::lab::testbed::{Cluster, Node, Service, Session, application};
+use pgfo_lab::testbed::proxies::{self, await_members};
+use pgfo_lab::testbed::{Cluster, Node, Service, Session, application};
 use std::time::Duration;
 
 const QUERY_MAX: Duration = Duration::from_secs(30);

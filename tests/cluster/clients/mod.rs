@@ -9,7 +9,7 @@ mod haproxy;
 mod prometheus;
 
 use crate::support::{self, within};
-use pgfo::lab::testbed::{Cluster, Node};
+use pgfo_lab::testbed::{Cluster, Node};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 /// One tool's handle on the failover.

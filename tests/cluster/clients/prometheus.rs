@@ -2,7 +2,7 @@
 
 use super::Failover;
 use crate::support::{http, within};
-use pgfo::lab::testbed::{Cluster, Node};
+use pgfo_lab::testbed::{Cluster, Node};
 use serde_json::Value;
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -1,9 +1,9 @@
 //! Checks the event logs of all members together: the votes, winners and promotions of each term. These checks must pass in
 //! every test.
 
-use pgfo::events::{Decision, Event, Message, Observation, Record};
-use pgfo::lab::testbed::Cluster;
-use pgfo::log::LogReader;
+use pgfo_events::{Decision, Event, Message, Observation, Record};
+use pgfo_lab::testbed::Cluster;
+use pgfo_log::LogReader;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns a member's records; its daemon must not run.

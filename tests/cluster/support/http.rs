@@ -1,7 +1,7 @@
 //! A blocking HTTP client for the members' servers. It speaks HTTP/1.0, so that a response ends with its connection.
 
 use super::within;
-use pgfo::lab::testbed::{Cluster, Node};
+use pgfo_lab::testbed::{Cluster, Node};
 use serde_json::Value;
 use std::io::{self, Read, Write};
 use std::time::Duration;

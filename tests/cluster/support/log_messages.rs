@@ -1,7 +1,7 @@
 //! The log messages in which the daemon gives its reasons. Tests use this module so that they do not depend on the wording.
 
 use super::within;
-use pgfo::lab::testbed::{Cluster, LogMark, Node};
+use pgfo_lab::testbed::{Cluster, LogMark, Node};
 use serde_json::Value;
 
 /// A reason that an operator must be able to find in the log.

@@ -11,7 +11,7 @@ pub(crate) mod tools;
 pub(crate) mod watch;
 pub(crate) mod watch_demo;
 
-use pgfo::lab::testbed::{
+use pgfo_lab::testbed::{
     Builder, Client, ClientOptions, Cluster, Deadline, LogMark, Node, PostgresBin, SandboxOptions, Signal,
     Status,
 };
@@ -54,7 +54,7 @@ pub(crate) fn postgres(major: u32) -> PostgresBin {
 /// Creating them needs root and the corresponding capability. The function panics without these, unless
 /// `PGFO_WITHOUT_NETWORKS=1` disables the network tests.
 pub(crate) fn networks_possible() -> bool {
-    let possible = pgfo::lab::testbed::networks_possible();
+    let possible = pgfo_lab::testbed::networks_possible();
     if !possible {
         let allowed = std::env::var_os("PGFO_WITHOUT_NETWORKS").is_some();
         assert!(
@@ -262,7 +262,7 @@ pub(crate) fn rebuild(node: &Node, primary: &Node) {
         return;
     }
     if node.is_postgres_running() {
-        node.stop_postgres(pgfo::lab::testbed::StopMode::Immediate).unwrap();
+        node.stop_postgres(pgfo_lab::testbed::StopMode::Immediate).unwrap();
     }
     let data = node.data_directory().unwrap();
     // A guard that has fenced this instance recreates its seal until `PG_VERSION` is deleted.

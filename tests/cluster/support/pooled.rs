@@ -1,6 +1,6 @@
 //! A real PgBouncer on the loopback interface, and clients that connect through it. This module asserts nothing about pgfo.
 
-use pgfo::lab::testbed::{Cluster, Node, Session, Signal};
+use pgfo_lab::testbed::{Cluster, Node, Session, Signal};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! A real repmgr, including repmgrd, on every data member of a cluster. This module asserts nothing about pgfo.
 
-use pgfo::lab::testbed::{Cluster, Node};
+use pgfo_lab::testbed::{Cluster, Node};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 

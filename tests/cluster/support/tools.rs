@@ -13,7 +13,7 @@ pub(crate) fn cache() -> PathBuf {
 
 /// Returns a program from a Debian package, such as `prometheus`, `promtool`, `chromium` or `eslint`.
 pub(crate) fn program(name: &str) -> PathBuf {
-    pgfo::lab::testbed::find_program(name).unwrap_or_else(|_| panic!("{name} is missing: run `make setup`"))
+    pgfo_lab::testbed::find_program(name).unwrap_or_else(|_| panic!("{name} is missing: run `make setup`"))
 }
 
 /// Returns `check_patroni`. The cluster's user may be unable to run it, because it uses the current user's Python.

@@ -1,6 +1,6 @@
 //! Polls all nodes continuously, and records each instant at which there are two primaries.
 
-use pgfo::lab::testbed::{Cluster, Node};
+use pgfo_lab::testbed::{Cluster, Node};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Captures the permanent lines of the demo's output.
 
-use pgfo::lab::testbed::Audience;
+use pgfo_lab::testbed::Audience;
 use std::sync::{Mutex, PoisonError};
 
 /// The maximum number of lines of an act, including its empty line.

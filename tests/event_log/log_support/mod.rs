@@ -1,7 +1,7 @@
 //! What the tests of the event log share: a small vocabulary, and shorthands.
 #![allow(dead_code, unreachable_pub)]
 
-use pgfo::log::{
+use pgfo_log::{
     Condition, Damage, Durability, EventLog, LogOptions, LogReader, Opened, PackOptions, STORE_NAME,
 };
 use pgfo_replay::{BootNanos, Record, Seq, WallNanos};
@@ -67,11 +67,11 @@ pub fn append(log: &Log, range: std::ops::RangeInclusive<u64>, size: usize) {
 }
 
 /// Appends one batch, waiting while the queue is full.
-pub fn append_one(log: &Log, mut batch: Vec<Record<Event>>, durability: Durability) -> pgfo::log::Receipt {
+pub fn append_one(log: &Log, mut batch: Vec<Record<Event>>, durability: Durability) -> pgfo_log::Receipt {
     loop {
         match log.append(batch, durability) {
             Ok(receipt) => return receipt,
-            Err(pgfo::log::AppendRefused::Full(back)) => batch = back,
+            Err(pgfo_log::AppendRefused::Full(back)) => batch = back,
             Err(closed) => panic!("{closed}"),
         }
         std::thread::yield_now();

@@ -1,11 +1,11 @@
 //! Runs the command as the binary does, on logs that a cluster wrote.
 
 use super::{Cluster, NODE1, NODE2, NODE3};
-use pgfo::cli::explain::{self, ExplainArgs};
-use pgfo::cli::replay::{self, ReplayArgs, WhatIfArgs};
-use pgfo::events::MemberId;
-use pgfo::exit::Exit;
-use pgfo::lab::what_if;
+use pgfo_cli::explain::{self, ExplainArgs};
+use pgfo_cli::replay::{self, ReplayArgs, WhatIfArgs};
+use pgfo_events::MemberId;
+use pgfo_host::exit::Exit;
+use pgfo_lab::what_if;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 

@@ -1,8 +1,8 @@
 //! The settings and the answers of PostgreSQL that the tests of the replay share.
 
 use super::SYSTEM;
-use pgfo::core::Nanos;
-use pgfo::events::{Answer, Fencing, Lsn, MemberId, MemberSettings, PromotionOutcome, Settings, Timeline};
+use pgfo_core::Nanos;
+use pgfo_events::{Answer, Fencing, Lsn, MemberId, MemberSettings, PromotionOutcome, Settings, Timeline};
 
 pub fn settings(me: MemberId) -> Settings {
     Settings {

@@ -2,13 +2,13 @@
 //! event logs. Messages arrive at once; everything else is observed when the test says so.
 #![allow(dead_code, unreachable_pub)]
 
-use pgfo::core::{BootNanos, CORE_REVISION, Effect, Nanos, Role, States, effects};
-use pgfo::events::{
+use pgfo_core::{BootNanos, CORE_REVISION, Effect, Nanos, Role, States, effects};
+use pgfo_events::{
     Actor, Answer, BootId, Decision, Event, FenceOutcome, FreezeOutcome, GuardReport, Incarnation, LogFound,
     Lsn, MemberId, Observation, ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, ProcessStart,
     PromotionOutcome, Record, Settings, SystemId, Timeline,
 };
-use pgfo::log::{Durability, EventLog, LogOptions};
+use pgfo_log::{Durability, EventLog, LogOptions};
 use pgfo_replay::{Batch, Seq, WallNanos};
 use std::collections::VecDeque;
 use std::path::Path;
@@ -138,7 +138,7 @@ impl Node {
             let receipt = loop {
                 match opened.log.append(batch, durability) {
                     Ok(receipt) => break receipt,
-                    Err(pgfo::log::AppendRefused::Full(back)) => batch = back,
+                    Err(pgfo_log::AppendRefused::Full(back)) => batch = back,
                     Err(closed) => panic!("{closed}"),
                 }
                 std::thread::yield_now();
@@ -157,7 +157,7 @@ pub struct Cluster {
     pub now_nanos: u64,
     /// Effects that the test is to answer, oldest first.
     pub todo: VecDeque<(MemberId, Effect)>,
-    mail: VecDeque<(MemberId, MemberId, Seq, pgfo::events::Message)>,
+    mail: VecDeque<(MemberId, MemberId, Seq, pgfo_events::Message)>,
 }
 
 impl Cluster {
@@ -226,7 +226,7 @@ impl Cluster {
     pub fn advance_millis(&mut self, millis: u64) {
         let end = self.now_nanos + millis * MILLI;
         loop {
-            let mut due: Option<(u64, MemberId, pgfo::events::Deadline)> = None;
+            let mut due: Option<(u64, MemberId, pgfo_events::Deadline)> = None;
             for node in self.nodes.iter().filter(|n| n.up) {
                 let mut deadlines = Vec::new();
                 for (_, machine) in &node.roles {
@@ -369,8 +369,8 @@ pub fn failover() -> Cluster {
     assert_eq!(winner, NODE3);
     cluster.advance_millis(40);
     let followed = Observation::FollowCompleted {
-        term: pgfo::events::Term(2),
-        outcome: pgfo::events::FollowOutcome::Streaming { timeline: Timeline(2), lsn: Some(Lsn(0x300_02A0)) },
+        term: pgfo_events::Term(2),
+        outcome: pgfo_events::FollowOutcome::Streaming { timeline: Timeline(2), lsn: Some(Lsn(0x300_02A0)) },
         commands: vec![],
     };
     cluster.observe(NODE2, Actor::PostgresController, followed);

@@ -3,14 +3,14 @@
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 #![allow(unreachable_pub, reason = "shared by test binaries, exported by none")]
 
-use pgfo::core::Nanos;
-use pgfo::events::{Incarnation, Term};
-use pgfo::guard::procs::{self, DataDir, Process};
-use pgfo::guard::protocol::{Notice, ProcessId, Reply, Request, Status};
-use pgfo::guard::{GuardClient, GuardError, GuardEvent, GuardEvents, LOCK_FILE, spawn};
-use pgfo::lab::testbed::{PortBlock, release_shared_memory};
-use pgfo::os::boot_now;
+use pgfo_core::Nanos;
+use pgfo_events::{Incarnation, Term};
+use pgfo_lab::testbed::{PortBlock, release_shared_memory};
+use pgfo_postgres::guard::procs::{self, DataDir, Process};
+use pgfo_postgres::guard::protocol::{Notice, ProcessId, Reply, Request, Status};
+use pgfo_postgres::guard::{GuardClient, GuardError, GuardEvent, GuardEvents, LOCK_FILE, spawn};
 use pgfo_replay::BootNanos;
+use pgfo_system::os::boot_now;
 use rustix::process::{Pid, Signal};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -94,7 +94,7 @@ impl Bed {
         );
         // A running guard may be reading the file.
         if !path.exists() {
-            pgfo::os::write_whole_for(None, &path, text.as_bytes(), 0o644).unwrap();
+            pgfo_system::os::write_whole_for(None, &path, text.as_bytes(), 0o644).unwrap();
         }
         vec!["guard".into(), "--config".into(), path, "--serve".into()]
     }
@@ -257,7 +257,7 @@ impl Drop for Bed {
         }
         if let Ok(dir) = DataDir::resolve(&self.data_dir()) {
             // Ends a server that is left; the bed goes in any case.
-            let _ = pgfo::guard::fence::fence_directly(&dir, None);
+            let _ = pgfo_postgres::guard::fence::fence_directly(&dir, None);
         }
         release_shared_memory(self.root.path()).unwrap();
     }

@@ -1,10 +1,10 @@
 //! What the link's tests share: members on loopback, and a hand-made peer that misbehaves.
 #![allow(dead_code, unreachable_pub)]
 
-use pgfo::events::{BootId, Incarnation, MemberId};
-use pgfo::peer::frame::{self, FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX};
-use pgfo::peer::handshake::{MAGIC, PROTOCOL_VERSION};
-use pgfo::peer::{
+use pgfo_events::{BootId, Incarnation, MemberId};
+use pgfo_peer::frame::{self, FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX};
+use pgfo_peer::handshake::{MAGIC, PROTOCOL_VERSION};
+use pgfo_peer::{
     Hello, LinkConfig, LinkTiming, PeerEvent, PeerHandle, PeerLink, PeerMember, ProcessNonce, RefusedReason,
     Security,
 };
@@ -83,7 +83,7 @@ impl Town {
                 idle_timeout: Duration::from_secs(5),
             },
             origins: None,
-            keys: pgfo::peer::KeyList::default(),
+            keys: pgfo_peer::KeyList::default(),
         }
     }
 
@@ -130,7 +130,7 @@ impl Node {
         .await
     }
 
-    pub async fn disconnected(&mut self, from: MemberId) -> pgfo::peer::DisconnectReason {
+    pub async fn disconnected(&mut self, from: MemberId) -> pgfo_peer::DisconnectReason {
         self.wait(|e| match e {
             PeerEvent::Disconnected { member, why } if member == from => Some(why),
             _ => None,

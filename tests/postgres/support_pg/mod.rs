@@ -2,8 +2,8 @@
 //! `postgres` when the tests run as root, and gone at the end.
 #![allow(dead_code, unreachable_pub)]
 
-use pgfo::lab::testbed::{PortBlock, release_shared_memory};
-use pgfo::postgres::{ConnInfo, Connector, Environment, Session};
+use pgfo_lab::testbed::{PortBlock, release_shared_memory};
+use pgfo_postgres::{ConnInfo, Connector, Environment, Session};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Once;
@@ -238,7 +238,7 @@ impl Cluster {
     }
 
     pub fn postmaster_pid(&self) -> i32 {
-        pgfo::postgres::postmaster_pid(&self.data()).unwrap().expect("no postmaster")
+        pgfo_postgres::postmaster_pid(&self.data()).unwrap().expect("no postmaster")
     }
 
     pub fn signal_postmaster(&self, signal: rustix::process::Signal) {
@@ -250,8 +250,8 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         let end = std::time::Instant::now() + Duration::from_secs(5);
-        let pid = pgfo::postgres::postmaster_pid(&self.data()).ok().flatten();
-        let _left = pgfo::postgres::kill_leftovers(&self.data(), end);
+        let pid = pgfo_postgres::postmaster_pid(&self.data()).ok().flatten();
+        let _left = pgfo_postgres::kill_leftovers(&self.data(), end);
         if let Some(pid) = pid {
             reap(pid);
         }

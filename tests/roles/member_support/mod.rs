@@ -6,8 +6,8 @@ mod settings;
 
 pub use settings::{settings, settings_among};
 
-use pgfo_core::core::{BootNanos, CORE_REVISION, MemberView, Nanos, Role, roles};
-use pgfo_core::events::{
+use pgfo_core::{BootNanos, CORE_REVISION, MemberView, Nanos, Role, roles};
+use pgfo_events::{
     Actor, Announcement, Answer, BootId, CandidacyKind, Deadline, Decision, Event, FenceOutcome, FlushedMark,
     FreezeOutcome, Heartbeat, Incarnation, LeaseAsk, Lineage, LogFound, Lsn, MemberId, Message, Observation,
     PauseId, Position, PostgresState, PreVoteResponse, ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity,
@@ -145,7 +145,7 @@ impl Member {
         }
         first.flushed();
         let until = first.now.plus_nanos(4 * SECOND);
-        first.see(Observation::GuardReported(pgfo_core::events::GuardReport::Armed { term: Term(1), until }));
+        first.see(Observation::GuardReported(pgfo_events::GuardReport::Armed { term: Term(1), until }));
         first
     }
 
@@ -192,7 +192,7 @@ impl Member {
         let records = self.roles.step(batch);
         self.next = records.last().unwrap().seq.next();
         records.iter().for_each(|r| self.view.evolve(r));
-        let decided = |r: &pgfo_core::events::Record| match &r.event {
+        let decided = |r: &pgfo_events::Record| match &r.event {
             Event::Decided(d) => Some(d.clone()),
             Event::Observed(_) => None,
         };
@@ -405,7 +405,7 @@ impl Member {
         let asked = vote_asked(&said);
         self.hear(B, Message::VoteGranted(asked.expect("the first adoption")));
         let until = self.now.plus_nanos(4 * SECOND);
-        let report = pgfo_core::events::GuardReport::Armed { term: Term(1), until };
+        let report = pgfo_events::GuardReport::Armed { term: Term(1), until };
         self.see(Observation::GuardReported(report));
         self.flushed();
     }
@@ -470,7 +470,7 @@ pub fn vote_ask(from: MemberId, term: u64) -> Message {
         system_id: SYSTEM,
         roster: None,
         accepts_loss: false,
-        extensions: pgfo_core::events::VoteExtensions::default(),
+        extensions: pgfo_events::VoteExtensions::default(),
     }))
 }
 
@@ -500,7 +500,7 @@ impl Member {
     pub fn decides_again(&mut self, decision: Decision) {
         let event = Event::Decided(decision);
         let (seq, boot, wall, actor) = (self.next, self.now, WallNanos(0), Actor::Voter.number());
-        let record = pgfo_core::events::Record { seq, boot, wall, actor, cause: None, event };
+        let record = pgfo_events::Record { seq, boot, wall, actor, cause: None, event };
         self.roles.evolve(&record, None);
         self.view.evolve(&record);
         self.next = seq.next();
@@ -533,8 +533,8 @@ pub fn leads() -> Member {
 }
 
 /// What an operator asks for who pauses the cluster.
-pub fn pause_request(seconds: u64) -> Arc<pgfo_core::events::PauseRequest> {
-    Arc::new(pgfo_core::events::PauseRequest {
+pub fn pause_request(seconds: u64) -> Arc<pgfo_events::PauseRequest> {
+    Arc::new(pgfo_events::PauseRequest {
         lasts: Nanos(seconds * SECOND),
         by: "dba".to_owned(),
         why: "kernel".to_owned(),
@@ -542,7 +542,7 @@ pub fn pause_request(seconds: u64) -> Arc<pgfo_core::events::PauseRequest> {
 }
 
 /// Returns the request that a member forwards.
-pub fn forwarded(decisions: &[Decision]) -> Option<&pgfo_core::events::RequestEnvelope> {
+pub fn forwarded(decisions: &[Decision]) -> Option<&pgfo_events::RequestEnvelope> {
     decisions.iter().find_map(|decision| match decision {
         Decision::RequestForwarded(request) => Some(&**request),
         _ => None,

@@ -1,8 +1,8 @@
 //! Members with quorum commit: their synchronous states, and a PostgreSQL instance that performs their orders.
 
 use super::{A, B, C, Member, SECOND, announcement, answer, leads, lineage, process};
-use pgfo_core::core::{MemberView, Nanos};
-use pgfo_core::events::{
+use pgfo_core::{MemberView, Nanos};
+use pgfo_events::{
     Actor, Answer, Decision, Event, Heartbeat, Lsn, MemberId, Message, Observation, OperatorRequest,
     Position, ProbeKind, ProbeReport, Record, SyncDecision, SyncMessage, SyncObservation, SyncOrder,
     SyncPolicy, SyncReport, SyncRule, SyncSender, SyncState, SyncVersion, Term, WalStoreReport,
@@ -343,12 +343,12 @@ impl Folds for MemberView {
 pub fn restart(view: &MemberView, reboots: bool) -> Observation {
     let mut process = view.process;
     process.boot_id.0 += u128::from(reboots);
-    Observation::ProcessStarted(Box::new(pgfo_core::events::ProcessStart {
+    Observation::ProcessStarted(Box::new(pgfo_events::ProcessStart {
         version: "0".to_owned(),
         core_revision: view.revision,
         settings: view.settings.clone(),
         configuration_digest: String::new(),
         process,
-        log: pgfo_core::events::LogFound::Intact,
+        log: pgfo_events::LogFound::Intact,
     }))
 }

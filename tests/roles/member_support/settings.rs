@@ -1,7 +1,7 @@
 //! The settings of the tested members. They do not come from the simulator, so that mutation tests need to compile only the core.
 
-use pgfo_core::core::Nanos;
-use pgfo_core::events::{Fencing, MemberId, MemberSettings, Settings};
+use pgfo_core::Nanos;
+use pgfo_events::{Fencing, MemberId, MemberSettings, Settings};
 
 /// Returns the settings of one of three data members.
 pub fn settings(me: MemberId) -> Settings {

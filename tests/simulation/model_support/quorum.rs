@@ -1,8 +1,8 @@
 //! The models of quorum commit, and the restrictions that keep them small.
 
 use super::gone;
-use pgfo::events::{MemberId, Message, SyncMessage, SyncPolicy};
-use pgfo::simulator::model::{Action, Bounds};
+use pgfo_events::{MemberId, Message, SyncMessage, SyncPolicy};
+use pgfo_simulator::model::{Action, Bounds};
 
 const fn policy(standbys: u8) -> SyncPolicy {
     SyncPolicy { standbys, strict: false, edition: 0 }

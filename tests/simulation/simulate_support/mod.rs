@@ -1,8 +1,8 @@
 //! Clusters, faults and expectations of the hand-written simulations.
 #![allow(dead_code, unreachable_pub, reason = "each test file uses its own part")]
 
-use pgfo::events::{Decision, MemberId, Observation};
-use pgfo::simulator::{
+use pgfo_events::{Decision, MemberId, Observation};
+use pgfo_simulator::{
     Fault, HostEvent, Outcome, Scenario, ScenarioMember, TimedFault, TranscriptEvent, World, run_with_story,
 };
 

@@ -4,13 +4,13 @@ mod markup;
 mod timeline;
 
 use super::text::{reservations, since};
-use crate::analysis::incidents::{Gathered, Incident, Kind, Line, Page, Why, both_wrote, no_incident};
-use crate::analysis::{Verdict, span};
-use crate::api::status::bytes;
-use crate::events::loss::Count;
-use crate::story::{grouped, listed};
 use anyhow::Context as _;
 use markup::{Markup, prose, tag};
+use pgfo_api::status::bytes;
+use pgfo_events::loss::Count;
+use pgfo_log::analysis::incidents::{Gathered, Incident, Kind, Line, Page, Why, both_wrote, no_incident};
+use pgfo_log::analysis::{Verdict, span};
+use pgfo_story::{grouped, listed};
 use std::io::{self, Read as _};
 use std::path::Path;
 
@@ -103,7 +103,7 @@ pub(super) fn write(path: &Path, document: &str) -> anyhow::Result<()> {
     let failed = || format!("could not write {}", path.display());
     if path.is_file() {
         let mut start = Vec::new();
-        let (file, _) = crate::limited::open(path).with_context(failed)?;
+        let (file, _) = pgfo_system::limited::open(path).with_context(failed)?;
         file.take(DOCTYPE.len() as u64).read_to_end(&mut start).with_context(failed)?;
         anyhow::ensure!(
             start.is_empty() || start.eq_ignore_ascii_case(DOCTYPE.as_bytes()),

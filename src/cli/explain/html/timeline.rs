@@ -1,12 +1,12 @@
 //! The diagram of an incident: a lane for each member and a bar for each phase, on one linear time axis.
 
 use super::markup::{Markup, tag};
-use crate::analysis::incidents::{Gathered, Incident, Kept, Page};
-use crate::analysis::span;
-use crate::cli::explain::text::since;
-use crate::detection::What;
-use crate::events::{MemberId, Settings};
-use crate::story::listed;
+use crate::explain::text::since;
+use pgfo_events::{MemberId, Settings};
+use pgfo_log::analysis::incidents::{Gathered, Incident, Kept, Page};
+use pgfo_log::analysis::span;
+use pgfo_log::detection::What;
+use pgfo_story::listed;
 
 /// The width of one character of a label, and of the rest of a label, in percent of the narrowest axis.
 const CHARACTER_PERCENT: f64 = 0.92;

@@ -1,7 +1,7 @@
 //! One test for each rule of the state machine. Times are in milliseconds.
 
 use super::*;
-use crate::core::guard::protocol::{ProcessId, RequestNumber, StartTicks};
+use crate::guard::protocol::{ProcessId, RequestNumber, StartTicks};
 
 const DAEMON: ClientId = ClientId(1);
 const SUCCESSOR: ClientId = ClientId(2);

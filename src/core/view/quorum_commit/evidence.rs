@@ -1,12 +1,12 @@
 //! The positions that prove a candidate to have every acknowledged commit (Q3), and whether this member's own position may serve
 //! as such evidence (Q5).
 
-use crate::core::{BootNanos, MemberView, Plant, planted};
-use crate::events::{
+use crate::{BootNanos, MemberView, Plant, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{
     Announcement, Answer, BootId, Decision, Event, Heartbeat, Lsn, MemberId, Message, Observation, Position,
-    ProbeReport, SyncDecision, SyncMessage, SyncObservation, SyncRule, SyncState, Term,
+    ProbeReport, SyncDecision, SyncMessage, SyncObservation, SyncState, Term,
 };
-use crate::prelude::*;
 use serde::{Deserialize, Serialize};
 
 /// The evidence that this member has collected as a candidate, and what it knows about the reliability of its own data.
@@ -51,24 +51,6 @@ impl Evidence {
             self.tried.retain(|(by, _)| *by != from);
             self.tried.push((from, at));
         }
-    }
-}
-
-impl SyncState {
-    /// Q3: returns whether a candidate at `own` has every acknowledged commit. `covered` says whether a member is known to have no
-    /// acknowledged commit after `own`. The standbys that remain are too few to have confirmed a commit by themselves.
-    pub fn is_satisfied(&self, own: Option<Position>, covered: impl Fn(MemberId) -> bool) -> bool {
-        let has_floor = own >= self.floor || planted(Plant::FloorIgnored);
-        let SyncRule::Any { count, standbys } = &self.rule else { return has_floor };
-        let unknown = standbys.iter().filter(|member| !covered(**member)).count();
-        let spared = usize::from(*count > 0 && planted(Plant::OnePositionTooFew));
-        has_floor && (covered(self.primary) || unknown < usize::from(*count) + spared)
-    }
-
-    /// Returns the members that may have an acknowledged commit alone, if the members in `covered` do not suffice.
-    pub fn needed(&self, covered: impl Fn(MemberId) -> bool) -> Vec<MemberId> {
-        let holders = core::iter::once(self.primary).chain(self.rule.standbys().iter().copied());
-        holders.filter(|member| !covered(*member)).collect()
     }
 }
 
@@ -121,7 +103,7 @@ impl MemberView {
     }
 
     /// E16: returns the position with which this member won a proven election since the last announcement.
-    pub(in crate::core) fn unannounced_proof(&self) -> Option<(Term, Position)> {
+    pub(crate) fn unannounced_proof(&self) -> Option<(Term, Position)> {
         let state =
             self.binding_sync_state().filter(|state| state.primary == self.me() && self.revision >= 10)?;
         self.quorum_commit.evidence.proven.filter(|(term, at)| {

@@ -2,11 +2,11 @@
 
 use super::ORDER_TIMEOUTS;
 use super::standbys::PATIENCE_DIVISOR;
-use crate::core::view::instances::divergence_of;
-use crate::core::{MemberView, Shape};
+use crate::view::instances::divergence_of;
+use crate::{MemberView, Shape};
 
 impl MemberView {
-    pub(in crate::core::view) fn project_quorum_commit(&self, s: &mut Shape<'_>) {
+    pub(in crate::view) fn project_quorum_commit(&self, s: &mut Shape<'_>) {
         let own = &self.quorum_commit;
         if own.state.is_none() {
             return;

@@ -1,7 +1,7 @@
 //! Q12: the members that have more WAL than this one according to their heartbeats, and what an adoption without a proof may lose.
 
-use crate::core::MemberView;
-use crate::events::{Heartbeat, Lineage, Lsn, MemberId, Position, SyncObstacle, Timeline, Unelectable};
+use crate::MemberView;
+use pgfo_events::{Heartbeat, Lineage, Lsn, MemberId, Position, SyncObstacle, Timeline, Unelectable};
 
 /// Why a forced adoption may lose an acknowledged commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl MemberView {
     }
 
     /// Returns whether a member's standby is on the newest winner's timeline, and the local data can continue on that timeline.
-    pub(in crate::core) fn offers_newest_timeline(&self, member: MemberId) -> bool {
+    pub(crate) fn offers_newest_timeline(&self, member: MemberId) -> bool {
         let newest =
             self.announced().map(|winner| winner.lineage).filter(|line| self.data.lineage != Some(*line));
         let offered = self.heartbeat(member).and_then(|heartbeat| self.standby_wal(heartbeat));
@@ -77,7 +77,7 @@ impl MemberView {
     }
 
     /// Q3: returns how far the other members' standbys have replayed on a timeline. This includes a member that refuses to freeze.
-    pub(in crate::core) fn replayed_by_others(&self, lineage: Lineage) -> impl Iterator<Item = Position> {
+    pub(crate) fn replayed_by_others(&self, lineage: Lineage) -> impl Iterator<Item = Position> {
         self.settings.others().filter_map(move |member| {
             let heartbeat = self.heartbeat(member)?;
             self.standby_wal(heartbeat).filter(|(timeline, _)| *timeline == lineage.timeline)?;
@@ -112,7 +112,7 @@ impl MemberView {
     }
 
     /// Returns the member from which an adoption fetches next. A member is tried again only if the local WAL has grown since.
-    pub(in crate::core) fn next_wal_source(&self) -> Option<(MemberId, Lsn)> {
+    pub(crate) fn next_wal_source(&self) -> Option<(MemberId, Lsn)> {
         let (tried, own) = (&self.quorum_commit.evidence.tried, self.standby_lsn()?);
         let is_fresh =
             |(member, _): &(MemberId, Lsn)| !tried.iter().any(|(by, at)| by == member && *at >= own);

@@ -1,9 +1,9 @@
 //! Q11: if all synchronous standbys stall at once although they are healthy, the primary is the likely cause. It then keeps the
 //! second copy for a while, because no standby could take over from a primary that dies after it has given that copy up.
 
-use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
-use crate::events::{Lsn, MemberId, SyncObstacle, SyncRule, SyncState};
-use crate::prelude::*;
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{Lsn, MemberId, SyncObstacle, SyncRule, SyncState};
 
 /// The unit of the waits in this module is one lease, and at least this long.
 const UNIT_MIN: Nanos = Nanos::from_millis(3_000);
@@ -59,7 +59,7 @@ impl MemberView {
     }
 
     /// Returns whether only an election can release the waiting commits, and another member could win it.
-    pub(in crate::core) fn stalls_replication(&self) -> bool {
+    pub(crate) fn stalls_replication(&self) -> bool {
         let Some(state) = self.sync_state().filter(|state| state.primary == self.me()) else { return false };
         self.sync_count_min(state) > 0
             && self.quorum_commit.setting.report.as_ref().is_some_and(|report| report.waiting > 0)

@@ -1,11 +1,11 @@
 //! Which members confirm commits, and the setting that follows from that and from the policy (Q7). The primary judges a standby by
 //! the flush position that PostgreSQL reports, so a standby whose daemon is stopped still counts.
 
-use crate::core::view::instances::divergence_of;
-use crate::core::{BootNanos, MemberView, Nanos, Plant, planted};
-use crate::events::{Heartbeat, Lsn, MemberId, SyncObstacle, SyncReport, SyncRule, SyncStanding, SyncState};
-use crate::prelude::*;
+use crate::view::instances::divergence_of;
+use crate::{BootNanos, MemberView, Nanos, Plant, planted};
 use alloc::collections::BTreeMap;
+use pgfo_events::prelude::*;
+use pgfo_events::{Heartbeat, Lsn, MemberId, SyncObstacle, SyncReport, SyncRule, SyncStanding, SyncState};
 use serde::{Deserialize, Serialize};
 
 /// A standby has failed once it has confirmed nothing for this fraction of the lease. Commits then resume within the lease.

@@ -1,11 +1,11 @@
 //! Derives from the synchronous state and from the primary's heartbeat how many copies a commit has, and whether commits wait.
 
 use super::election;
-use crate::api::replication::{Commits, Mode, Policy, Replication, WalStoreSeen};
-use crate::core::MemberView;
-use crate::core::instances::postgres_of;
-use crate::events::{MemberId, SyncRule, SyncStanding, SyncState};
-use crate::story::{sync_rule, sync_state};
+use pgfo_api::replication::{Commits, Mode, Policy, Replication, WalStoreSeen};
+use pgfo_core::MemberView;
+use pgfo_core::instances::postgres_of;
+use pgfo_events::{MemberId, SyncRule, SyncStanding, SyncState};
+use pgfo_story::{sync_rule, sync_state};
 
 /// How many timeline forks the status lists.
 const FORKS_MAX: usize = 8;

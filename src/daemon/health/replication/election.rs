@@ -1,10 +1,10 @@
 //! Predicts from the heartbeats whether an election finds the positions that prove its winner to have every acknowledged commit.
 
-use crate::core::MemberView;
-use crate::core::instances::{divergence_of, postgres_of};
-use crate::events::{Capability, Fencing, MemberId, SyncObstacle};
-use crate::finding::Check;
-use crate::story::sync_obstacle;
+use pgfo_core::MemberView;
+use pgfo_core::instances::{divergence_of, postgres_of};
+use pgfo_events::{Capability, Fencing, MemberId, SyncObstacle};
+use pgfo_story::sync_obstacle;
+use pgfo_system::finding::Check;
 
 /// Returns why an election could not use a member's position, as a clause whose subject is that member.
 pub(super) fn unusable(view: &MemberView, member: MemberId) -> Option<&'static str> {

@@ -2,12 +2,12 @@
 
 use super::commits::{Confirmations, is_paused};
 use super::election::{awaited, older_voters, unusable, would_await};
-use crate::api::status::HealthFault;
-use crate::core::MemberView;
-use crate::core::instances::postgres_of;
-use crate::events::{Capability, Fencing, MemberId, SyncObstacle, SyncPolicy, SyncRule};
-use crate::runbook::Heading;
-use crate::story::{listed, sync_obstacle, sync_rule};
+use pgfo_api::status::HealthFault;
+use pgfo_core::MemberView;
+use pgfo_core::instances::postgres_of;
+use pgfo_events::{Capability, Fencing, MemberId, SyncObstacle, SyncPolicy, SyncRule};
+use pgfo_story::{listed, sync_obstacle, sync_rule};
+use pgfo_system::runbook::Heading;
 
 /// What the daemon remembers about quorum commit beyond the view.
 #[derive(Clone, Debug, Default)]

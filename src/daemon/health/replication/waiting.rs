@@ -1,12 +1,12 @@
 //! Reports the commits that were seen to wait on the primary, and for whom they wait.
 
-use crate::actors::CommitsWaiting;
-use crate::api::status::HealthFault;
-use crate::core::MemberView;
-use crate::events::MemberId;
-use crate::postgres::Awaited;
-use crate::runbook::Heading;
-use crate::story::listed;
+use pgfo_actors::CommitsWaiting;
+use pgfo_api::status::HealthFault;
+use pgfo_core::MemberView;
+use pgfo_events::MemberId;
+use pgfo_postgres::Awaited;
+use pgfo_story::listed;
+use pgfo_system::runbook::Heading;
 
 /// Returns the wait, if it concerns the working primary. In quorum mode, the heartbeats already show that standbys are missing.
 pub(crate) fn current<'w>(

@@ -3,12 +3,12 @@
 mod quorum_tests;
 
 use super::*;
-use crate::api::assessment::{BlockerKind, Level, WorkKind};
-use crate::daemon::assessment::notices::{NoticeSeen, NoticesSeen};
-use crate::daemon::health::rejoin::UnderWay;
-use crate::events::rejoin::Step;
-use crate::events::{Lsn, PlannedPause, PostgresState, Refusal, Unelectable};
-use crate::postgres::Obstacle;
+use crate::assessment::notices::{NoticeSeen, NoticesSeen};
+use crate::health::rejoin::UnderWay;
+use pgfo_api::assessment::{BlockerKind, Level, WorkKind};
+use pgfo_events::rejoin::Step;
+use pgfo_events::{Lsn, PlannedPause, PostgresState, Refusal, Unelectable};
+use pgfo_postgres::Obstacle;
 use pgfo_replay::WallNanos;
 
 const N2: MemberId = MemberId(1);
@@ -26,7 +26,7 @@ struct Case {
 impl Case {
     fn healthy() -> Self {
         let mut published = Published::by("n1", 60_000);
-        published.view.revision = crate::core::CORE_REVISION;
+        published.view.revision = pgfo_core::CORE_REVISION;
         published.view.membership.roster.incarnations = vec![Some(published.view.process.incarnation); 3];
         published.view.primary_status.primary_lsn = Some((TERM, Lsn(LSN)));
         let case = Self {

@@ -2,10 +2,10 @@
 //! provably contains no acknowledged commit (Q9).
 
 use super::{Failure, StoreTask};
-use crate::core::MemberView;
-use crate::daemon::wal_store::ancestry::Ancestry;
-use crate::events::{Announcement, Lsn, Verdict};
-use crate::postgres::{WalFiles, WalLayout};
+use crate::wal_store::ancestry::Ancestry;
+use pgfo_core::MemberView;
+use pgfo_events::{Announcement, Lsn, Verdict};
+use pgfo_postgres::{WalFiles, WalLayout};
 use slog::warn;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -1,8 +1,8 @@
 //! Ends a failure of the store once its cause is gone, whichever order is in force.
 
 use super::{Failure, Interruption, SEGMENTS_MIN, StoreTask, UPKEEP_INTERVAL};
-use crate::core::WalStoreOrder;
-use crate::events::{Announcement, Term};
+use pgfo_core::WalStoreOrder;
+use pgfo_events::{Announcement, Term};
 use slog::info;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};

@@ -1,6 +1,6 @@
 //! Sends health checks to every member of a cluster, as a load balancer does.
 
-use crate::lab::testbed::{Cluster, Node};
+use crate::testbed::{Cluster, Node};
 use anyhow::Context as _;
 use std::io::{Read as _, Write as _};
 use std::time::{Duration, Instant};

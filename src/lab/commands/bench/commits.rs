@@ -4,7 +4,7 @@
 use super::members::{Replication, lease_of};
 use super::spread::Spread;
 use super::{Bench, HEALTHY_WITHIN_SECS, Measured, healthy, healthy_in, row, word};
-use crate::lab::testbed::{Client, ClientOptions, Cluster, Deadline, Session, floor, networks_possible};
+use crate::testbed::{Client, ClientOptions, Cluster, Deadline, Session, floor, networks_possible};
 use anyhow::{anyhow, ensure};
 use serde::Serialize;
 use serde_json::json;

@@ -3,8 +3,8 @@
 
 use super::phases::records;
 use super::{Bench, Measured, checker, healthy, word};
-use crate::lab::testbed::Node;
-use crate::os;
+use crate::testbed::Node;
+use pgfo_system::os;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -133,7 +133,7 @@ pub(super) fn measure(bench: &Bench, length: Duration, http: bool) -> anyhow::Re
 fn proportional_mb<'a>(watched: &[Watched<'a>]) -> anyhow::Result<BTreeMap<&'a str, f64>> {
     let mut members = BTreeMap::new();
     for Watched { member, pid, .. } in watched {
-        let rollup = crate::limited::read_to_string(format!("/proc/{pid}/smaps_rollup"))?;
+        let rollup = pgfo_system::limited::read_to_string(format!("/proc/{pid}/smaps_rollup"))?;
         *members.entry(*member).or_default() += named(&rollup, "Pss:") as f64 * 1024.0 / 1e6;
     }
     Ok(members)
@@ -152,14 +152,14 @@ pub(super) fn count(pid: u32) -> anyhow::Result<Counted> {
     let dir = format!("/proc/{pid}");
     let dir = Path::new(&dir);
     let stat =
-        crate::os::ProcessStat::read(pid)?.ok_or_else(|| anyhow::anyhow!("process {pid} has ended"))?;
+        pgfo_system::os::ProcessStat::read(pid)?.ok_or_else(|| anyhow::anyhow!("process {pid} has ended"))?;
     let mut counted = Counted { cpu_ticks: stat.cpu_ticks, ..Counted::default() };
-    let status = crate::limited::read_to_string(dir.join("status"))?;
+    let status = pgfo_system::limited::read_to_string(dir.join("status"))?;
     counted.resident_kib = named(&status, "VmRSS:");
     counted.private_kib = named(&status, "RssAnon:");
     counted.descriptors = std::fs::read_dir(dir.join("fd"))?.count();
     for task in std::fs::read_dir(dir.join("task"))? {
-        let status = crate::limited::read_to_string(task?.path().join("status")).unwrap_or_default();
+        let status = pgfo_system::limited::read_to_string(task?.path().join("status")).unwrap_or_default();
         counted.switches += named(&status, "voluntary_ctxt_switches:");
         counted.threads += 1;
     }

@@ -5,12 +5,12 @@ use super::idle::stop;
 use super::phases::records;
 use super::spread::Spread;
 use super::{Bench, HEALTHY_WITHIN_SECS, Measured, word};
-use crate::core::roles;
-use crate::events::{Event, Observation, Record};
-use crate::lab::commands::append;
-use crate::lab::testbed::Deadline;
-use crate::log::{Durability, EventLog, LogOptions, LogReader};
+use crate::commands::append;
+use crate::testbed::Deadline;
 use anyhow::Context as _;
+use pgfo_core::roles;
+use pgfo_events::{Event, Observation, Record};
+use pgfo_log::{Durability, EventLog, LogOptions, LogReader};
 use pgfo_replay::{Auditor, BootNanos, Seq, WallNanos};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -107,9 +107,9 @@ pub(super) fn measure(bench: &Bench, records_a_day: Option<u64>) -> anyhow::Resu
 /// Returns the idle part of the primary's log, and a complete log that ends with the failover.
 fn record(bench: &Bench) -> anyhow::Result<(Vec<Record>, Vec<Record>)> {
     let (cluster, primary) = bench.cluster(0)?;
-    let begun = crate::os::boot_now();
+    let begun = pgfo_system::os::boot_now();
     std::thread::sleep(RECORDED);
-    let ended = crate::os::boot_now();
+    let ended = pgfo_system::os::boot_now();
     cluster.node(&primary).kill_postmaster()?;
     let new = cluster.wait_primary(Some(&primary), Deadline::secs(HEALTHY_WITHIN_SECS))?.name().to_owned();
     for node in cluster.nodes() {

@@ -1,7 +1,7 @@
 //! Describes the machine on which the benchmark ran.
 
 use super::Bench;
-use crate::lab::testbed::PostgresBin;
+use crate::testbed::PostgresBin;
 use serde_json::{Value, json};
 
 /// The state of the machine before the measurement.
@@ -34,7 +34,7 @@ impl Machine {
     /// Describes the machine after all measurements, as JSON and as text.
     pub(super) fn describe(self) -> (Value, String) {
         let Self { postgres, began, load: before } = self;
-        let read = |path| crate::limited::read_to_string(path).unwrap_or_default();
+        let read = |path| pgfo_system::limited::read_to_string(path).unwrap_or_default();
         let cpu = read("/proc/cpuinfo");
         let model = cpu.lines().find(|line| line.starts_with("model name"));
         let processor = model.and_then(|line| line.split(':').nth(1)).unwrap_or("unknown").trim();

@@ -1,6 +1,6 @@
 //! The settings that the command line gives to the members of a benchmark's clusters.
 
-use crate::lab::testbed::Cluster;
+use crate::testbed::Cluster;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ pub(super) fn read_settings(text: &str) -> Result<String, String> {
 
 /// Returns the lease duration that results from the members' settings.
 pub(super) fn lease_of(cluster: &Cluster) -> anyhow::Result<Duration> {
-    Ok(Duration::from_nanos(crate::cli::load(&cluster.nodes()[0].config_file())?.lease.duration.0))
+    Ok(Duration::from_nanos(pgfo_cli::load(&cluster.nodes()[0].config_file())?.lease.duration.0))
 }
 
 #[cfg(test)]

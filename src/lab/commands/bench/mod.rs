@@ -18,14 +18,14 @@ mod simulate;
 mod spread;
 mod through;
 
-use crate::cli::pipe;
-use crate::config::read_duration;
-use crate::core::Nanos;
-use crate::exit::Exit;
-use crate::lab::testbed::{
+use crate::testbed::{
     Builder, Cluster, Deadline, SandboxOptions, clean_up_on_interrupt, floor, networks_possible,
 };
 use members::{Members, Replication, Timing, read_settings};
+use pgfo_cli::pipe;
+use pgfo_config::read_duration;
+use pgfo_core::Nanos;
+use pgfo_host::exit::Exit;
 use serde_json::{Value, json};
 use spread::Spread;
 use std::io::Write as _;

@@ -4,11 +4,11 @@
 use super::members::Members;
 use super::phases::records;
 use super::{Bench, Measured, idle, word};
-use crate::events::{Decision, Event, GuardReport, MemberId, Observation};
-use crate::lab::testbed::{Cluster, Deadline, Node, Signal};
-use crate::os;
+use crate::testbed::{Cluster, Deadline, Node, Signal};
 use anyhow::Context as _;
+use pgfo_events::{Decision, Event, GuardReport, MemberId, Observation};
 use pgfo_replay::BootNanos;
+use pgfo_system::os;
 use rustix::process::{Pid, kill_process};
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -5,9 +5,9 @@ use super::members::{Replication, Timing, lease_of};
 use super::phases::{Timeline, breakdown};
 use super::spread::Spread;
 use super::{Bench, Measured, healthy_in, row, word};
-use crate::lab::testbed::Deadline;
-use crate::lab::testbed::floor;
-use crate::lab::testbed::takeover::{self, Takeover, TakeoverFault};
+use crate::testbed::Deadline;
+use crate::testbed::floor;
+use crate::testbed::takeover::{self, Takeover, TakeoverFault};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -2,11 +2,11 @@
 //! their boot-time timestamps are comparable.
 
 use super::spread::Spread;
-use crate::events::Event::{Decided, Observed};
-use crate::events::{Decision, Event, GuardReport, Message, Observation, Record, Verdict};
-use crate::lab::testbed::Node;
-use crate::log::LogReader;
+use crate::testbed::Node;
 use anyhow::Context as _;
+use pgfo_events::Event::{Decided, Observed};
+use pgfo_events::{Decision, Event, GuardReport, Message, Observation, Record, Verdict};
+use pgfo_log::LogReader;
 use pgfo_replay::BootNanos;
 use serde::Serialize;
 use std::time::Duration;

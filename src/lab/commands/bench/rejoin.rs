@@ -3,7 +3,7 @@
 
 use super::spread::Spread;
 use super::{Bench, HEALTHY_WITHIN_SECS, Measured, row, word};
-use crate::lab::testbed::{Cluster, Deadline, Node, networks_possible};
+use crate::testbed::{Cluster, Deadline, Node, networks_possible};
 use anyhow::Context as _;
 use serde_json::json;
 use std::time::{Duration, Instant};

@@ -2,9 +2,9 @@
 //! and network.
 
 use super::{Bench, Measured, word};
-use crate::core::{PLANTS_BUILT_IN, Plant};
-use crate::lab::commands::simulate::{Campaign, Plan, Seeds, Twice, campaign};
-use crate::simulator::{Fault, Runner, Scenario, TimedFault, run, shrink_while, swarm, swarm_lasting};
+use crate::commands::simulate::{Campaign, Plan, Seeds, Twice, campaign};
+use pgfo_core::{PLANTS_BUILT_IN, Plant};
+use pgfo_simulator::{Fault, Runner, Scenario, TimedFault, run, shrink_while, swarm, swarm_lasting};
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 use std::ops::ControlFlow;

@@ -15,7 +15,7 @@ pub(super) struct Spread {
 impl Spread {
     /// Returns the spread, or zeros if there are no durations.
     pub(super) fn of(durations: impl IntoIterator<Item = Duration>) -> Self {
-        let (min, median, max) = crate::lab::testbed::floor::spread(durations.into_iter().collect());
+        let (min, median, max) = crate::testbed::floor::spread(durations.into_iter().collect());
         let ms = |d: Duration| (d.as_secs_f64() * 1e5).round() / 100.0;
         Self { min_ms: ms(min), median_ms: ms(median), max_ms: ms(max) }
     }

@@ -2,9 +2,9 @@
 
 use super::spread::Spread;
 use super::{Bench, Measured, row, word};
-use crate::lab::testbed::application::{self, Seen};
-use crate::lab::testbed::vip::{VIP_V4, VipNetwork};
-use crate::lab::testbed::{Cluster, Deadline, SHARED_PORT, networks_possible, proxies, takeover};
+use crate::testbed::application::{self, Seen};
+use crate::testbed::vip::{VIP_V4, VipNetwork};
+use crate::testbed::{Cluster, Deadline, SHARED_PORT, networks_possible, proxies, takeover};
 use serde_json::{Value, json};
 use std::time::Duration;
 

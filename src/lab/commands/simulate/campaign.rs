@@ -5,14 +5,14 @@ use super::coverage::Coverage;
 use super::marks::{Asked, complaints};
 use super::seeds::Seeds;
 use super::{SimulateArgs, again, json, report, scenario_of};
-use crate::cli::pipe::Pipe;
-use crate::events::MemberId;
-use crate::exit::Exit;
-use crate::lab::commands::simulate::progress::Progress;
-use crate::lab::ordered_parallel::in_order;
-use crate::simulator::{Broken, Mark, Outcome, Runner, Scenario, named, run_narrated};
-use crate::story::grouped;
+use crate::commands::simulate::progress::Progress;
+use crate::ordered_parallel::in_order;
 use anyhow::{Context, bail};
+use pgfo_cli::pipe::Pipe;
+use pgfo_events::MemberId;
+use pgfo_host::exit::Exit;
+use pgfo_simulator::{Broken, Mark, Outcome, Runner, Scenario, named, run_narrated};
+use pgfo_story::grouped;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use std::io::{self, Write};
 use std::ops::ControlFlow;
@@ -307,8 +307,8 @@ fn summary_json(made: &Campaign, plan: Plan, asked: Asked) -> serde_json::Value 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::MemberId;
-    use crate::simulator::{Fault, TimedFault, swarm};
+    use pgfo_events::MemberId;
+    use pgfo_simulator::{Fault, TimedFault, swarm};
 
     #[test]
     fn a_seed_that_broke_is_reported_with_its_last_events_and_the_command() {

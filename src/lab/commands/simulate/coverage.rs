@@ -2,8 +2,8 @@
 //! were reached.
 
 use super::marks::Reached;
-use crate::simulator::{Outcome, Scenario};
-use crate::story::grouped;
+use pgfo_simulator::{Outcome, Scenario};
+use pgfo_story::grouped;
 use std::collections::BTreeMap;
 
 /// Counts over all runs of a campaign.

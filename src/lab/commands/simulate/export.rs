@@ -1,11 +1,11 @@
 //! Writes the event logs of a simulated cluster as real daemons would: one directory per member, in the store's own format.
 //! This module must never write to an existing log.
 
-use crate::events::{Event, Record};
-use crate::lab::commands::append;
-use crate::log::{Condition, Durability, EventLog, LogOptions};
-use crate::simulator::World;
+use crate::commands::append;
 use anyhow::{Context, bail};
+use pgfo_events::{Event, Record};
+use pgfo_log::{Condition, Durability, EventLog, LogOptions};
+use pgfo_simulator::World;
 use std::path::Path;
 
 /// Writes every member's log below `dir`.

@@ -1,7 +1,7 @@
 //! Tracks the marks that a campaign reached and those that it should have reached. This module runs nothing.
 
-use crate::simulator::{Mark, Marks};
 use comfy_table::{Table, presets};
+use pgfo_simulator::{Mark, Marks};
 use std::collections::BTreeMap;
 
 /// A mark is required once a campaign is expected to reach it this many times. The probability of missing it anyway is e^-25,

@@ -3,13 +3,13 @@
 
 use super::campaign::range;
 use super::{SimulateArgs, scenario_of};
-use crate::cli::pipe::Pipe;
-use crate::core::{PLANTS_BUILT_IN, Plant};
-use crate::exit::Exit;
-use crate::lab::ordered_parallel::all_in_order;
-use crate::simulator::{Broken, Scenario, run as play};
+use crate::ordered_parallel::all_in_order;
 use anyhow::bail;
 use comfy_table::{Table, presets};
+use pgfo_cli::pipe::Pipe;
+use pgfo_core::{PLANTS_BUILT_IN, Plant};
+use pgfo_host::exit::Exit;
+use pgfo_simulator::{Broken, Scenario, run as play};
 use std::io::{self, Write};
 
 /// Every planted bug must be caught within this range of seeds.

@@ -1,7 +1,7 @@
 //! Shows the progress of a campaign, on a terminal only.
 
 use super::seeds::Seeds;
-use crate::lab::commands::bar;
+use crate::commands::bar;
 use indicatif::ProgressBar;
 use std::time::Instant;
 

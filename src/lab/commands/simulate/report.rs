@@ -1,10 +1,10 @@
 //! Prints the report of one run: the members, the events and the result. This module runs nothing.
 
-use crate::cli::replay::text::{BAD, BOLD, DIM, WARNING};
-use crate::events::MemberId;
-use crate::simulator::{NarratedLine, Outcome, Scenario, World, named};
-use crate::story::{Level, grouped};
 use anstyle::Style;
+use pgfo_cli::replay::text::{BAD, BOLD, DIM, WARNING};
+use pgfo_events::MemberId;
+use pgfo_simulator::{NarratedLine, Outcome, Scenario, World, named};
+use pgfo_story::{Level, grouped};
 use std::io::{self, Write};
 use std::time::Duration;
 

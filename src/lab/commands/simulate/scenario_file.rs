@@ -1,10 +1,10 @@
 //! Reads a scenario file. For an invalid file, it reports the location, the problem and the likely correction. This module must
 //! never run a scenario.
 
-use crate::lab::scenario_check::{ScenarioFinding, check};
-use crate::simulator::{Fault, Scenario, ScenarioMember, TimedFault, Timings};
-use crate::text::{closest, decode, odd_in_line};
+use crate::scenario_check::{ScenarioFinding, check};
 use anyhow::{Context, bail};
+use pgfo_simulator::{Fault, Scenario, ScenarioMember, TimedFault, Timings};
+use pgfo_system::text::{closest, decode, odd_in_line};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use std::path::Path;
@@ -19,7 +19,7 @@ const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// # Errors
 /// Returns an error if the file cannot be read or is not a scenario, or if the scenario cannot be run or would test nothing.
 pub(super) fn read(path: &Path) -> anyhow::Result<(Scenario, Vec<ScenarioFinding>)> {
-    let bytes = crate::limited::read_argument(path, FILE_BYTES_MAX)
+    let bytes = pgfo_system::limited::read_argument(path, FILE_BYTES_MAX)
         .with_context(|| format!("could not read the scenario {}", path.display()))?;
     let text = decode(&bytes).with_context(|| format!("{} is not a valid scenario", path.display()))?;
     let scenario = match parse(&text) {

@@ -1,11 +1,11 @@
 //! Finds transient faults in event logs: stalled hosts, connections that were lost and restored, and slow responses from
 //! PostgreSQL. This module must never count a permanent failure as transient, or count one fault twice.
 
-use crate::analysis::incidents::{Gathered, Still, stills};
-use crate::detection::What;
-use crate::events::{Event, MemberId, Observation};
-use crate::simulator::{Passing, Struck};
+use pgfo_events::{Event, MemberId, Observation};
+use pgfo_log::analysis::incidents::{Gathered, Still, stills};
+use pgfo_log::detection::What;
 use pgfo_replay::Seq;
+use pgfo_simulator::{Passing, Struck};
 use serde::Serialize;
 use std::collections::BTreeMap;
 

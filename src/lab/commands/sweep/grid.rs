@@ -1,10 +1,10 @@
 //! The grid of a sweep: the combinations of timing settings that the command line selects.
 
-use crate::config::read_duration;
-use crate::core::Nanos;
-use crate::events::MemberId;
-use crate::lab::what_if::refused;
-use crate::simulator::{Scenario, Timings};
+use crate::what_if::refused;
+use pgfo_config::read_duration;
+use pgfo_core::Nanos;
+use pgfo_events::MemberId;
+use pgfo_simulator::{Scenario, Timings};
 
 /// A series of heart massages: their number, their interval and their timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

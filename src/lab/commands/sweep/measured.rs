@@ -2,10 +2,10 @@
 //! must report what it measured, so that the table is not mistaken for one about another cluster.
 
 use super::found::{Kind, TransientFaults};
-use crate::analysis::incidents::{Gathered, usual_delay};
-use crate::analysis::span;
-use crate::events::{MemberId, Settings};
-use crate::simulator::{Passing, Scenario, ScenarioMember};
+use pgfo_events::{MemberId, Settings};
+use pgfo_log::analysis::incidents::{Gathered, usual_delay};
+use pgfo_log::analysis::span;
+use pgfo_simulator::{Passing, Scenario, ScenarioMember};
 use serde::Serialize;
 use std::io::{self, Write};
 use std::time::Duration;
@@ -70,7 +70,7 @@ impl Measured {
 
 /// Returns a cluster with these members.
 pub(super) fn members(settings: &Settings) -> Result<Scenario, String> {
-    let member = |m: &crate::events::MemberSettings| ScenarioMember {
+    let member = |m: &pgfo_events::MemberSettings| ScenarioMember {
         witness: m.witness,
         votes: m.votes,
         ..ScenarioMember::default()

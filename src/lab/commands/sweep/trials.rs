@@ -1,8 +1,8 @@
 //! Runs the trials of a sweep and counts their results. This module must never recommend a row: it only marks the rows that no
 //! other row beats on every measure.
 
-use crate::lab::ordered_parallel::all_in_order;
-use crate::simulator::{Profile, Scenario, SimNanos, Timings, trial};
+use crate::ordered_parallel::all_in_order;
+use pgfo_simulator::{Profile, Scenario, SimNanos, Timings, trial};
 use serde::Serialize;
 
 /// With fewer samples, the 95th percentile cannot be distinguished from the maximum.

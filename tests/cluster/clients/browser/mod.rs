@@ -6,7 +6,7 @@ mod proxy;
 use super::Failover;
 use crate::support::http;
 use chromium::Chromium;
-use pgfo::lab::testbed::{Cluster, Node};
+use pgfo_lab::testbed::{Cluster, Node};
 use proxy::{Mode, Proxy};
 use serde_json::json;
 

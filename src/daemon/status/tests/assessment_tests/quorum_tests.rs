@@ -1,10 +1,10 @@
 //! Assesses a cluster with quorum commit, as its primary `n1` or its standby `n2` sees it.
 
 use super::*;
-use crate::api::replication::Mode;
-use crate::events::{SyncObstacle, SyncPolicy, SyncRule, SyncStanding, SyncState, SyncVersion};
-use crate::postgres::Awaited;
-use crate::runbook::Heading;
+use pgfo_api::replication::Mode;
+use pgfo_events::{SyncObstacle, SyncPolicy, SyncRule, SyncStanding, SyncState, SyncVersion};
+use pgfo_postgres::Awaited;
+use pgfo_system::runbook::Heading;
 
 const POLICY: SyncPolicy = SyncPolicy { standbys: 1, strict: false, edition: 0 };
 const VERSION: SyncVersion = SyncVersion { term: TERM, number: 4 };
@@ -175,7 +175,7 @@ fn a_commit_that_was_seen_to_wait_is_reported_with_its_cause_in_either_mode() {
     let seen = |mut case: Case, seconds, awaited| {
         let (setting, lasted) = ("ANY 1 (n3)".to_owned(), Some(Duration::from_secs(seconds)));
         case.beside.commits_waiting =
-            Some(crate::actors::CommitsWaiting { primary: N1, setting, sessions: 2, lasted, awaited });
+            Some(pgfo_actors::CommitsWaiting { primary: N1, setting, sessions: 2, lasted, awaited });
         case
     };
     let replay =

@@ -5,7 +5,7 @@ use super::history::Lists;
 use super::kinds::{Kind, Roles};
 use super::operator;
 use super::workload::{Workload, read_lists};
-use crate::lab::testbed::{Cluster, Deadline, Node};
+use crate::testbed::{Cluster, Deadline, Node};
 use anyhow::ensure;
 use pgfo_replay::simulation::Draws;
 use std::time::{Duration, Instant};

@@ -2,7 +2,7 @@
 
 use super::kinds::{Fault, Kind, has};
 use super::pressure::{BACKLOG, FILL_STORE, Pressure};
-use crate::lab::testbed::{Cluster, Node, Signal};
+use crate::testbed::{Cluster, Node, Signal};
 use anyhow::Result;
 use std::collections::BTreeSet;
 use std::thread::Scope;

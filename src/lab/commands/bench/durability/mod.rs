@@ -17,13 +17,13 @@ pub(super) use kinds::Kind;
 
 use super::members::{AUTOMATIC_REJOIN, Replication, lease_of};
 use super::{Bench, Measured, healthy, word};
-use crate::config::ReplicationPolicy;
-use crate::lab::commands::bar;
-use crate::lab::testbed::{Cluster, Deadline, Node, check_hosts, networks_possible};
+use crate::commands::bar;
+use crate::testbed::{Cluster, Deadline, Node, check_hosts, networks_possible};
 use anyhow::{bail, ensure};
 use arena::{Arena, RECOVERED_WITHIN};
 use bound::Quorum;
 use clap::ValueEnum as _;
+use pgfo_config::ReplicationPolicy;
 use pgfo_replay::simulation::Draws;
 use rounds::Round;
 use serde_json::json;
@@ -124,7 +124,7 @@ pub(super) fn measure(bench: &Bench, plan: Plan<'_>) -> anyhow::Result<Measured>
     let is_quorum = plan.replication == Replication::Quorum;
     let cluster = build(bench, plan, means)?;
     let (workload, lease) = (Workload::default(), lease_of(&cluster)?);
-    let settings = crate::cli::load(&cluster.nodes()[0].config_file())?.replication;
+    let settings = pgfo_cli::load(&cluster.nodes()[0].config_file())?.replication;
     let is_strict = settings.policy == ReplicationPolicy::Strict;
     let quorum = Quorum { holders: plan.layout.holders(), standbys: settings.standbys.into(), is_strict };
     let (draws, begun) = (Draws::new(plan.seed), Instant::now());

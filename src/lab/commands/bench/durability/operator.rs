@@ -1,7 +1,7 @@
 //! The commands that an operator runs during the faults, and those that undo them afterwards.
 
 use super::kinds::Kind;
-use crate::lab::testbed::Node;
+use crate::testbed::Node;
 use serde::Serialize;
 use std::time::Duration;
 

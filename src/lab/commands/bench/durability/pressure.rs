@@ -1,7 +1,7 @@
 //! The faults that put a running PostgreSQL instance under pressure: bursts of WAL, a slow replay, and clients that take every
 //! connection.
 
-use crate::lab::testbed::{Node, Session, Signal};
+use crate::testbed::{Node, Session, Signal};
 use rustix::io::Errno;
 use rustix::process::pidfd_send_signal;
 use std::collections::VecDeque;

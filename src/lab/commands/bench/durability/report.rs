@@ -2,7 +2,7 @@
 
 use super::history::{Findings, History, Outcome};
 use super::rounds::Round;
-use crate::lab::commands::bench::spread::Spread;
+use crate::commands::bench::spread::Spread;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -7,7 +7,7 @@ use super::faults::Faults;
 use super::history::{key_of, missing};
 use super::kinds::{Fault, HARD_PAIRS, Kind, Target, has};
 use super::operator::{self, COMMAND_WITHIN, REBUILD, RESUME, Ran};
-use crate::lab::testbed::{Deadline, DemoError, Node};
+use crate::testbed::{Deadline, DemoError, Node};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use pgfo_replay::simulation::Draw;
 use serde::Serialize;

@@ -2,7 +2,7 @@
 //! primary keeps its clients. A client never retries a value, and never cancels a commit.
 
 use super::history::{Commit, History, Lists, Outcome, Read, key_of};
-use crate::lab::testbed::{DemoError, Node, Rows, Session};
+use crate::testbed::{DemoError, Node, Rows, Session};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{Scope, sleep};

@@ -1,6 +1,6 @@
 //! The actions applied to a cluster while clients write: faults and operator commands.
 
-use crate::lab::testbed::{Cluster, Deadline, Node};
+use crate::testbed::{Cluster, Deadline, Node};
 use anyhow::ensure;
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! Tracks the resources that the members' processes use over time, and detects growth.
 
 use super::super::idle;
-use crate::lab::testbed::Cluster;
+use crate::testbed::Cluster;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

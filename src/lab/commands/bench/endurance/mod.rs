@@ -6,9 +6,7 @@ mod growth;
 
 use super::spread::Spread;
 use super::{Bench, HEALTHY_WITHIN_SECS, Measured, floor, word};
-use crate::lab::testbed::{
-    Ack, Client, ClientOptions, Cluster, Deadline, Ledger, networks_possible, read_back,
-};
+use crate::testbed::{Ack, Client, ClientOptions, Cluster, Deadline, Ledger, networks_possible, read_back};
 use acts::Act;
 use growth::Held;
 use pgfo_replay::simulation::Draws;
@@ -61,7 +59,7 @@ struct Run<'a> {
     begun: Instant,
     /// All acknowledged commits. `lost` holds those that were found to be lost.
     ledger: Ledger,
-    lost: BTreeSet<crate::lab::testbed::AckKey>,
+    lost: BTreeSet<crate::testbed::AckKey>,
     held: Held,
     steps: Vec<Step>,
     failures: Vec<String>,
@@ -199,7 +197,7 @@ impl Run<'_> {
     }
 
     /// Waits until every daemon is running and healthy, and both standbys are streaming.
-    fn await_healthy(&mut self) -> anyhow::Result<crate::lab::testbed::Status> {
+    fn await_healthy(&mut self) -> anyhow::Result<crate::testbed::Status> {
         let ended: Vec<&str> =
             self.cluster.nodes().iter().filter(|n| n.daemon_pid().is_none()).map(|n| n.name()).collect();
         if !ended.is_empty() {

@@ -1,6 +1,0 @@
-//! Describes events in sentences.
-
-#[path = "../../src/story/mod.rs"]
-pub mod story;
-
-use pgfo_core::events;

@@ -1,0 +1,33 @@
+//! The requests and responses of the daemon's API. `--json` prints the responses, so their keys are stable.
+
+pub mod adoption;
+pub mod assessment;
+pub mod call;
+pub mod check;
+pub mod cluster_events;
+pub mod comparison;
+pub mod credentials;
+pub mod details;
+pub mod events;
+pub mod exclusion;
+pub mod hooks;
+pub mod http_endpoint;
+pub mod incidents;
+pub mod matrix;
+pub mod member_state;
+pub mod membership;
+pub mod monitoring;
+pub mod overrides;
+pub mod rejoin;
+pub mod reload;
+pub mod replication;
+pub mod requests;
+pub mod restart;
+pub mod routing;
+pub mod set_settings;
+pub mod status;
+pub mod switchover;
+pub mod sync;
+pub mod timelines;
+pub mod trial;
+pub mod vip;

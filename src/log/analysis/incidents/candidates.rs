@@ -1,0 +1,146 @@
+//! Explains why one member was elected rather than another, using the order of E5. This module only reports the comparison and
+//! never decides again: the winner is a fact in the log.
+
+use super::gathered::Gathered;
+use super::incident::Incident;
+use crate::detection::What;
+use pgfo_events::{Decision, Event, MemberId, Message, Observation, Placement, Position, Settings};
+use pgfo_story::{electable, grouped, lineage};
+use serde::Serialize;
+use std::cmp::Ordering;
+
+/// A data member, with the values that were compared.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Candidate {
+    pub member: String,
+    /// The member's WAL position: the frozen position if one was observed.
+    pub position: Option<String>,
+    /// Whether the position was observed after the freeze.
+    pub frozen: bool,
+    pub priority: u32,
+    /// The rank that the member computed for itself, from 0, if it planned to run for election and could be promoted.
+    pub rank: Option<u8>,
+    pub won: bool,
+    pub why: String,
+}
+
+/// Returns every data member that was compared, the winner first.
+pub(super) fn candidates(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Vec<Candidate> {
+    let decided = incident.winner.or_else(|| incident.promoting(logs));
+    let winner = decided.map(|(member, _)| member);
+    let Some(placements) = placements(logs, incident, winner) else { return Vec::new() };
+    let term = decided.map(|(_, term)| term).or(incident.candidacy_term);
+    let frozen = |member: MemberId| {
+        let own = incident.records(logs).rev().map(|(_, k)| k);
+        let mut own = own.filter(|k| k.action.who == member && k.action.term == term);
+        own.find_map(|k| match k.action.what {
+            What::Frozen(position) => position,
+            _ => asked_at(&k.record.event),
+        })
+    };
+    let best = winner.and_then(|w| placements.iter().find(|p| p.member == w)).cloned();
+    let best_at = best.as_ref().and_then(|b| frozen(b.member).or(b.position));
+    let mut rows: Vec<Candidate> = placements
+        .iter()
+        .map(|p| {
+            let frozen_at = frozen(p.member);
+            let position = frozen_at.or(p.position);
+            let won = Some(p.member) == winner;
+            let why = match &best {
+                _ if won && p.member == incident.about.0 => "remained the primary".to_owned(),
+                _ if won && incident.winner.is_none() => "was elected".to_owned(),
+                _ if won => "took over".to_owned(),
+                _ if p.electable.is_err() => electable(&p.electable),
+                Some(best) => compare(p, position, best, best_at, settings),
+                None => "no member took over".to_owned(),
+            };
+            Candidate {
+                member: settings.name(p.member).to_owned(),
+                position: position.map(|at| format!("{} on {}", at.lsn, lineage(&at.lineage))),
+                frozen: frozen_at.is_some(),
+                priority: p.preference().priority,
+                rank: rank(logs, incident, p.member).filter(|_| won || p.electable.is_ok()),
+                won,
+                why,
+            }
+        })
+        .collect();
+    rows.sort_by_key(|r| !r.won);
+    rows
+}
+
+fn compare(
+    p: &Placement,
+    position: Option<Position>,
+    best: &Placement,
+    best_at: Option<Position>,
+    settings: &Settings,
+) -> String {
+    let name = settings.name(best.member);
+    let (own_preference, best_preference) = (p.preference(), best.preference());
+    match (position, best_at) {
+        (None, _) => "it has no WAL position".to_owned(),
+        (Some(own), Some(at)) => match own.cmp(&at) {
+            Ordering::Less if own.lineage == at.lineage => {
+                format!("it is {} bytes behind {name}", grouped(at.lsn.bytes_since(own.lsn)))
+            }
+            Ordering::Less => format!("its timeline is older than {name}'s"),
+            Ordering::Greater => {
+                format!("it was ahead of {name}, but {name} was elected: see the votes")
+            }
+            Ordering::Equal if own_preference.location_rank < best_preference.location_rank => {
+                format!("equal position, less preferred location than {name}")
+            }
+            Ordering::Equal if own_preference.location_rank > best_preference.location_rank => {
+                format!("equal position and a more preferred location, but {name} was elected: see the votes")
+            }
+            Ordering::Equal if own_preference < best_preference => {
+                format!("equal position, lower priority than {name}")
+            }
+            Ordering::Equal if own_preference > best_preference => {
+                format!("equal position and higher priority, but {name} was elected: see the votes")
+            }
+            Ordering::Equal if p.member > best.member => {
+                format!("equal position and priority; {name} comes first by name")
+            }
+            Ordering::Equal => format!("equal position and priority, but {name} was elected: see the votes"),
+        },
+        (Some(_), None) => format!("these logs do not contain the position of {name}"),
+    }
+}
+
+/// Returns a candidate's WAL position at the time it requested votes.
+pub(super) fn asked_at(event: &Event) -> Option<Position> {
+    match event {
+        Event::Decided(Decision::VoteRequested(ask)) => ask.position,
+        Event::Observed(Observation::MessageReceived { message: Message::VoteRequested(ask), .. }) => {
+            ask.position
+        }
+        _ => None,
+    }
+}
+
+fn placements(logs: &[Gathered], incident: &Incident, by: Option<MemberId>) -> Option<Vec<Placement>> {
+    let of = |by: Option<MemberId>| {
+        incident.records(logs).rev().find_map(|(_, k)| match &k.record.event {
+            Event::Decided(Decision::ElectionPlanned { placements, .. })
+                if by.is_none_or(|by| k.action.who == by) =>
+            {
+                Some(placements.clone())
+            }
+            _ => None,
+        })
+    };
+    of(by).or_else(|| of(None))
+}
+
+fn rank(logs: &[Gathered], incident: &Incident, member: MemberId) -> Option<u8> {
+    incident.records(logs).rev().find_map(|(_, k)| match &k.record.event {
+        Event::Decided(Decision::ElectionPlanned { rank, .. } | Decision::CandidacyWithheld { rank, .. })
+            if k.action.who == member =>
+        {
+            Some(*rank)
+        }
+        _ => None,
+    })
+}

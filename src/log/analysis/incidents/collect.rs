@@ -1,0 +1,191 @@
+//! Extracts the input of the incident analysis from a log: the records that are relevant to a failover, with their text lines,
+//! and every probe of a primary. It audits the log on the way, and must never change a log.
+
+use super::clock_segments::ClockWatch;
+use super::clocks::align;
+use super::gathered::{
+    Foretold, Gathered, Glance, HeartbeatSummary, Kept, Met, Paused, ReportedEligibility, SyncFact, SyncNote,
+};
+use crate::ReadError;
+use crate::analysis::{AuditOptions, Log, Seen, audit_path, key, part, same_past, sets};
+use crate::detection::{Reading, Shown};
+use pgfo_events::{
+    Answer, Decision, Event, Heartbeat, MemberId, Message, Observation, ProbeReport, Record, SignOfLife, Term,
+};
+use pgfo_replay::Seq;
+use pgfo_story::{StoryMemory, describe, describe_record};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Reads and audits the logs of one cluster, and aligns their clocks.
+///
+/// # Errors
+/// Returns a usage error if a log does not exist, or if the logs do not belong together.
+pub fn gather(paths: &[PathBuf]) -> Result<Vec<Gathered>, String> {
+    let mut logs = Vec::new();
+    for path in sets::paths(paths)? {
+        logs.push(read(&path).map_err(|error| error.to_string())?);
+    }
+    logs.sort_by(|a, b| key(&a.log).cmp(&key(&b.log)));
+    part(&mut logs);
+    let plain: Vec<&Log> = logs.iter().map(|log| &log.log).collect();
+    same_past(&plain).map_err(|error| error.to_string())?;
+    align(&mut logs);
+    Ok(logs)
+}
+
+/// Reads and audits the log at `path`.
+fn read(path: &Path) -> Result<Gathered, ReadError> {
+    let mut gathering = Gathering::default();
+    let options = AuditOptions { all: false, story: false, receipts: true };
+    let audit = audit_path(path, options, |seen| gathering.take(seen))?;
+    let Gathering { reading, clock, found, .. } = gathering;
+    let log = Log { path: path.to_owned(), audit };
+    Ok(Gathered { log, known: reading.known(), stretches: clock.stretches, ..found })
+}
+
+#[derive(Default)]
+struct Gathering {
+    reading: Reading,
+    clock: ClockWatch,
+    memory: StoryMemory,
+    found: Gathered,
+}
+
+impl Gathering {
+    fn take(&mut self, seen: Seen<'_>) {
+        match seen {
+            Seen::Beginning(states) => {
+                let view = &states.view;
+                self.clock.resume(states);
+                self.found.resumed = view.announced().copied();
+                self.reading = Reading::behind(&view.settings, view.announced());
+                self.memory.resume(&view.settings, self.reading.known());
+                self.found.pauses.push(Paused { seq: Seq(0), planned: view.pauses.planned_pause.clone() });
+                let state = view.quorum_commit.state.clone();
+                self.found
+                    .sync
+                    .extend(state.map(|state| SyncNote { seq: Seq(0), fact: SyncFact::State(state) }));
+                for who in view.settings.ids() {
+                    let found = view.readiness_of(who).map(|found| Arc::new(found.clone()));
+                    let foretold = |found| Foretold { seq: Seq(0), who, found };
+                    self.found.foretold.extend(found.map(foretold));
+                }
+            }
+            Seen::Record(record) => self.see(record),
+        }
+    }
+
+    fn note_eligibility(&mut self, record: &Record, who: MemberId, h: &Heartbeat) {
+        let eligibility = ReportedEligibility { seq: record.seq, able: h.able, electable: h.electable };
+        self.found.eligibilities.insert(who, eligibility);
+        let Some(own) = h.announced.filter(|winner| winner.primary == who) else { return };
+        if h.extensions.reach.gives_way {
+            self.found.unreachable_terms.insert(own.term);
+        } else if h.lease_left.is_some() {
+            self.found.unreachable_terms.remove(&own.term);
+        }
+    }
+
+    fn see(&mut self, record: &Record) {
+        self.clock.see(record);
+        let shown = self.reading.see(record);
+        let (seq, me) = (record.seq, self.reading.settings().map(|s| s.me));
+        self.found.counted.extend(me.into_iter().flat_map(|me| super::counted::in_record(record, me)));
+        self.found.sync.extend(me.and_then(|me| super::guarantee::in_record(record, me)));
+        match &record.event {
+            Event::Observed(Observation::ProbeCompleted { target, report, took, .. }) => {
+                let answer = match report {
+                    ProbeReport::Answered(answer) => Some(answer),
+                    ProbeReport::Alive(_) | ProbeReport::Failed(_) => None,
+                };
+                self.found.glances.push(Glance {
+                    seq,
+                    target: *target,
+                    took: *took,
+                    answered: answer.is_some(),
+                    lsn: answer.and_then(Answer::lsn),
+                    shuts_down: *report == ProbeReport::Alive(SignOfLife::ShuttingDown),
+                    in_recovery: answer.is_some_and(|a| a.in_recovery),
+                    waits_for_wal: answer.is_some_and(|a| a.waits_for_wal),
+                });
+            }
+            Event::Observed(Observation::MessageReceived {
+                from, message: Message::Heartbeat(h), ..
+            }) => {
+                let writes = h.postgres.filter(|p| p.in_recovery == Some(false));
+                let lsn = writes.and_then(|p| p.received.max(p.replayed));
+                self.note_eligibility(record, *from, h);
+                let standby = h.postgres.filter(|p| p.in_recovery == Some(true));
+                self.found.heartbeats.push(HeartbeatSummary {
+                    seq,
+                    from: *from,
+                    lsn,
+                    knows: h.announced.map_or(Term(0), |a| a.term),
+                    standby: standby.is_some(),
+                    streams: standby.is_some_and(|p| p.streaming),
+                });
+            }
+            Event::Observed(Observation::ReadinessChecked(found)) => {
+                self.found.foretold.extend(me.map(|who| Foretold { seq, who, found: found.clone() }));
+            }
+            Event::Observed(Observation::MessageReceived {
+                from,
+                message: Message::ReadinessChecked(found),
+                ..
+            }) => {
+                self.found.foretold.push(Foretold { seq, who: *from, found: found.clone() });
+            }
+            Event::Observed(Observation::PeerConnected { member, process }) => {
+                self.found.met.push(Met { seq, peer: *member, process: Some(*process) });
+            }
+            Event::Observed(Observation::ReceiverSeen { from: Some(peer) }) => {
+                self.found.streamed.push(Met { seq, peer: *peer, process: None });
+            }
+            Event::Decided(Decision::PausePlanned(planned)) => {
+                self.found.pauses.push(Paused { seq, planned: Some(Arc::clone(planned)) });
+            }
+            Event::Decided(
+                Decision::PauseEnded(_) | Decision::PauseOver(_) | Decision::PauseNotAgreed { .. },
+            ) => {
+                self.found.pauses.push(Paused { seq, planned: None });
+            }
+            Event::Decided(Decision::RestartOrdered { .. }) => self.found.restarts.push(seq),
+            Event::Decided(Decision::HeartbeatSent(h)) => {
+                if let Some(me) = me {
+                    self.note_eligibility(record, me, h);
+                }
+            }
+            Event::Observed(_) | Event::Decided(_) => {}
+        }
+        let Some(settings) = self.reading.settings() else { return };
+        let line = describe_record(record, settings, &mut self.memory);
+        let is_new = |_: &Shown| !self.found.kept.iter().rev().any(|k| is_same_fence(&k.record, record));
+        let Some(Shown { action, known, words }) = shown.filter(is_new) else { return };
+        let text = words
+            .or(line.map(|line| line.text))
+            .unwrap_or_else(|| describe(record, settings, &self.memory).text);
+        self.found.kept.push(Kept { record: record.clone(), action, text, known });
+    }
+}
+
+/// Returns whether two records describe the same fence: one gives the time of the fence, and the other was recorded when this
+/// daemon learned of it.
+fn is_same_fence(one: &Record, other: &Record) -> bool {
+    let ended = |record: &Record| match &record.event {
+        Event::Observed(Observation::FenceDated(fence)) => Some((fence.ended(), fence.took)),
+        _ => None,
+    };
+    let reported = |record: &Record| match &record.event {
+        Event::Observed(Observation::FenceCompleted(outcome)) => Some((record.boot, outcome.took)),
+        _ => None,
+    };
+    match (ended(one), ended(other)) {
+        (Some(one), Some(other)) => one == other,
+        // The fence was reported late, and its time was recorded just before the report.
+        (Some((_, took)), None) => reported(other).is_some_and(|reported| reported.1 == took),
+        // The fence was reported when it happened, and a daemon that started later recorded its time again.
+        (None, Some((_, took))) => reported(one).is_some_and(|reported| reported.1 == took),
+        (None, None) => false,
+    }
+}

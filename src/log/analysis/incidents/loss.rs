@@ -1,0 +1,268 @@
+//! Estimates the data that may be lost with the former primary. Its last known WAL position gives a lower bound. An upper bound
+//! is known only after a member has seen where its WAL ends. One bound must never be presented as the other.
+
+use super::candidates::asked_at;
+use super::clocks::tied;
+use super::counted::at_fork;
+use super::gathered::{Gathered, HeartbeatSummary, Kept};
+use super::incident::Incident;
+use crate::analysis::span;
+use crate::detection::What;
+use pgfo_events::loss::Count;
+use pgfo_events::{Decision, Event, Lsn, MemberId, Observation, PromotionOutcome, Term};
+use pgfo_story::{grouped, lost_transactions};
+use serde::Serialize;
+
+/// The data that may be lost.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Loss {
+    /// The lower bound in bytes, based on the former primary's last known position; `None` if no position is known.
+    pub bytes_min: Option<u64>,
+    /// The upper bound in bytes; `None` if these logs do not show where the former primary's WAL ended.
+    pub bytes_max: Option<u64>,
+    /// The former primary's last known WAL position before another member took over.
+    pub heard_at: Option<String>,
+    pub heard_by: Option<String>,
+    /// When that position was received, in nanoseconds since the first sign of failure.
+    pub heard_after_ns: Option<i64>,
+    /// How long before the former primary stopped writing that position was received, in nanoseconds, if both times are known.
+    pub heard_before_end_ns: Option<i64>,
+    /// The bytes of WAL after the fork that the former primary's own daemon last saw, if its log is available.
+    pub past_fork_bytes: Option<u64>,
+    /// The bytes of WAL after the fork that the former primary found when it tried to follow the new primary.
+    pub found_bytes: Option<u64>,
+    /// The position at which the new timeline begins.
+    pub forked_at: Option<String>,
+    /// Whether the former primary is known to have returned as a standby.
+    pub came_back: bool,
+    /// The committed transactions after the fork, as shown in the headline.
+    #[serde(skip)]
+    pub count: Option<Count>,
+}
+
+/// A WAL position of the former primary that a member received.
+#[derive(Clone, Copy, Debug)]
+struct Heard {
+    at: i64,
+    lsn: Lsn,
+    by: usize,
+}
+
+/// Estimates the data that may be lost. `stopped` is the common time at which the former primary stopped writing.
+pub(super) fn loss(logs: &[Gathered], incident: &Incident, stopped: Option<i64>) -> Option<Loss> {
+    let (winner, won) = incident.winner?;
+    let (old, tenure) = incident.about;
+    let marks = || incident.records(logs);
+    let fork = fork_of(logs, won);
+    // A winner that continues a timeline from before the former primary's own has none of the WAL that the former primary
+    // wrote.
+    let own_line = fork.zip(fork_of(logs, tenure)).and_then(|(new, own)| {
+        let is_left = new.opened.is_some_and(|opened| opened < tenure);
+        is_left.then_some(own.at.min(new.at))
+    });
+    let reckoned = marks().find_map(|(_, k)| match k.action.what {
+        What::Won { loss_bytes } if k.action.term == Some(won) => loss_bytes,
+        _ => None,
+    });
+    let conceded = marks().filter_map(|(_, k)| match k.action.what {
+        What::Voted { loss_bytes, .. } if k.action.term == Some(won) => Some(loss_bytes),
+        _ => None,
+    });
+    let conceded = conceded.max().filter(|bytes| *bytes > 0);
+    // In that case the voters computed the loss against the primary that they knew, which is a different one.
+    let reckoned = reckoned.max(conceded).filter(|_| own_line.is_none());
+    let forked = own_line.or(fork.map(|fork| fork.at));
+    let end = incident.announced_at(logs).unwrap_or(incident.ended);
+    let found = marks().find_map(|(_, k)| match k.action.what {
+        What::FollowRefused { past_fork_bytes } if k.action.who == old => past_fork_bytes,
+        _ => None,
+    });
+    let heard = last_heard(logs, incident, end);
+    let own = log_of(logs, incident, old);
+    let past_fork = forked.and_then(|fork| Some(own?.last_answer(old, end)?.lsn?.bytes_since(fork)));
+    let heard_past = heard.zip(forked).map(|(heard, fork)| heard.lsn.bytes_since(fork));
+    let rejoined_without_loss =
+        own_line.is_none() && (winner == old || forked.is_some_and(|fork| ended_by(logs, incident, fork)));
+    // The former primary does not know where its WAL ends until it has replayed all of it.
+    let exact = found
+        .filter(|_| settled(logs, incident).next().is_some())
+        .or_else(|| rejoined_without_loss.then_some(0));
+    let bytes_min = exact.or(reckoned.max(heard_past).max(past_fork).max(found));
+    Some(Loss {
+        bytes_min,
+        bytes_max: exact,
+        heard_at: heard.map(|h| h.lsn.to_string()),
+        heard_by: heard.and_then(|h| logs[h.by].audit().member().map(str::to_owned)),
+        heard_after_ns: heard.map(|h| h.at - incident.began),
+        heard_before_end_ns: heard.zip(stopped).map(|(h, stopped)| (stopped - h.at).max(0)),
+        past_fork_bytes: past_fork,
+        found_bytes: found,
+        forked_at: forked.map(|at| at.to_string()),
+        came_back: is_back(logs, incident, end),
+        count: forked.and_then(|fork| at_fork(logs, old, fork)),
+    })
+}
+
+/// Where a timeline began.
+#[derive(Clone, Copy, Debug)]
+struct Fork {
+    at: Lsn,
+    /// The term in which the parent timeline was created, if known.
+    opened: Option<Term>,
+}
+
+/// Returns where the winner of a term forked from the previous timeline. The source is its announcement, else its promotion,
+/// else its vote request.
+fn fork_of(logs: &[Gathered], won: Term) -> Option<Fork> {
+    let events = || {
+        let kept = logs.iter().flat_map(|log| &log.kept);
+        kept.filter(|k| k.action.term == Some(won)).map(|k| &k.record.event)
+    };
+    let announced = events().find_map(|event| match event {
+        Event::Decided(Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)) => {
+            a.fork().map(|(line, at)| Fork { at, opened: Some(line.opened) })
+        }
+        _ => None,
+    });
+    let candidacy = events().find_map(|event| {
+        let position = asked_at(event)?;
+        Some(Fork { at: position.lsn, opened: Some(position.lineage.opened) })
+    });
+    let promoted = events().find_map(|event| match event {
+        Event::Observed(Observation::PromotionCompleted {
+            outcome: PromotionOutcome::Promoted { switched_at, .. },
+            ..
+        }) => Some(Fork { at: *switched_at, opened: candidacy.and_then(|candidacy| candidacy.opened) }),
+        _ => None,
+    });
+    announced.or(promoted).or(candidacy)
+}
+
+/// Returns the log of a member, if its clock can be compared with the incident's.
+fn log_of<'a>(logs: &'a [Gathered], incident: &Incident, member: MemberId) -> Option<&'a Gathered> {
+    tied(logs, incident.tied).find(|log| log.me() == Some(member))
+}
+
+/// Returns the former primary's last known WAL position in any available log, from a probe or a heartbeat.
+fn last_heard(logs: &[Gathered], incident: &Incident, end: i64) -> Option<Heard> {
+    let old = incident.about.0;
+    let of = |(by, log): (usize, &Gathered)| {
+        let probe = log.last_answer(old, end).and_then(|g| Some((log.at(g.seq), g.lsn?)));
+        let is_before = |heartbeat: &&HeartbeatSummary| {
+            heartbeat.from == old && heartbeat.lsn.is_some() && log.at(heartbeat.seq) <= end
+        };
+        let heartbeat = log.heartbeats.iter().rev().find(is_before);
+        let heartbeat = heartbeat.and_then(|heartbeat| Some((log.at(heartbeat.seq), heartbeat.lsn?)));
+        let newest = probe.into_iter().chain(heartbeat).max_by_key(|(at, lsn)| (*lsn, *at))?;
+        Some(Heard { at: newest.0, lsn: newest.1, by })
+    };
+    let dated = logs.iter().enumerate().filter(|(_, log)| log.tied == incident.tied);
+    dated.filter_map(of).max_by_key(|heard| (heard.lsn, heard.at))
+}
+
+/// Returns the times at which the former primary was seen as a standby that had replayed all of its WAL, each with the end of
+/// its WAL. It may return before another member takes over, because a standby writes no more WAL.
+fn settled(logs: &[Gathered], incident: &Incident) -> impl DoubleEndedIterator<Item = (i64, Option<Lsn>)> {
+    let (old, began) = (incident.about.0, incident.began);
+    let log = log_of(logs, incident, old);
+    let seen = log.into_iter().flat_map(move |log| log.probes(old));
+    seen.filter(move |(at, g)| began < *at && g.in_recovery && g.waits_for_wal).map(|(at, g)| (at, g.lsn))
+}
+
+/// Returns whether the former primary's WAL ends at or before the fork, as seen by its own daemon before it was attached to the
+/// new timeline.
+fn ended_by(logs: &[Gathered], incident: &Incident, fork: Lsn) -> bool {
+    let is_order = |k: &Kept| k.action.who == incident.about.0 && k.action.what == What::FollowOrdered;
+    let until = incident.records(logs).find(|(_, k)| is_order(k)).map_or(i64::MAX, |(at, _)| at);
+    let last = settled(logs, incident).rfind(|(at, _)| *at <= until);
+    last.and_then(|(_, lsn)| lsn).is_some_and(|lsn| lsn <= fork)
+}
+
+/// Returns whether the former primary ran as a standby after another member had taken over.
+fn is_back(logs: &[Gathered], incident: &Incident, end: i64) -> bool {
+    let old = incident.about.0;
+    tied(logs, incident.tied).any(|log| {
+        log.heartbeats(old).any(|(at, heartbeat)| end < at && heartbeat.standby)
+            || log.probes(old).any(|(at, g)| end < at && g.in_recovery)
+    })
+}
+
+/// Describes the lost data.
+pub(super) fn loss_words(loss: &Loss, old: &str) -> Vec<String> {
+    let mut words = Vec::new();
+    let at = loss.forked_at.as_deref().unwrap_or("the fork point");
+    if let Some(count) = loss.count {
+        let size = loss.bytes_max.map_or_else(String::new, |bytes| format!(", in {} bytes", grouped(bytes)));
+        return vec![format!(
+            "{}{size}: counted in the WAL that {old} wrote after {at}, where the new timeline begins",
+            lost_transactions(count)
+        )];
+    }
+    match (loss.bytes_max, loss.bytes_min) {
+        (Some(0), _) => {
+            words.push(format!(
+                "nothing: the WAL of {old} ends at or before {at}, where the new timeline begins"
+            ));
+            return words;
+        }
+        (Some(bytes), _) => {
+            words.push(format!(
+                "{} bytes of WAL: {old} had this much WAL after {at}, where the new timeline begins, when it tried \
+                 to follow the new primary",
+                grouped(bytes)
+            ));
+            return words;
+        }
+        (None, Some(0)) => {
+            words.push(format!(
+                "not known, possibly nothing: the new primary has all WAL up to the last known position of {old}"
+            ));
+        }
+        (None, Some(bytes)) => {
+            words.push(format!(
+                "at least {} bytes of WAL, based on the last known position of {old}",
+                grouped(bytes)
+            ));
+        }
+        (None, None) => {
+            words.push(format!("not known: these logs do not contain the last WAL position of {old}"))
+        }
+    }
+    if let (Some(heard), Some(by), Some(after)) = (&loss.heard_at, &loss.heard_by, loss.heard_after_ns) {
+        let when = match loss.heard_before_end_ns {
+            Some(before) => format!("{} before the writes stopped", span(before)),
+            None if after < 0 => format!("{} before the first sign of failure", span(-after)),
+            None => format!("{} after the first sign of failure", span(after)),
+        };
+        let seen = if *by == old {
+            format!("the daemon of {old} last saw its own PostgreSQL")
+        } else {
+            format!("{by} last saw {old}")
+        };
+        words.push(format!("{seen} at {heard}, {when}; the new timeline begins at {at}"));
+        words.push(if loss.came_back {
+            format!(
+                "these logs do not show where the WAL of {old} ended when it returned, so they give no upper bound \
+                 for the loss, unless replication was synchronous"
+            )
+        } else {
+            format!(
+                "any WAL that {old} wrote after that is unknown until it returns, so these logs give no upper bound \
+                 for the loss, unless replication was synchronous"
+            )
+        });
+    }
+    if let Some(bytes) = loss.found_bytes {
+        words.push(format!(
+            "when {old} tried to follow the new primary, it had {} bytes of WAL after {at} and had not finished replay",
+            grouped(bytes)
+        ));
+    }
+    if let Some(bytes @ 1..) = loss.past_fork_bytes {
+        words.push(format!(
+            "the former primary's own daemon last saw {} bytes of WAL after {at}",
+            grouped(bytes)
+        ));
+    }
+    words
+}

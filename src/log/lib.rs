@@ -1,0 +1,48 @@
+//! The event log: stores a member's records on its disk, flushed and hash-chained, and reads them back with verification.
+
+pub mod analysis;
+mod backlog;
+mod ballast;
+mod catch_panics;
+mod chain;
+mod checkpoint;
+mod codec;
+mod columns;
+mod damage;
+pub mod detection;
+mod entry;
+mod event_log;
+mod evidence;
+mod flat;
+mod hash;
+mod head;
+mod notices;
+mod open;
+mod packer;
+mod reader;
+pub mod retention;
+mod segments;
+mod shared;
+mod source;
+mod store;
+mod upkeep;
+mod verify;
+mod walk;
+mod writer;
+
+pub use backlog::{AppendError, BACKLOG_BYTES_MAX};
+pub use checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint, STATE_BYTES_MAX};
+pub use codec::{CodecError, FORMAT_VERSION, RECORD_BYTES_MAX, decode_bounded, encode_bounded, frame_bytes};
+pub use damage::{Damage, DamageKind};
+pub use entry::BATCH_BYTES_MAX;
+pub use event_log::{AppendRefused, Block, CloseError, Durability, EventLog, Opened, Receipt, Records};
+pub(crate) use flat::FLAT_MAGIC;
+pub use flat::{ExportError, Exported};
+pub use hash::Hash;
+pub use notices::LogCondition;
+pub use open::{Condition, HEAD_NAME, LogOptions, OpenError, STORE_NAME, is_open, put_aside};
+pub use packer::PackOptions;
+pub use reader::{LogReader, ReadError};
+pub use shared::LogStats;
+pub use upkeep::UpkeepError;
+pub use writer::QUEUE_BATCHES_MAX;

@@ -1,0 +1,136 @@
+//! Observes and controls PostgreSQL from outside: connection strings, probes, control operations and processes. This module
+//! makes no decisions. It reports what it observed, and an outcome that it could not observe is *unknown*, never "failed".
+
+mod answer;
+mod archive;
+mod archive_commands;
+mod archive_gap;
+mod auto_conf;
+mod before_adoption;
+mod certificates;
+mod command;
+mod commit_queue;
+mod conflict;
+mod conninfo;
+mod death_watch;
+mod expand;
+mod first_segment;
+mod follow;
+pub mod format;
+mod freeze;
+pub mod guard;
+mod host_specific;
+mod instance;
+pub mod inventory;
+mod leftovers;
+mod link;
+mod member_slots;
+mod obstacle;
+mod outcome;
+mod passwords;
+mod pause;
+mod pg_ctl;
+pub mod pooler;
+mod probe;
+mod process;
+mod promotion;
+mod readiness;
+mod receivers;
+pub mod rejoin;
+mod remains;
+mod replay_delay;
+mod replay_progress;
+mod restart;
+mod role_password;
+mod service;
+mod session;
+mod setting_change;
+mod setting_editor;
+mod settings;
+mod shutdown;
+mod slots;
+mod sql;
+mod standby_name;
+mod start_check;
+mod start_errors;
+mod start_options;
+mod statements;
+mod stop_progress;
+mod storage;
+mod switchover;
+mod switchover_standby;
+mod synchronous;
+mod targets;
+mod timelines;
+mod tls;
+mod transactions;
+mod unlogged;
+mod version;
+mod wal_end;
+mod wal_store;
+
+pub use answer::{
+    Answer, PostmasterStart, ProbeOutcome, ReceiverStatus, SqlState, StartupWait, Step, WalReceiver,
+};
+pub use archive_commands::archived_history;
+pub use archive_gap::{ArchiveCommands, ArchiveGap};
+pub use auto_conf::write_raw_bytes;
+pub use before_adoption::{BeforeAdoption, before_adoption};
+pub use command::{CommandEnd, CommandReport, OUTPUT_TAIL_BYTES, run_command, run_watched};
+pub use commit_queue::{Awaited, CommitQueue};
+pub use conflict::CONFLICT_GRACE;
+pub use conninfo::{ConnInfo, ConnInfoError, Environment, Host, SslMode, with_password};
+pub use death_watch::{DeathWatch, Receiver};
+pub use expand::{ExpandError, expand, shell_quote};
+pub use first_segment::FirstSegment;
+pub use follow::{DivergenceHint, FollowTarget, Followed};
+pub use freeze::{FreezeProof, Frozen, NO_SLOT, RETRY_INTERVAL};
+pub use host_specific::{SettingScope, UNSHARED_SETTINGS, is_secret_hba_option, is_secret_setting};
+pub use instance::{Instance, Sender};
+pub use leftovers::{EMPTY_SCANS_MIN, Sweep, confirm_gone, kill_leftovers};
+pub use link::{
+    Connector, Link, LinkError, NO_TIMEOUT_OPTIONS, NO_TIMEOUTS, Relay, ReplicationLink, ServerIdentity,
+    WalBatch,
+};
+pub use member_slots::{
+    ServerSlots, SlotChange, SlotState, primary_slot_name, streamed_up_to, valid_slot_name,
+};
+pub use obstacle::{Obstacle, obstacle_of};
+pub use outcome::{OperationError, Outcome};
+pub use pg_ctl::{ControlError, PgCtl, PgCtlCommands, START_LOG, STARTED_BY_PGFO, StopMode};
+pub use probe::{Probe, Prober};
+pub use process::{LiveProcess, Postmaster, PostmasterError, ProcessState, ScanError, postmaster_pid, scan};
+pub use promotion::{Promoted, Promotion, parse_history};
+pub use readiness::{
+    InstanceReadiness, Needs, Quorum, ReadinessChecker, Refused, Stream, Streamed, clients_certificate,
+    fixed_settings, no_room, quorum, refused, refused_replication, servers_certificate, too_low, unarchived,
+};
+pub use receivers::BEHIND_BYTES_MAX;
+pub use remains::{Remains, unit_of};
+pub use replay_delay::replay_delay;
+pub use replay_progress::{OBSERVED_MAX, REPLAY_QUICK, ReplayProgress, replay_progress};
+pub use restart::{Run, current_run, wal_position};
+pub use role_password::{accepts_login, set_role_password};
+pub use service::{Proven, recovery_work, sending_work};
+pub use session::Session;
+pub use setting_change::SettingChange;
+pub use setting_editor::{EditError, SettingEditor, SettingReport, SettingState};
+pub use settings::{Setting, UpstreamSettings};
+pub use shutdown::{Shutdown, ShutdownLimits};
+pub use standby_name::{Naming, receiver_name};
+pub use start_check::{START_CHECK_MAX, check_start, check_start_with};
+pub use start_errors::{ServerLog, start_error};
+pub use start_options::{ALONE, NoConfigFile, StartOptions, keep_last_start, restore_last_start};
+pub use stop_progress::{Pace, Stopping};
+pub use storage::probe_storage;
+pub use switchover::{Primary, before_switchover};
+pub use switchover_standby::{Limits, Prospects, prospects};
+pub use synchronous::{BLOCKED, MANAGED_SETTINGS, SyncMarker, SyncSession, Synchronized};
+pub use timelines::{
+    history_name, local_history, newer_timeline_in_wal, remove_unused_histories, segment_name,
+};
+pub use transactions::OpenTransaction;
+pub use unlogged::{Unlogged, unlogged};
+pub use version::{MAJOR_MIN, program_major};
+pub use wal_end::{end_of_wal, last_whole_record};
+pub use wal_store::{ImportStart, SetAside, StoreError, TimelineSpan, WalFiles, WalImport, WalLayout};

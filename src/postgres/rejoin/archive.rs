@@ -1,0 +1,77 @@
+//! Access to the operator's WAL archive, for WAL that neither server has any more. A seal and a freeze hide the operator's
+//! `restore_command`.
+
+use super::error::{RejoinError, at};
+use super::tools::Tools;
+use crate::{CommandEnd, StartOptions, run_command, shell_quote};
+use pgfo_system::restore_command::{hides_other, is_pgfos, original};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Timeout for fetching one file from the archive.
+const FILE_MAX: Duration = Duration::from_secs(300);
+const ASK_MAX: Duration = Duration::from_secs(10);
+
+/// A `restore_command`.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Archive {
+    command: String,
+    /// PostgreSQL runs the command in the data directory, so the command may use paths relative to that directory.
+    data_dir: PathBuf,
+}
+
+impl Archive {
+    /// Returns the operator's `restore_command`, if there is one.
+    pub(super) fn find(tools: &Tools, data_dir: &Path, spare: &Path) -> Result<Option<Self>, RejoinError> {
+        let value = setting(tools, data_dir, "restore_command", None)?;
+        let own = if hides_other(&value) {
+            // To see the value from the other configuration files, query a directory that has no postgresql.auto.conf.
+            let empty = spare.join("rejoin.empty");
+            super::copy::make_dir(&empty).map_err(at("could not create", &empty))?;
+            let value = setting(tools, data_dir, "restore_command", Some(&empty));
+            super::copy::remove(&empty).map_err(at("could not remove", &empty))?;
+            value?
+        } else if is_pgfos(&value) {
+            original(&value).unwrap_or_default()
+        } else {
+            value
+        };
+        Ok((!own.trim().is_empty()).then(|| Self { command: own, data_dir: data_dir.to_path_buf() }))
+    }
+
+    pub(super) fn command(&self) -> &str {
+        &self.command
+    }
+
+    /// Fetches one file, and returns whether the file arrived. An exit status of 0 without a file does not count.
+    pub(super) fn fetch(&self, tools: &Tools, file: &str, into: &Path) -> bool {
+        let path = shell_quote(&into.display().to_string());
+        let line = self.command.replace("%%", "\u{1}").replace("%f", file).replace("%p", &path);
+        let line = line.replace("%r", "000000010000000000000000").replace('\u{1}', "%");
+        let line = format!("cd {} || exit; {line}", shell_quote(&self.data_dir.display().to_string()));
+        let report = tools.wait(async { run_command(&line, &[], Instant::now() + FILE_MAX).await });
+        let came = report.end == CommandEnd::Exited(0) && std::fs::metadata(into).is_ok_and(|m| m.len() > 0);
+        if !came {
+            let _half = std::fs::remove_file(into);
+        }
+        came
+    }
+}
+
+/// Returns the value of a setting from PostgreSQL's configuration files. PostgreSQL does not have to be running.
+pub(super) fn setting(
+    tools: &Tools,
+    data_dir: &Path,
+    name: &str,
+    without_auto_conf: Option<&Path>,
+) -> Result<String, RejoinError> {
+    let found =
+        tools.wait(async { StartOptions::find(tools.bin_dir(), data_dir, Instant::now() + ASK_MAX).await });
+    let options = found.map_err(|e| RejoinError::Failed(e.to_string()))?;
+    let file = options.config_file.unwrap_or_else(|| data_dir.join("postgresql.conf"));
+    let dir = without_auto_conf.unwrap_or(data_dir).display().to_string();
+    let (file, data) = (format!("config_file={}", file.display()), format!("data_directory={dir}"));
+    let reported = tools.text("postgres", &["-D", &dir, "-C", name, "-c", &file, "-c", &data])?;
+    Ok(reported.strip_suffix('\n').unwrap_or(&reported).to_owned())
+}

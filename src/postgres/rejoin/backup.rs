@@ -1,0 +1,130 @@
+//! Takes a new base backup when the data cannot be rewound. The backup is created next to the old data, which is kept.
+
+use super::Job;
+use super::copy;
+use super::error::{RejoinError, at};
+use super::mounts::Mounts;
+use super::places::{PREFIX, Places};
+use super::primary::Primary;
+use super::progress::Meter;
+use super::room::Room;
+use super::settings;
+use super::source::Source;
+use super::tools::{Tools, succeeded};
+use crate::{ConnInfo, expand};
+use pgfo_events::rejoin::{News, Step};
+use std::path::{Path, PathBuf};
+
+/// The file that lists the directories outside the work area while they are being filled.
+const MADE: &str = "new.tablespaces";
+
+/// Takes a base backup into the work area. Tablespaces and a relocated `pg_wal` get new directories on their current disks,
+/// named after `stamp`.
+pub(super) fn take(
+    tools: &Tools,
+    job: &Job,
+    primary: &Primary<'_>,
+    room: &Room,
+    stamp: &str,
+    on_news: &mut dyn FnMut(News),
+) -> Result<(), RejoinError> {
+    let (new, made) = (room.new_data(), room.path().join(MADE));
+    // An interrupted run left a partial copy on the other disks, under a different name.
+    let listed = pgfo_system::limited::read_to_string(&made).unwrap_or_default();
+    for left in listed.lines().map(Path::new).chain([new.as_path()]) {
+        copy::remove(left).map_err(at("could not remove the leftovers of an earlier run in", left))?;
+    }
+    // After an interrupted rewind, the old data is still in the work directory.
+    let work = room.work();
+    let old = if work.join("pg_tblspc").exists() { work.as_path() } else { room.data() };
+    let (places, mut list) = (Places::of(old, &job.state_dir)?, String::new());
+    let mut create_in = |place: &Path| -> Result<PathBuf, RejoinError> {
+        let dir = place.join(format!("{PREFIX}{stamp}"));
+        list.push_str(&format!("{}\n", dir.display()));
+        copy::write(&made, list.as_bytes()).map_err(at("could not write", &made))?;
+        empty(&dir).map(|()| dir)
+    };
+    let wal = places.wal.as_deref().map(&mut create_in).transpose()?;
+    if let Some(command) = &job.copy_command {
+        bring(tools, job, command, room)?;
+        if let Some(wal) = &wal {
+            move_wal(&new.join("pg_wal"), wal).map_err(at("could not move the WAL to", wal))?;
+        }
+    } else {
+        let mut arguments = vec![format!("--pgdata={}", new.display())];
+        arguments.extend(wal.map(|wal| format!("--waldir={}", wal.display())));
+        for (oid, location) in Source::open(tools, job, primary)?.tablespaces()? {
+            let dir = create_in(&places.tablespace(&oid, Path::new(&location)))?.display().to_string();
+            let escaped = |path: &str| path.replace('=', "\\=");
+            arguments.push(format!("--tablespace-mapping={}={}", escaped(&location), escaped(&dir)));
+        }
+        stream(tools, job, &arguments, on_news)?;
+    }
+    // The directories now belong to the new data.
+    copy::remove_file(&made).map_err(at("could not remove", &made))
+}
+
+/// Runs `pg_basebackup` with the arguments that name its directories.
+fn stream(
+    tools: &Tools,
+    job: &Job,
+    directories: &[String],
+    on_news: &mut dyn FnMut(News),
+) -> Result<(), RejoinError> {
+    let source =
+        job.source.as_ref().unwrap_or(&job.primary_connector).conninfo().to_libpq_string("pgfo rejoin");
+    let (source, password) = ConnInfo::password_apart(&source);
+    let source = format!("--dbname={source}");
+    let mut arguments =
+        vec![source.as_str(), "--wal-method=stream", "--checkpoint=fast", "--progress", "--no-password"];
+    arguments.extend(directories.iter().map(String::as_str));
+    let mut meter = Meter::new(Step::BaseBackup);
+    let env = password.as_deref().map(|password| ("PGPASSWORD", password));
+    let report = tools.run("pg_basebackup", &arguments, env.as_slice(), &mut |_| {}, &mut |bytes| {
+        if let Some(progress) = meter.read(bytes) {
+            on_news(News::Progress(progress));
+        }
+    });
+    succeeded("pg_basebackup", &report)
+}
+
+/// Replaces the `pg_wal` of a copy with a link to the empty directory `place`, unless the copy has a link of its own.
+fn move_wal(wal: &Path, place: &Path) -> std::io::Result<()> {
+    if wal.is_symlink() {
+        return std::fs::remove_dir(place);
+    }
+    if wal.exists() {
+        Mounts::read()?.transfer(wal, place)?;
+    }
+    std::os::unix::fs::symlink(place, wal)?;
+    [place, wal].iter().filter_map(|path| path.parent()).try_for_each(copy::flush_dir)
+}
+
+/// Runs the operator's command to create the copy. For WAL that the primary no longer has, PostgreSQL uses the
+/// `restore_command` that this command configured.
+fn bring(tools: &Tools, job: &Job, command: &str, room: &Room) -> Result<(), RejoinError> {
+    let new = &room.new_data();
+    empty(new)?;
+    let line = expand(command, &[('d', &new.display().to_string())])
+        .map_err(|why| RejoinError::Refused(format!("invalid copy command: {why}")))?;
+    succeeded("the copy command", &tools.shell(&line))?;
+    if !new.join("PG_VERSION").exists() {
+        let why = format!("the copy command succeeded, but left no data in {}", new.display());
+        return Err(RejoinError::Failed(why));
+    }
+    const RESTORES: &str = "restore_command";
+    let (theirs, ours) = (settings::get(new, RESTORES)?, settings::get(&job.data_dir, RESTORES)?);
+    match (theirs, ours) {
+        (Some(theirs), None) => {
+            // pgBackRest refers to the directory that it filled, but the data will be moved from there.
+            let theirs = theirs.replace(&new.display().to_string(), &room.data().display().to_string());
+            settings::set(&job.data_dir, &[(RESTORES, Some(&theirs))])
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Creates an empty directory, replacing any leftovers of an earlier run.
+fn empty(place: &Path) -> Result<(), RejoinError> {
+    copy::remove(place).and_then(|()| copy::make_dir(place)).map_err(at("could not create", place))
+}

@@ -1,0 +1,341 @@
+//! Determines the lost transactions and rows after the fork point, by reading the WAL with `pg_waldump`. A row counts only if
+//! its transaction committed in that WAL.
+
+use super::error::RejoinError;
+use super::histories::{Stretch, file_name};
+use super::tools::{Tools, last_words};
+use crate::CommandEnd;
+use pgfo_events::Lsn;
+use pgfo_events::loss::Divergence;
+use pgfo_events::rejoin::{Loss, Table};
+use pgfo_replay::WallNanos;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+/// Relations with a lower file number belong to PostgreSQL itself.
+const OWN_BELOW: u32 = 16_384;
+const PAGE_BYTES: u64 = 8_192;
+/// The part of a logical message's line that is examined. The line has three characters for each byte of the payload.
+const MESSAGE_BYTES_MAX: usize = 4_096;
+/// The OID of `pg_default`.
+const DEFAULT_TABLESPACE: u32 = 1663;
+
+/// Identifies a table's file: tablespace, database and file number.
+pub(super) type Node = (u32, u32, u32);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Rows {
+    pub(super) inserted: u64,
+    pub(super) updated: u64,
+    pub(super) deleted: u64,
+}
+
+/// The contents of the WAL, before table names are resolved.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reading {
+    open: BTreeMap<u64, BTreeMap<Node, Rows>>,
+    pub(super) tables: BTreeMap<Node, Rows>,
+    /// The files that were created after the fork point, by database and file number. The new primary may have assigned the
+    /// same number to a different table.
+    made: BTreeSet<(u32, u32)>,
+    /// The files that committed transactions deleted.
+    deleted: BTreeSet<Node>,
+    pub(super) dropped_databases: BTreeSet<u32>,
+    /// The transactions with which pgfo tested that the primary can commit. They contain no data.
+    proofs: BTreeSet<u64>,
+    /// The size of all records read so far, and the size of the records up to the last commit.
+    bytes: u64,
+    committed_bytes: u64,
+    commit_times: Option<(WallNanos, WallNanos)>,
+    /// The position up to which the WAL was read. A WAL switch record skips the rest of its segment.
+    read_to: Lsn,
+    switched: bool,
+    transactions: u64,
+    first_commit: Option<String>,
+    last_commit: Option<String>,
+    blocks: u64,
+    missing: Option<String>,
+    rest: Vec<u8>,
+}
+
+impl Reading {
+    /// Reads all `stretches` from the WAL files in a directory.
+    pub(super) fn of(
+        tools: &Tools,
+        wal: &Path,
+        stretches: &[Stretch],
+        segment_bytes: u64,
+    ) -> Result<Self, RejoinError> {
+        let mut reading = Self::default();
+        for whole in stretches {
+            let (stretch, missing) = whole.in_files(segment_bytes, |name| wal.join(name).exists());
+            reading.missing = reading.missing.or(missing);
+            let Some(stretch) = stretch else { continue };
+            let arguments = stretch.dump_arguments(wal, segment_bytes);
+            let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+            (reading.read_to, reading.switched) = (stretch.from, false);
+            let report = tools.run(
+                "pg_waldump",
+                &arguments,
+                &[("TZ", "UTC")],
+                &mut |bytes| reading.feed(bytes),
+                &mut |_| {},
+            );
+            // `pg_waldump` exits with 1 at the end of the WAL, which is expected here.
+            if !matches!(report.end, CommandEnd::Exited(0 | 1)) {
+                let why = last_words(&report.output_tail);
+                return Err(RejoinError::Failed(format!("pg_waldump did not finish: {why}")));
+            }
+            // `pg_waldump` also exits with 1 at a damaged record.
+            let end = reading.read_to.0;
+            let end = if reading.switched { end.next_multiple_of(segment_bytes) } else { end };
+            if stretch.to.0 > end + PAGE_BYTES {
+                reading.missing.get_or_insert_with(|| file_name(stretch.timeline, Lsn(end), segment_bytes));
+            }
+        }
+        Ok(reading)
+    }
+
+    /// Returns the tables that existed before the fork point, which the new primary may know.
+    pub(super) fn common(&self) -> impl Iterator<Item = &Node> {
+        self.tables.keys().filter(|(_, database, number)| !self.made.contains(&(*database, *number)))
+    }
+
+    /// Returns the deleted files that existed before the fork point.
+    pub(super) fn deleted_files(&self) -> impl Iterator<Item = &Node> {
+        self.deleted.iter().filter(|(_, database, number)| !self.made.contains(&(*database, *number)))
+    }
+
+    pub(super) const fn is_complete(&self) -> bool {
+        self.missing.is_none()
+    }
+
+    /// Returns how much was committed, and when. The caller fills in the other fields.
+    pub(super) fn extent(&self) -> Divergence {
+        let Self { committed_bytes, transactions, commit_times, .. } = *self;
+        Divergence { committed_bytes, transactions, commit_times, ..Divergence::default() }
+    }
+
+    /// Returns an upper bound on the amount of changed data.
+    pub(super) const fn changed_bytes(&self) -> u64 {
+        self.blocks * PAGE_BYTES
+    }
+
+    fn feed(&mut self, bytes: &[u8]) {
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            if self.rest.len() < MESSAGE_BYTES_MAX || !self.rest.starts_with(b"rmgr: LogicalMessage") {
+                self.rest.extend_from_slice(part);
+            }
+            if part.ends_with(b"\n") {
+                let line = std::mem::take(&mut self.rest);
+                self.record(String::from_utf8_lossy(&line).trim_end());
+            }
+        }
+    }
+
+    fn record(&mut self, line: &str) {
+        let Some((head, description)) = line.split_once(", desc: ") else { return };
+        let manager = head.strip_prefix("rmgr: ").and_then(|rest| rest.split(' ').next()).unwrap_or_default();
+        let field = |name: &str| Some(head.split_once(name)?.1.split(',').next()?.trim());
+        let Some(transaction) = field("tx:").and_then(|number| number.parse().ok()) else { return };
+        let length =
+            field("len (rec/tot):").and_then(|both| both.split('/').nth(1)?.trim().parse::<u64>().ok());
+        let length = length.unwrap_or(0);
+        self.bytes += length;
+        if let Some(begin) = field("lsn:").and_then(|lsn| lsn.parse::<Lsn>().ok()) {
+            // Each page that the record continues on has a header of up to 40 bytes.
+            self.read_to = Lsn(begin.0 + length + length / PAGE_BYTES * 40);
+        }
+        self.switched = manager == "XLOG" && description.starts_with("SWITCH");
+        self.blocks += description.matches("blkref #").count() as u64;
+        match manager {
+            "Heap" | "Heap2" => {
+                let Some(node) = node(description).filter(|(.., number)| *number >= OWN_BELOW) else {
+                    return;
+                };
+                let rows = self.open.entry(transaction).or_default().entry(node).or_default();
+                let what = description.split([' ', '+']).next().unwrap_or_default();
+                match what {
+                    "INSERT" => rows.inserted += 1,
+                    "MULTI_INSERT" => rows.inserted += tuples(description),
+                    "UPDATE" | "HOT_UPDATE" => rows.updated += 1,
+                    "DELETE" => rows.deleted += 1,
+                    _ => {}
+                }
+            }
+            "Transaction" => self.transaction(transaction, description),
+            "Storage" => self.made.extend(made(description)),
+            "Database" => self.dropped_databases.extend(dropped_database(description)),
+            "LogicalMessage" if description.contains("prefix \"pgfo\"") => {
+                self.proofs.insert(transaction);
+            }
+            _ => {}
+        }
+    }
+
+    fn transaction(&mut self, transaction: u64, description: &str) {
+        // A prepared transaction is a promise to its coordinator, so it is protected like a commit.
+        if description.starts_with("PREPARE") {
+            let time = description.split(';').next().and_then(|first| first.rsplit(": ").next());
+            return self.acknowledged(time.unwrap_or_default());
+        }
+        let Some(committed) = description.strip_prefix("COMMIT") else { return };
+        if self.proofs.remove(&transaction) && !self.open.contains_key(&transaction) {
+            return;
+        }
+        // `COMMIT_PREPARED 766: ` contains the ID of the prepared transaction.
+        let (prepared, committed) =
+            match committed.strip_prefix("_PREPARED ").and_then(|rest| rest.split_once(": ")) {
+                Some((number, rest)) => (number.parse().ok(), rest),
+                None => (None, committed),
+            };
+        let files =
+            description.split_once("; rels: ").map_or("", |(_, rest)| rest.split(';').next().unwrap_or(""));
+        self.deleted.extend(files.split(' ').filter_map(file_node));
+        let below =
+            description.split_once("subxacts: ").map_or("", |(_, rest)| rest.split(';').next().unwrap_or(""));
+        let all = below.split(' ').filter_map(|number| number.parse().ok());
+        for number in all.chain([prepared.unwrap_or(transaction)]) {
+            for (node, rows) in self.open.remove(&number).unwrap_or_default() {
+                let sum = self.tables.entry(node).or_default();
+                sum.inserted += rows.inserted;
+                sum.updated += rows.updated;
+                sum.deleted += rows.deleted;
+            }
+        }
+        self.transactions += 1;
+        let time = committed.trim_start().split(';').next().unwrap_or_default().trim().to_owned();
+        self.acknowledged(&time);
+        self.first_commit.get_or_insert_with(|| time.clone());
+        self.last_commit = Some(time);
+    }
+
+    /// Records that a client may rely on all WAL read so far. A time that cannot be parsed counts as later than any election.
+    fn acknowledged(&mut self, time: &str) {
+        let time = humantime::parse_rfc3339_weak(time.trim().trim_end_matches(" UTC")).ok();
+        let nanos = time.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+        let at = WallNanos(nanos.and_then(|nanos| i64::try_from(nanos.as_nanos()).ok()).unwrap_or(i64::MAX));
+        let (first, last) = self.commit_times.unwrap_or((at, at));
+        self.commit_times = Some((first.min(at), last.max(at)));
+        self.committed_bytes = self.bytes;
+    }
+
+    /// Returns the loss, with the table names that are known. PostgreSQL's own tables are omitted.
+    pub(super) fn named(self, from: Lsn, to: Lsn, names: &BTreeMap<Node, (String, String)>) -> Loss {
+        let mut tables: Vec<Table> = Vec::new();
+        for (node, rows) in self.tables.iter().filter(|(_, rows)| **rows != Rows::default()) {
+            let (database, name) = names.get(node).cloned().unwrap_or_else(|| {
+                (format!("database {}", node.1), format!("table with filenode {}", node.2))
+            });
+            if !name.starts_with("pg_toast.") && !name.starts_with("pg_catalog.") && !name.starts_with("pg_")
+            {
+                let Rows { inserted, updated, deleted } = *rows;
+                tables.push(Table { database, name, inserted, updated, deleted });
+            }
+        }
+        tables.sort_by(|a, b| (&a.database, &a.name).cmp(&(&b.database, &b.name)));
+        Loss {
+            tables_left_out: 0,
+            from: from.to_string(),
+            to: to.to_string(),
+            bytes: to.bytes_since(from),
+            transactions: self.transactions,
+            first_commit: self.first_commit,
+            last_commit: self.last_commit,
+            tables,
+            missing: self.missing,
+        }
+    }
+}
+
+/// Parses the table that a record refers to: `blkref #0: rel 1663/5/16384 blk 0`.
+fn node(description: &str) -> Option<Node> {
+    let (_, rest) = description.split_once("blkref #0: rel ")?;
+    let mut parts = rest.split(' ').next()?.split('/').map(str::parse);
+    Some((parts.next()?.ok()?, parts.next()?.ok()?, parts.next()?.ok()?))
+}
+
+/// Parses the file that a record creates: `CREATE base/5/16390`.
+fn made(description: &str) -> Option<(u32, u32)> {
+    let (_, database, number) = file_node(description.strip_prefix("CREATE ")?.split(' ').next()?)?;
+    Some((database, number))
+}
+
+/// Reads `base/5/16390` or `pg_tblspc/16400/PG_15_202209061/5/16390`.
+fn file_node(path: &str) -> Option<Node> {
+    let (tablespace, database, number) = match path.split('/').collect::<Vec<_>>()[..] {
+        ["base", database, number] => (DEFAULT_TABLESPACE, database, number),
+        ["pg_tblspc", tablespace, _, database, number] => (tablespace.parse().ok()?, database, number),
+        _ => return None,
+    };
+    Some((tablespace, database.parse().ok()?, number.parse().ok()?))
+}
+
+/// Parses the database that a record drops: `DROP dir 1663/16384`.
+fn dropped_database(description: &str) -> Option<u32> {
+    description.strip_prefix("DROP dir ")?.split(' ').next()?.rsplit('/').next()?.parse().ok()
+}
+
+/// Parses the number of rows that a record inserts: `3 tuples` up to PostgreSQL 15, `ntuples: 3` since 16.
+fn tuples(description: &str) -> u64 {
+    let newer =
+        description.split_once("ntuples: ").map(|(_, rest)| rest.split(',').next().unwrap_or_default());
+    let older = || description.split_once(" tuples").and_then(|(before, _)| before.rsplit(' ').next());
+    newer.or_else(older).and_then(|number| number.parse().ok()).unwrap_or(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_huge_record_is_read_once_and_a_message_is_not_kept() {
+        let head = |manager: &str| {
+            format!("rmgr: {manager} len (rec/tot): 59/ 59, tx: 7, lsn: 0/10, prev 0/8, desc: ")
+        };
+        let mut reading = Reading::default();
+        reading.feed((head("LogicalMessage") + "MESSAGE transactional, prefix \"a\"; payload: ").as_bytes());
+        (0..1_000).for_each(|_| reading.feed("00 ".repeat(1_000).as_bytes()));
+        assert!(reading.rest.len() < 2 * MESSAGE_BYTES_MAX);
+        reading.feed(format!("\n{}COMMIT 2026-12-21 13:11:11.1 UTC; rels:", head("Transaction")).as_bytes());
+        // Searching the whole line again for each part would take many minutes.
+        (0..200_000).for_each(|number| reading.feed(format!(" base/5/{number}").as_bytes()));
+        reading.feed(b"\n");
+        assert_eq!((reading.transactions, reading.bytes, reading.deleted.len()), (1, 118, 200_000));
+    }
+
+    #[test]
+    fn rows_count_once_their_transaction_commits() {
+        let line = |manager: &str, tx: u32, what: &str| {
+            format!(
+                "rmgr: {manager:<11} len (rec/tot):     59/    59, tx: {tx:>10}, lsn: 0/01530B50, prev 0/01530B18, desc: {what}\n"
+            )
+        };
+        let block = "blkref #0: rel 1663/5/16390 blk 0";
+        let text = [
+            line("Heap", 7, &format!("INSERT+INIT off 1 flags 0x00, {block}")),
+            line("Heap", 8, &format!("HOT_UPDATE off 1 xmax 8 flags 0x00 ; new off 2 xmax 0, {block} FPW")),
+            line("Heap2", 9, &format!("MULTI_INSERT 3 tuples flags 0x02, {block}")),
+            line("Heap2", 9, &format!("MULTI_INSERT+INIT ntuples: 4, flags: 0x02, offsets: [1, 2], {block}")),
+            line("Heap", 9, "INSERT off 1 flags 0x00, blkref #0: rel 1663/5/1259 blk 0"),
+            line(
+                "Transaction",
+                10,
+                "COMMIT 2026-12-21 13:11:11.1 UTC; subxacts: 7 9; inval msgs: catcache 7",
+            ),
+            line("Storage", 7, "CREATE base/5/16390"),
+            line("Transaction", 8, "ABORT 2026-12-21 13:11:12.1 UTC"),
+        ]
+        .concat();
+        let mut reading = Reading::default();
+        text.as_bytes().chunks(50).for_each(|piece| reading.feed(piece));
+        assert_eq!((reading.tables.len(), reading.common().count()), (1, 0));
+        let names = BTreeMap::from([((1663, 5, 16390), ("app".to_owned(), "public.t".to_owned()))]);
+        let loss = reading.named(Lsn(100), Lsn(300), &names);
+        assert_eq!((loss.bytes, loss.transactions), (200, 1));
+        assert_eq!(loss.first_commit.as_deref(), Some("2026-12-21 13:11:11.1 UTC"));
+        let table =
+            Table { database: "app".into(), name: "public.t".into(), inserted: 8, ..Table::default() };
+        assert_eq!(loss.tables, [table]);
+    }
+}

@@ -1,0 +1,99 @@
+//! Rejoins a member whose data has diverged from the new primary. The discarded changes are saved and reported, the data is
+//! rewound or replaced, and the member's own configuration is preserved. The code is blocking and runs outside the daemon. The
+//! caller stops PostgreSQL first, and starts it afterwards.
+//!
+//! `plan` examines the data without changing anything, and `run` carries out the plan. During the work, the data is in a work
+//! area (`Room`) next to the data directory. The data directory then has no `PG_VERSION`, so PostgreSQL cannot be started in
+//! it, and `standby.signal` stays in place.
+
+mod archive;
+mod backup;
+mod comparison;
+mod controldata;
+mod copy;
+mod discard;
+mod divergence;
+mod error;
+mod histories;
+mod kept;
+mod logs;
+mod loss;
+mod mounts;
+mod names;
+mod own;
+mod places;
+mod plan;
+mod prerequisites;
+mod primary;
+mod progress;
+mod removed;
+mod rewind;
+mod room;
+mod run;
+mod saved;
+mod settings;
+mod settle;
+mod source;
+mod state;
+mod streaming;
+mod timeline_identity;
+mod timelines;
+mod tools;
+mod unused;
+
+pub use copy::free_bytes;
+pub use discard::count_loss;
+pub use divergence::{Compared, DivergenceMark, compare_history};
+pub use error::RejoinError;
+pub use places::record_places;
+pub use plan::{Inspection, inspect};
+pub use primary::{WalHeld, hold_wal, slot_name};
+pub use run::{Done, run};
+pub use settings::set as set_settings;
+pub use state::{Lock, RejoinState, StartLock, noted_in, rejoin_state, wait_for_end};
+pub use streaming::await_streaming;
+pub use timelines::close_archive_for_start;
+pub use unused::set_aside_unused;
+
+use crate::Connector;
+use pgfo_events::loss::Limit;
+use std::path::PathBuf;
+
+/// The actions that are allowed on data that cannot simply follow the primary, and what is kept of that data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Allowed {
+    /// Take a new base backup if a rewind is not possible.
+    pub rebuild: bool,
+    /// Keep a copy of all old data if there is enough space.
+    pub keep_copy: bool,
+    /// Take a new base backup regardless of the state of the data.
+    pub always_rebuild: bool,
+    /// The maximum amount that may be discarded (R4), or `None` if the operator requested the rejoin.
+    pub limit: Option<Limit>,
+    /// Copy data that must not be discarded, and then rewind it. If this is false, the rejoin is refused instead.
+    pub copy_protected: bool,
+}
+
+/// The inputs of a rejoin.
+#[derive(Clone, Debug)]
+pub struct Job {
+    /// The member that rejoins.
+    pub member: String,
+    pub data_dir: PathBuf,
+    /// The directory that contains `pg_rewind` and the other programs.
+    pub bin_dir: PathBuf,
+    /// The directory in which the progress is recorded. It is outside the data directory.
+    pub state_dir: PathBuf,
+    /// Connects to the rejoining PostgreSQL instance while it is running.
+    pub local: Connector,
+    /// The new primary's name.
+    pub primary: String,
+    pub primary_connector: Connector,
+    /// The server that a base backup copies, or `None` for the primary.
+    pub source: Option<Connector>,
+    /// A command that creates the copy instead, for example by restoring a backup. `%d` is the directory to fill.
+    pub copy_command: Option<String>,
+    /// The control socket of the daemon that records the loss, or `None` in a dry run.
+    pub daemon: Option<PathBuf>,
+    pub allowed: Allowed,
+}

@@ -1,0 +1,86 @@
+//! Examines this member's own data: its control file, its timeline history and the end of its WAL.
+
+use super::Job;
+use super::controldata::ControlData;
+use super::error::{RejoinError, at};
+use super::histories::{self, History};
+use super::tools::Tools;
+use crate::{Link, end_of_wal, newer_timeline_in_wal};
+use pgfo_events::{Lsn, Timeline};
+use std::path::Path;
+
+const RUNNING: &str = "SELECT pg_is_in_recovery(), \
+    greatest(c.timeline_id, m.min_recovery_end_timeline, w.received_tli), \
+    greatest(pg_last_wal_replay_lsn(), pg_last_wal_receive_lsn()), coalesce(w.status, '') = 'streaming', \
+    (SELECT string_agg(coalesce(nullif(application_name, ''), usename), ', ') FROM pg_stat_replication \
+     WHERE pid <> pg_backend_pid()), \
+    pg_last_wal_replay_lsn() \
+    FROM pg_control_checkpoint() c CROSS JOIN pg_control_recovery() m LEFT JOIN pg_stat_wal_receiver w ON true";
+
+/// The state of this member's data.
+#[derive(Debug)]
+pub(super) struct Own {
+    pub(super) control: ControlData,
+    pub(super) history: History,
+    /// The end of the WAL that the member has replayed.
+    pub(super) end: Lsn,
+    /// The replay position, if PostgreSQL is running.
+    pub(super) replayed: Option<Lsn>,
+    /// Whether the member is receiving WAL.
+    pub(super) streams: bool,
+    /// The standbys that stream from this member.
+    pub(super) standbys: Option<String>,
+}
+
+impl Own {
+    /// Returns whether the current timeline has no checkpoint yet. A primary that crashed in that state counts as consistent at
+    /// its promotion point, so its files may contain changes beyond the position in its control file.
+    pub(super) fn lacks_first_checkpoint(&self) -> bool {
+        self.history.last().is_some_and(|line| line.timeline > self.control.timeline)
+    }
+
+    /// Examines the member's data. `link` is a connection to PostgreSQL if it is running.
+    pub(super) fn inspect(tools: &Tools, job: &Job, link: Option<&Link>) -> Result<Self, RejoinError> {
+        let control = ControlData::read(tools, &job.data_dir)?;
+        let (mut timeline, mut end) = (control.timeline.max(control.replayed_timeline), control.replayed);
+        let (mut streams, mut standbys, mut replayed) = (false, None, None);
+        if let Some(link) = link {
+            let rows = tools.rows(link, RUNNING);
+            let rows =
+                rows.map_err(|why| RejoinError::Failed(format!("could not query {}: {why}", job.member)))?;
+            let mut row = rows.into_iter().next().unwrap_or_default().into_iter();
+            let mut next = || row.next().flatten();
+            if next().as_deref() == Some("f") {
+                let why = "its PostgreSQL instance accepts writes; switch over first, or wait until pgfo has stopped it";
+                return Err(RejoinError::Refused(format!("{} is not a former primary: {why}", job.member)));
+            }
+            timeline = next().and_then(|text| text.parse().ok()).map_or(timeline, Timeline);
+            end = next().and_then(|text| text.parse().ok()).unwrap_or(end);
+            streams = next().as_deref() == Some("t");
+            standbys = next();
+            replayed = next().and_then(|text| text.parse().ok());
+        } else if !control.was_standby() {
+            // A primary replays all of its WAL, even after a crash.
+            let found = end_of_wal(&job.data_dir, control.checkpoint).map_err(at_wal(job))?;
+            end = found.unwrap_or(control.checkpoint);
+        } else {
+            end = end.max(control.checkpoint);
+        }
+        // E13: the control file does not show a timeline that was just restored from the archive.
+        let timeline =
+            newer_timeline_in_wal(&job.data_dir, timeline).map_err(at_wal(job))?.unwrap_or(timeline);
+        Ok(Self { control, history: history_in(&job.data_dir, timeline)?, end, replayed, streams, standbys })
+    }
+}
+
+/// Returns the history of a timeline, read from `pg_wal` in a data directory.
+pub(super) fn history_in(data: &Path, timeline: Timeline) -> Result<History, RejoinError> {
+    let file = data.join(format!("pg_wal/{:08X}.history", timeline.0));
+    // The first timeline has no history file.
+    let text = if timeline.0 == 1 { Ok(String::new()) } else { pgfo_system::limited::read_to_string(&file) };
+    Ok(histories::read(&text.map_err(at("could not read", &file))?, timeline))
+}
+
+pub(super) fn at_wal(job: &Job) -> impl FnOnce(std::io::Error) -> RejoinError {
+    at("could not read the WAL in", &job.data_dir)
+}

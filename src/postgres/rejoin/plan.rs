@@ -1,0 +1,327 @@
+//! Plans a rejoin: the method, the reason, the amount to copy and the estimated time, or the reason for a refusal. Planning
+//! changes nothing.
+
+use super::archive::Archive;
+use super::comparison::HistoryRelation;
+use super::controldata::ControlData;
+use super::divergence::compare;
+use super::error::{RejoinError, at};
+use super::histories::{History, parse_name};
+use super::names::{self, Names};
+use super::own::Own;
+use super::prerequisites::{self, Work};
+use super::primary::Primary;
+use super::room::data_in;
+use super::source::Source;
+use super::tools::Tools;
+use super::{Allowed, Job, discard};
+use pgfo_events::rejoin::{Loss, Method, Plan};
+use pgfo_events::{Lsn, Timeline};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Instant;
+
+/// The amount of the primary's WAL that is fetched to measure the transfer rate.
+const SAMPLE_BYTES: u64 = 4 << 20;
+/// The file that rewound or copied data contains until its first start.
+pub(super) const FRESH: &str = "backup_label";
+const ORDERED: &str = "the operator requested a rebuild";
+const REMEDY: &str = "`pgfo rejoin --rebuild` takes a new base backup, and keeps the old data next to it";
+const HINTS: &str = "pg_rewind cannot find the changed blocks without wal_log_hints = on or data checksums";
+
+/// The plan, with the table names that only a running PostgreSQL instance can provide.
+#[derive(Clone, Debug)]
+pub struct Inspection {
+    pub plan: Plan,
+    pub(super) names: Names,
+}
+
+/// The results of the comparison, for the steps that follow.
+pub(super) struct Comparison {
+    pub(super) own: Own,
+    pub(super) relation: HistoryRelation,
+    pub(super) theirs: History,
+    pub(super) method: Method,
+    pub(super) why: String,
+    /// The archive that must supply the WAL that the primary no longer has.
+    pub(super) archive: Option<Archive>,
+}
+
+/// Plans the rejoin.
+///
+/// # Errors
+/// Returns [`RejoinError::Refused`] with the reason if the rejoin is not allowed.
+pub fn inspect(job: &Job) -> Result<Inspection, RejoinError> {
+    let tools = Tools::new(&job.bin_dir)?;
+    let primary = Primary::open(&tools, job)?;
+    let unexamined = |method, why| {
+        Ok(Inspection { plan: plan(&tools, job, &primary, method, why, None, 0)?, names: Names::new() })
+    };
+    if let Some((method, why)) = without_inspection(&tools, job, &primary)? {
+        return unexamined(method, why);
+    }
+    // If PostgreSQL is not running or accepts no connections, its files are examined instead.
+    let link = tools.open(&job.local).ok();
+    let found =
+        match Own::inspect(&tools, job, link.as_ref()).and_then(|own| find(&tools, job, &primary, own)) {
+            Err(RejoinError::Failed(why)) if job.allowed.always_rebuild => {
+                return unexamined(
+                    Method::BaseBackup,
+                    format!("{ORDERED}, and the old data could not be examined: {why}"),
+                );
+            }
+            found => found?,
+        };
+    if let Some(standbys) = &found.own.standbys
+        && found.method != Method::Nothing
+    {
+        let why = format!(
+            "{standbys} streams from {}, and would follow it onto a different timeline history",
+            job.member
+        );
+        return Err(RejoinError::Refused(format!("{why}: point that standby at {} first", job.primary)));
+    }
+    let mut names = Names::new();
+    let (mut loss, mut changed) = (None, 0);
+    let diverged = match discard::measure(&tools, job, &found.own, &found.relation) {
+        // The run tries again, and reports the failure.
+        Err(_) if job.allowed.always_rebuild => None,
+        measured => measured?,
+    };
+    if let Some(discard::Diverged { reading, found: divergence, end, .. }) = diverged {
+        discard::needs_copy(job, found.method, &divergence)?;
+        changed = reading.changed_bytes();
+        names::learn(&tools, &job.local, reading.tables.keys(), &mut names);
+        primary.learn_names(job, reading.common(), &mut names);
+        loss = Some(reading.named(divergence.fork, end, &names));
+    }
+    let plan = plan(&tools, job, &primary, found.method, found.why, loss, changed)?;
+    Ok(Inspection { plan, names })
+}
+
+/// Returns the method and the reason for data that is missing, or that cannot be compared before its first start.
+pub(super) fn without_inspection(
+    tools: &Tools,
+    job: &Job,
+    primary: &Primary<'_>,
+) -> Result<Option<(Method, String)>, RejoinError> {
+    if job.data_dir.join(FRESH).exists() {
+        if job.allowed.always_rebuild {
+            return Ok(Some((Method::BaseBackup, ORDERED.to_owned())));
+        }
+        if let Some(why) = never_consistent(tools, job, primary, &job.data_dir)? {
+            allowed(Method::BaseBackup, &why, job, job.allowed)?;
+            return Ok(Some((Method::BaseBackup, why)));
+        }
+        let why = "its data was rewound or copied, and has not been started since";
+        return Ok(Some((Method::Follow, why.to_owned())));
+    }
+    let there = data_in(&job.data_dir).map_err(at("could not read", &job.data_dir))?;
+    // A link alone only says where the WAL of the new copy belongs.
+    if there.iter().any(|name| name != "pg_wal" || !job.data_dir.join(name).is_symlink()) {
+        return Ok(None);
+    }
+    let why = format!("there is no data in {}", job.data_dir.display());
+    allowed(Method::BaseBackup, &why, job, job.allowed)?;
+    Ok(Some((Method::BaseBackup, why)))
+}
+
+/// Returns the position at which recovery begins, for data that was rewound or copied and has not been started since.
+pub(super) fn begins_at(data: &Path) -> Option<Lsn> {
+    let label = pgfo_system::limited::read_to_string(data.join(FRESH)).ok()?;
+    label.strip_prefix("START WAL LOCATION: ")?.split(' ').next()?.parse().ok()
+}
+
+/// Returns the reason why rewound or copied data cannot follow the primary, if it needs WAL that is no longer available.
+pub(super) fn never_consistent(
+    tools: &Tools,
+    job: &Job,
+    primary: &Primary<'_>,
+    data: &Path,
+) -> Result<Option<String>, RejoinError> {
+    let Some(begin) = begins_at(data) else { return Ok(None) };
+    let control = ControlData::read(tools, data)?;
+    same_system(job, primary, &control)?;
+    let (wal, segment) = (data.join("pg_wal"), control.segment_bytes);
+    let own = super::saved::wal_files(&wal, segment).map_err(at("could not read", &wal))?;
+    let mut last = begin.0 / segment;
+    while own.iter().any(|(.., number)| *number == last + 1) {
+        last += 1;
+    }
+    // A rewind also copies segments that its source had only preallocated, so the file names prove nothing.
+    let from = if control.replayed > begin { control.replayed } else { Lsn(last * segment) };
+    wal_gone(tools, job, primary, from, segment)
+}
+
+/// Returns a reason if neither the primary nor the archive has the WAL starting at `from`.
+pub(super) fn wal_gone(
+    tools: &Tools,
+    job: &Job,
+    primary: &Primary<'_>,
+    from: Lsn,
+    segment_bytes: u64,
+) -> Result<Option<String>, RejoinError> {
+    let (timeline, now) = primary.position()?;
+    match missing(primary, &primary.history(timeline)?, from, now, segment_bytes)? {
+        Some(file) if archive_with(tools, job, &file)?.is_none() => Ok(Some(file_gone(job, &file))),
+        _ => Ok(None),
+    }
+}
+
+/// Returns the archive, if it has this file.
+fn archive_with(tools: &Tools, job: &Job, file: &str) -> Result<Option<Archive>, RejoinError> {
+    let found = Archive::find(tools, &job.data_dir, &job.state_dir)?;
+    let probe = job.state_dir.join("rejoin.probe");
+    let archive = found.filter(|archive| archive.fetch(tools, file, &probe));
+    let _probed = std::fs::remove_file(&probe);
+    Ok(archive)
+}
+
+fn file_gone(job: &Job, file: &str) -> String {
+    format!("the WAL file {file} is no longer available from {} or from an archive", job.primary)
+}
+
+/// Checks that the data has the primary's system identifier. Only the operator's `--rebuild` may replace the data of another
+/// cluster.
+pub(super) fn same_system(
+    job: &Job,
+    primary: &Primary<'_>,
+    control: &ControlData,
+) -> Result<(), RejoinError> {
+    if control.system_id == primary.system_id()? {
+        return Ok(());
+    }
+    let why = "its data belongs to another cluster: the system identifiers differ";
+    Err(match job.allowed.always_rebuild {
+        true => RejoinError::Failed(why.to_owned()),
+        false => {
+            RejoinError::Refused(format!("{} cannot follow {}: {why}; {REMEDY}", job.member, job.primary))
+        }
+    })
+}
+
+/// Completes the plan with the amount to copy and the estimated time. Refuses the plan if there is not enough space.
+fn plan(
+    tools: &Tools,
+    job: &Job,
+    primary: &Primary<'_>,
+    method: Method,
+    why: String,
+    loss: Option<Loss>,
+    changed: u64,
+) -> Result<Plan, RejoinError> {
+    let (timeline, _) = primary.position()?;
+    let wal_bytes = || Ok::<u64, RejoinError>(primary.wal_files()?.iter().map(|(_, size)| size).sum());
+    let copy_bytes = match method {
+        Method::Nothing | Method::Follow => 0,
+        Method::Rewind => changed + wal_bytes()?,
+        Method::BaseBackup => primary.size_bytes()? + wal_bytes()?,
+    };
+    // Check before PostgreSQL is stopped. Each step checks again once its exact needs are known.
+    prerequisites::check(tools, job, primary, &Work { method, data: &job.data_dir, rewind_bytes: 0 })?;
+    Source::open(tools, job, primary)?.check(method)?;
+    let copy_s = if copy_bytes == 0 { None } else { speed(primary)?.map(|speed| copy_bytes.div_ceil(speed)) };
+    let (primary, timeline) = (job.primary.clone(), timeline.0);
+    Ok(Plan { method, why, primary, timeline, loss, copy_bytes, copy_s })
+}
+
+/// Returns the transfer rate from the primary in bytes per second, or `None` if the primary has no file to measure with.
+fn speed(primary: &Primary<'_>) -> Result<Option<u64>, RejoinError> {
+    let Some((file, _)) = primary.wal_files()?.into_iter().find(|(_, size)| *size >= SAMPLE_BYTES) else {
+        return Ok(None);
+    };
+    let begun = Instant::now();
+    let sample =
+        format!("SELECT encode(pg_read_binary_file('pg_wal/{file}', 0, {SAMPLE_BYTES}, true), 'hex')");
+    let came = primary.value(&sample)?;
+    let millis = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
+    Ok(Some(came.len() as u64 * 1000 / millis).filter(|speed| *speed > 0))
+}
+
+/// Compares the member with the primary, and chooses the method.
+pub(super) fn find(
+    tools: &Tools,
+    job: &Job,
+    primary: &Primary<'_>,
+    own: Own,
+) -> Result<Comparison, RejoinError> {
+    same_system(job, primary, &own.control)?;
+    let (timeline, now) = primary.position()?;
+    let theirs = primary.history(timeline)?;
+    let relation = compare(&own, primary, job, &theirs)?;
+    let common = match &relation {
+        HistoryRelation::Behind { at, .. } => Some(*at),
+        HistoryRelation::Past { fork, same_timeline_id: false, .. } => Some(*fork),
+        HistoryRelation::Past { .. } | HistoryRelation::Unknown { .. } => None,
+    };
+    let mut archive = None;
+    let gap = match common {
+        Some(from) if !own.streams || !matches!(relation, HistoryRelation::Behind { .. }) => {
+            let gap = missing(primary, &theirs, from, now, own.control.segment_bytes)?;
+            if let Some(file) = &gap {
+                archive = archive_with(tools, job, file)?;
+            }
+            gap.filter(|_| archive.is_none())
+        }
+        _ => None,
+    };
+    let gone = gap.map(|file| file_gone(job, &file));
+    let past = |fork: &Lsn| {
+        format!("it has {} bytes of WAL after the fork point at {fork}", own.end.bytes_since(*fork))
+    };
+    let (method, why) = match (&relation, gone) {
+        _ if job.allowed.always_rebuild => (Method::BaseBackup, ORDERED.to_owned()),
+        (HistoryRelation::Behind { .. }, None) if own.streams && own.history == theirs => {
+            (Method::Nothing, format!("it is already streaming timeline {timeline}"))
+        }
+        (HistoryRelation::Behind { at, .. }, None) => {
+            (Method::Follow, format!("all of its WAL, up to {at}, is in the primary's history"))
+        }
+        (HistoryRelation::Past { fork, same_timeline_id: false, .. }, None) if own.control.tracks_changes => {
+            (Method::Rewind, past(fork))
+        }
+        (HistoryRelation::Past { fork, same_timeline_id: false, .. }, None) => {
+            (Method::BaseBackup, format!("{}, and {HINTS}", past(fork)))
+        }
+        (HistoryRelation::Past { fork, same_timeline_id: true, .. }, _) => {
+            let same =
+                "another promotion chose the same timeline ID, so pg_rewind would not detect the divergence";
+            (Method::BaseBackup, format!("{}: {same}", past(fork)))
+        }
+        (HistoryRelation::Unknown { why }, _) => (Method::BaseBackup, why.clone()),
+        (_, Some(gone)) => (Method::BaseBackup, gone),
+    };
+    allowed(method, &why, job, job.allowed)?;
+    Ok(Comparison { own, relation, theirs, method, why, archive })
+}
+
+pub(super) fn allowed(method: Method, why: &str, job: &Job, allowed: Allowed) -> Result<(), RejoinError> {
+    if method != Method::BaseBackup || allowed.rebuild {
+        return Ok(());
+    }
+    Err(RejoinError::Refused(format!("{} cannot be rewound: {why}; {REMEDY}", job.member)))
+}
+
+/// Returns the first WAL file, starting at `from`, that the primary does not have.
+pub(super) fn missing(
+    primary: &Primary<'_>,
+    history: &History,
+    from: Lsn,
+    now: Lsn,
+    segment_bytes: u64,
+) -> Result<Option<String>, RejoinError> {
+    let there: BTreeSet<(Timeline, u64)> =
+        primary.wal_files()?.iter().filter_map(|(name, _)| parse_name(name, segment_bytes)).collect();
+    // A position at the end of a segment does not need the next segment yet.
+    for number in from.0 / segment_bytes..=now.0.saturating_sub(1) / segment_bytes {
+        let end = (number + 1) * segment_bytes;
+        // Use the newest timeline that began before the end of the segment. Its file also contains the earlier WAL of that
+        // segment.
+        let line =
+            history.iter().rev().find(|line| line.begin.0 < end).map_or(Timeline(1), |line| line.timeline);
+        if !there.contains(&(line, number)) {
+            return Ok(Some(super::histories::file_name(line, Lsn(number * segment_bytes), segment_bytes)));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,211 @@
+//! The queries that a rejoin sends to the new primary. The only changes that they make there are a checkpoint and a replication
+//! slot for this standby.
+
+use super::error::{RejoinError, at};
+use super::histories::{self, History};
+use super::tools::Tools;
+use super::{Job, names::Names};
+use crate::Link;
+use pgfo_events::{Lsn, SystemId, Timeline};
+use std::path::Path;
+
+/// The number of bytes of a WAL file that one query fetches. They arrive as hex text of twice that size.
+const PART_BYTES: u64 = 4 << 20;
+
+/// An open session with the new primary.
+pub(super) struct Primary<'t> {
+    tools: &'t Tools,
+    link: Link,
+    name: String,
+}
+
+impl<'t> Primary<'t> {
+    pub(super) fn open(tools: &'t Tools, job: &Job) -> Result<Self, RejoinError> {
+        let name = job.primary.clone();
+        let link = tools.open(&job.primary_connector).map_err(|why| {
+            RejoinError::Unreachable(format!("could not connect to the primary {name}: {why}"))
+        })?;
+        let this = Self { tools, link, name };
+        if this.value("SELECT pg_is_in_recovery()")? != "f" {
+            return Err(RejoinError::Refused(format!(
+                "{} is not a primary: its PostgreSQL instance is in recovery",
+                this.name
+            )));
+        }
+        Ok(this)
+    }
+
+    pub(super) fn rows(&self, sql: &str) -> Result<Vec<Vec<Option<String>>>, RejoinError> {
+        self.tools.query(&self.link, sql).map_err(|why| {
+            let remedy =
+                if why.is_denied() { "; see docs/privileges.md for the required privileges" } else { "" };
+            RejoinError::Unreachable(format!("could not query the primary {}: {why}{remedy}", self.name))
+        })
+    }
+
+    /// Returns the first column of the first row, or an empty string if there is none.
+    pub(super) fn value(&self, sql: &str) -> Result<String, RejoinError> {
+        Ok(self
+            .rows(sql)?
+            .into_iter()
+            .next()
+            .and_then(|row| row.into_iter().next())
+            .flatten()
+            .unwrap_or_default())
+    }
+
+    fn parsed<T: std::str::FromStr>(&self, sql: &str) -> Result<T, RejoinError> {
+        let text = self.value(sql)?;
+        let unclear = |_| {
+            RejoinError::Failed(format!("{} returned the unexpected result {text:?} for {sql:?}", self.name))
+        };
+        text.parse().map_err(unclear)
+    }
+
+    pub(super) fn system_id(&self) -> Result<SystemId, RejoinError> {
+        let number: i64 = self.parsed("SELECT system_identifier FROM pg_control_system()")?;
+        Ok(SystemId(number.cast_unsigned()))
+    }
+
+    /// Returns the primary's current timeline and WAL position.
+    pub(super) fn position(&self) -> Result<(Timeline, Lsn), RejoinError> {
+        let file = self.value("SELECT pg_walfile_name(pg_current_wal_lsn())")?;
+        let timeline = file.get(..8).and_then(|text| u32::from_str_radix(text, 16).ok());
+        let unclear =
+            || RejoinError::Failed(format!("{} returned the unexpected WAL file name {file:?}", self.name));
+        Ok((Timeline(timeline.ok_or_else(unclear)?), self.parsed("SELECT pg_current_wal_lsn()")?))
+    }
+
+    pub(super) fn history(&self, timeline: Timeline) -> Result<History, RejoinError> {
+        let text = match timeline.0 {
+            1 => Vec::new(),
+            number => {
+                let file = format!("{number:08X}.history");
+                let missing = || {
+                    RejoinError::Failed(format!(
+                        "{} does not have the timeline history file {file}",
+                        self.name
+                    ))
+                };
+                self.read_wal(&file, 0, 1 << 20)?.ok_or_else(missing)?
+            }
+        };
+        Ok(histories::read(&String::from_utf8_lossy(&text), timeline))
+    }
+
+    /// Copies a file from the primary's `pg_wal`. Returns whether the primary has the file.
+    pub(super) fn fetch_wal(&self, file: &str, into: &Path) -> Result<bool, RejoinError> {
+        let mut whole = Vec::new();
+        while let Some(part) = self.read_wal(file, whole.len() as u64, PART_BYTES)? {
+            if part.is_empty() {
+                super::copy::write(into, &whole).map_err(at("could not write", into))?;
+                return Ok(true);
+            }
+            whole.extend(part);
+        }
+        Ok(false)
+    }
+
+    /// Returns a part of a file in the primary's `pg_wal`, or `None` if the file does not exist.
+    pub(super) fn read_wal(&self, file: &str, from: u64, bytes: u64) -> Result<Option<Vec<u8>>, RejoinError> {
+        let sql =
+            format!("SELECT encode(pg_read_binary_file('pg_wal/{file}', {from}, {bytes}, true), 'hex')");
+        let Some(text) = self.rows(&sql)?.into_iter().next().and_then(|row| row.into_iter().next()).flatten()
+        else {
+            return Ok(None);
+        };
+        Ok(Some(from_hex(text.as_bytes())))
+    }
+
+    /// Like [`Self::read_wal`], for a segment. With archiving on, a promotion renames the last segment of the old timeline.
+    pub(super) fn read_segment(
+        &self,
+        file: &str,
+        from: u64,
+        bytes: u64,
+    ) -> Result<Option<Vec<u8>>, RejoinError> {
+        match self.read_wal(file, from, bytes)? {
+            None => self.read_wal(&format!("{file}.partial"), from, bytes),
+            found => Ok(found),
+        }
+    }
+
+    /// Returns the names and sizes of the files in the primary's `pg_wal`.
+    pub(super) fn wal_files(&self) -> Result<Vec<(String, u64)>, RejoinError> {
+        let rows = self.rows("SELECT name, size FROM pg_ls_waldir()")?;
+        let file = |row: Vec<Option<String>>| {
+            let mut row = row.into_iter().flatten();
+            Some((row.next()?, row.next()?.parse().ok()?))
+        };
+        Ok(rows.into_iter().filter_map(file).collect())
+    }
+
+    /// Returns the total size of the primary's databases.
+    pub(super) fn size_bytes(&self) -> Result<u64, RejoinError> {
+        self.parsed("SELECT coalesce(sum(pg_database_size(oid)), 0)::bigint FROM pg_database")
+    }
+
+    pub(super) const fn link(&self) -> &Link {
+        &self.link
+    }
+
+    /// Runs a checkpoint. After a promotion, the control file shows the previous timeline until the next checkpoint.
+    pub(super) fn checkpoint(&self) -> Result<(), RejoinError> {
+        self.rows("CHECKPOINT").map(drop)
+    }
+
+    /// Creates a replication slot that reserves WAL immediately, unless the slot exists. A temporary slot is dropped when this
+    /// session ends.
+    pub(super) fn make_slot(&self, name: &str, temporary: bool) -> Result<(), RejoinError> {
+        let name = name.replace('\'', "''");
+        self.rows(&format!(
+            "SELECT pg_create_physical_replication_slot('{name}', true, {temporary}) \
+             WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '{name}')"
+        ))
+        .map(drop)
+    }
+
+    /// Adds the table names that the primary knows.
+    pub(super) fn learn_names<'n>(
+        &self,
+        job: &Job,
+        nodes: impl Iterator<Item = &'n super::loss::Node>,
+        names: &mut Names,
+    ) {
+        super::names::learn(self.tools, &job.primary_connector, nodes, names);
+    }
+}
+
+/// Decodes the result of PostgreSQL's `encode(…, 'hex')`.
+fn from_hex(mut text: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(text.len() / 2);
+    while let [high, low, rest @ ..] = text {
+        // Bit 6 marks a letter, whose low bits count from 1.
+        bytes.push((((*high & 15) + (*high >> 6) * 9) << 4) | ((*low & 15) + (*low >> 6) * 9));
+        text = rest;
+    }
+    bytes
+}
+
+/// Returns the name of a member's replication slot. Slot names allow fewer kinds of characters than member names.
+pub fn slot_name(prefix: &str, member: &str) -> String {
+    let is_part = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    format!("{prefix}_{}", member.to_ascii_lowercase().replace(|c: char| !is_part(c), "_"))
+}
+
+/// Makes the new primary retain its WAL during a rejoin, because the member needs all WAL from this point on.
+#[derive(Debug)]
+pub struct WalHeld {
+    // The connection is declared first, so that it is closed before its runtime is dropped.
+    _link: Link,
+    _tools: Tools,
+}
+
+/// Retains the primary's WAL until the returned value is dropped or this process exits.
+pub fn hold_wal(job: &Job) -> Result<WalHeld, RejoinError> {
+    let tools = Tools::new(&job.bin_dir)?;
+    let primary = Primary::open(&tools, job)?;
+    primary.make_slot(&slot_name("pgfo_rejoin", &job.member), true)?;
+    let link = primary.link;
+    Ok(WalHeld { _link: link, _tools: tools })
+}

@@ -1,0 +1,195 @@
+//! Runs `pg_rewind`, first as a dry run and then for real.
+
+use super::Job;
+use super::error::{RejoinError, at};
+use super::histories::{Stretch, file_name, parse_name};
+use super::mounts::LOST_AND_FOUND;
+use super::own::Own;
+use super::progress::Meter;
+use super::room::is_data;
+use super::tools::{Tools, last_words, succeeded};
+use crate::{CommandReport, ConnInfo};
+use pgfo_events::rejoin::{News, Step};
+use pgfo_events::{Lsn, Timeline};
+use std::path::Path;
+
+/// After this many missing WAL files were fetched for the old data, no further dry run starts. A thousand files are 16 GB.
+const FETCHED_MAX: usize = 1000;
+
+/// An upper bound on the size of a checkpoint record.
+const CHECKPOINT_BYTES_MAX: u64 = 256;
+
+/// The result of a dry run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Trial {
+    /// The position and timeline of the last common checkpoint, or `None` if `pg_rewind` finds that no rewind is required.
+    pub(super) checkpoint: Option<(Lsn, Timeline)>,
+    pub(super) copy_bytes: u64,
+}
+
+/// Runs `pg_rewind` as a dry run. The only change is that missing WAL files are added: `fetch` copies a file to the given path,
+/// and returns whether it succeeded.
+pub(super) fn trial(
+    tools: &Tools,
+    job: &Job,
+    own: &Own,
+    fetch: &dyn Fn(&str, &Path) -> Result<bool, RejoinError>,
+) -> Result<Trial, RejoinError> {
+    let (data, segment_bytes, mut fetched) = (&job.data_dir, own.control.segment_bytes, 0);
+    let wal = data.join("pg_wal");
+    while fetched < FETCHED_MAX {
+        let mut said = Vec::new();
+        let report = rewind(tools, job, data, &["--dry-run", "--progress"], &mut |bytes| {
+            said.extend_from_slice(bytes)
+        });
+        let said = String::from_utf8_lossy(&said).into_owned();
+        let Err(why) = succeeded("pg_rewind", &report) else { return Ok(parse(&said)) };
+        if failed_outside_the_data(&said, data) {
+            return Ok(parse(&said));
+        }
+        let Some(file) = lacking(&said) else { return Err(why) };
+        let Some((timeline, number)) = parse_name(file, segment_bytes) else { return Err(why) };
+        if !fetch(file, &wal.join(file))? {
+            return Err(why);
+        }
+        // Each dry run reads the WAL again up to the first missing file, so the number of files is doubled each time.
+        let (ahead, last) = (fetched, own.end.0 / segment_bytes);
+        let earlier: Vec<u64> = (0..number).rev().take(ahead).collect();
+        fetched += 1;
+        for numbers in [earlier, (number + 1..last).take(ahead).collect()] {
+            for file in
+                numbers.iter().map(|number| file_name(timeline, Lsn(number * segment_bytes), segment_bytes))
+            {
+                if wal.join(&file).exists() || !fetch(&file, &wal.join(&file))? {
+                    break;
+                }
+                fetched += 1;
+            }
+        }
+    }
+    Err(RejoinError::Failed("pg_rewind needs too many missing WAL files to fetch them all".to_owned()))
+}
+
+/// Rewinds the data in a directory.
+pub(super) fn run(
+    tools: &Tools,
+    job: &Job,
+    data: &Path,
+    on_news: &mut dyn FnMut(News),
+) -> Result<(), RejoinError> {
+    let mut meter = Meter::new(Step::Rewind);
+    let mut words = Vec::new();
+    let report = rewind(tools, job, data, &["--progress"], &mut |bytes| {
+        words.extend_from_slice(bytes);
+        let excess = words.len().saturating_sub(1 << 16);
+        words.drain(..excess);
+        if let Some(progress) = meter.read(bytes) {
+            on_news(News::Progress(progress));
+        }
+    });
+    succeeded("pg_rewind", &report)?;
+    // `pg_rewind` prints this for a diverged timeline that has the same ID.
+    match String::from_utf8_lossy(&words).contains("no rewind required") {
+        true => Err(RejoinError::Failed(format!(
+            "pg_rewind did not detect the divergence: {}",
+            last_words(&report.output_tail)
+        ))),
+        false => Ok(()),
+    }
+}
+
+fn rewind(
+    tools: &Tools,
+    job: &Job,
+    data: &Path,
+    more: &[&str],
+    said: &mut dyn FnMut(&[u8]),
+) -> CommandReport {
+    let relay = tools.relay_if_full(&job.primary_connector);
+    let (source, password) =
+        relay.as_ref().map_or_else(|| source(job), |(relayed, _)| (relayed.clone(), None));
+    let (source, target) =
+        (format!("--source-server={source}"), format!("--target-pgdata={}", data.display()));
+    let mut arguments = vec![source.as_str(), &target];
+    arguments.extend(more);
+    let env = password.as_deref().map(|password| ("PGPASSWORD", password));
+    tools.run("pg_rewind", &arguments, env.as_slice(), &mut |_| {}, said)
+}
+
+/// Returns the connection string for PostgreSQL's programs and, separately, the password. Command-line arguments are visible to
+/// all users.
+pub(super) fn source(job: &Job) -> (String, Option<String>) {
+    ConnInfo::password_apart(&job.primary_connector.conninfo().to_libpq_string("pgfo rejoin"))
+}
+
+fn parse(said: &str) -> Trial {
+    let after = |words: &str| said.split_once(words).and_then(|(_, rest)| rest.split_whitespace().next());
+    let checkpoint = said.split_once("last common checkpoint at ").and_then(|(_, rest)| {
+        let mut words = rest.split_whitespace();
+        Some((words.next()?.parse().ok()?, Timeline(words.nth(2)?.parse().ok()?)))
+    });
+    let megabytes: u64 = after("need to copy ").and_then(|number| number.parse().ok()).unwrap_or(0);
+    Trial { checkpoint, copy_bytes: megabytes << 20 }
+}
+
+/// Returns whether a dry run in the data directory failed on a file that the real run in the work area will not see. Examples
+/// are `lost+found`, and a `log` that is a link on this host but a directory on the primary.
+fn failed_outside_the_data(said: &str, data: &Path) -> bool {
+    let Some((_, rest)) = said.split_once("reading target file list") else { return false };
+    // After this line, the dry run only reads the source, as the real run does.
+    if rest.contains("need to copy") {
+        return false;
+    }
+    let Some(file) = rest.split('"').nth(1).map(Path::new) else { return false };
+    let file = file.strip_prefix(data).unwrap_or(file);
+    let first = file.iter().next().and_then(|first| first.to_str()).filter(|_| file.is_relative());
+    let in_mount_point = file.ends_with(LOST_AND_FOUND)
+        && file.ancestors().all(|dir| dir.as_os_str().is_empty() || !data.join(dir).is_symlink());
+    first.is_some_and(|first| !is_data(first) || in_mount_point)
+}
+
+/// Returns the WAL file that `pg_rewind` could not open.
+fn lacking(said: &str) -> Option<&str> {
+    let (_, rest) = said.split_once("could not open file \"")?;
+    let file = rest.split('"').next()?.rsplit('/').next()?;
+    (file.len() == 24 && file.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(file)
+}
+
+/// Returns the redo position of a checkpoint.
+pub(super) fn redo_of(
+    tools: &Tools,
+    wal: &Path,
+    (checkpoint, line): (Lsn, Timeline),
+    segment_bytes: u64,
+) -> Result<Lsn, RejoinError> {
+    let record = Stretch { timeline: line, from: checkpoint, to: Lsn(checkpoint.0 + CHECKPOINT_BYTES_MAX) };
+    let arguments = record.dump_arguments(wal, segment_bytes);
+    let arguments: Vec<&str> = ["-n", "1"].into_iter().chain(arguments.iter().map(String::as_str)).collect();
+    let said = tools.text("pg_waldump", &arguments)?;
+    let redo = said.split_once(" redo ").and_then(|(_, rest)| rest.split(';').next()?.trim().parse().ok());
+    redo.ok_or_else(|| {
+        at("could not read the checkpoint record in", wal)(format!(
+            "no checkpoint record at {checkpoint}: {said}"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trial_reports_checkpoint_size_and_missing_wal() {
+        let said = "pg_rewind: connected to server\npg_rewind: servers diverged at WAL location 0/3000148 on timeline 1\n\
+                    pg_rewind: rewinding from last common checkpoint at 0/2000060 on timeline 1\n\
+                    pg_rewind: need to copy 53 MB (total source directory size is 67 MB)\n";
+        assert_eq!(
+            parse(said),
+            Trial { checkpoint: Some((Lsn(0x200_0060), Timeline(1))), copy_bytes: 53 << 20 }
+        );
+        let said = "pg_rewind: error: could not open file \"/d/pg_wal/000000010000000000000002\": No such file or directory\n\
+                    pg_rewind: fatal: could not find previous WAL record at 0/2FFFFF8";
+        assert_eq!(lacking(said), Some("000000010000000000000002"));
+        assert_eq!(lacking("could not open file \"/d/global/pg_control\": Permission denied"), None);
+    }
+}

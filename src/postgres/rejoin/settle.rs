@@ -1,0 +1,163 @@
+//! Runs the old PostgreSQL instance once more, in isolation. An instance that was killed goes through crash recovery and is
+//! then shut down cleanly, which `pg_rewind` requires. The instance also provides the names of its tables. It stays sealed
+//! throughout, which is not possible in the single-user mode that `pg_rewind` would use. Only the current user can connect to
+//! it.
+
+use super::controldata::ControlData;
+use super::error::{RejoinError, at};
+use super::tools::{Tools, last_words, succeeded};
+use super::{Job, copy};
+use crate::{
+    ALONE, CommandEnd, ConnInfo, Connector, Environment, Postmaster, StartOptions, keep_last_start,
+    restore_last_start, shell_quote,
+};
+use pgfo_events::Lsn;
+use pgfo_system::os::if_there;
+use rustix::process::Signal;
+use std::io;
+use std::path::Path;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::time::Duration;
+use tokio::time::Instant;
+
+const ASK_MAX: Duration = Duration::from_secs(10);
+const REPLAY_POLL: Duration = Duration::from_millis(50);
+/// Crash recovery takes minutes, in the worst case hours.
+const RECOVERY_MAX_S: &str = "86400";
+const LOG: &str = "rejoin.postgres.log";
+/// Lists the WAL files that recovery asks for. At the end of the WAL, it asks for the same file again and again.
+const REQUESTS: &str = "rejoin.requests";
+const REQUESTS_AT_END: usize = 15;
+const PORT: &str = "5432";
+
+/// Starts PostgreSQL on the job's sealed data, calls `ask`, and shuts it down cleanly. Its socket and its log are in the state
+/// directory. `ask` is not called if PostgreSQL accepts no connections at the end of its WAL.
+pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) -> Result<(), RejoinError> {
+    let (data_dir, state_dir) = (&job.data_dir, &job.state_dir);
+    let control = ControlData::read(tools, data_dir)?;
+    let found =
+        tools.wait(async { StartOptions::find(tools.bin_dir(), data_dir, Instant::now() + ASK_MAX).await });
+    let mut options = found.map_err(|e| RejoinError::Failed(e.to_string()))?.for_pg_ctl();
+    let (sockets, clients) = (state_dir.display().to_string(), state_dir.join(ALONE));
+    copy::write(&clients, b"local all all trust\n").map_err(at("could not write", &clients))?;
+    let clients = clients.display().to_string();
+    let alone = [
+        ("listen_addresses", ""),
+        ("port", PORT),
+        ("unix_socket_directories", &sockets),
+        ("unix_socket_permissions", "0700"),
+        ("hba_file", &clients),
+        ("hot_standby", "on"),
+        ("primary_conninfo", ""),
+        ("primary_slot_name", ""),
+        ("restore_command", r#"echo %f >> "$PGFO_REQUESTS"; exit 1"#),
+        ("wal_retrieve_retry_interval", "100ms"),
+        // The latest timeline may be the new primary's, which this data cannot follow.
+        ("recovery_target_timeline", "current"),
+        ("logging_collector", "off"),
+    ];
+    let sizes = control.sizes.iter().map(|(name, value)| (*name, value.as_str()));
+    for (name, value) in alone.into_iter().chain(sizes) {
+        options.push_str(&format!(" -c {}", shell_quote(&format!("{name}={value}"))));
+    }
+    let (data, log) = (data_dir.display().to_string(), state_dir.join(LOG));
+    let log_name = log.display().to_string();
+    let start = ["start", "-D", &data, "-w", "-t", RECOVERY_MAX_S, "-s", "-l", &log_name, "-o", &options];
+    keep_last_start(data_dir).map_err(at("could not save the last start options in", data_dir))?;
+    let requests = state_dir.join(REQUESTS);
+    copy::remove_file(&requests).map_err(at("could not remove", &requests))?;
+    let (started, was_stopped) = std::thread::scope(|scope| {
+        let ((starting, has_started), requests) = (channel(), &requests);
+        let watch = scope.spawn(move || stop_at_end(data_dir, requests, &has_started));
+        let name = requests.display().to_string();
+        let started = tools.run("pg_ctl", &start, &[("PGFO_REQUESTS", &name)], &mut |_| {}, &mut |_| {});
+        drop(starting);
+        (started, watch.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    });
+    let restored =
+        || restore_last_start(data_dir).map_err(at("could not restore the last start options in", data_dir));
+    let words = || last_words(&pgfo_system::limited::read_to_string(&log).unwrap_or_default());
+    let is_settled = || {
+        copy::remove_file(&requests).map_err(at("could not remove", &requests))?;
+        let control = ControlData::read(tools, data_dir)?;
+        let why = || format!("PostgreSQL did not shut down cleanly on the old data: {}", words());
+        if control.is_settled() { Ok(control) } else { Err(RejoinError::Failed(why())) }
+    };
+    if !matches!(was_stopped, Ok(false)) {
+        restored()?;
+        was_stopped.map_err(at("could not monitor the recovery of", data_dir))?;
+        let control = is_settled()?;
+        let end = crate::end_of_wal(data_dir, control.checkpoint)
+            .map_err(at("could not read the WAL in", data_dir))?;
+        let why = format!("the WAL of the old data ends before that data is consistent; see {log_name}");
+        return if end >= Some(control.replayed) { Ok(()) } else { Err(RejoinError::Failed(why)) };
+    }
+    if started.end != CommandEnd::Exited(0) {
+        restored()?;
+        if Postmaster::open(data_dir).is_ok() {
+            let why = "another program has started PostgreSQL in the meantime: run the command again";
+            return Err(RejoinError::Refused(why.to_owned()));
+        }
+        let why = format!("recovery of the old data failed: {}; see {log_name}", words());
+        return Err(RejoinError::Failed(why));
+    }
+    let (user, database) = (quoted(job.local.conninfo().user()), quoted(job.local.conninfo().dbname()));
+    let text = format!("host={} port={PORT} user={user} dbname={database} sslmode=disable", quoted(&sockets));
+    let connector = ConnInfo::parse(&text, &Environment::default()).and_then(Connector::new);
+    let asked = connector.map(|connector| ask(&connector));
+    let stop = ["stop", "-D", &data, "-w", "-t", RECOVERY_MAX_S, "-s", "-m", "fast"];
+    let stopped = tools.run("pg_ctl", &stop, &[], &mut |_| {}, &mut |_| {});
+    restored()?;
+    succeeded("pg_ctl stop", &stopped)?;
+    asked.map_err(|why| RejoinError::Failed(why.to_string()))?;
+    is_settled().map(drop)
+}
+
+/// Shuts PostgreSQL down if it has replayed all WAL and is still starting, and returns whether it did. It would wait forever,
+/// because a standby accepts no connections while a transaction with more than 64 subtransactions is open at its checkpoint.
+fn stop_at_end(data_dir: &Path, requests: &Path, has_started: &Receiver<()>) -> io::Result<bool> {
+    while has_started.recv_timeout(REPLAY_POLL) == Err(RecvTimeoutError::Timeout) {
+        let text = if_there(pgfo_system::limited::read_to_string(requests))?.unwrap_or_default();
+        let last = text.lines().next_back();
+        if text.lines().filter(|line| Some(*line) == last).count() >= REQUESTS_AT_END {
+            let postmaster = Postmaster::open(data_dir).map_err(io::Error::other)?;
+            postmaster.signal(Signal::INT)?;
+            while !postmaster.has_died()? {
+                std::thread::sleep(REPLAY_POLL);
+            }
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Starts PostgreSQL, and stops it once it has replayed all of its WAL. A delayed standby makes no progress, and is stopped at
+/// its current position.
+pub(super) fn replay_all(tools: &Tools, job: &Job) -> Result<(), RejoinError> {
+    let checkpoint = ControlData::read(tools, &job.data_dir)?.checkpoint;
+    let end = crate::end_of_wal(&job.data_dir, checkpoint)
+        .map_err(at("could not read the WAL in", &job.data_dir))?;
+    let mut replayed = Ok(());
+    run_alone(tools, job, |connector| replayed = await_replay(tools, connector, end))?;
+    replayed
+        .map_err(|why| RejoinError::Failed(format!("could not monitor WAL replay on the old data: {why}")))
+}
+
+fn await_replay(tools: &Tools, connector: &Connector, end: Option<Lsn>) -> Result<(), String> {
+    let link = tools.open(connector).map_err(|why| why.to_string())?;
+    let (mut last, mut since) = (None, Instant::now());
+    while last < end && since.elapsed() < ASK_MAX {
+        let rows = tools.rows(&link, "SELECT pg_last_wal_replay_lsn()").map_err(|why| why.to_string())?;
+        let now = rows.into_iter().flatten().flatten().next().and_then(|text| text.parse().ok());
+        if now != last {
+            (last, since) = (now, Instant::now());
+        }
+        std::thread::sleep(REPLAY_POLL);
+    }
+    Ok(())
+}
+
+/// Quotes a value for a connection string.
+fn quoted(value: &str) -> String {
+    format!("'{}'", value.replace('\\', r"\\").replace('\'', r"\'"))
+}

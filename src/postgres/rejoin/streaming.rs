@@ -1,0 +1,44 @@
+//! Waits for a standby to stream from its new primary. A rejoin is complete only at that point.
+
+use super::Job;
+use super::error::RejoinError;
+use super::primary::Primary;
+use super::tools::Tools;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STATE_QUERY: &str = "SELECT coalesce(w.status, 'stopped'), w.received_tli, coalesce(pg_last_wal_replay_lsn() >= $, false), \
+    pg_last_wal_replay_lsn() FROM (VALUES (1)) AS v LEFT JOIN pg_stat_wal_receiver w ON true";
+
+/// Waits until the local standby streams the primary's timeline and has replayed up to the start of that timeline. Returns the
+/// timeline, or the last observed state after a timeout.
+pub fn await_streaming(job: &Job, until: Instant) -> Result<Result<u32, String>, RejoinError> {
+    let tools = Tools::new(&job.bin_dir)?;
+    let primary = Primary::open(&tools, job)?;
+    let (timeline, _) = primary.position()?;
+    let begin = primary.history(timeline)?.last().map_or(pgfo_events::Lsn(0), |line| line.begin);
+    let sql = STATE_QUERY.replace('$', &format!("'{begin}'::pg_lsn"));
+    loop {
+        let seen = match tools.open(&job.local).and_then(|link| tools.rows(&link, &sql)) {
+            Ok(rows) => {
+                let row: Vec<String> = rows.into_iter().flatten().map(Option::unwrap_or_default).collect();
+                if row.first().is_some_and(|status| status == "streaming")
+                    && row.get(1) == Some(&timeline.to_string())
+                    && row.get(2).is_some_and(|reached| reached == "t")
+                {
+                    return Ok(Ok(timeline.0));
+                }
+                let at = row.get(3).map_or("", String::as_str);
+                format!(
+                    "the status of its WAL receiver is \"{}\"; WAL was replayed up to {at}",
+                    row.first().map_or("", String::as_str)
+                )
+            }
+            Err(why) => why,
+        };
+        if Instant::now() >= until {
+            return Ok(Err(seen));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}

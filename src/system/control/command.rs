@@ -1,0 +1,61 @@
+//! The operator's commands, as a client submits them to the daemon.
+
+use pgfo_events::ListedMember;
+use serde::{Deserialize, Serialize};
+
+/// A command that changes the cluster, and therefore has an outcome.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Command {
+    /// Switches over to a standby (G1). With `dry_run`, only runs the checks.
+    Switchover { to: Option<String>, drain_ms: u64, dry_run: bool },
+    /// Pauses the cluster for planned maintenance (M5).
+    Pause { lasts_ms: u64, by: String, reason: String },
+    /// Ends a pause. With `confirmed`, the operator confirms that no process of the paused primary remains (M3).
+    Resume { confirmed: bool },
+    /// Restarts a member's PostgreSQL. With `dry_run`, only returns its current run.
+    Restart { name: String, dry_run: bool },
+    /// Awaits the restart that a switchover causes. `started` is the start time of the postmaster that is being replaced.
+    AwaitRestart { name: String, started: i64 },
+    /// Makes a member the primary (E10, O1, O2).
+    Adopt(Adoption),
+    /// Asks another member to rejoin (R1). `timeout_ms` is how long that member waits for replication to start.
+    Rejoin { name: String, dry_run: bool, rebuild: bool, timeout_ms: u64 },
+    /// Acknowledges the lost commits that the status shows (R5).
+    AcknowledgeLosses { dry_run: bool },
+    /// Commits a new or changed member entry (M6). `edition` is that of the member list that the change is based on.
+    ChangeMember { member: Box<ListedMember>, edition: u32 },
+    /// Withdraws the pending membership change (M9).
+    WithdrawChange,
+    /// Keeps commits from waiting for a member, before planned work on it (Q7). With `permanent`, the member will not confirm
+    /// commits afterwards either. With `dry_run`, only returns the impact.
+    ExcludeFromSync { name: String, permanent: bool, dry_run: bool },
+    /// Lets a member's exclusion end after this time.
+    ExtendExclusion { name: String, lasts_ms: u64 },
+    /// Awaits that a member is a synchronous standby.
+    AwaitConfirming { name: String },
+}
+
+/// The options of `pgfo adopt`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[allow(clippy::struct_excessive_bools, reason = "each field is an option of the command")]
+pub struct Adoption {
+    pub name: String,
+    /// The operator confirms that no process of the paused primary remains (M3).
+    #[serde(rename = "vouched")]
+    pub confirmed: bool,
+    pub others_gone: bool,
+    pub replace_history: bool,
+    /// The operator accepts the loss of acknowledged commits (Q3). An earlier release rejects this key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_data_loss: bool,
+    pub dry_run: bool,
+}
+
+impl Adoption {
+    /// Returns whether the adoption overrides the members (O1, O2).
+    pub const fn is_forced(&self) -> bool {
+        self.others_gone || self.replace_history
+    }
+}

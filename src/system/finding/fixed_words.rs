@@ -1,0 +1,85 @@
+//! The words that are part of the protocol, and the only code that reads a message of another pgfo process.
+//!
+//! A reported finding, a failed trial start and a hint of the status have no field for the facts below, and earlier releases
+//! send them only as text. The producers take the words from here. The words must never change, and no new ones are added: a new
+//! check gets a name of its own.
+
+use super::checks::Check;
+use pgfo_events::ReadinessFinding;
+
+/// How [`Check::LocalUnreached`] begins.
+pub const LOCAL_UNREACHED: &str = "PostgreSQL is running, but cannot be reached";
+/// How [`Check::CommitsWait`] begins.
+pub const COMMITS_WAIT: &str = "every commit waits";
+/// How [`Check::VipUnanswered`] begins.
+pub const VIP_UNANSWERED: &str = "no host answers for the virtual address";
+/// What follows the hook's key in the finding about a failed run.
+pub const HOOK_FAILED: &str = "failed";
+/// What a failed trial start says if only a standby's limits are too low.
+pub const BELOW_PRIMARY: &str = "a standby needs at least the primary's value";
+/// The hint while voters wait out the lease after a change of the member list.
+pub const SETTLING: &str =
+    "the member list has just changed: the restarted daemons can vote again within one lease duration";
+
+/// Returns the special case of `check` that a finding with the text `what` describes, or else `check`.
+pub(super) fn special_case(check: Check, what: &str) -> Check {
+    let names = |any: [&str; 2]| any.iter().any(|name| what.contains(name));
+    let has_failed = |hook: &str| what.starts_with(&format!("{hook} {HOOK_FAILED}"));
+    match check {
+        Check::Login if what.starts_with(LOCAL_UNREACHED) => Check::LocalUnreached,
+        Check::Synchronous if what.starts_with(COMMITS_WAIT) => Check::CommitsWait,
+        Check::Vip if what.starts_with(VIP_UNANSWERED) => Check::VipUnanswered,
+        Check::Functions if names(["pg_promote", "pg_reload_conf"]) => Check::PromotionFunctions,
+        Check::Command if names(["promote_command", "validation_command"]) => Check::PromotionCommand,
+        Check::Hook if has_failed("hooks.health") || has_failed("hooks.all") => Check::HealthHook,
+        _ => check,
+    }
+}
+
+/// Returns the text of a finding about a failed query on the member `name`.
+pub fn cannot_query(name: &str, why: &str) -> String {
+    format!("this member cannot query PostgreSQL on {name}: {why}")
+}
+
+/// Returns how [`Check::WrongInstance`] begins.
+pub fn leads_to(name: &str, target: &str) -> String {
+    format!("the conninfo of {name} leads to {target}")
+}
+
+/// Returns whether a finding says that the connection string of the member `name` does not lead to its PostgreSQL.
+pub fn misses_postgres_of(name: &str, reported: &ReadinessFinding) -> bool {
+    let begins =
+        |check: Check, words: String| reported.check == check.name() && reported.what.starts_with(&words);
+    begins(Check::Unreached, cannot_query(name, "")) || begins(Check::WrongInstance, leads_to(name, ""))
+}
+
+/// Returns whether a trial start failed only because a standby's limits are below its primary's.
+pub fn is_below_primary(refusal: &str) -> bool {
+    refusal.contains(BELOW_PRIMARY)
+}
+
+/// Returns whether the hints of a status say that some voters still wait out the lease.
+pub fn is_settling(hints: &[String]) -> bool {
+    hints.iter().any(|hint| hint == SETTLING)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_finding_names_the_member_that_was_missed() {
+        let misses = |name, check: &str, what: &str| {
+            let remedy = String::new();
+            misses_postgres_of(
+                name,
+                &ReadinessFinding { hint: false, check: check.into(), what: what.into(), remedy },
+            )
+        };
+        let refused = "this member cannot query PostgreSQL on node10: Connection refused";
+        assert!(misses("node10", "unreached", refused) && !misses("node1", "unreached", refused));
+        assert!(!misses("node10", "login-elsewhere", refused));
+        let wrong = "the conninfo of node1 leads to another instance";
+        assert!(misses("node1", "wrong-instance", wrong) && !misses("node", "wrong-instance", wrong));
+    }
+}

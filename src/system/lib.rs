@@ -1,0 +1,15 @@
+//! System calls, the control socket, and the files of PostgreSQL that several layers read.
+
+pub mod allocator;
+pub mod control;
+pub mod control_file;
+pub mod finding;
+pub mod journal;
+pub mod limited;
+pub mod names;
+pub mod os;
+pub mod raw_text;
+pub mod restore_command;
+pub mod runbook;
+pub mod tcp;
+pub mod text;

@@ -1,0 +1,215 @@
+//! Clocks, boot identity and processes of this host. This is the only place that reads a clock for the daemon; the core never
+//! reads one.
+
+use pgfo_events::BootId;
+use pgfo_replay::{BootNanos, WallNanos};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::fd::AsFd;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
+
+/// The suffix that the kernel appends to the path of an executable that has been replaced.
+const REPLACED: &str = " (deleted)";
+
+/// Returns `CLOCK_BOOTTIME`, which keeps running while the host is suspended.
+pub fn boot_now() -> BootNanos {
+    let t = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    let secs = u64::try_from(t.tv_sec).unwrap_or(0);
+    let nanos = u64::try_from(t.tv_nsec).unwrap_or(0);
+    BootNanos(secs * 1_000_000_000 + nanos)
+}
+
+/// Writes a file atomically: after a crash the file is either complete or unchanged. The file has `mode` before its first byte
+/// is written.
+pub fn write_whole(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    write_whole_for(None, path, bytes, mode)
+}
+
+/// Like [`write_whole`], but gives the file to another user and group.
+pub fn write_whole_for(owner: Option<(u32, u32)>, path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    let mut beside = path.as_os_str().to_owned();
+    beside.push(".new");
+    let beside = PathBuf::from(beside);
+    let mut options = OpenOptions::new();
+    // The owner of the directory may have put a symbolic link there.
+    if_there(std::fs::remove_file(&beside))?;
+    let mut file = options.write(true).create_new(true).mode(mode).open(&beside)?;
+    // Restores the permission bits that the umask removed.
+    file.set_permissions(std::fs::Permissions::from_mode(mode))?;
+    if let Some((uid, gid)) = owner {
+        std::os::unix::fs::fchown(&file, Some(uid), Some(gid))?;
+    }
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    std::fs::rename(&beside, path)?;
+    File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
+}
+
+/// The initial working directory of this process. The arguments may be relative to it.
+static BEGAN_IN: OnceLock<PathBuf> = OnceLock::new();
+
+/// Changes the working directory to `/`. A process whose working directory is a data directory counts as a PostgreSQL process,
+/// and a fence kills it.
+pub fn go_to_root_directory() -> io::Result<()> {
+    // Only the first call records the directory.
+    let _known = BEGAN_IN.set(std::env::current_dir()?);
+    std::env::set_current_dir("/")
+}
+
+/// Replaces this process with the executable that is now at this program's path, with the same arguments. Returns only on
+/// failure, with the error.
+pub fn reexec() -> io::Error {
+    let exe = match std::env::current_exe() {
+        Ok(exe) => exe,
+        Err(e) => return e,
+    };
+    let exe = exe.to_str().and_then(|path| path.strip_suffix(REPLACED)).map_or(exe.clone(), PathBuf::from);
+    let began_in = BEGAN_IN.get().map_or(Path::new("/"), PathBuf::as_path);
+    Command::new(exe).args(std::env::args_os().skip(1)).current_dir(began_in).exec()
+}
+
+/// Returns a command that runs `program` as another user. `HOME` is removed so that the user's own home directory is looked up:
+/// root's home has a different password file.
+pub fn as_user(uid: u32, gid: u32, program: &Path) -> Command {
+    let mut command = Command::new("setpriv");
+    command.arg(format!("--reuid={uid}")).arg(format!("--regid={gid}")).args(["--init-groups", "--"]);
+    command.arg(program).env_remove("HOME");
+    command
+}
+
+/// Returns whether an error from reading `/proc` means that the process has ended. Any other error says nothing about the
+/// process.
+pub fn is_gone(error: &io::Error) -> bool {
+    let raw = error.raw_os_error();
+    error.kind() == io::ErrorKind::NotFound || raw == Some(rustix::io::Errno::SRCH.raw_os_error())
+}
+
+/// Returns the result of an operation on a file or a process, or `None` if the file or process does not exist.
+pub fn if_there<T>(found: io::Result<T>) -> io::Result<Option<T>> {
+    match found {
+        Ok(found) => Ok(Some(found)),
+        Err(e) if is_gone(&e) => Ok(None),
+        Err(e) => Err(e),
+    }
+}
+
+/// Returns whether an error means that this process or the machine is short of a resource. Such an error says nothing about the
+/// object that was examined.
+pub fn is_short(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    let short = [Errno::NOMEM, Errno::MFILE, Errno::NFILE, Errno::INTR];
+    error.raw_os_error().is_some_and(|raw| short.iter().any(|e| e.raw_os_error() == raw))
+}
+
+/// Returns whether the process behind a pidfd has ended, even if its parent has not reaped it yet.
+pub fn has_ended(pidfd: impl AsFd) -> io::Result<bool> {
+    let mut fds = [PollFd::new(&pidfd, PollFlags::IN)];
+    Ok(rustix::io::retry_on_intr(|| poll(&mut fds, Some(&Timespec::default())))? > 0)
+}
+
+/// Returns whether a process with this name may be a PostgreSQL server. Older packages call the program `postmaster`.
+pub fn names_postgres(name: &str) -> bool {
+    name.contains("postgres") || name.contains("postmaster")
+}
+
+/// Returns the device and inode of a process's working directory from the kernel's cache. The file system is not queried,
+/// because a hung file system would block the call for any process that works there.
+pub fn cwd_inode(pid: i32) -> io::Result<(u64, u64)> {
+    use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
+    // statx(2): AT_STATX_DONT_SYNC.
+    let at_hand = AtFlags::STATX_DONT_SYNC;
+    let found = statx(CWD, format!("/proc/{pid}/cwd"), at_hand, StatxFlags::INO)?;
+    Ok((makedev(found.stx_dev_major, found.stx_dev_minor), found.stx_ino))
+}
+
+/// The fields of `/proc/PID/stat` that pgfo uses.
+#[derive(Clone, Debug)]
+pub struct ProcessStat {
+    /// The name of the program, at most 15 bytes.
+    pub name: String,
+    pub state: char,
+    pub parent: i32,
+    pub group: i32,
+    pub session: i32,
+    /// The clock ticks in user mode and in kernel mode.
+    pub cpu_ticks: u64,
+    /// When the process started, in clock ticks since the boot.
+    pub start_ticks: u64,
+    /// The scheduling policy.
+    pub policy: Option<u32>,
+}
+
+impl ProcessStat {
+    /// Reads the fields of a process, which may be `self`. Returns `None` if the process is gone. After an error, it may still be
+    /// running.
+    pub fn read(pid: impl std::fmt::Display) -> io::Result<Option<Self>> {
+        let invalid = || io::Error::new(io::ErrorKind::InvalidData, "could not parse /proc/PID/stat");
+        let text = if_there(std::fs::read(format!("/proc/{pid}/stat")))?;
+        text.map(|text| Self::parse(&String::from_utf8_lossy(&text)).ok_or_else(invalid)).transpose()
+    }
+
+    /// The name may contain spaces and parentheses, so the other fields are counted from the last parenthesis. Their numbers are
+    /// those of proc(5).
+    fn parse(text: &str) -> Option<Self> {
+        let (head, tail) = text.rsplit_once(')')?;
+        let field = |number: usize| tail.split_ascii_whitespace().nth(number - 3);
+        let id = |number| field(number)?.parse::<i32>().ok();
+        let ticks = |number| field(number)?.parse::<u64>().ok();
+        Some(Self {
+            name: head.split_once('(')?.1.to_owned(),
+            state: field(3)?.chars().next()?,
+            parent: id(4)?,
+            group: id(5)?,
+            session: id(6)?,
+            cpu_ticks: ticks(14)? + ticks(15)?,
+            start_ticks: ticks(22)?,
+            policy: field(41).and_then(|policy| policy.parse().ok()),
+        })
+    }
+
+    /// Returns whether the process has ended, and is only waiting to be reaped.
+    pub const fn is_dead(&self) -> bool {
+        matches!(self.state, 'Z' | 'X' | 'x')
+    }
+
+    /// Returns whether it is in uninterruptible sleep: SIGKILL reaches it only when it wakes.
+    pub const fn is_uninterruptible(&self) -> bool {
+        self.state == 'D'
+    }
+
+    /// Returns whether it is runnable or in uninterruptible sleep.
+    pub const fn is_busy(&self) -> bool {
+        matches!(self.state, 'R' | 'D')
+    }
+}
+
+/// Returns the wall-clock time, for display.
+pub fn wall_now() -> WallNanos {
+    let t = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);
+    WallNanos(t.tv_sec * 1_000_000_000 + t.tv_nsec)
+}
+
+/// Reads the kernel's boot identity.
+pub fn boot_id() -> io::Result<BootId> {
+    let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
+    let hex: String = text.trim().chars().filter(|c| *c != '-').collect();
+    u128::from_str_radix(&hex, 16).map(BootId).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stat_survives_a_hostile_name() {
+        let stat =
+            ProcessStat::parse("7 (a) b) R 1) D 42 7 7 0 -1 0 1 2 3 4 5 6 7 8 20 0 1 0 9911 0 0").unwrap();
+        assert_eq!((stat.state, stat.parent, stat.cpu_ticks, stat.start_ticks), ('D', 42, 11, 9911));
+        assert!(ProcessStat::parse("7 (x").is_none());
+    }
+}
