@@ -7,7 +7,7 @@ use super::session::{POLL_INTERVAL, Session, StandbyState, alter_set, pause, sin
 use super::timelines::newer_timeline_in_wal;
 use super::{archive, process};
 use pgfo_core::Nanos;
-use pgfo_events::{Lsn, Timeline};
+use pgfo_events::{Lsn, SystemId, Timeline};
 use pgfo_system::restore_command::runs_frozen;
 use rustix::process::Signal;
 use std::io;
@@ -63,6 +63,12 @@ pub struct Frozen {
 }
 
 impl Session {
+    /// Returns the system identifier of the instance that this session is connected to.
+    pub async fn system_id(&mut self, deadline: Instant) -> Outcome<SystemId> {
+        let row = self.row("SELECT system_identifier FROM pg_control_system()", &[], deadline).await?;
+        Ok(SystemId(row.try_get::<_, i64>(0)?.cast_unsigned()))
+    }
+
     /// Stops the WAL receiver so that it stays stopped, and observes the result. The operation is idempotent. Read the old
     /// settings first with [`Session::read_upstream_settings`], because the freeze overwrites what may be their only copy.
     pub async fn freeze(&mut self, deadline: Instant) -> Outcome<Frozen> {

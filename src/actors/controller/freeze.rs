@@ -36,19 +36,19 @@ impl Tools {
         }
         match session.freeze(deadline).await {
             Ok(frozen) => {
+                // The data directory may have been replaced since the last probe.
+                let system_id = session.system_id(deadline).await;
                 drop(session);
                 let received = self.records.of(frozen.replay, frozen.receive, deadline).await;
-                match self.system_id(deadline).await {
-                    Some(system_id) => FreezeOutcome::FrozenAt {
+                match system_id {
+                    Ok(system_id) => FreezeOutcome::FrozenAt {
                         lsn: received.max(frozen.replay),
                         received: frozen.receive.is_some(),
                         settled: frozen.startup_wait.has_replayed_local_wal(),
                         system_id,
                         timeline: frozen.timeline,
                     },
-                    None => {
-                        FreezeOutcome::NotObserved { why: "could not read the system identifier".to_owned() }
-                    }
+                    Err(why) => self.not_frozen(format!("could not read the system identifier: {why}")),
                 }
             }
             Err(why) => self.not_frozen(why.to_string()),
@@ -58,14 +58,6 @@ impl Tools {
     fn not_frozen(&self, why: String) -> FreezeOutcome {
         // PostgreSQL may have exited in the meantime. In that case it cannot receive anything.
         if self.runs_not() { FreezeOutcome::NothingRuns } else { FreezeOutcome::NotObserved { why } }
-    }
-
-    async fn system_id(&self, deadline: Instant) -> Option<pgfo_events::SystemId> {
-        if let Some(winner) = self.winner() {
-            // The probes have already compared it, and the freeze has no time for another connection.
-            return Some(winner.system_id);
-        }
-        self.query_status(deadline).await.ok().map(|a| a.system_id)
     }
 
     /// E2: the old value is recorded first, because it may be the only copy. The record contains no password. The file next to

@@ -154,8 +154,11 @@ impl Promoter {
         if let Some((member, position)) = self.starting(&placements, answers) {
             return self.abandon(None, NoElection::BetterStarts { member, position }, out);
         }
-        // G4: the successor of a switchover does not wait for members that rank before it.
-        let first = self.candidate.tries.preferred || self.is_successor();
+        // G4: the successor of a switchover does not wait for members that rank before it. Nor does an unannounced winner, which
+        // has no position to be ranked by (Q3).
+        let first = self.candidate.tries.preferred
+            || self.is_successor()
+            || self.view.unannounced_promotion().is_some();
         let ranked = if first { 0 } else { u64::from(rank) * self.settings().rank_delay.0 };
         let delay = ranked.max(self.successor_head_start().0);
         // A candidate must freeze itself, which it may not do while its own promise is valid.

@@ -37,7 +37,9 @@ impl Promoter {
         let silent_stores = self.silent_stores().filter(|_| compares_all).collect::<Vec<_>>();
         let is_compared = view.is_quorum(|member| view.reaches(member) && !silent_stores.contains(&member));
         let is_disproved = |end: Position| {
-            let heard = view.replayed_by_others(end.lineage);
+            let without_position =
+                view.settings.others().filter(|member| copies.iter().all(|(by, _)| by != member));
+            let heard = without_position.filter_map(|member| view.heard_position(member, end.lineage));
             let mut others = copies.iter().map(|(_, copy)| *copy).chain([own]).chain(heard);
             others.any(|copy| view.disproves_primary(state, end, copy))
                 || !silent_stores.is_empty() && !is_compared
@@ -46,7 +48,7 @@ impl Promoter {
             let is_valid = |at: Position| at <= own && (member != state.primary || !is_disproved(at));
             positions.iter().any(|(by, position)| *by == member && is_valid(*position))
         };
-        let is_proven = state.is_satisfied(Some(own), covered);
+        let is_proven = state.is_satisfied(Some(own), covered) && !view.forked_before_floor(state, own);
         // The former primary is usually ahead, by WAL that no standby has confirmed. Its host is the most likely one to be slow.
         let is_other = |member: MemberId| member != state.primary && view.revision >= 10;
         let sources = copies.iter().filter(|(member, position)| {

@@ -127,6 +127,19 @@ impl MemberView {
         (is_own && is_complete && !planted(Plant::InterruptedPromotionDiverges)).then_some(fork)
     }
 
+    /// Q3: returns whether `own` is on the timeline of an earlier winner that forked before the state's floor. Such a position
+    /// compares as greater than the floor, but does not contain it.
+    pub fn forked_before_floor(&self, state: &SyncState, own: Position) -> bool {
+        let Some(floor) = state.floor.filter(|_| self.revision >= 10) else { return false };
+        self.winners.history.iter().any(|winner| {
+            winner.lineage == own.lineage
+                && winner.primary != state.primary
+                && own.lineage > floor.lineage
+                && own.lineage.opened < state.version.term
+                && winner.forked.is_some_and(|(lineage, lsn)| Position { lineage, lsn } < floor)
+        })
+    }
+
     /// Returns the position that a member reported for this member's candidacy in `term`.
     pub fn reported_sync_position(&self, member: MemberId, term: Term) -> Option<Position> {
         if member == self.me() {

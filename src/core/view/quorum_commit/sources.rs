@@ -76,13 +76,14 @@ impl MemberView {
             .filter(|_| !is_foreign && !is_ambiguous)
     }
 
-    /// Q3: returns how far the other members' standbys have replayed on a timeline. This includes a member that refuses to freeze.
-    pub(crate) fn replayed_by_others(&self, lineage: Lineage) -> impl Iterator<Item = Position> {
-        self.settings.others().filter_map(move |member| {
-            let heartbeat = self.heartbeat(member)?;
-            self.standby_wal(heartbeat).filter(|(timeline, _)| *timeline == lineage.timeline)?;
-            Some(Position { lineage, lsn: heartbeat.postgres?.replayed? })
-        })
+    /// Q3: returns where a member's WAL ends according to its heartbeat, if that WAL may be on this timeline.
+    pub(crate) fn heard_position(&self, member: MemberId, lineage: Lineage) -> Option<Position> {
+        let heartbeat = self.heartbeat(member)?;
+        let (timeline, lsn) = match heartbeat.extensions.sync.stored {
+            Some((_, end)) => (heartbeat.announced?.lineage.timeline, end),
+            None => self.standby_wal(heartbeat)?,
+        };
+        (timeline == lineage.timeline).then_some(Position { lineage, lsn })
     }
 
     /// Returns the timeline of a standby whose log is new and does not know its timeline history. Replay rejects fetched WAL that
