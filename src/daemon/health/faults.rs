@@ -278,7 +278,10 @@ fn of_member(
         // A readiness finding already reports PostgreSQL's own error message.
         (State::NoAnswerYet, _) if readiness::refuses_pgfo(view, id) => None,
         (State::NotAnswering | State::NoAnswerYet, _) => down(""),
-        (State::Running | State::Streaming, _) if m.role == Role::UnannouncedPrimary => {
+        // The successor of a switchover may send a heartbeat between its promotion and its announcement.
+        (State::Running | State::Streaming, _)
+            if m.role == Role::UnannouncedPrimary && view.successor() != Some(id) =>
+        {
             let (heading, what) = match view.announced() {
                 Some(_) => (Heading::UnelectedPrimary, "runs as a primary, but was not elected"),
                 // This is the normal state during setup.
