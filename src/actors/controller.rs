@@ -27,6 +27,7 @@ pub(super) mod unguarded;
 mod wal_end;
 mod wal_fetch;
 pub(super) mod wal_source;
+mod written_wal;
 
 use super::complaint::Complaint;
 use super::complete_records::WholeRecords;

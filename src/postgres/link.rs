@@ -504,7 +504,7 @@ mod tests {
         if std::env::var_os(CHILD).is_some() {
             return short_of_files();
         }
-        let name = "postgres::link::tests::too_many_open_files_say_nothing_of_the_other";
+        let name = "link::tests::too_many_open_files_say_nothing_of_the_other";
         let short = std::process::Command::new(std::env::current_exe().unwrap())
             .args(["--exact", name, "--test-threads", "1"])
             .env(CHILD, "1")

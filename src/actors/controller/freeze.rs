@@ -5,7 +5,7 @@ use super::operations::Tools;
 use super::saved_upstream;
 use pgfo_events::{FreezeOutcome, Observation, Term};
 use pgfo_postgres::{ConnInfo, UpstreamSettings};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 
 impl Tools {
     pub(super) async fn freeze(&self, term: Term) {

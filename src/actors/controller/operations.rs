@@ -4,7 +4,7 @@
 use super::config::ControllerConfig;
 use super::guard_link::FENCE_ANSWER_MAX;
 use super::promotion_attempt::Attempt;
-use super::wal_fetch::Written;
+use super::written_wal::Written;
 use crate::answer::answer_of;
 use crate::complaint::Complaint;
 use crate::complete_records::WholeRecords;

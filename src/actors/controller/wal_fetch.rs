@@ -3,27 +3,11 @@
 
 use super::operations::Tools;
 use super::wal_source::StoredWal;
-use pgfo_events::{FollowOutcome, FreezeOutcome, Lineage, Lsn, MemberId, Observation, Term};
+use super::written_wal::Written;
+use pgfo_events::{FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, Term};
 use pgfo_postgres::{OperationError, Outcome, WalImport};
 use std::io;
 use tokio::time::{Instant, timeout_at};
-
-/// The WAL that a fetch has written before it was interrupted. Replay does not advance within a WAL record, so a large record on a
-/// slow link would otherwise be fetched from its beginning for ever.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Written {
-    lineage: Lineage,
-    from: Lsn,
-    until: Lsn,
-}
-
-impl Written {
-    /// Returns what a fetch that needs the WAL from `first` on can keep. Replay may have advanced into the written WAL meanwhile.
-    fn resume(earlier: Option<Self>, lineage: Lineage, first: Lsn) -> Self {
-        let is_usable = |it: &Self| it.lineage == lineage && (it.from..=it.until).contains(&first);
-        earlier.filter(is_usable).unwrap_or(Self { lineage, from: first, until: first })
-    }
-}
 
 impl Tools {
     pub(super) async fn catch_up_from_store(&self, term: Term, witness: MemberId, until: Lsn) {
@@ -89,23 +73,5 @@ impl Tools {
         self.fetched.set(None);
         let lsn = self.session.lock().await.replay_import(until, deadline).await?;
         Ok(FollowOutcome::Streaming { timeline, lsn: Some(lsn) })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use pgfo_events::Timeline;
-
-    #[test]
-    fn a_fetch_resumes_only_where_the_written_wal_continues_the_replayed_wal() {
-        let lineage = Lineage { opened: Term(1), timeline: Timeline(1) };
-        let earlier = Some(Written { lineage, from: Lsn(100), until: Lsn(900) });
-        let begins = |lineage, first| Written::resume(earlier, lineage, Lsn(first)).until.0;
-        assert_eq!(begins(lineage, 100), 900);
-        assert_eq!(begins(lineage, 300), 900, "replay has reached the beginning of a large record");
-        assert_eq!(begins(lineage, 950), 950, "the standby has streamed more");
-        assert_eq!(begins(lineage, 50), 50, "the standby has restarted");
-        assert_eq!(begins(Lineage { opened: Term(2), ..lineage }, 300), 300);
     }
 }
