@@ -51,7 +51,7 @@ fn a_switchover_asks_the_successor_and_warns_of_what_it_breaks() {
     two.query("SELECT pg_reload_conf()").unwrap();
     one.query("CREATE TABLE later (id int)").unwrap();
     await_output(&cluster, one, &to_node2, 5, "delays replay by 3600.0 s");
-    await_output(&cluster, one, &["switchover", "--dry-run"], 0, "node2 was not chosen");
+    await_output(&cluster, one, &["switchover", "--dry-run"], 0, "(term 1) to node3");
     await_output(&cluster, one, &["switchover"], 0, "node3 is the primary of term 2");
 
     let streams =
