@@ -78,7 +78,10 @@ fn status_says_what_a_failover_would_lose_and_a_stopped_primary_is_started_again
         assert_eq!(status["failover_loss"]["standby"], "node2");
     }
     let (code, said) = pgfo(standby, &["status", "--config", standby.config_file().to_str().unwrap()]);
-    assert!(code == 1 && said.contains("a failover now would lose 5"), "{said}");
+    // The exact amount depends on the primary's last report.
+    let lost = said.split_once("a failover now would lose ").and_then(|(_, rest)| rest.split_once(" MB"));
+    let megabytes = lost.and_then(|(number, _)| number.parse::<u64>().ok());
+    assert!(code == 1 && megabytes >= Some(50_000_000 >> 20), "{said}");
 
     primary.stop_postgres(StopMode::Fast).unwrap();
     assert_elected_again(&cluster, before.term.0);
