@@ -162,6 +162,10 @@ ruled! {
     AwaitsFormerPrimary, "E14", "With quorum commit, a candidate that can be proven complete waits for the former primary.";
     BacklogIgnored, "E15", "A standby wins although it has much WAL to replay and another standby has none.";
     InterruptedPromotionDiverges, "E16", "A winner that crashed during its promotion counts as diverged.";
+    RefusedFreezeHidesCopy, "Q3", "A copy that is ahead of the former primary is ignored if its member refused the freeze.";
+    EarlyForkContainsFloor, "Q3", "A later timeline counts as containing the floor although it forked before the floor.";
+    FrozenSystemUnchecked, "E2", "A frozen position counts although the data has another system identifier.";
+    FirstFlushHidesRollback, "M7", "A rollback goes unnoticed if the first flush after it passes the position that the peers remember.";
 }
 
 /// Whether this build includes the planted bugs.

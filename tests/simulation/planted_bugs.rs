@@ -482,6 +482,25 @@ fn cases() -> Vec<Case> {
         ),
         case(Plant::StallEndsWaiting, 0, &["Q11"], kept("370_replication_stalls_before_the_primary_dies")),
         case(Plant::AdoptsWithoutFetching, 0, &["Q12"], kept("371_loss_is_accepted_beside_a_full_wal_store")),
+        case(
+            Plant::FrozenSystemUnchecked,
+            7_003_382,
+            &["V7"],
+            kept("373_data_replaced_just_before_the_election"),
+        ),
+        case(
+            Plant::RefusedFreezeHidesCopy,
+            7_030_038,
+            &["Q3"],
+            kept("376_only_a_member_with_a_new_log_is_ahead"),
+        ),
+        case(
+            Plant::EarlyForkContainsFloor,
+            7_054_671,
+            &["Q3", "Q8"],
+            kept("380_superseded_winner_forked_before_the_floor"),
+        ),
+        case(Plant::FirstFlushHidesRollback, 37, &["M7"], kept("384_start_passes_the_remembered_position")),
         // That a standby is dead meanwhile is no excuse.
         case(Plant::DeadlineActsEarly, 0, &["H4", "H1"], {
             let stray = (20_000, Fault::StrayDeadlines { member: A, for_ms: 40_000 });

@@ -105,7 +105,7 @@ impl Repoint {
         });
         let usable = follows && !has_diverged(view, configured) && !self.is_in_cycle(view.me());
         // Q7: a standby that commits wait for stays with the primary.
-        let usable = usable && !view.is_synchronous(view.me());
+        let usable = usable && !view.is_synchronous(view.me()) && !view.is_needed_for_commits();
         (calm && unfrozen && fits).then_some(if usable { configured } else { winner.primary })
     }
 

@@ -39,7 +39,9 @@ impl Promoter {
         let is_disproved = |end: Position| {
             let without_position =
                 view.settings.others().filter(|member| copies.iter().all(|(by, _)| by != member));
-            let heard = without_position.filter_map(|member| view.heard_position(member, end.lineage));
+            let heard = without_position
+                .filter(|_| !planted(Plant::RefusedFreezeHidesCopy))
+                .filter_map(|member| view.heard_position(member, end.lineage));
             let mut others = copies.iter().map(|(_, copy)| *copy).chain([own]).chain(heard);
             others.any(|copy| view.disproves_primary(state, end, copy))
                 || !silent_stores.is_empty() && !is_compared

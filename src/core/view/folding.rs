@@ -69,6 +69,11 @@ impl MemberView {
                 self.local.sealed = *sealed;
                 // E4: the position of a new postmaster has to settle again.
                 self.local.receiver_ran_in = None;
+                // E3: a standby that was frozen past the fork may have been restored to an earlier position.
+                let (announced, applies) = (self.announced_term(), self.revision >= 10);
+                if let Some(freeze) = self.voting.freeze.as_mut().filter(|f| applies && f.term <= announced) {
+                    freeze.outcome.take_if(|outcome| outcome.frozen().is_some());
+                }
             }
             Observation::PostmasterGone { sealed } => {
                 self.instance.unserved = None;

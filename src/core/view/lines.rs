@@ -78,7 +78,9 @@ impl MemberView {
         match freeze.outcome.as_ref()?.frozen()? {
             // The data directory may have been replaced since the last probe.
             Frozen { system_id, .. }
-                if self.revision >= 10 && self.system_id().is_some_and(|id| id != system_id) =>
+                if self.revision >= 10
+                    && self.system_id().is_some_and(|id| id != system_id)
+                    && !planted(Plant::FrozenSystemUnchecked) =>
             {
                 None
             }

@@ -3,7 +3,7 @@
 //! A peer remembers the last flushed position that it received. A position that this log passed in isolation was never sent, so
 //! a peer that remembers such a position received it from the log as it was before a rollback.
 
-use crate::MemberView;
+use crate::{MemberView, Plant, planted};
 use pgfo_events::{Event, Observation, Record};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ pub(super) struct Isolation {
     /// The position at the period's second-to-last heartbeat. The last heartbeat may have been sent over a connection that was
     /// recorded just after it.
     until: Seq,
-    /// The position at the period's last heartbeat.
+    /// The position at the period's last heartbeat, or at the next heartbeat if the period had none.
     last: Seq,
     is_over: bool,
     /// `from` and `until` of the period in which an earlier process ended. A crash may have lost the record of its end.
@@ -55,6 +55,13 @@ impl Isolation {
                     last: view.flushed,
                     ..period
                 }))
+            }
+            // The records of a start alone can pass the position that the peers remember.
+            Event::Observed(Observation::HeartbeatDue { .. }) if view.revision >= 10 => {
+                before.map(|period| {
+                    let is_first = period.last == period.from && !planted(Plant::FirstFlushHidesRollback);
+                    Self { last: if is_first { view.flushed } else { period.last }, ..period }
+                })
             }
             _ => before,
         }

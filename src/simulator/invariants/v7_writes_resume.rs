@@ -12,22 +12,39 @@ use crate::time::SimNanos;
 use pgfo_core::{MemberView, Nanos, Quorum};
 use pgfo_events::SyncState;
 
+/// The manual promises that a standby whose replay is this late is passed over.
+const LATE_AFTER_MS: u64 = 3_000;
+
 pub(super) fn invariant() -> Invariant {
     let mut since = SimNanos(0);
+    let mut acknowledged_at = SimNanos(0);
     let says =
         "with quorum commit, writes resume within a bound if a majority and a complete copy are reachable";
     Invariant::new("V7", &[Hearing::Tick, Hearing::Commit, Hearing::Rest], says, move |world, fact| {
         let (now, idle) = (world.now(), world.now().since(since));
         match fact {
-            Fact::Acknowledged { .. } | Fact::FaultBegan(_) | Fact::Healed => since = now,
+            Fact::Acknowledged { .. } => (since, acknowledged_at) = (now, now),
+            Fact::FaultBegan(_) | Fact::Healed => since = now,
             Fact::Tick if idle < Nanos::from_millis(world.scenario.write_every_ms) => {}
-            Fact::Tick if !could_commit(world) => since = now,
+            Fact::Tick if !could_commit(world) || winner_replays(world, acknowledged_at) => since = now,
             Fact::Tick if idle > resumes_within(&world.scenario) => {
                 return Err(format!("no commit has been acknowledged for {idle}"));
             }
             _ => {}
         }
         Ok(())
+    })
+}
+
+/// Returns whether a winner is replaying its WAL, and became slow too shortly before the outage for the members to know (E15).
+fn winner_replays(world: &World, outage_began: SimNanos) -> bool {
+    let noticed_ms = LATE_AFTER_MS + 2 * world.scenario.timings.heartbeat_ms;
+    world.scenario.faults.iter().any(|timed| {
+        let Fault::SlowReplay { member, .. } = timed.fault else { return false };
+        let node = world.node(member);
+        SimNanos::from_millis(timed.at_ms + noticed_ms) > outage_began
+            && node.view().is_some_and(|view| view.leadership.tenure.is_some())
+            && node.postgres.as_ref().is_some_and(|p| p.in_recovery && p.slow_replay.is_some())
     })
 }
 

@@ -130,7 +130,8 @@ impl MemberView {
     /// Q3: returns whether `own` is on the timeline of an earlier winner that forked before the state's floor. Such a position
     /// compares as greater than the floor, but does not contain it.
     pub fn forked_before_floor(&self, state: &SyncState, own: Position) -> bool {
-        let Some(floor) = state.floor.filter(|_| self.revision >= 10) else { return false };
+        let applies = self.revision >= 10 && !planted(Plant::EarlyForkContainsFloor);
+        let Some(floor) = state.floor.filter(|_| applies) else { return false };
         self.winners.history.iter().any(|winner| {
             winner.lineage == own.lineage
                 && winner.primary != state.primary

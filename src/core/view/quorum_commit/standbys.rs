@@ -122,7 +122,7 @@ impl MemberView {
 
     /// M11: a standby leaves the synchronous standbys before it moves to its upstream, and only once that upstream can replace it.
     fn prefers_cascade(&self) -> bool {
-        let other = |upstream: &MemberId| Some(*upstream) != self.primary();
+        let other = |upstream: &MemberId| Some(*upstream) != self.primary() && !self.is_needed_for_commits();
         self.quorum_commit.standbys.own_upstream.filter(other).is_some_and(|upstream| {
             let standby = self.heartbeat(upstream).filter(|h| h.postgres.is_some_and(|p| p.streaming));
             let never_confirms = |obstacle: Option<SyncObstacle>| {
@@ -130,6 +130,19 @@ impl MemberView {
             };
             standby
                 .is_some_and(|h| self.is_synchronous(upstream) || never_confirms(h.extensions.sync.obstacle))
+        })
+    }
+
+    /// Q7: returns whether this standby may confirm commits, and too few other members do so for the policy `strict`. The primary
+    /// lists only a standby that streams from it (Q10), so a cascaded standby has to move first.
+    pub(crate) fn is_needed_for_commits(&self) -> bool {
+        let is_strict = self.revision >= 10 && self.sync_state().is_some_and(|state| state.policy.strict);
+        let may_confirm = self.votes(self.me()) && !self.settings.extensions.nosync;
+        let primary = self.primary().filter(|_| is_strict && may_confirm).and_then(|it| self.heartbeat(it));
+        primary.map(|heartbeat| &heartbeat.extensions.sync).is_some_and(|sync| {
+            let Some(SyncRule::Any { count, standbys }) = &sync.applied else { return false };
+            let others = standbys.iter().filter(|it| **it != self.me() && sync.confirming.contains(it));
+            others.count() < usize::from(*count)
         })
     }
 
