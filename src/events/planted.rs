@@ -166,6 +166,7 @@ ruled! {
     EarlyForkContainsFloor, "Q3", "A later timeline counts as containing the floor although it forked before the floor.";
     FrozenSystemUnchecked, "E2", "A frozen position counts although the data has another system identifier.";
     FirstFlushHidesRollback, "M7", "A rollback goes unnoticed if the first flush after it passes the position that the peers remember.";
+    PromotesRestartedWinner, "E11", "A winner promotes a standby that was restarted after the election.";
 }
 
 /// Whether this build includes the planted bugs.

@@ -126,9 +126,8 @@ impl World {
     fn restore_backup(&mut self, id: MemberId, bytes: u64) {
         let is_standby = |p: &&Postgres| p.process == Process::Up && p.in_recovery;
         let node = self.node(id);
-        // A restore takes longer than a candidacy.
         let is_candidate = node.daemon.as_ref().is_some_and(|daemon| !daemon.roles.activity().is_empty());
-        let Some(p) = node.postgres.as_ref().filter(is_standby).filter(|_| !is_candidate) else { return };
+        let Some(p) = node.postgres.as_ref().filter(is_standby) else { return };
         let first = self.histories.get(p.branch).parent.map_or(Lsn(0), |(_, at)| at);
         let (run, branch, lsn) = (p.run, p.branch, Lsn(p.lsn.0.saturating_sub(bytes)).max(first));
         let recorded = node.log.records.iter().rev().find_map(|record| match &record.event {
@@ -143,6 +142,12 @@ impl World {
         // A restore takes longer than a real log stays unflushed.
         let log = &mut self.node_mut(id).log;
         log.flushed = log.records.len();
+        // A restore takes longer than a candidacy, unless the daemon is down meanwhile and resumes it from its log.
+        if is_candidate {
+            self.crash_daemon(id);
+            self.queue.after(Nanos::from_millis(100), super::queue::Event::StartPostgres(id));
+            self.daemon_returns(id, self.now().plus(Nanos::from_millis(1_000)));
+        }
         self.postgres_killed(id, run);
         self.at_postgres(id, |p| (p.lsn, p.torn, p.commits.setting) = (lsn, 0, SyncRule::Unmanaged));
         self.fact(Fact::BackupRestored { branch, lsn, had, is_noticeable: recorded > Some(lsn) });

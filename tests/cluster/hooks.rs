@@ -167,7 +167,8 @@ fn hooks_and_events_follow_the_primary() {
     };
     cluster.wait_until("the hook's output", within(10), recorded).unwrap();
     std::fs::remove_file(one.dir().join("fail")).unwrap();
-    assert_eq!(pgfo(witness, &["hook", "retry", "switchover", "--member", "node1"]).0, 0);
+    let (exit, said) = pgfo(witness, &["hook", "retry", "switchover", "--member", "node1"]);
+    assert_eq!(exit, 0, "{said}");
     received(&cluster, one, "switchover", ("previous_primary", "node2"));
     await_hook_fault(&cluster, witness, None);
     std::fs::write(one.dir().join("fail"), "").unwrap();

@@ -38,9 +38,48 @@ fn a_restored_primary_fetches_the_newer_commits_from_the_witness() {
     primary.kill_node().unwrap();
     primary.restore_backup().unwrap();
     primary.start_services().unwrap();
+    // The fence of the previous term may kill the postmaster, and the daemon starts no restored backup. A unit would restart it.
+    let has_started = || match primary.is_in_recovery() {
+        Err(_) if !primary.is_postgres_running() => primary.start_postgres(),
+        other => other.map(drop),
+    };
+    cluster
+        .wait_until("the backup to start", within(30), || has_started().map_err(|e| e.to_string()))
+        .unwrap();
     let status = await_primary_above(&cluster, term, false, within(40));
     assert_eq!(status.primary.as_deref(), Some("node1"));
     assert_eq!(primary.query_one("SELECT count(*) FROM after_the_backup").unwrap(), "1000");
+    finish(&cluster);
+}
+
+#[test]
+fn a_winner_that_is_restored_before_its_promotion_fetches_the_newer_commits() {
+    let builder = support::quick_cluster().data(2).witness(1).wal_store("").toml(STRICT);
+    let cluster = builder.daemon_environment("PGFO_DIE", "@{dir}/die").build().unwrap();
+    let [primary, winner, witness] = ["node1", "node2", "witness1"].map(|name| cluster.node(name));
+    await_confirming(&cluster, &[primary, winner, witness], &["node2", "witness1"]);
+    winner.back_up().unwrap();
+    primary.query("CREATE TABLE after_the_backup AS SELECT generate_series(1, 1000)").unwrap();
+    let written = primary.query_one("SELECT pg_current_wal_flush_lsn()").unwrap();
+    await_true(
+        &cluster,
+        primary,
+        &format!("SELECT count(*) = 2 FROM pg_stat_replication WHERE flush_lsn >= '{written}'"),
+    );
+    let term = primary.status().unwrap().term.0;
+
+    let order = winner.dir().join("die");
+    std::fs::write(&order, "STORED:PromotionOrderedOf").unwrap();
+    primary.kill_node().unwrap();
+    let has_died = || if order.exists() { Err("it runs".to_owned()) } else { Ok(()) };
+    cluster.wait_until("the winner's daemon to die", within(30), has_died).unwrap();
+    winner.kill_node().unwrap();
+    winner.restore_backup().unwrap();
+    winner.start_postgres().unwrap();
+    winner.start_daemon().unwrap();
+
+    await_primary_above(&cluster, term, false, within(60));
+    assert_eq!(winner.query_one("SELECT count(*) FROM after_the_backup").unwrap(), "1000");
     finish(&cluster);
 }
 

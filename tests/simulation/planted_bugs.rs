@@ -491,6 +491,12 @@ fn cases() -> Vec<Case> {
             kept("380_superseded_winner_forked_before_the_floor"),
         ),
         case(Plant::FirstFlushHidesRollback, 37, &["M7"], kept("384_start_passes_the_remembered_position")),
+        case(
+            Plant::PromotesRestartedWinner,
+            0,
+            &["Q3", "Q8"],
+            kept("385_winner_is_restored_before_its_promotion"),
+        ),
         // That a standby is dead meanwhile is no excuse.
         case(Plant::DeadlineActsEarly, 0, &["H4", "H1"], {
             let stray = (20_000, Fault::StrayDeadlines { member: A, for_ms: 40_000 });

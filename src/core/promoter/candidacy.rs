@@ -215,6 +215,10 @@ impl Promoter {
         if self.departure.leaving || self.departure.pausing.is_some() {
             return;
         }
+        // I1: the instance became unidentified after the votes were requested.
+        if self.view.revision >= 10 && self.view.is_unidentified() {
+            return;
+        }
         let voters: Vec<MemberId> = granted.iter().copied().filter(|m| self.view.votes(*m)).collect();
         if !self.view.is_quorum(|m| voters.contains(&m)) {
             return;

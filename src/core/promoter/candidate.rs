@@ -132,6 +132,8 @@ pub(super) struct Candidate {
     pub(super) asked_in: Option<Term>,
     /// The roster in the last adoption's vote request. The roster that is registered must be the one that was voted on (M1).
     pub(super) asked_roster: Option<Box<Roster>>,
+    /// The start time of the standby's postmaster whose position is in the last vote request. The votes apply to no other (E11).
+    pub(super) voted_postmaster: Option<i64>,
 }
 
 impl Candidate {
@@ -303,6 +305,8 @@ impl Candidate {
             Decision::VoteRequested(ask) => {
                 self.asked_in = Some(ask.ask.term);
                 self.asked_roster = ask.roster.clone().map(Box::new);
+                self.voted_postmaster =
+                    (view.revision >= 10 && !view.is_writable()).then_some(view.local.last_started);
             }
             Decision::CandidacyClosed { .. } | Decision::ElectionWon { .. } => self.asked_in = None,
             _ => {}

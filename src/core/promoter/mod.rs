@@ -160,6 +160,7 @@ impl Promoter {
         self.candidate.opened = before.candidate.opened;
         self.starting = before.starting.of_next_process();
         self.candidate.asked_roster = before.candidate.asked_roster;
+        self.candidate.voted_postmaster = before.candidate.voted_postmaster;
         // Requests of the previous process may be missing from the log, so their numbers are skipped.
         self.number = before.number.saturating_add(NUMBERS_SKIPPED);
         if planted(Plant::CandidacyOutlivesProcess)

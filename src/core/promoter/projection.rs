@@ -83,6 +83,8 @@ impl Promoter {
             s.maybe("strangers", self.owes_until(*member, *log));
         }
         s.put("asked_roster", &self.candidate.asked_roster);
+        let is_open = matches!(self.candidate.phase, Phase::AwaitingVotes { .. } | Phase::Promoting { .. });
+        s.put("voted_postmaster", is_open && self.runs_another_postmaster());
         s.instant("fencing", self.orders.fence_again_at);
         let pausing = self
             .departure

@@ -191,6 +191,9 @@ impl Promoter {
     /// A running primary announces itself. Any other winner is promoted first.
     pub(super) fn act_on_win(&self, term: Term, out: &mut Vec<Event>) {
         self.commit_first_roster(out);
+        if self.runs_another_postmaster() {
+            return self.release_or_fence(term, FenceReason::PostmasterGone, out);
+        }
         // E11: a process that has just started has not probed PostgreSQL yet. It may find a running primary, and an order to
         // promote would then report that primary's old fork as a new one.
         let Some(answer) = self.view.answer().filter(|_| self.sync_allows_promotion(term)) else { return };
@@ -209,6 +212,12 @@ impl Promoter {
             forked: None,
             system_id: answer.system_id,
         }));
+    }
+
+    /// E11: returns whether the standby was restarted since the votes were requested. Its data may have been replaced meanwhile.
+    pub(super) fn runs_another_postmaster(&self) -> bool {
+        self.candidate.voted_postmaster.is_some_and(|voted| voted != self.view.local.last_started)
+            && !planted(Plant::PromotesRestartedWinner)
     }
 
     /// The order may be carried out late. A daemon that was suspended may find that PostgreSQL was fenced and restarted in the

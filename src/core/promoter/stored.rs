@@ -82,6 +82,8 @@ pub(super) struct Stored {
     automatic_rejoin: AutomaticRejoin,
     #[serde(default, skip_serializing_if = "is_default")]
     repoint: Repoint,
+    #[serde(default, skip_serializing_if = "is_default")]
+    voted_postmaster: Option<i64>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -135,6 +137,7 @@ impl From<Promoter> for Stored {
             asked_in: p.candidate.asked_in,
             unregistered: p.registrar.unregistered,
             asked_roster: p.candidate.asked_roster,
+            voted_postmaster: p.candidate.voted_postmaster,
             starting: p.starting,
             apart_since: p.reunion.apart_since,
             reunited_at: p.reunion.reunited_at,
@@ -167,6 +170,7 @@ impl From<Stored> for Promoter {
                 opened: s.opened,
                 asked_in: s.asked_in,
                 asked_roster: s.asked_roster,
+                voted_postmaster: s.voted_postmaster,
                 tries: Tries {
                     named: s.named,
                     accepts_data_loss: s.accepts_data_loss,

@@ -9,7 +9,7 @@ use crate::postgres::Process;
 use crate::queue::Run;
 use crate::time::SimNanos;
 use pgfo_core::Nanos;
-use pgfo_events::{Decision, MemberId, Term};
+use pgfo_events::{Decision, MemberId, Term, Verdict};
 use std::collections::BTreeMap;
 
 /// The maximum duration of a catch-up.
@@ -52,15 +52,15 @@ fn streams(node: &Node, probe_deadline: Nanos) -> Option<(Run, SimNanos)> {
     Some((p.receiver.as_ref()?.run, unable.into_iter().max()?))
 }
 
-/// Returns whether the member is configured to stream from a writable winner of the promised term or a later one. That needs no
-/// order.
+/// Returns whether the member is configured to stream from a winner of the promised term or a later one, which is writable or
+/// which the member has not judged yet. That needs no order.
 fn is_at_winner(world: &World, node: &Node) -> bool {
     let Some(view) = node.view() else { return false };
     let winner = view.announced().filter(|w| view.voting.freeze.as_ref().is_none_or(|f| w.term >= f.term));
     let upstream = node.postgres.as_ref().and_then(|p| p.upstream);
     winner.is_some_and(|w| {
         let writes = world.node(w.primary).postgres.as_ref().is_some_and(|p| p.is_writable());
-        upstream == Some(w.primary) && writes
+        upstream == Some(w.primary) && (writes || view.primary_status.verdict == Verdict::Unknown)
     })
 }
 

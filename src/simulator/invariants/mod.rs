@@ -66,9 +66,10 @@ mod v7_writes_resume;
 
 use super::fact::{Fact, Hearing};
 use super::fault::Fault;
+use super::node::Node;
 use super::world::World;
-use pgfo_core::Quorum;
-use pgfo_events::MemberId;
+use pgfo_core::{Nanos, Quorum};
+use pgfo_events::{Decision, Event, MemberId};
 
 /// Checks a fact right after it has happened. The error describes the violation.
 type FactCheck = Box<dyn FnMut(&World, &Fact) -> Result<(), String>>;
@@ -119,6 +120,9 @@ fn is_named(world: &World) -> bool {
     world.scenario.faults.iter().any(|f| by_name(&f.fault))
 }
 
+/// The time that an election may take once a pause has ended.
+const TAKEOVER: Nanos = Nanos::from_millis(30_000);
+
 /// Returns whether any member loses its log in this scenario, wholly or in part.
 fn loses_log(world: &World) -> bool {
     let lost = |f: &Fault| {
@@ -168,9 +172,16 @@ pub(super) fn is_live(world: &World) -> bool {
     let forgotten = !loses_log(world)
         && lineage.is_some()
         && newest.is_some_and(|view| view.membership.roster.number == 0);
-    // After a reboot, a primary whose wall clock was set back ends the operator's pause late.
+    // After a reboot, a primary whose wall clock was set back ends the operator's pause late, possibly just before the check.
     let clock_set = world.scenario.faults.iter().any(|f| matches!(f.fault, Fault::WallStep { .. }));
-    if clock_set && views().any(|view| view.pauses.planned_pause.is_some()) {
+    let has_just_resumed = |node: &Node| {
+        let now = node.boot(world.now());
+        let mut recent =
+            node.log.records.iter().rev().take_while(|record| now.nanos_since(record.boot) < TAKEOVER.0);
+        recent.any(|record| matches!(record.event, Event::Decided(Decision::PauseOver(_))))
+    };
+    let is_paused = || views().any(|view| view.pauses.planned_pause.is_some());
+    if clock_set && (is_paused() || world.nodes.iter().any(has_just_resumed)) {
         return false;
     }
     world.scenario.live && (enough && someone || forgotten)

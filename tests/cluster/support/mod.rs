@@ -265,9 +265,15 @@ pub(crate) fn rebuild(node: &Node, primary: &Node) {
         node.stop_postgres(pgfo_lab::testbed::StopMode::Immediate).unwrap();
     }
     let data = node.data_directory().unwrap();
-    // A guard that has fenced this instance recreates its seal until `PG_VERSION` is deleted.
-    while remove_entries(data) > 0 {}
-    node.base_backup_from(primary).unwrap();
+    // A guard that has fenced this instance recreates its seal until `PG_VERSION` is deleted, and the daemon may be about to start
+    // PostgreSQL. Each of them can write one more file into the empty directory, which `pg_basebackup` then refuses.
+    for attempts_left in (0..3).rev() {
+        while remove_entries(data) > 0 {}
+        match node.base_backup_from(primary) {
+            Err(_) if attempts_left > 0 && !data.join("PG_VERSION").exists() => {}
+            copied => return copied.unwrap(),
+        }
+    }
 }
 
 /// Deletes the data directory of a running instance, which keeps writing files in the meantime.
