@@ -167,6 +167,7 @@ ruled! {
     FrozenSystemUnchecked, "E2", "A frozen position counts although the data has another system identifier.";
     FirstFlushHidesRollback, "M7", "A rollback goes unnoticed if the first flush after it passes the position that the peers remember.";
     PromotesRestartedWinner, "E11", "A winner promotes a standby that was restarted after the election.";
+    SkippedTimelineBlocks, "Q13", "A timeline that a failed winner skipped blocks later elections.";
 }
 
 /// Whether this build includes the planted bugs.

@@ -497,6 +497,7 @@ fn cases() -> Vec<Case> {
             &["Q3", "Q8"],
             kept("385_winner_is_restored_before_its_promotion"),
         ),
+        case(Plant::SkippedTimelineBlocks, 46, &["V1"], kept("386_skipped_timeline_returns")),
         // That a standby is dead meanwhile is no excuse.
         case(Plant::DeadlineActsEarly, 0, &["H4", "H1"], {
             let stray = (20_000, Fault::StrayDeadlines { member: A, for_ms: 40_000 });

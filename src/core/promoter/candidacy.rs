@@ -151,6 +151,9 @@ impl Promoter {
             let FreezeAnswer::Frozen { position: Some(position), electable, priority } = answer else {
                 continue;
             };
+            if self.view.is_superseded(position.lineage) {
+                continue;
+            }
             let theirs = self.view.peer_preference(*member, *priority);
             let can = electable.is_ok() && !self.view.is_being_removed(*member);
             // Being named by the operator does not override a newer timeline history. No voter would vote for the older

@@ -50,7 +50,8 @@ impl Promoter {
             let is_valid = |at: Position| at <= own && (member != state.primary || !is_disproved(at));
             positions.iter().any(|(by, position)| *by == member && is_valid(*position))
         };
-        let is_proven = state.is_satisfied(Some(own), covered) && !view.forked_before_floor(state, own);
+        let is_proven =
+            state.is_satisfied(Some(own), covered) && !view.forked_before_floor(state, own.lineage);
         // The former primary is usually ahead, by WAL that no standby has confirmed. Its host is the most likely one to be slow.
         let is_other = |member: MemberId| member != state.primary && view.revision >= 10;
         let sources = copies.iter().filter(|(member, position)| {
@@ -118,7 +119,16 @@ impl Promoter {
     /// rebuild afterwards, so the candidate does that only if no better member is expected, and if it could commit.
     pub(super) fn skips_timeline(&self, state: &SyncState, own: Position, answers: &Answers) -> bool {
         let view = &self.view;
-        let is_newer = |answer: &FreezeAnswer| matches!(answer, FreezeAnswer::Frozen { position: Some(at), .. } if at.lineage > own.lineage);
+        let is_newer = |answer: &FreezeAnswer| match answer {
+            FreezeAnswer::Frozen { position: Some(at), .. } => {
+                at.lineage > own.lineage && !view.is_superseded(at.lineage)
+            }
+            _ => false,
+        };
+        // A winner of a later term may have skipped the timeline before, and failed in its promotion.
+        let is_covered = |primary: MemberId, term: Term| {
+            primary == state.primary || term < state.version.term && !planted(Plant::SkippedTimelineBlocks)
+        };
         let can_confirm = |member: &MemberId| {
             let has_wal = view.sync_standing_of(*member).is_some_and(|it| it.obstacle.is_none());
             view.votes(*member) && view.primary() != Some(*member) && has_wal
@@ -126,7 +136,7 @@ impl Promoter {
         view.revision >= 10
             && view
                 .announced()
-                .is_some_and(|newest| own.lineage < newest.lineage && newest.primary == state.primary)
+                .is_some_and(|newest| own.lineage < newest.lineage && is_covered(newest.primary, newest.term))
             && view.announced_wal_end().is_none()
             && !answers.values().any(is_newer)
             && view.settings.others().filter(can_confirm).count() >= usize::from(view.sync_count_min(state))

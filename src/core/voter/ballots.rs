@@ -212,6 +212,14 @@ impl Voter {
                         _ if foreign => Ballot::Grant { own: None, loss_bytes: 0 },
                         // E3: the data has diverged from the announced history. No member may stream it, so it does not count.
                         Some(_) if view.diverged() => Ballot::Grant { own: None, loss_bytes: 0 },
+                        Some(_)
+                            if view
+                                .data
+                                .lineage
+                                .is_some_and(|own| view.is_superseded(own) && position.lineage < own) =>
+                        {
+                            Ballot::Grant { own: None, loss_bytes: 0 }
+                        }
                         Some(lsn) => match view.frozen_position(ask.ask.term) {
                             Some(own) => self.compare(position, ask.accepts_loss, Some(own)),
                             None => self.compare_bytes(position, ask.accepts_loss, lsn, f),

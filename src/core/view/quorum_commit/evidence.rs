@@ -4,8 +4,8 @@
 use crate::{BootNanos, MemberView, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    Announcement, Answer, BootId, Decision, Event, Heartbeat, Lsn, MemberId, Message, Observation, Position,
-    ProbeReport, SyncDecision, SyncMessage, SyncObservation, SyncState, Term,
+    Announcement, Answer, BootId, Decision, Event, Heartbeat, Lineage, Lsn, MemberId, Message, Observation,
+    Position, ProbeReport, SyncDecision, SyncMessage, SyncObservation, SyncState, Term,
 };
 use serde::{Deserialize, Serialize};
 
@@ -127,18 +127,24 @@ impl MemberView {
         (is_own && is_complete && !planted(Plant::InterruptedPromotionDiverges)).then_some(fork)
     }
 
-    /// Q3: returns whether `own` is on the timeline of an earlier winner that forked before the state's floor. Such a position
+    /// Q3: returns whether `own` is the timeline of an earlier winner that forked before the state's floor. A position there
     /// compares as greater than the floor, but does not contain it.
-    pub fn forked_before_floor(&self, state: &SyncState, own: Position) -> bool {
+    pub fn forked_before_floor(&self, state: &SyncState, own: Lineage) -> bool {
         let applies = self.revision >= 10 && !planted(Plant::EarlyForkContainsFloor);
         let Some(floor) = state.floor.filter(|_| applies) else { return false };
         self.winners.history.iter().any(|winner| {
-            winner.lineage == own.lineage
+            winner.lineage == own
                 && winner.primary != state.primary
-                && own.lineage > floor.lineage
-                && own.lineage.opened < state.version.term
+                && own > floor.lineage
+                && own.opened < state.version.term
                 && winner.forked.is_some_and(|(lineage, lsn)| Position { lineage, lsn } < floor)
         })
+    }
+
+    /// Q13: returns whether no candidate on `lineage` can be proven, so that its WAL does not count in a comparison.
+    pub fn is_superseded(&self, lineage: Lineage) -> bool {
+        self.binding_sync_state().is_some_and(|state| self.forked_before_floor(state, lineage))
+            && !planted(Plant::SkippedTimelineBlocks)
     }
 
     /// Returns the position that a member reported for this member's candidacy in `term`.
