@@ -7,7 +7,7 @@ mod model_support;
 
 use model_support::quorum::{degraded, essentials, stored, three, without_renewals};
 use model_support::{Reach, cut_off, explore, gone, killed, leases, log_lost, voters};
-use pgfo_simulator::model::{Action, Bounds, ClusterModel, INVARIANTS};
+use pgfo_model::{Action, Bounds, ClusterModel, INVARIANTS};
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 

@@ -33,13 +33,11 @@ fn code(path: &Path) -> Vec<(usize, String)> {
 }
 
 /// The directories below `src/` whose modules still import each other in a cycle.
-const WITH_CYCLES: [&str; 3] = [
+const WITH_CYCLES: [&str; 2] = [
     // Candidacy, lease and promotion are parts of one state machine, and each reads the state of the others.
     "core/promoter",
     // `World` holds the state of every simulated component, and each component acts on the whole `World`.
     "simulator",
-    // `ClusterModel` calls the actions, the judge and the reduction, and each of them reads the model.
-    "simulator/model",
 ];
 
 /// Files that import each other cannot be read one at a time.

@@ -116,7 +116,7 @@ impl Guard {
     }
 
     /// Returns the parts of the guard's state that affect its future behavior, excluding the deadline.
-    pub(super) fn shape(&self) -> impl std::hash::Hash + use<> {
+    pub fn shape(&self) -> impl std::hash::Hash + use<> {
         let armed = self.armed().map(|a| a.0);
         (std::mem::discriminant(&self.state), armed, self.fencing, self.marked, self.highest, self.ended)
     }

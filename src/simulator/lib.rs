@@ -23,7 +23,6 @@ mod invariants;
 mod liveness_bound;
 mod marks;
 mod membership;
-pub mod model;
 mod narration;
 mod network;
 mod node;
@@ -66,13 +65,17 @@ pub use fact::Fact;
 pub use fault::{
     ActorReport, CrashPoint, FailingRole, Fault, PromotionFault, Rejection, TimedFault, Trait, Unserving,
 };
+pub use guard::Guard;
 pub use marks::{Mark, Marks};
+pub use membership::voters_request;
 pub use narration::{NarratedLine, named};
 pub use node::Node;
 pub use outcome_run::{Trial, trial};
+pub use postgres::{BranchId, Histories};
 pub use profile::{Passing, Profile, Struck};
 pub use run::{Broken, Outcome, Runner, run, run_narrated, run_with_story};
 pub use scenario::{Replication, Scenario, ScenarioMember, Timings};
+pub use shared_view::Team;
 pub use shrink::shrink_while;
 pub use swarm::{swarm, swarm_asynchronous, swarm_lasting};
 pub use time::SimNanos;

@@ -5,7 +5,7 @@ use pgfo_core::MemberView;
 use pgfo_events::{ListedMember, MemberId, MemberList};
 
 /// Returns the member list that a member would request from the primary so that the selected members vote.
-pub(super) fn voters_request(view: &MemberView, votes: impl Fn(MemberId) -> bool) -> MemberList {
+pub fn voters_request(view: &MemberView, votes: impl Fn(MemberId) -> bool) -> MemberList {
     list_request(view, |number, m| m.votes = votes(number))
 }
 

@@ -18,10 +18,10 @@ pub struct Team {
     parted: bool,
     /// The first decision that a daemon would have refused to store.
     pub(super) forbidden: Option<Forbidden>,
-    pub(super) escalation_tracker: EscalationTracker,
-    pub(super) voter: Voter,
-    pub(super) promoter: Promoter,
-    pub(super) witness: Witness,
+    pub escalation_tracker: EscalationTracker,
+    pub voter: Voter,
+    pub promoter: Promoter,
+    pub witness: Witness,
 }
 
 /// Lends the view to a role for the duration of `with`.

@@ -8,7 +8,7 @@ use model_support::{
     Exploration, Reach, catching_up, explore, failover, gone, killed, leases, log_lost, pause,
     paused_at_the_witness, rejoin, rejoined_at_the_witness, switchover, voters,
 };
-use pgfo_simulator::model::{Action, Bounds, ClusterModel, LOST, REFUSED, RESTARTED, State, UNREGISTERED};
+use pgfo_model::{Action, Bounds, ClusterModel, LOST, REFUSED, RESTARTED, State, UNREGISTERED};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// More states than any of these models has.
@@ -245,7 +245,7 @@ mod planted {
     use super::*;
     use model_support::planted::{Case, cases};
     use pgfo_core::{Plant, Planting};
-    use pgfo_simulator::model::INVARIANTS;
+    use pgfo_model::INVARIANTS;
 
     /// The switch belongs to the thread: each step sets it in whatever thread the checker takes, and the whole
     /// exploration has threads of its own.

@@ -5,7 +5,7 @@
 pub mod planted;
 pub mod quorum;
 
-use pgfo_simulator::model::{Action, Bounds, ClusterModel, Marks, PASSING, State};
+use pgfo_model::{Action, Bounds, ClusterModel, Marks, PASSING, State};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 use std::time::{Duration, Instant};
 
@@ -184,7 +184,7 @@ impl Exploration {
 
 /// The primary's postmaster died, and everybody knows: two candidates, two terms, one crash.
 pub fn killed() -> Bounds {
-    use pgfo_simulator::model::Start;
+    use pgfo_model::Start;
     Bounds {
         name: "killed",
         start: Start::Killed,
@@ -198,7 +198,7 @@ pub fn killed() -> Bounds {
 
 /// The primary was cut off until its guard fenced it.
 pub fn cut_off() -> Bounds {
-    Bounds { name: "cut off", start: pgfo_simulator::model::Start::CutOff, ..killed() }
+    Bounds { name: "cut off", start: pgfo_model::Start::CutOff, ..killed() }
 }
 
 /// The primary's host is gone for good: three members must find a winner, and every one of them must vote.
@@ -221,7 +221,7 @@ pub fn failover() -> Bounds {
 pub fn leases() -> Bounds {
     Bounds {
         name: "leases",
-        start: pgfo_simulator::model::Start::Adopted,
+        start: pgfo_model::Start::Adopted,
         data: 2,
         terms: 2,
         candidates: 0b010,

@@ -5,7 +5,7 @@ use super::quorum::{degraded, essentials, stored, three, unconfirmed};
 use super::{cut_off, gone, killed, leases, log_lost, pause, paused_at_the_witness, rejoin, voters};
 use pgfo_core::Plant;
 use pgfo_events::{Deadline, MemberId, Message};
-use pgfo_simulator::model::{Action, Bounds};
+use pgfo_model::{Action, Bounds};
 
 /// How a bug is caught.
 pub struct Case {

@@ -2,7 +2,7 @@
 
 use super::gone;
 use pgfo_events::{MemberId, Message, SyncMessage, SyncPolicy};
-use pgfo_simulator::model::{Action, Bounds};
+use pgfo_model::{Action, Bounds};
 
 const fn policy(standbys: u8) -> SyncPolicy {
     SyncPolicy { standbys, strict: false, edition: 0 }

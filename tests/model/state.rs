@@ -2,14 +2,14 @@
 //! remember. Daemons and messages are shared between states. The hash of a state covers everything that affects its future
 //! behavior.
 
-use super::super::guard::Guard;
-use super::super::postgres::{BranchId, Histories};
 use super::bounds::{BOOT_ORIGIN, MOMENT};
 use super::commits::{Clients, Replication};
-use super::mind::Mind;
+use super::member::Mind;
 use pgfo_core::{BootNanos, request};
 use pgfo_events::{Answer, LeaseAsk, Lsn, MemberId, Message, SyncMessage, Term};
 use pgfo_replay::simulation::StateHash;
+use pgfo_simulator::Guard;
+use pgfo_simulator::{BranchId, Histories};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::{Hash, Hasher};

@@ -1,11 +1,11 @@
 //! Represents a member's daemon as a value, and caches its steps. A step depends only on the daemon's state, its clock and the
 //! observation, so each step is computed once.
 
-use crate::shared_view::Team;
 use pgfo_core::{BootNanos, Effect, MemberView, Promoter, Shape, Urgency, effects, urgency};
 use pgfo_events::{Actor, Deadline, Decision, Event, MemberId, Observation, Settings};
 use pgfo_replay::simulation::StateHash;
 use pgfo_replay::{Answers, Batch, Seq, WallNanos, step};
+use pgfo_simulator::Team;
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -3,7 +3,6 @@
 //! Each position in the WAL is a commit. Clients influence no daemon, so the model assumes the worst case: a commit is
 //! acknowledged as soon as PostgreSQL may acknowledge it, and is read as soon as it is visible.
 
-use super::super::postgres::BranchId;
 use super::state::{Host, Postgres, State, Task};
 use super::steps::ClusterModel;
 use pgfo_core::WalStoreOrder;
@@ -11,6 +10,7 @@ use pgfo_events::{
     Announcement, Lineage, Lsn, MemberId, Observation, Position, SyncObservation, SyncOrder, SyncReport,
     SyncRule, SyncSender, Term, WalStoreReport,
 };
+use pgfo_simulator::BranchId;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@
 use super::actions::Action;
 use super::bounds::{BOOT_ORIGIN, Bounds, MOMENT};
 use super::judge::{PASSING, judged};
-use super::mind::{Mind, Thinker};
+use super::member::{Mind, Thinker};
 use super::prelude::begin;
 use super::reduce::is_idle_refusal;
 use super::state::{Envelope, State, Task};

@@ -1,7 +1,7 @@
 //! Tracks the promises that voters made with their grants and votes, and the holders that rely on them. The checks (L1, S5,
 //! E11) use the messages that were sent, regardless of what the voters remember. This module makes no decisions.
 
-use super::mind::Mind;
+use super::member::Mind;
 use super::state::{Host, Promised, State};
 use super::steps::ClusterModel;
 use pgfo_core::{Effect, Quorum};

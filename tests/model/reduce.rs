@@ -22,7 +22,7 @@
 use super::actions::Action;
 use super::bounds::{Bounds, MOMENT};
 use super::judge::{REFUSED, UNREGISTERED};
-use super::mind::Mind;
+use super::member::Mind;
 use super::state::{Cast, Envelope, State, Task};
 use super::steps::ClusterModel;
 use pgfo_core::Effect;

@@ -11,7 +11,7 @@ mod bounds;
 mod commits;
 mod dispatcher;
 mod judge;
-mod mind;
+mod member;
 mod moves;
 mod prelude;
 mod promises;

@@ -1,8 +1,6 @@
 //! Builds the initial state. The members start, find their primary and adopt it, by their own rules and without faults. The
 //! exploration begins after that.
 
-use super::super::guard::Guard;
-use super::super::postgres::BranchId;
 use super::actions::Action;
 use super::bounds::Start;
 use super::commits::Replication;
@@ -10,6 +8,8 @@ use super::state::{Host, Network, Postgres, Spent, State, Task};
 use super::steps::ClusterModel;
 use pgfo_events::{MemberId, Observation, Term};
 use pgfo_replay::Seq;
+use pgfo_simulator::BranchId;
+use pgfo_simulator::Guard;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! The invariants that must hold in every state, named as in docs/protocol.md, and the marks that a model must reach to be
 //! meaningful. The predicates are those of the simulator's invariants, applied to a state instead of a run.
 
-use super::mind::Mind;
+use super::member::Mind;
 use super::state::{Cast, Host, State, Task};
 use super::steps::ClusterModel;
 use pgfo_core::{Effect, Quorum};

@@ -5,8 +5,6 @@ use super::bounds::FRESH;
 use super::judge::{LOST, RESTARTED};
 use super::state::{Postgres, State, Task};
 use super::steps::ClusterModel;
-use crate::guard::Guard;
-use crate::membership::voters_request;
 use pgfo_core::{CORE_REVISION, Effect, Nanos, Plant, planted};
 use pgfo_events::rejoin::{RejoinRequest, RunId};
 use pgfo_events::{
@@ -14,6 +12,8 @@ use pgfo_events::{
     PauseRequest, ProbeFailure, ProbeKind, ProbeReport, ProcessIdentity, ProcessStart, Term,
 };
 use pgfo_replay::Seq;
+use pgfo_simulator::Guard;
+use pgfo_simulator::voters_request;
 use std::sync::Arc;
 
 impl ClusterModel {
@@ -212,7 +212,7 @@ impl ClusterModel {
         s: &State,
         id: MemberId,
         observation: &Observation,
-    ) -> Arc<super::mind::Thought> {
+    ) -> Arc<super::member::Thought> {
         self.thinker.think(&s.hosts[usize::from(id.0)].mind, self.boot(s, id), observation)
     }
 
