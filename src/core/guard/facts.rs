@@ -72,7 +72,9 @@ pub enum Action {
     CheckDataDir,
     /// Write the marker file that shows this data was guarded (L9), as soon as the disk accepts it.
     Mark,
+    /// Log a routine step.
     Log(String),
+    Warn(String),
     /// Reply, and exit if the next guard will know the deadline.
     MakeRoom(Asker),
     Exit,

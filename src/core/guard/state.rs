@@ -414,7 +414,7 @@ impl Machine {
         if stalled >= STALL_MAX {
             self.begin_fence(now, FenceReason::HostStalled { stalled }, out);
         } else {
-            out.push(Action::Log(format!(
+            out.push(Action::Warn(format!(
                 "the host's clocks diverged by {stalled}; continuing without a fence"
             )));
         }
@@ -429,7 +429,7 @@ impl Machine {
     fn termination(&self) -> Action {
         match &self.state {
             GuardState::Idle | GuardState::StoodDown { .. } => Action::Exit,
-            _ => Action::Log("the guard ignores SIGTERM until its daemon has disarmed it".into()),
+            _ => Action::Warn("the guard ignores SIGTERM until its daemon has disarmed it".into()),
         }
     }
 

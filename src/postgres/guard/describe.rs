@@ -34,12 +34,6 @@ pub(super) fn notice(notice: &Notice) -> (Priority, String) {
     }
 }
 
-/// Returns the priority of a line from the state machine. Only arming and disarming are routine.
-pub(super) fn priority_of(line: &str) -> Priority {
-    let is_routine = ["armed for term", "disarmed"].iter().any(|start| line.starts_with(start));
-    if is_routine { Priority::Info } else { Priority::Warning }
-}
-
 /// Describes what a fence has left: the processes, and the state of the seal.
 pub(super) fn remains(outcome: &FenceOutcome) -> String {
     let seal = outcome.seal_error.as_deref().unwrap_or("sealed");

@@ -463,7 +463,8 @@ impl Loop {
             Action::CheckRelease(asker, term) => return Some(self.check_release(asker, term)),
             Action::CheckDataDir => self.disk.request_check(),
             Action::Mark => self.disk.mark(),
-            Action::Log(line) => self.say(describe::priority_of(&line), line),
+            Action::Log(line) => self.say(Priority::Info, line),
+            Action::Warn(line) => self.say(Priority::Warning, line),
             Action::MakeRoom(asker) => {
                 let reply = match self.why_it_stays() {
                     None => {

@@ -427,7 +427,7 @@ fn sigterm_ends_only_a_guard_that_guards_nothing() {
     assert_eq!(stood_down.step(1_200, Input::TerminationAsked), [Action::Exit]);
     assert_eq!(Guard::idle().step(1_200, Input::TerminationAsked), [Action::Exit]);
     for mut guard in [Guard::armed(3, 5_000), Guard::fenced(3)] {
-        assert!(matches!(guard.step(1_200, Input::TerminationAsked)[..], [Action::Log(_)]));
+        assert!(matches!(guard.step(1_200, Input::TerminationAsked)[..], [Action::Warn(_)]));
     }
 }
 
