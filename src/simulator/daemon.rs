@@ -574,7 +574,7 @@ impl World {
             Effect::Start { .. } => self.start_again(id),
             Effect::PrepareSwitchover { drain } => self.prepare_switchover(id, drain),
             Effect::Restart { .. } => self.restart_cleanly(id),
-            Effect::Rejoin(request) => self.rejoin(id, request.run),
+            Effect::Rejoin(request) => self.rejoin_on_request(id, request.run),
             Effect::RunRejoinJob(job) => self.run_rejoin_job(id, job),
             Effect::Synchronize(ref order) => self.synchronize(id, order.clone()),
             Effect::WalStore(order) => self.order_wal_store(id, order),

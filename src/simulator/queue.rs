@@ -195,6 +195,8 @@ pub enum Event {
     BootHost(MemberId),
     /// The operator rebuilds a standby from the primary, with a new log.
     Rebuild(MemberId),
+    /// A rejoin starts PostgreSQL on the replaced data.
+    RejoinStarts(MemberId, pgfo_events::rejoin::RunId),
     Write,
     /// The operator's command at the first member asks again for the adoption of the second one, at most this many more times.
     AdoptAgain(MemberId, MemberId, u8),

@@ -77,4 +77,18 @@ impl World {
         self.node_mut(id).rebuilt_at = Some(until);
         self.queue.at(until, super::queue::Event::StartPostgres(id));
     }
+
+    /// Runs the rejoin that the operator has requested. Its result is reported only when the operator repeats the request.
+    pub(super) fn rejoin_on_request(&mut self, id: MemberId, run: RunId) {
+        let before = self.node(id).rebuilt_at;
+        self.rejoin(id, run);
+        if let Some(start) = self.node(id).rebuilt_at.filter(|at| Some(*at) != before) {
+            self.queue.at(start, super::queue::Event::RejoinStarts(id, run));
+        }
+    }
+
+    pub(super) fn report_start(&mut self, id: MemberId, run: RunId) {
+        let report = RejoinReport::new(run, News::Step(Step::Start));
+        self.deliver_when_running(id, Observation::RejoinReported(Arc::new(report)));
+    }
 }

@@ -324,6 +324,7 @@ impl World {
             Event::StartDaemon(id) => self.start_daemon(id),
             Event::BootHost(id) => self.boot_host(id),
             Event::Rebuild(id) => self.rebuild(id),
+            Event::RejoinStarts(id, run) => self.report_start(id, run),
             Event::AdoptAgain(at, member, repeats) => self.adopt_with_loss(at, member, repeats),
             Event::Write => self.write(),
             Event::CloneBeats(index) => self.clone_beats(index),

@@ -37,3 +37,10 @@ fn a_standby_streams_from_the_primary_while_its_upstream_is_down() {
         assert_eq!(source(w, C), Some(B), "{}", tail(o));
     });
 }
+
+#[test]
+fn one_rebuild_suffices_if_both_timelines_have_the_same_id() {
+    replay("386_skipped_timeline_returns", |outcome| {
+        assert_eq!(outcome.story.iter().filter(|line| line.contains("m2 rejoins m1")).count(), 1);
+    });
+}

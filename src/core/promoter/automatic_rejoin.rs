@@ -70,7 +70,7 @@ pub(super) struct AutomaticRejoin {
     settings: Option<RejoinSettings>,
     /// Whether the settings have changed since the last rejoin was ordered. Its failure then causes no backoff.
     reconfigured: bool,
-    turns: RejoinTurns,
+    pub(super) turns: RejoinTurns,
     need: Option<Need>,
     /// When the check, rejoin or count in progress was ordered, or last reported.
     pending_at: Option<BootNanos>,
@@ -87,14 +87,14 @@ impl AutomaticRejoin {
                     (self.settings, self.failed, self.reconfigured) = (standby.rejoin, None, true);
                 }
             }
+            Observation::RejoinReported(report) if self.configured || view.revision >= 10 => {
+                self.turns.note(view.me(), report, view.now);
+                self.pending_at = self.pending_at.map(|_| view.now);
+            }
             _ if !self.configured => {}
             Observation::HeartbeatDue { .. } => {
                 self.update_need(view);
                 self.counted = self.counted.filter(|_| divergence_of(view, view.me()).is_some());
-            }
-            Observation::RejoinReported(report) => {
-                self.turns.note(view.me(), report, view.now);
-                self.pending_at = self.pending_at.map(|_| view.now);
             }
             Observation::MessageReceived { from, message: Message::RejoinReported(report), .. } => {
                 self.turns.note(*from, report, view.now);

@@ -132,7 +132,7 @@ pub(super) struct Candidate {
     pub(super) asked_in: Option<Term>,
     /// The roster in the last adoption's vote request. The roster that is registered must be the one that was voted on (M1).
     pub(super) asked_roster: Option<Box<Roster>>,
-    /// The start time of the standby's postmaster whose position is in the last vote request. The votes apply to no other (E11).
+    /// The start time of the postmaster at the last vote request. With quorum commit, the votes apply to no other (E11).
     pub(super) voted_postmaster: Option<i64>,
 }
 
@@ -305,8 +305,8 @@ impl Candidate {
             Decision::VoteRequested(ask) => {
                 self.asked_in = Some(ask.ask.term);
                 self.asked_roster = ask.roster.clone().map(Box::new);
-                self.voted_postmaster =
-                    (view.revision >= 10 && !view.is_writable()).then_some(view.local.last_started);
+                self.voted_postmaster = (view.revision >= 10 && view.binding_sync_state().is_some())
+                    .then_some(view.local.last_started);
             }
             Decision::CandidacyClosed { .. } | Decision::ElectionWon { .. } => self.asked_in = None,
             _ => {}

@@ -240,7 +240,10 @@ impl Promoter {
         // history.
         let switches = view.data.lineage != Some(winner.lineage) && !view.diverged();
         if switches && view.frozen_at().is_none() {
-            if !self.may_attach_yet() {
+            // R3: the view has the history of the replaced data until the rejoin has seen the standby stream.
+            let is_rejoining =
+                view.revision >= 10 && self.automatic_rejoin.turns.awaits_streaming(view.me(), self.now());
+            if !self.may_attach_yet() && !is_rejoining {
                 let nonce = view.process.nonce;
                 let promised = Decision::FreezePromised { term: winner.term, candidate: view.me(), nonce };
                 out.push(decided(promised));

@@ -61,7 +61,10 @@ impl Promoter {
 
     /// Returns whether this member may run for election (E5), with the exceptions for a member that the operator named (E10).
     pub(super) fn eligibility(&self) -> Result<(), Unelectable> {
+        let is_superseded = self.view.data.lineage.is_some_and(|own| self.view.is_superseded(own));
         match self.view.electable() {
+            // Q13: it cannot be proven, and each of its attempts would delay the member that can.
+            Ok(()) if is_superseded && !self.is_named() => Err(Unelectable::Diverged),
             Err(Unelectable::Manual | Unelectable::PriorityZero) if self.is_named() => Ok(()),
             Err(Unelectable::Lagging { .. }) if self.candidate.tries.named || self.is_successor() => Ok(()),
             // E7: it runs for election only to fetch what it lacks.
@@ -218,7 +221,9 @@ impl Promoter {
                 )
             } else {
                 let (_, t) = answers.get(&member)?;
-                (t.position, t.priority, self.view.peer_preference(member, t.priority), t.electable)
+                let is_superseded = t.position.is_some_and(|at| self.view.is_superseded(at.lineage));
+                let electable = if is_superseded { Err(Unelectable::Diverged) } else { t.electable };
+                (t.position, t.priority, self.view.peer_preference(member, t.priority), electable)
             };
             // A plan of an earlier revision is derived as it was recorded, with the rank in the priority.
             let (priority, location_rank) = match self.view.revision >= 7 {

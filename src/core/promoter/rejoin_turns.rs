@@ -47,6 +47,13 @@ impl RejoinTurns {
         self.0.insert(member, Reported { run: report.run, at: now, advanced_at, work });
     }
 
+    /// Returns whether the rejoin of a member has started PostgreSQL, and waits for it to stream.
+    pub(super) fn awaits_streaming(&self, member: MemberId, now: BootNanos) -> bool {
+        self.0
+            .get(&member)
+            .is_some_and(|it| it.makes_progress(now) && matches!(it.work, Some((Step::Start, _))))
+    }
+
     /// Returns whether another rejoin has to wait. A stopped PostgreSQL has no WAL position, and each copy loads the primary's
     /// disk and network.
     pub(super) fn is_taken(&self, now: BootNanos) -> bool {

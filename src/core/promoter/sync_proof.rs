@@ -112,6 +112,7 @@ impl Promoter {
         (is_store || runs)
             && (position.lineage == own.lineage || is_newest)
             && position > own
+            && (position.lineage == own.lineage || !view.is_superseded(position.lineage))
             && !view.quorum_commit.evidence.fetched_from.contains(&member)
     }
 
