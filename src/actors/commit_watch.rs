@@ -2,7 +2,6 @@
 //! probe and over the same connection, so the result needs neither a free connection nor the primary's daemon. It serves only the
 //! status, and is not recorded.
 
-use pgfo_api::call::Call;
 use pgfo_events::MemberId;
 use pgfo_postgres::{Answer, Awaited, CommitQueue, Prober};
 use serde::{Deserialize, Serialize};
@@ -18,7 +17,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(750);
 const VALID_FOR_INTERVALS: u32 = 3;
 
 /// Commits that do not complete.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CommitsWaiting {
     pub primary: MemberId,
     /// The primary's `synchronous_standby_names`.
@@ -27,15 +26,6 @@ pub struct CommitsWaiting {
     /// For how long commits have been seen to wait. `None` if no session does, although the next commit would.
     pub lasted: Option<Duration>,
     pub awaited: Awaited,
-}
-
-/// Asks the primary's daemon what it sees. A member that gets no connection to the primary's PostgreSQL depends on that.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct AskCommitsWaiting {}
-
-impl Call for AskCommitsWaiting {
-    const NAME: &'static str = "commits-waiting";
-    type Reply = Option<CommitsWaiting>;
 }
 
 struct Sample {

@@ -35,7 +35,7 @@ mod unidentified;
 mod watchdog;
 
 pub use clock::{Clock, ClockHandle, beat};
-pub use commit_watch::{AskCommitsWaiting, CommitWatch, CommitsWaiting};
+pub use commit_watch::{CommitWatch, CommitsWaiting};
 pub use controller::archive_access::AdjustArchiveAccess;
 pub use controller::config::{ControllerConfig, Starter};
 pub use controller::identity::IdentityWatch;
@@ -53,7 +53,7 @@ pub use peers::{Envelope, listen_to_peers};
 pub use periodic::sleep_about;
 pub use pgfo_core::instances::postgres_of;
 pub use pooler_drivers::{PoolerDrivers, PoolersSeen};
-pub use poolers::{POOLER_FILE_REMEDY, Poolers, could_lead};
+pub use poolers::{POOLER_FILE_REMEDY, Poolers};
 pub use postmaster::watch_postmaster;
 pub use prober::{ChangeTargets, HeartbeatProber, Massage, ProbeTargets, Retime, WatchPrimary};
 pub use readiness::{InstanceOf, ReadinessConfig, run_readiness_checks};

@@ -31,13 +31,13 @@ fn identity(hello: &Hello) -> ProcessIdentity {
 
 /// Reports the connections and messages of peers for as long as the link runs. The frames of calls go to `on_call`.
 /// `check_now` is notified when a peer's PostgreSQL has restarted or reloaded, since it may no longer be where it was.
-/// `connected` is notified when a peer has connected.
 pub async fn listen_to_peers(
     mut events: mpsc::Receiver<PeerEvent<Envelope>>,
     observer: Observer,
     logger: Logger,
     view: watch::Receiver<MemberView>,
-    (check_now, connected): (Arc<Notify>, Arc<Notify>),
+    check_now: Arc<Notify>,
+    on_connection: impl Fn(MemberId),
     on_call: impl Fn(MemberId, CallFrame),
 ) {
     let name = |m: MemberId| view.borrow().settings.name(m).to_owned();
@@ -48,7 +48,7 @@ pub async fn listen_to_peers(
                     .report(Observation::PeerCapabilities { member, capabilities: hello.capabilities() })
                     .await;
                 observer.report(Observation::PeerConnected { member, process: identity(&hello) }).await;
-                connected.notify_one();
+                on_connection(member);
             }
             PeerEvent::Disconnected { member, why } => {
                 if let DisconnectReason::Frame(_) = why {

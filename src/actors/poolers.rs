@@ -23,7 +23,7 @@ pub const POOLER_FILE_REMEDY: &str = "write that file on PgBouncer's host, with 
     pgfo tries it again when PgBouncer is idle, and `systemctl reload pgfo` on the primary discards this result";
 
 /// Returns whether a member could ever become the primary.
-pub fn could_lead(view: &MemberView, member: MemberId) -> bool {
+pub(crate) fn could_lead(view: &MemberView, member: MemberId) -> bool {
     let electable = if member == view.me() {
         Some(view.electable())
     } else {

@@ -1,6 +1,5 @@
 //! What the members tell each other for the monitors, beyond their heartbeats. No failover depends on it, and it contains no secret.
 
-use super::call::Call;
 use pgfo_config::Tags;
 use pgfo_core::Nanos;
 use serde::{Deserialize, Serialize};
@@ -40,15 +39,6 @@ pub enum SyncRole {
     /// No commit is known to wait for it.
     #[default]
     Async,
-}
-
-/// Asks a member for its details. It answers from memory, and keeps them current for as long as it is asked.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct GetDetails {}
-
-impl Call for GetDetails {
-    const NAME: &'static str = "details";
-    type Reply = Details;
 }
 
 /// What a member says about itself.

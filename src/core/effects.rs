@@ -182,6 +182,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::HistoryChecked(_)
         | Observation::ServiceSeen { .. }
         | Observation::ReachChecked(_)
+        | Observation::ArchiveHandled(_)
         | Observation::ReadinessChecked(_)
         | Observation::PostgresIdentified { .. }
         | Observation::PostmasterUnit { .. }

@@ -53,7 +53,7 @@ impl StateReader {
             reaches_quorum: !is_apart(view),
             other_is_primary: other_is_primary(view),
             postgres: condition.map(|condition| instance(view, condition)),
-            server: self.details.own_server(),
+            server: self.details.server_of(view, view.me()),
             lag: self.lag.1.filter(|_| has_recent_answer(view)),
             sync_role: self.details.sync_role(view, view.me()),
             commits: commits(view),

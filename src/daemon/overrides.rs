@@ -5,21 +5,19 @@ use crate::settings;
 use crate::tasks::guard::set_reserve;
 use anyhow::Context as _;
 use pgfo_actors::GuardSeen;
+use pgfo_api::call::CallError;
 use pgfo_api::overrides::{InForce, Inspect, Inspected, MemberReplication, MemberTiming, Offer};
 use pgfo_config::{Config, Overrides, Replication, check_synchronous_name};
 use pgfo_core::MemberView;
 use pgfo_events::{Capability, MemberId, SyncObstacle, SyncRule};
 use pgfo_postgres::SyncMarker;
 use pgfo_system::control::ControlError;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 const OFFER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The first and the longest delay before an offer is repeated to a connected member that has not accepted it.
-const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
 /// Gives the role's name if it lacks the privilege that only quorum commit needs. Release 0.2 did not grant it.
 const ROLE_WITHOUT_GRANT: &str = "SELECT CASE WHEN NOT has_parameter_privilege('restart_after_crash', 'ALTER SYSTEM') THEN format('%I', current_user) END";
 /// Gives the value of `synchronous_standby_names` in the operator's configuration files.
@@ -201,49 +199,12 @@ fn is_able_to_confirm(view: &MemberView, member: MemberId) -> bool {
     })
 }
 
-/// Offers this member's overrides to the connected members whenever `due` is notified: after a change, and when a member connects.
-/// A member that was down, lost its files or has just joined receives them that way.
-pub(crate) async fn spread(
-    calls: Calls,
-    config: watch::Receiver<Config>,
-    view: watch::Receiver<MemberView>,
-    due: Arc<Notify>,
-) {
-    due.notified().await;
-    loop {
-        let overrides = config.borrow().overrides;
-        let mut lacking: Vec<MemberId> = Vec::new();
-        if !overrides.is_empty() {
-            lacking.extend(view.borrow().settings.others());
-        }
-        let mut delay = RETRY_DELAYS.0;
-        loop {
-            let offers = lacking.drain(..).map(|member| {
-                let calls = calls.clone();
-                (
-                    member,
-                    actix::spawn(async move { calls.ask(member, &Offer { overrides }, OFFER_TIMEOUT).await }),
-                )
-            });
-            for (member, offer) in offers.collect::<Vec<_>>() {
-                let is_done = matches!(offer.await, Ok(Ok(())));
-                // The connection that caused this round may not be usable in both directions yet.
-                if !is_done && (delay == RETRY_DELAYS.0 || may_accept(&view.borrow(), member)) {
-                    lacking.push(member);
-                }
-            }
-            if lacking.is_empty() {
-                due.notified().await;
-                break;
-            }
-            if timeout(delay, due.notified()).await.is_ok() {
-                break;
-            }
-            delay = (delay * 2).min(RETRY_DELAYS.1);
-        }
-    }
-}
-
-fn may_accept(view: &MemberView, member: MemberId) -> bool {
-    view.reaches(member) && !view.has_left(member) && !view.lacks(member, Capability::QuorumCommit)
+/// Offers this member's overrides to another member.
+pub(crate) async fn offer(
+    calls: &Calls,
+    config: &watch::Receiver<Config>,
+    member: MemberId,
+) -> Result<(), CallError> {
+    let overrides = config.borrow().overrides;
+    if overrides.is_empty() { Ok(()) } else { calls.ask(member, &Offer { overrides }, OFFER_TIMEOUT).await }
 }

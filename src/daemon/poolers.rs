@@ -1,20 +1,18 @@
-//! Asks other members whether they could redirect the poolers: continuously, and before a switchover.
+//! Asks other members whether they could redirect the poolers, before a switchover.
 
 use super::calls::Calls;
-use pgfo_actors::{POOLER_FILE_REMEDY, Poolers, could_lead, sleep_about};
+use pgfo_actors::{POOLER_FILE_REMEDY, Poolers};
 use pgfo_api::call::{Call, CallError};
 use pgfo_api::switchover::Check;
 use pgfo_core::MemberView;
 use pgfo_events::MemberId;
 use pgfo_postgres::pooler::{Pooler, Trouble, prove};
-use pgfo_system::finding::{self, Finding, Findings};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-const INTERVAL: Duration = Duration::from_secs(10);
 const PROOF_MAX: Duration = Duration::from_secs(3);
 const REPLY_MAX: Duration = Duration::from_secs(4);
 const ADD_SECTION: &str = "copy the section into its pgfo.toml, and run `systemctl reload pgfo` there";
@@ -73,46 +71,6 @@ pub(super) fn serve(calls: &Calls, configured: watch::Receiver<Vec<Pooler>>, poo
 async fn trouble_of(pooler: &Pooler) -> Option<Trouble> {
     let late = |_| Some(Trouble::TimedOut("the admin console did not respond".to_owned()));
     timeout(PROOF_MAX, prove(pooler)).await.map_or_else(late, Result::err)
-}
-
-/// Reports the members that lack one of this member's poolers, for as long as the daemon runs. Such a member cannot know that.
-pub(super) async fn compare(
-    calls: Calls,
-    mut configured: watch::Receiver<Vec<Pooler>>,
-    view: watch::Receiver<MemberView>,
-    findings: Findings,
-) {
-    loop {
-        let own: Vec<String> = configured.borrow_and_update().iter().map(|p| p.address.clone()).collect();
-        let others: Vec<(MemberId, String)> = {
-            let view = view.borrow();
-            let asked = view.settings.others().filter(|m| !own.is_empty() && could_lead(&view, *m));
-            asked.map(|member| (member, view.settings.name(member).to_owned())).collect()
-        };
-        let mut found = Vec::new();
-        let mut add = |hint, what, remedy: &str| {
-            found.push(Finding::new(finding::Check::PoolerFailover, what, remedy).hint_if(hint));
-        };
-        for (member, name) in others {
-            match calls.ask(member, &ListPoolers { prove: false }, REPLY_MAX).await {
-                Ok(theirs) => {
-                    for address in own.iter().filter(|address| !theirs.contains_key(*address)) {
-                        add(false, lacks(&name, address), ADD_SECTION);
-                    }
-                }
-                Err(CallError::Unsupported) => {
-                    add(true, format!("the poolers of {name} were not checked"), "upgrade pgfo there");
-                }
-                // The status reports an unreachable member.
-                Err(_) => {}
-            }
-        }
-        findings.set(ListPoolers::NAME, found);
-        tokio::select! {
-            changed = configured.changed() => if changed.is_err() { return },
-            () = sleep_about(INTERVAL), if !own.is_empty() => {}
-        }
-    }
 }
 
 fn lacks(member: &str, address: &str) -> String {

@@ -17,6 +17,7 @@ pub mod prelude {
     pub use alloc::{format, vec};
 }
 
+mod archive;
 mod capabilities;
 mod decision;
 pub mod extension;
@@ -37,6 +38,7 @@ pub mod rejoin;
 mod request;
 mod settings;
 
+pub use archive::ArchiveAction;
 pub use capabilities::{Capabilities, Capability};
 pub use decision::{Decision, NoElection, Placement, PlacementExtensions};
 pub use facts::*;

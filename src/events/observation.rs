@@ -307,4 +307,5 @@ pub enum Observation {
     QuorumCommit(super::SyncObservation),
     /// Whether clients can reach this member, or whether this member can reach the others (E5, G6).
     ReachChecked(super::ReachCheck),
+    ArchiveHandled(super::ArchiveAction),
 }

@@ -82,8 +82,6 @@ pub(crate) struct HubShared {
     peers: Mutex<Vec<PeerState>>,
     tls: Mutex<Option<TlsMaterial>>,
     pub(crate) keys: Arc<Keys>,
-    /// Notified when a member connects.
-    pub(crate) connected: Notify,
     pub(crate) origins_changed: Notify,
     origins_error: Mutex<Option<String>>,
 }
@@ -96,7 +94,6 @@ impl HubShared {
             peers: Mutex::default(),
             tls: Mutex::new(tls),
             keys,
-            connected: Notify::new(),
             origins_changed: Notify::new(),
             origins_error: Mutex::new(None),
         };
@@ -222,7 +219,6 @@ fn step<M>(
             if seen.is_some_and(|seen| shared.keys.admit(&hello.member, seen).is_err()) {
                 return [None, None];
             }
-            shared.connected.notify_one();
             shared.note_origin(key.member, &hello, |origin| match key.direction {
                 Direction::Dialled => origin.reached = Some(remote),
                 Direction::Accepted => origin.source = Some(remote),

@@ -396,11 +396,6 @@ impl<M> PeerHandle<M> {
         self.owner.shared.peers().iter().find_map(|peer| peer.refuses_own_key.clone())
     }
 
-    /// Waits until a connection has been established since the last call.
-    pub async fn connected(&self) {
-        self.owner.shared.connected.notified().await;
-    }
-
     /// Closes all connections and the listening socket, and returns when they are closed.
     pub async fn stop(&self) {
         let tasks = self.owner.take_tasks();

@@ -4,12 +4,13 @@
 use super::link::Connector;
 use super::outcome::Outcome;
 use super::session::Session;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::Path;
 use tokio::time::Instant;
 
 /// Why a standby must not be promoted. The displayed text includes the remedy.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
     /// The standby stops replay at this recovery target.
     Target(String),
@@ -58,9 +59,7 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// Like [`Session::obstacle`], but also finds obstacles to following a new primary, and uses a new connection to a PostgreSQL
-/// instance that may run on another host. The primary's settings are read from `data_dir` on this host, because every member's
-/// data records them. A witness has no data, so it cannot detect a setting that is too low.
+/// Like [`Session::obstacle`], but also finds obstacles to following a new primary, and uses a new connection.
 pub async fn obstacle_of(
     connector: Connector,
     data_dir: &Path,
@@ -80,9 +79,6 @@ impl Session {
         match self.recovery_target(deadline).await {
             Ok(None) => {}
             other => return other.map(|target| target.map(Obstacle::Target)),
-        }
-        if self.data_dir().as_os_str().is_empty() {
-            return Ok(None);
         }
         match self.low_setting(bin_dir, deadline).await {
             Ok(low) => Ok(low.map(Obstacle::LowSetting)),

@@ -2,6 +2,7 @@
 //! identical. It must never decide or change anything.
 
 mod adoption;
+mod archive;
 mod decisions;
 mod dedup;
 mod elections;
@@ -198,6 +199,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::LogRecovered
         | Observation::UpstreamRecorded { .. }
         | Observation::ReachChecked(_)
+        | Observation::ArchiveHandled(_)
         | Observation::ReadinessChecked(_)
         | Observation::SettingsChanged { .. } => None,
     }

@@ -238,6 +238,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
         }
         Observation::RestartNoticed(notice) => super::restart::noticed(scene, me, notice),
         Observation::ReachChecked(check) => super::reach::checked(scene, check),
+        Observation::ArchiveHandled(action) => super::archive::handled(me, *action),
         Observation::SwitchoverPrepared => switchover::prepared(scene),
         Observation::OperatorRequested(OperatorRequest::Rejoin { member, request }) => {
             rejoin::asked(scene, *member, request)

@@ -223,7 +223,7 @@ fn a_switchover_never_leaves_a_pooler_paused() {
     std::fs::rename(pooler.path("node2.ini"), pooler.path("aside.ini")).unwrap();
 
     configure(first, &pooler.section());
-    await_finding(&cluster, first, "node2 has no [[pooler]] section");
+    await_finding(&cluster, first, &format!("pooler.127.0.0.1:{}.config_file", pooler.port));
     refused("node2 has no [[pooler]] section");
 
     configure(second, &pooler.section().replace("user=pgfo", "user=pgfo password=wrong"));

@@ -4,7 +4,8 @@ use crate::replay_support::{Cluster, NODE2, args, promoted, replay_json, write_a
 use bincode::Options as _;
 use pgfo_core::Nanos;
 use pgfo_events::{
-    Actor, ClientAccess, HeartbeatExtensions, HookEnd, HookRun, Lsn, MemberId, Observation, Reach, ReachCheck,
+    Actor, ArchiveAction, ClientAccess, HeartbeatExtensions, HookEnd, HookRun, Lsn, MemberId, Observation,
+    Reach, ReachCheck, Timeline,
 };
 use pgfo_host::exit::Exit;
 use pgfo_postgres::ArchiveGap;
@@ -86,4 +87,19 @@ fn the_record_of_a_hook_keeps_its_form_and_replays() {
     let dir = tempfile::tempdir().unwrap();
     let (exit, replayed) = replay_json(&args(&write_all(&mut cluster, dir.path())));
     assert_eq!(exit, Exit::Ok, "{replayed:#}");
+}
+
+#[test]
+fn archive_actions_keep_their_stored_form() {
+    for (action, stored) in [
+        (ArchiveAction::RestoreLimited { stray: Some(Timeline(4)) }, &[0x33, 0, 1, 4][..]),
+        (ArchiveAction::RestoreReleased, &[0x33, 1]),
+        (ArchiveAction::GapFound { segments: 3 }, &[0x33, 2, 3]),
+        (ArchiveAction::GapFilled { segments: 2, left: 1 }, &[0x33, 3, 2, 1]),
+        (ArchiveAction::LeftoversDismissed, &[0x33, 4]),
+    ] {
+        let observation = Observation::ArchiveHandled(action);
+        assert_eq!(bincode::options().serialize(&observation).unwrap(), stored);
+        assert_eq!(bincode::options().deserialize::<Observation>(stored).unwrap(), observation);
+    }
 }

@@ -5,9 +5,8 @@
 use super::PostgresController;
 use super::operations::{POLL_INTERVAL, QUERY_TIMEOUT, Tools};
 use actix::prelude::*;
-use pgfo_events::{Lsn, Timeline};
+use pgfo_events::{ArchiveAction, Lsn, Observation, Timeline};
 use pgfo_postgres::{UpstreamSettings, archived_history, local_history, remove_unused_histories};
-use slog::warn;
 use tokio::time::Instant;
 
 /// Requests an adjustment of the standby's `restore_command`. The result is false if another operation is in progress.
@@ -64,7 +63,13 @@ impl Tools {
         if now.restore_command != current.restore_command {
             return Ok(());
         }
-        let changed = match command.filter(|_| limited) {
+        let command = command.filter(|_| limited);
+        let action = if command.is_some() {
+            ArchiveAction::RestoreLimited { stray }
+        } else {
+            ArchiveAction::RestoreReleased
+        };
+        let changed = match command {
             Some(command) => session.limit_archive(&own, &command, &lines, deadline).await,
             None if current.archive_is_shut() => {
                 session.restore_recovery_settings(&own, deadline).await.map(|()| true)
@@ -73,10 +78,7 @@ impl Tools {
         };
         drop(session);
         if changed.map_err(|why| why.to_string())? {
-            if let Some(stray) = stray {
-                warn!(self.logger, "the WAL archive has a timeline that the cluster never had; this standby restores only \
-                    the cluster's timelines"; "timeline" => stray.0);
-            }
+            self.observer.report(Observation::ArchiveHandled(action)).await;
             self.save_changed_settings(&current).await?;
         }
         if found?.is_some() {

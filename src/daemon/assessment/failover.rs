@@ -2,7 +2,7 @@
 
 use super::planned::Work;
 use crate::health::exposure::{is_behind_for_long, momentary_loss};
-use crate::health::local_status::Beside;
+use crate::health::local_status::StatusInputs;
 use crate::health::readiness::{bars_promotion, is_cut_off};
 use crate::health::replication::election::{is_lossless, would_await};
 use pgfo_api::assessment::{Blocker, BlockerKind, Failover};
@@ -16,7 +16,7 @@ use pgfo_system::runbook::Heading;
 pub(super) struct Prospects<'a> {
     pub(super) view: &'a MemberView,
     pub(super) status: &'a StatusReport,
-    pub(super) beside: &'a Beside,
+    pub(super) inputs: &'a StatusInputs,
 }
 
 impl Prospects<'_> {
@@ -98,7 +98,7 @@ impl Prospects<'_> {
             };
             let is_awaited = is_pause_planned && ability == Some(Err(Refusal::Paused))
                 || returns(member, Heading::NoHeartbeat)
-                || !work.is_empty() && self.beside.is_settling(view, member);
+                || !work.is_empty() && self.inputs.is_settling(view, member);
             view.primary() != Some(member) && (ability == Some(Ok(())) || is_awaited)
         };
         if view.is_quorum(survives) {
@@ -122,7 +122,7 @@ impl Prospects<'_> {
         self.view.settings.automatic
             && member.priority != Some(0)
             && bars_promotion(self.view, id).is_none()
-            && !self.beside.obstacles.get(&id).is_some_and(|obstacle| obstacle.prevents_promotion())
+            && !self.inputs.obstacles.get(&id).is_some_and(|obstacle| obstacle.prevents_promotion())
     }
 
     fn no_candidate(&self) -> Blocker {

@@ -5,7 +5,7 @@ pub(crate) mod notices;
 mod planned;
 mod sync_watch;
 
-use crate::health::local_status::Beside;
+use crate::health::local_status::StatusInputs;
 use failover::Prospects;
 use notices::NoticesSeen;
 use pgfo_api::assessment::{
@@ -22,15 +22,15 @@ use std::time::Duration;
 pub(crate) fn assess(
     view: &MemberView,
     status: &StatusReport,
-    beside: &Beside,
+    inputs: &StatusInputs,
     notices: &NoticesSeen,
     wall: WallNanos,
 ) -> Assessment {
     let (overdue, mut on_time): (Vec<Work>, Vec<Work>) =
-        planned::in_progress(view, beside, notices, wall).into_iter().partition(|work| work.is_overdue);
-    on_time.extend(planned::sync_changes(&on_time, view, status, beside));
+        planned::in_progress(view, inputs, notices, wall).into_iter().partition(|work| work.is_overdue);
+    on_time.extend(planned::sync_changes(&on_time, view, status, inputs));
     let announced = on_time.len();
-    on_time.extend(planned::missed_probes(view, beside));
+    on_time.extend(planned::missed_probes(view, inputs));
     let (expected, unexpected): (Vec<HealthFault>, Vec<HealthFault>) =
         status.faults.iter().cloned().partition(|fault| planned::explains(&on_time, fault, view, status));
     // Work whose end was not noticed is not overdue, as long as it has left no fault behind.
@@ -57,8 +57,8 @@ pub(crate) fn assess(
     // In quorum mode, pgfo is about to end a short wait itself.
     let wait_max = Duration::from_nanos(sync_watch::wait_max(view.settings.lease_duration).0);
     let is_wait_short = view.sync_state().is_some()
-        && !beside.sync.lasting.contains(&Heading::CommitsWait)
-        && beside.commits_waiting.as_ref().and_then(|it| it.lasted).is_some_and(|lasted| lasted < wait_max);
+        && !inputs.sync.lasting.contains(&Heading::CommitsWait)
+        && inputs.commits_waiting.as_ref().and_then(|it| it.lasted).is_some_and(|lasted| lasted < wait_max);
     assessment.problems.extend(unexpected.into_iter().map(|fault| Problem {
         // A stale view has only this fault, and names no primary.
         level: match fault.heading() {
@@ -69,7 +69,7 @@ pub(crate) fn assess(
         fault,
     }));
 
-    let prospects = Prospects { view, status, beside };
+    let prospects = Prospects { view, status, inputs };
     assessment.failover = prospects.now();
     if !assessment.failover.possible
         && let Some(blocker) = prospects.blocker_after(&on_time)
@@ -87,8 +87,8 @@ pub(crate) fn assess(
 }
 
 /// Returns the name of the standby that would take over if the primary's host failed now.
-pub(crate) fn successor(view: &MemberView, status: &StatusReport, beside: &Beside) -> Option<String> {
-    Prospects { view, status, beside }.now().successor
+pub(crate) fn successor(view: &MemberView, status: &StatusReport, inputs: &StatusInputs) -> Option<String> {
+    Prospects { view, status, inputs }.now().successor
 }
 
 fn problem(level: Level, kind: &str, heading: Heading, what: String) -> Problem {

@@ -179,7 +179,6 @@ impl Notices {
 
     /// Accepts the announcements of all members, including this one.
     pub(crate) fn serve(&self, calls: &Calls, view: watch::Receiver<MemberView>) {
-        self.sync.serve(calls);
         let known = Rc::clone(&self.known);
         calls.serve(move |from, WorkBegun { kind }| {
             known.borrow_mut().begin(from, kind, limit(kind, &view.borrow().settings));

@@ -1,7 +1,7 @@
 //! The planned work in progress, the faults that each kind of work explains, and how long it may take.
 
 use super::notices::{NoticeSeen, NoticesSeen};
-use crate::health::local_status::Beside;
+use crate::health::local_status::StatusInputs;
 use crate::health::replication::election::would_await;
 use pgfo_api::assessment::WorkKind;
 use pgfo_api::status::{HealthFault, StatusReport};
@@ -132,28 +132,28 @@ pub(super) fn explains(work: &[Work], fault: &HealthFault, view: &MemberView, st
 
 pub(super) fn in_progress(
     view: &MemberView,
-    beside: &Beside,
+    inputs: &StatusInputs,
     notices: &NoticesSeen,
     wall: WallNanos,
 ) -> Vec<Work> {
     let mut work = pause(view, notices, wall);
     let is_paused = view.pauses.planned_pause.is_some() && work.iter().any(|pause| !pause.is_overdue);
     let announced = notices.notices.iter().filter(|notice| !view.has_left(notice.member));
-    work.extend(announced.flat_map(|notice| of_notice(notice, view, beside, is_paused)));
+    work.extend(announced.flat_map(|notice| of_notice(notice, view, inputs, is_paused)));
     let name = |member: MemberId| view.settings.name(member);
-    for (member, rejoin) in beside.rejoins.under_way.iter().filter(|(member, _)| !view.has_left(**member)) {
+    for (member, rejoin) in inputs.rejoins.under_way.iter().filter(|(member, _)| !view.has_left(**member)) {
         let what = format!("{} is rejoining ({})", name(*member), pgfo_story::rejoin_step(rejoin.step));
-        let is_overdue = beside.rejoins.stuck.contains(member);
+        let is_overdue = inputs.rejoins.stuck.contains(member);
         work.push(Work { is_overdue, ..Work::new(WorkKind::Rejoin, what, Some(*member), REJOINING) });
     }
-    work.extend(view.settings.ids().filter_map(|member| join(view, beside, member)));
+    work.extend(view.settings.ids().filter_map(|member| join(view, inputs, member)));
     let change =
         || Work::new(WorkKind::MembershipChange, "the member list is changing".to_owned(), None, &[]);
-    if beside.pending_change.is_some() {
+    if inputs.pending_change.is_some() {
         let is_overdue = notices.proposed_for.is_none_or(|age| age > PENDING_MAX);
         work.push(Work { is_overdue, explains: &[Heading::ChangePending], ..change() });
     }
-    if view.settings.ids().any(|member| beside.is_settling(view, member)) {
+    if view.settings.ids().any(|member| inputs.is_settling(view, member)) {
         work.push(change());
     }
     work
@@ -165,7 +165,7 @@ pub(super) fn sync_changes(
     known: &[Work],
     view: &MemberView,
     status: &StatusReport,
-    beside: &Beside,
+    inputs: &StatusInputs,
 ) -> Vec<Work> {
     const BRIEF: [&[Heading]; 4] = [
         &[Heading::CommitsWait],
@@ -174,7 +174,7 @@ pub(super) fn sync_changes(
         &[Heading::ModeNotInForce],
     ];
     // Under the policy `strict`, a switchover is expected to make commits wait until the former primary is back.
-    let do_sessions_wait = beside.commits_waiting.as_ref().is_some_and(|it| it.lasted.is_some())
+    let do_sessions_wait = inputs.commits_waiting.as_ref().is_some_and(|it| it.lasted.is_some())
         && !known.iter().any(|work| work.kind == WorkKind::Switchover);
     let is_brief = |kinds: &&[Heading]| {
         // In asynchronous mode, commits wait only because of the operator's setting, which pgfo does not change.
@@ -182,12 +182,12 @@ pub(super) fn sync_changes(
             return false;
         }
         let mut faults = status.faults.iter().filter(|fault| fault.heading() == Some(kinds[0]));
-        !beside.sync.lasting.contains(&kinds[0]) && faults.any(|fault| !explains(known, fault, view, status))
+        !inputs.sync.lasting.contains(&kinds[0]) && faults.any(|fault| !explains(known, fault, view, status))
     };
     let changing = BRIEF.into_iter().filter(is_brief).map(|kinds| {
         Work::new(WorkKind::SyncChange, "the synchronous standbys are changing".to_owned(), None, kinds)
     });
-    let excluded = beside.sync.excluded.iter().map(|member| {
+    let excluded = inputs.sync.excluded.iter().map(|member| {
         let what = format!(
             "{} does not confirm commits, because work is planned on it",
             view.settings.name(*member)
@@ -198,10 +198,10 @@ pub(super) fn sync_changes(
 }
 
 /// A streaming standby that has just missed a probe is expected back like one that restarts. That is not shown as planned work.
-pub(super) fn missed_probes(view: &MemberView, beside: &Beside) -> impl Iterator<Item = Work> {
+pub(super) fn missed_probes(view: &MemberView, inputs: &StatusInputs) -> impl Iterator<Item = Work> {
     let has_missed = |member: &MemberId| {
         postgres_of(view, *member).is_some_and(|it| !it.alive && it.streaming)
-            && !beside.long_silent.contains(member)
+            && !inputs.long_silent.contains(member)
     };
     let work = |member| Work::new(WorkKind::Restart, String::new(), Some(member), &[Heading::PostgresDown]);
     view.settings.ids().filter(has_missed).map(work)
@@ -227,7 +227,7 @@ fn pause(view: &MemberView, notices: &NoticesSeen, wall: WallNanos) -> Vec<Work>
     work
 }
 
-fn of_notice(notice: &NoticeSeen, view: &MemberView, beside: &Beside, is_paused: bool) -> Vec<Work> {
+fn of_notice(notice: &NoticeSeen, view: &MemberView, inputs: &StatusInputs, is_paused: bool) -> Vec<Work> {
     let (member, name) = (notice.member, view.settings.name(notice.member));
     // The operator's pause is the time limit for work on the primary.
     let is_maintained = is_paused && view.primary() == Some(member);
@@ -236,7 +236,7 @@ fn of_notice(notice: &NoticeSeen, view: &MemberView, beside: &Beside, is_paused:
             (format!("PostgreSQL was stopped on {name}"), POSTGRES_STOPPED, false)
         }
         WorkKind::Restart => {
-            let has_failed = beside.start_failures.contains_key(&member);
+            let has_failed = inputs.start_failures.contains_key(&member);
             (format!("PostgreSQL is restarting on {name}"), POSTGRES_RESTARTED, notice.is_late || has_failed)
         }
         WorkKind::Switchover => ("a switchover is in progress".to_owned(), POSTGRES_STOPPED, notice.is_late),
@@ -257,7 +257,7 @@ fn of_notice(notice: &NoticeSeen, view: &MemberView, beside: &Beside, is_paused:
 }
 
 /// A member that is still copying the data has no vote and causes no fault, so that step explains none.
-fn join(view: &MemberView, beside: &Beside, member: MemberId) -> Option<Work> {
+fn join(view: &MemberView, inputs: &StatusInputs, member: MemberId) -> Option<Work> {
     let is_new = view.membership.roster.incarnations.get(usize::from(member.0)).is_none_or(Option::is_none);
     if !is_new || !view.is_awaited(member) {
         return None;
@@ -266,7 +266,7 @@ fn join(view: &MemberView, beside: &Beside, member: MemberId) -> Option<Work> {
         let since = if member == view.me() { view.started_at } else { view.peer(member)?.connected_at };
         (JOINING, view.now.nanos_since(since) > REGISTRATION_MAX.0)
     } else {
-        (&[], beside.members_changed.is_some_and(|age| age > JOIN_MAX))
+        (&[], inputs.members_changed.is_some_and(|age| age > JOIN_MAX))
     };
     let what = format!("{} was added and has not joined yet", view.settings.name(member));
     Some(Work { is_overdue, ..Work::new(WorkKind::Join, what, Some(member), explains) })

@@ -3,10 +3,9 @@
 //!
 //! The heartbeats drive the task, so it has no timer, and it never runs in a cluster that has not used quorum commit.
 
-use crate::calls::Calls;
 use crate::health::replication::commits::has_wrong_setting;
 use crate::health::replication::faults::{SyncSeen, with_primary};
-use pgfo_api::call::Call;
+use crate::reports::Reports;
 use pgfo_core::instances::{is_primary, postgres_of};
 use pgfo_core::{BootNanos, MemberView, Nanos};
 use pgfo_events::{
@@ -15,35 +14,18 @@ use pgfo_events::{
 };
 use pgfo_system::finding::{Check, Finding, Findings};
 use pgfo_system::runbook::Heading;
-use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
 
 /// With the policy `available`, commits resume within one lease. After a promotion, a standby has at least this long to follow.
 const WAIT_MIN: Nanos = Nanos::from_millis(3_000);
 /// The time that the heartbeats need to report the end of a wait.
 const REPORT_MAX: Nanos = Nanos::from_millis(2_000);
-/// How often the primary repeats its exclusions, and how long the other members rely on them.
-const EXCLUSIONS_REPEATED_AFTER: Duration = Duration::from_secs(2);
-const EXCLUSIONS_VALID_FOR: Duration = Duration::from_secs(5);
 
 /// Returns for how long an ordinary change of the synchronous standbys may make commits wait.
 pub(super) fn wait_max(lease: Nanos) -> Nanos {
     Nanos(lease.max(WAIT_MIN).0 + REPORT_MAX.0)
-}
-
-/// Tells a member on which standbys work is planned.
-#[derive(Serialize, Deserialize)]
-struct StandbysExcluded {
-    members: Vec<MemberId>,
-}
-
-impl Call for StandbysExcluded {
-    const NAME: &'static str = "standbys-excluded";
-    type Reply = ();
 }
 
 /// A handle to the measurements. It is cheap to clone.
@@ -59,7 +41,6 @@ struct Shared {
     /// Why the last change of the local setting failed. The view forgets that with each new attempt.
     failure: RefCell<Option<String>>,
     refused: RefCell<Option<Vec<MemberId>>>,
-    excluded: RefCell<Option<(Instant, Vec<MemberId>)>>,
 }
 
 /// How long each kind of fault has been present. Short gaps do not reset that time, so a fault that comes and goes is reported too.
@@ -139,31 +120,23 @@ impl SyncWatch {
         }
     }
 
-    pub(crate) fn seen(&self) -> SyncSeen {
-        let excluded = self.0.excluded.borrow();
-        let excluded = excluded.as_ref().filter(|(at, _)| at.elapsed() < EXCLUSIONS_VALID_FOR);
+    pub(crate) fn seen(&self, excluded: Vec<MemberId>) -> SyncSeen {
         SyncSeen {
             lasting: self.0.durations.borrow().lasting.clone(),
-            excluded: excluded.map(|(_, members)| members.clone()).unwrap_or_default(),
+            excluded,
             refused: self.0.refused.borrow().clone(),
         }
     }
 
-    pub(super) fn serve(&self, calls: &Calls) {
-        let shared = Rc::clone(&self.0);
-        calls.serve(move |_, StandbysExcluded { members }| {
-            shared.excluded.replace(Some((Instant::now(), members)));
-            async { Ok(()) }
-        });
-    }
-
     /// Evaluates the view after each heartbeat, for as long as the daemon runs.
-    pub(crate) async fn run(self, calls: Calls, view: watch::Receiver<MemberView>, findings: Findings) {
+    pub(crate) async fn run(self, reports: Reports, view: watch::Receiver<MemberView>, findings: Findings) {
         loop {
             self.0.due.notified().await;
             let view = view.borrow();
             findings.set("quorum commit", self.update(&view));
-            self.share_exclusions(&view, &calls);
+            let excluded =
+                view.quorum_commit.standbys.excluded.iter().filter(|(_, until)| view.now < **until);
+            reports.publish(|own| &mut own.excluded, excluded.map(|(member, _)| *member).collect());
         }
     }
 
@@ -197,26 +170,6 @@ impl SyncWatch {
             findings.extend(duplicates.map(|sender| name_finding(view.settings.name(sender.member))));
         }
         findings
-    }
-
-    fn share_exclusions(&self, view: &MemberView, calls: &Calls) {
-        let excluded = view.quorum_commit.standbys.excluded.iter().filter(|(_, until)| view.now < **until);
-        let members: Vec<MemberId> = excluded.map(|(member, _)| *member).collect();
-        let is_shared = |(at, shared): &(Instant, Vec<MemberId>)| {
-            *shared == members && at.elapsed() < EXCLUSIONS_REPEATED_AFTER
-        };
-        let is_primary = view.primary() == Some(view.me());
-        if members.is_empty() || !is_primary || self.0.excluded.borrow().as_ref().is_some_and(is_shared) {
-            return;
-        }
-        for member in view.settings.others().filter(|member| view.reaches(*member)) {
-            let (calls, call) = (calls.clone(), StandbysExcluded { members: members.clone() });
-            actix::spawn(async move {
-                // A member that misses the call reports the missing copy as a fault, which is the safe side.
-                let _missed = calls.ask(member, &call, EXCLUSIONS_REPEATED_AFTER).await;
-            });
-        }
-        self.0.excluded.replace(Some((Instant::now(), members)));
     }
 }
 

@@ -1,6 +1,6 @@
 //! Finds the differences between the members' descriptions, and decides how much each one matters.
 
-use super::description::Description;
+use crate::reports::host::Description;
 use pgfo_api::comparison::{Difference, MemberValue, NotCompared, Severity};
 use pgfo_config::Sharing;
 use pgfo_postgres::inventory::{Kind, Property, Usage, Value};

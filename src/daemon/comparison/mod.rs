@@ -1,17 +1,17 @@
 //! Compares the members' configurations and installations. Each daemon collects all descriptions and compares them itself, so
 //! that its status is never older than the request, and nothing is recorded in the event log.
 
-mod description;
 mod differences;
 pub(crate) mod sentences;
 
 use crate::calls::Calls;
 use crate::health::instances::{is_primary, is_unidentified};
-use description::{Describe, Description, FindUsage, TEMPORARY};
+use crate::reports::Reports;
+use crate::reports::host::{Description, FindUsage, TEMPORARY};
+use crate::reports::refresh::Refresh;
 use pgfo_actors::{postgres_of, sleep_about};
 use pgfo_api::call::CallError;
 use pgfo_api::comparison::{Compare, Comparison, NotCompared, Severity};
-use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_events::MemberId;
 use pgfo_postgres::inventory::Usage;
@@ -62,6 +62,7 @@ pub(crate) struct Comparer(Rc<Shared>);
 
 struct Shared {
     calls: Calls,
+    reports: Reports,
     view: watch::Receiver<MemberView>,
     started: Instant,
     known: RefCell<BTreeMap<MemberId, Known>>,
@@ -81,14 +82,13 @@ struct Known {
 type Fetched = (Option<Rc<Description>>, Option<(Severity, String)>);
 
 impl Comparer {
-    pub(crate) fn new(calls: Calls, view: watch::Receiver<MemberView>) -> Self {
+    pub(crate) fn new(calls: Calls, reports: Reports, view: watch::Receiver<MemberView>) -> Self {
         let (known, usage, latest) = Default::default();
-        Self(Rc::new(Shared { calls, view, started: Instant::now(), known, usage, latest }))
+        Self(Rc::new(Shared { calls, reports, view, started: Instant::now(), known, usage, latest }))
     }
 
-    /// Registers the handlers of the comparison's calls.
-    pub(crate) fn serve(&self, config: watch::Receiver<Config>) {
-        description::serve(&self.0.calls, config);
+    /// Registers the handler of [`Compare`].
+    pub(crate) fn serve(&self) {
         let this = self.clone();
         self.0.calls.serve(move |_, Compare {}| {
             let this = this.clone();
@@ -178,17 +178,13 @@ impl Comparer {
             self.0.known.borrow_mut().remove(&member);
             return (None, Some((Severity::Ignored, why.to_owned())));
         }
-        let before = self.0.known.borrow().get(&member).and_then(|known| known.description.clone());
-        let call = Describe {
-            age_max: patience.description_age_max,
-            known: before.as_ref().map(|it| it.digest.clone()),
-        };
-        let reply = self.0.calls.ask(member, &call, patience.timeout).await;
+        let sections = Refresh::Host { age_max: patience.description_age_max };
+        let reply = self.0.reports.refresh(member, sections, patience.timeout).await;
         let mut all = self.0.known.borrow_mut();
         let known = all.entry(member).or_default();
         let (is_temporary, why) = match reply {
-            Ok(changed) => {
-                *known = Known { description: changed.map(Rc::new).or(before), failing_since: None };
+            Ok(report) => {
+                *known = Known { description: report.host.get().cloned(), failing_since: None };
                 return (known.description.clone(), None);
             }
             // A rolling upgrade must stay healthy.

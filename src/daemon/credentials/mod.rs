@@ -27,6 +27,7 @@ use pgfo_system::control::ControlError;
 use pgfo_system::finding::{Check, Finding};
 use slog::{Logger, info, warn};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify, watch};
@@ -74,7 +75,11 @@ pub(crate) struct Credentials {
     next_key: Mutex<Option<String>>,
     password_trouble: RefCell<Option<String>>,
     keys_trouble: RefCell<Option<String>>,
+    /// The generation of each member's password at the last exchange.
+    generations: RefCell<BTreeMap<MemberId, u64>>,
+    /// Notified when the password may need an update.
     due: Notify,
+    offers_due: watch::Sender<()>,
     /// Notified when the findings may have changed.
     pub(crate) changed: Notify,
 }
@@ -90,7 +95,9 @@ impl Credentials {
             next_key: Mutex::default(),
             password_trouble: RefCell::default(),
             keys_trouble: RefCell::default(),
+            generations: RefCell::default(),
             due: Notify::new(),
+            offers_due: watch::Sender::default(),
             changed: Notify::new(),
             parts,
         })
@@ -124,17 +131,19 @@ impl Credentials {
     pub(crate) async fn run(self: Rc<Self>) {
         let mut keys = self.parts.peers.keys();
         loop {
-            keys.mark_unchanged();
             let is_stored = self.store_keys().await.is_ok();
-            let (is_exchanged, newer) = self.exchange().await;
-            let is_current = self.update_password(newer).await;
+            let is_current = self.update_password().await;
             tokio::select! {
-                Ok(()) = keys.changed() => {}
-                () = self.parts.peers.connected() => {}
+                Ok(()) = keys.changed() => self.offers_due.send_replace(()),
                 () = self.due.notified() => {}
-                () = tokio::time::sleep(RETRY_INTERVAL), if !(is_stored && is_exchanged && is_current) => {}
+                () = tokio::time::sleep(RETRY_INTERVAL), if !(is_stored && is_current) => {}
             }
         }
+    }
+
+    /// Returns a channel that announces when the other members should hear of the keys or of the password again.
+    pub(crate) fn offers_due(&self) -> watch::Receiver<()> {
+        self.offers_due.subscribe()
     }
 
     async fn store_keys(&self) -> anyhow::Result<()> {
@@ -165,40 +174,46 @@ impl Credentials {
         }
     }
 
-    /// K3: exchanges the keys with each connected member. Returns whether all responded, and a member with a newer password.
-    async fn exchange(&self) -> (bool, Option<MemberId>) {
-        let (config, peers) = (self.config(), &self.parts.peers);
-        let members = config.membership.iter().filter(|(id, m)| !m.removed && peers.says(*id, |_| true));
-        let ask = |(id, _)| {
-            let (calls, offer) = (self.parts.calls.clone(), self.offer());
-            actix::spawn(async move { (id, calls.ask(id, &offer, CALL_TIMEOUT).await) })
-        };
-        let asked: Vec<_> = members.filter(|_| !config.this_member().removed).map(ask).collect();
-        let (mut is_complete, mut newest) = (true, (self.generation.get(), None));
-        for reply in asked {
-            match reply.await {
-                Ok((member, Ok(theirs))) => {
-                    peers.change_keys(|keys| keys.merge(&theirs.keys));
-                    if theirs.password_generation > newest.0 {
-                        newest = (theirs.password_generation, Some(member));
-                    }
-                }
-                // An upgraded or returning member connects again.
-                Ok((_, Err(CallError::Unsupported | CallError::Unreachable))) => {}
-                Ok((_, Err(CallError::TimedOut | CallError::Refused(_)))) | Err(_) => is_complete = false,
-            }
+    /// K3: exchanges the keys with a member, and notes whether it has a newer password.
+    pub(crate) async fn exchange_with(&self, member: MemberId) -> Result<(), CallError> {
+        let theirs = self.parts.calls.ask(member, &self.offer(), CALL_TIMEOUT).await?;
+        self.parts.peers.change_keys(|keys| keys.merge(&theirs.keys));
+        self.generations.borrow_mut().insert(member, theirs.password_generation);
+        if theirs.password_generation > self.generation.get() {
+            self.due.notify_one();
         }
-        (is_complete, newest.1)
+        Ok(())
     }
 
-    /// Fetches the password of `newer`, and continues an interrupted change. Returns whether nothing is left to do.
-    async fn update_password(&self, newer: Option<MemberId>) -> bool {
+    /// Exchanges the keys with all members at once. One that does not respond receives them later.
+    async fn exchange_with_all(self: &Rc<Self>) {
+        let config = self.config();
+        let others = config.membership.iter().filter(|(id, member)| *id != config.me() && !member.removed);
+        let exchange = |(id, _)| {
+            let this = Rc::clone(self);
+            actix::spawn(async move { this.exchange_with(id).await })
+        };
+        for exchanged in others.map(exchange).collect::<Vec<_>>() {
+            let _missed = exchanged.await;
+        }
+    }
+
+    /// Returns the connected member with the newest password, if that is newer than this member's.
+    fn member_with_newer_password(&self) -> Option<MemberId> {
+        let generations = self.generations.borrow();
+        let connected = generations.iter().filter(|(member, _)| self.parts.peers.says(**member, |_| true));
+        let newer = connected.filter(|(_, generation)| **generation > self.generation.get());
+        newer.max_by_key(|(_, generation)| **generation).map(|(member, _)| *member)
+    }
+
+    /// Fetches a newer password, and continues an interrupted change. Returns whether nothing is left to do.
+    async fn update_password(&self) -> bool {
         let (config, mut state) = (self.config(), self.password.lock().await);
         let updating = async {
             if config.shadow {
                 return Ok(());
             }
-            if let Some(member) = newer {
+            if let Some(member) = self.member_with_newer_password() {
                 let fetched = self.parts.calls.ask(member, &FetchPassword {}, CALL_TIMEOUT).await;
                 state
                     .install(&config, fetched.context("could not fetch the password from another member")?)
@@ -218,7 +233,7 @@ impl Credentials {
         if self.generation.replace(state.generation) != state.generation {
             info!(self.parts.logger, "the role's current password was installed"; "generation" => state.generation);
             self.parts.readiness.send_modify(|_| {});
-            self.due.notify_one();
+            self.offers_due.send_replace(());
         }
     }
 
@@ -227,7 +242,7 @@ impl Credentials {
         self.handle(async |this, theirs: ExchangeKeys| {
             this.parts.peers.change_keys(|keys| keys.merge(&theirs.keys));
             if theirs.password_generation > this.generation.get() {
-                this.due.notify_one();
+                this.offers_due.send_replace(());
             }
             Ok(this.offer())
         });
@@ -241,8 +256,7 @@ impl Credentials {
             })?;
             info!(this.parts.logger, "a member's key was set"; "name" => &member, "key" => %key);
             this.store_keys().await?;
-            // A member that does not respond receives the key later.
-            this.exchange().await;
+            this.exchange_with_all().await;
             Ok(())
         });
         self.handle(async |this, InspectCredentials {}| this.inspect().await);
@@ -289,7 +303,7 @@ impl Credentials {
 
     fn handle<C: Call>(
         self: &Rc<Self>,
-        handler: impl AsyncFn(&Self, C) -> anyhow::Result<C::Reply> + Copy + 'static,
+        handler: impl AsyncFn(&Rc<Self>, C) -> anyhow::Result<C::Reply> + Copy + 'static,
     ) {
         let this = Rc::clone(self);
         self.parts.calls.serve(move |_, call| {

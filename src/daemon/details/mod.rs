@@ -1,190 +1,116 @@
-//! Collects the details of all members for the monitors. A member without `[http]` asks no other member, and queries its own PostgreSQL
-//! only while another member asks for its details. No failover waits for this task.
+//! Publishes this member's details in its report, and derives what the monitors show from the reports of all members. A member queries
+//! its PostgreSQL for that only while any member has `[http]`. No failover waits for this task.
 
 mod server;
 mod sync_role;
 
-use crate::calls::Calls;
 use crate::health::readiness::has_wrong_upstream;
+use crate::reports::Reports;
 use pgfo_actors::{postgres_of, sleep_about};
-use pgfo_api::call::CallError;
-use pgfo_api::details::{Details, FailoverSettings, GetDetails, MemberInfo, ServerDetails, SyncRole};
+use pgfo_api::details::{Details, FailoverSettings, MemberInfo, ServerDetails, SyncRole};
 use pgfo_config::{Config, Member, NO_LOAD_BALANCE, RejoinMode, TagValue, Tags};
 use pgfo_core::MemberView;
 use pgfo_events::{MemberId, ProbeReport, SignOfLife};
 use pgfo_postgres::ConnInfo;
 use server::Connection;
 use slog::{Logger, warn};
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use sync_role::{Standby, quorum_role, sync_role};
-use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
+use tokio::sync::watch;
 
-/// The interval between two queries, and between two calls to each member.
+/// The interval between two queries.
 const ROUND: Duration = Duration::from_secs(2);
-/// How long a member's reply about its PostgreSQL is used, and how long a member keeps its own reply current after a call.
-const CURRENT_FOR: Duration = Duration::from_secs(6);
 /// How long a login or a query is not repeated after two failures in a row. Each one may be an error in PostgreSQL's log.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// A handle to the details. It is cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Collector(Rc<Shared>);
-
-struct Shared {
-    calls: Calls,
-    view: watch::Receiver<MemberView>,
-    config: watch::Receiver<Config>,
-    own: RefCell<Option<Arc<ServerDetails>>>,
-    /// The last reply of each other member, and when it arrived.
-    others: RefCell<BTreeMap<MemberId, (Instant, Details)>>,
-    asked_at: Cell<Option<Instant>>,
-    asked: Notify,
+pub(crate) struct Collector {
+    pub(crate) reports: Reports,
+    pub(crate) view: watch::Receiver<MemberView>,
+    pub(crate) config: watch::Receiver<Config>,
 }
 
 impl Collector {
-    pub(crate) fn new(
-        calls: Calls,
-        view: watch::Receiver<MemberView>,
-        config: watch::Receiver<Config>,
-    ) -> Self {
-        let (own, others, asked_at, asked) = Default::default();
-        Self(Rc::new(Shared { calls, view, config, own, others, asked_at, asked }))
-    }
-
-    /// Registers the handler of [`GetDetails`].
-    pub(crate) fn serve(&self) {
-        let this = self.clone();
-        self.0.calls.serve(move |_, GetDetails {}| {
-            this.0.asked_at.set(Some(Instant::now()));
-            this.0.asked.notify_one();
-            std::future::ready(Ok(this.own_details()))
-        });
-    }
-
     /// Keeps the details current for as long as they are wanted.
     pub(crate) async fn run(self, logger: Logger) {
-        // A query that hangs must not delay the calls.
-        tokio::join!(self.query_when_wanted(&logger), self.ask_with_http());
-    }
-
-    async fn query_when_wanted(&self, logger: &Logger) {
-        let mut config = self.0.config.clone();
+        let (mut config, mut reports) = (self.config.clone(), self.reports.changes());
         loop {
-            self.query_while_wanted(logger).await;
+            self.query_while_wanted(&logger).await;
+            self.publish(None);
             tokio::select! {
-                () = self.0.asked.notified() => {}
+                Ok(()) = reports.changed() => {}
                 changed = config.changed() => if changed.is_err() { return },
             }
         }
     }
 
-    fn has_http(&self) -> bool {
-        let config = self.0.config.borrow();
-        config.http.is_some() && !config.shadow
-    }
-
     fn is_wanted(&self) -> bool {
-        self.has_http() || self.0.asked_at.get().is_some_and(|at| at.elapsed() < CURRENT_FOR)
+        let (view, config) = (self.view.borrow(), self.config.borrow());
+        let has_http = |member| self.details_of(member).is_some_and(|it| it.http_url.is_some());
+        config.http.is_some() && !config.shadow
+            || view.settings.others().any(|member| !view.has_left(member) && has_http(member))
     }
 
     async fn query_while_wanted(&self, logger: &Logger) {
-        let Some(postgres) = self.0.config.borrow().postgres.clone() else { return };
+        let postgres = self.config.borrow().postgres.clone();
         let (mut connection, mut failures): (Option<Connection>, u32) = (None, 0);
         while self.is_wanted() {
+            for member in self.view.borrow().settings.others() {
+                actix::spawn(self.reports.clone().fetch_older_details(member));
+            }
             // The connection is closed while the probes fail, because a smart shutdown waits for every session.
-            let answers = answers(&self.0.view.borrow());
-            let kept = connection.take().filter(|kept| answers && !kept.is_closed());
+            let answering = postgres.as_ref().filter(|_| answers(&self.view.borrow()));
+            let kept = connection.take().filter(|kept| answering.is_some() && !kept.is_closed());
             let querying = async {
+                let Some(postgres) = answering else { return Ok(None) };
                 let mut open = match kept {
                     Some(kept) => kept,
-                    None => Connection::open(&postgres).await?,
+                    None => Connection::open(postgres).await?,
                 };
-                anyhow::Ok((open.details().await?, open))
+                anyhow::Ok(Some((Arc::new(open.details().await?), open)))
             };
-            let mut own = None;
-            match if answers { Some(querying.await) } else { None } {
-                Some(Ok((details, open))) => {
-                    (own, connection, failures) = (Some(Arc::new(details)), Some(open), 0)
-                }
-                Some(Err(why)) => {
-                    failures = failures.saturating_add(1);
-                    if failures == 2 {
-                        warn!(logger, "could not query PostgreSQL for the health checks and the metrics"; "why" => format!("{why:#}"));
-                    }
-                }
-                None => failures = 0,
+            let queried = querying.await;
+            failures = if queried.is_ok() { 0 } else { failures.saturating_add(1) };
+            if let (Err(why), 2) = (&queried, failures) {
+                warn!(logger, "could not query PostgreSQL for the health checks and the metrics"; "why" => format!("{why:#}"));
             }
-            self.0.own.replace(own);
+            let server;
+            (server, connection) = queried.ok().flatten().unzip();
+            self.publish(server);
             sleep_about(match failures {
-                _ if !answers => ROUND / 2,
+                _ if answering.is_none() && postgres.is_some() => ROUND / 2,
                 0 | 1 => ROUND,
                 _ => RETRY_AFTER,
             })
             .await;
         }
-        self.0.own.take();
     }
 
-    async fn ask_with_http(&self) {
-        let mut config = self.0.config.clone();
-        loop {
-            while self.has_http() {
-                let others = self.0.view.borrow().settings.others();
-                for member in others.filter(|member| self.0.view.borrow().reaches(*member)) {
-                    actix::spawn(self.clone().ask(member));
-                }
-                sleep_about(ROUND).await;
-            }
-            self.0.others.borrow_mut().clear();
-            if config.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
-    async fn ask(self, member: MemberId) {
-        match self.0.calls.ask(member, &GetDetails {}, ROUND).await {
-            Ok(details) => _ = self.0.others.borrow_mut().insert(member, (Instant::now(), details)),
-            // It runs an earlier release, which has neither tags nor an HTTP server.
-            Err(CallError::Unsupported) => _ = self.0.others.borrow_mut().remove(&member),
-            // The status reports an unreachable member. Its last reply grows old.
-            Err(CallError::Unreachable | CallError::TimedOut | CallError::Refused(_)) => {}
-        }
-    }
-
-    fn own_details(&self) -> Details {
-        let (view, config) = (self.0.view.borrow(), self.0.config.borrow());
-        Details {
+    fn publish(&self, server: Option<Arc<ServerDetails>>) {
+        let (view, config) = (self.view.borrow(), self.config.borrow());
+        let details = Details {
             term: view.announced_term().0,
             http_url: config.http_url(),
             tags: tags(&config),
             upstream: view.sender().map(|sender| view.settings.name(sender).to_owned()),
             settings: config.postgres.is_some().then(|| settings(&config)),
-            server: self.own_server(),
-        }
+            server,
+        };
+        self.reports.publish(|own| &mut own.details, details);
     }
 
-    /// Returns the result of the last query to the local instance, if it succeeded.
-    pub(crate) fn own_server(&self) -> Option<Arc<ServerDetails>> {
-        self.0.own.borrow().clone()
+    fn details_of(&self, member: MemberId) -> Option<Rc<Details>> {
+        self.reports.of(member).details.get().cloned()
     }
 
-    /// Returns the details of a member's PostgreSQL, if they are recent and of the current term.
-    fn server_of(&self, view: &MemberView, member: MemberId) -> Option<Arc<ServerDetails>> {
-        if member == view.me() {
-            return self.own_server();
-        }
-        let others = self.0.others.borrow();
-        let (at, details) = others.get(&member)?;
-        details
-            .server
-            .clone()
-            .filter(|_| at.elapsed() < CURRENT_FOR && details.term == view.announced_term().0)
+    /// Returns the details of a member's PostgreSQL. Those of another member count while it sends heartbeats and knows the current term.
+    pub(crate) fn server_of(&self, view: &MemberView, member: MemberId) -> Option<Arc<ServerDetails>> {
+        let details = self.details_of(member)?;
+        let is_current = view.heartbeat(member).is_some() && details.term == view.announced_term().0;
+        details.server.clone().filter(|_| member == view.me() || is_current)
     }
 
     /// Returns the member from which a standby streams. If the address of its sender does not show that, the readiness checks have verified
@@ -194,14 +120,13 @@ impl Collector {
         if !streams(member) {
             return None;
         }
-        let config = self.0.config.borrow();
+        let config = self.config.borrow();
         let membership = &config.membership;
         let reported = if member == view.me() {
             view.sender()
         } else {
-            let others = self.0.others.borrow();
-            let details = others.get(&member).filter(|(_, it)| it.term == view.announced_term().0);
-            details.and_then(|(_, it)| membership.id_of(it.upstream.as_ref()?))
+            let details = self.details_of(member).filter(|it| it.term == view.announced_term().0);
+            details.and_then(|it| membership.id_of(it.upstream.as_ref()?))
         };
         let configured =
             || membership.id_of(membership.members().get(usize::from(member.0))?.upstream.as_ref()?);
@@ -222,7 +147,7 @@ impl Collector {
         if server.is_none() && member == view.me() {
             return None;
         }
-        let config = self.0.config.borrow();
+        let config = self.config.borrow();
         let listed = config.membership.members().get(usize::from(member.0))?;
         let address = server_address(listed);
         let standby = Standby {
@@ -239,12 +164,14 @@ impl Collector {
 
     /// Returns all members from memory.
     pub(crate) fn members(&self) -> Vec<MemberInfo> {
-        let (view, config) = (self.0.view.borrow().clone(), self.0.config.borrow().clone());
+        let (view, config) = (self.view.borrow().clone(), self.config.borrow().clone());
         let info = |(member, listed): (MemberId, &Member)| {
-            let details = match member == view.me() {
-                true => self.own_details(),
-                false => self.0.others.borrow().get(&member).map(|(_, it)| it.clone()).unwrap_or_default(),
-            };
+            let mut details = self.details_of(member).map(Rc::unwrap_or_clone).unwrap_or_default();
+            // A reload shows at once on the member that made it.
+            if member == view.me() {
+                (details.http_url, details.tags) = (config.http_url(), tags(&config));
+                details.settings = config.postgres.is_some().then(|| settings(&config));
+            }
             let (host, port) = server_address(listed).unzip();
             let server = details.server.unwrap_or_default();
             MemberInfo {

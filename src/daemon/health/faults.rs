@@ -4,7 +4,7 @@
 use super::ahead;
 use super::exposure::old_primary_awaited;
 use super::instances::{has_diverged, is_unidentified, takes_writes};
-use super::local_status::Beside;
+use super::local_status::StatusInputs;
 use super::no_quorum::{alone_with_its_verdict, is_apart, last_known, silent_for};
 use super::readiness;
 use super::renumbered::removed_primary;
@@ -24,24 +24,28 @@ pub(crate) fn faults(
     view: &MemberView,
     primary: Option<MemberId>,
     members: &[Member],
-    beside: &Beside,
+    inputs: &StatusInputs,
 ) -> Vec<HealthFault> {
     let unidentified = view.settings.ids().filter_map(|id| describe_unidentified(view, id));
     let mut found: Vec<HealthFault> =
         unidentified.map(|why| HealthFault::new(Heading::Unidentified, why)).collect();
     let all_shown = found.is_empty();
-    found.extend(beside.stale_lock.as_ref().map(|why| {
+    found.extend(inputs.stale_lock.as_ref().map(|why| {
         HealthFault::new(
             Heading::StaleLock,
             format!("{why}; remove that file once no PostgreSQL instance runs there"),
         )
     }));
     let is_apart = is_apart(view);
-    let may_elect =
-        primary.is_none() && !is_apart && view.announced().is_some() && view.pauses.paused.is_none();
-    let stuck = may_elect.then(|| failover_obstacle(view, members, beside)).flatten();
+    let winner = member_being_promoted(view);
+    let may_elect = primary.is_none()
+        && winner.is_none()
+        && !is_apart
+        && view.announced().is_some()
+        && view.pauses.paused.is_none();
+    let stuck = may_elect.then(|| failover_obstacle(view, members, inputs)).flatten();
     let needed = (may_elect && !view.lacks_registered_logs())
-        .then(|| member_needed(view, beside.sync.refused.as_deref()))
+        .then(|| member_needed(view, inputs.sync.refused.as_deref()))
         .flatten();
     match (view.announced(), primary) {
         // An unidentified primary is not adopted. That fault is already reported above.
@@ -50,11 +54,15 @@ pub(crate) fn faults(
         (Some(_), None) if is_apart => found.extend(removed_primary(view, &view.settings)),
         (Some(a), None) => {
             let is_down = || {
-                let then = match may_elect && stuck.is_none() && needed.is_none() {
-                    true => {
+                let then = match winner.map(|winner| view.settings.name(winner)) {
+                    Some(name) => format!(
+                        "; {name} has won the election, and accepts writes once it has replayed its WAL"
+                    ),
+                    None if may_elect && stuck.is_none() && needed.is_none() => {
                         "; the other members can elect a new primary automatically: check again in 10 seconds"
+                            .to_owned()
                     }
-                    false => "",
+                    None => String::new(),
                 };
                 let state = if takes_writes(view, a.primary) { "has lost its lease" } else { "is down" };
                 format!("the primary of term {}, {}, {state}{then}", a.term, view.settings.name(a.primary))
@@ -74,16 +82,16 @@ pub(crate) fn faults(
     found.extend(stuck.map(|why| HealthFault::new(Heading::NoFailover, why)));
     found.extend(unserved(view).map(|why| HealthFault::new(Heading::PrimaryNotServing, why)));
     found.extend(super::vip::faults(view, primary));
-    let of_sync = primary.filter(|_| !is_apart).map(|it| with_primary(view, it, &beside.sync.excluded));
+    let of_sync = primary.filter(|_| !is_apart).map(|it| with_primary(view, it, &inputs.sync.excluded));
     let (waits, of_sync): (Vec<HealthFault>, Vec<HealthFault>) =
         of_sync.into_iter().flatten().partition(|fault| fault.heading() == Some(Heading::CommitsWait));
-    let seen = waiting::current(view, primary, beside.commits_waiting.as_ref());
+    let seen = waiting::current(view, primary, inputs.commits_waiting.as_ref());
     found.extend(waiting::fault(view, seen, waits.into_iter().next()));
-    found.extend(beside.ahead.iter().map(|(standby, bytes)| ahead::fault(view, *standby, *bytes)));
+    found.extend(inputs.ahead.iter().map(|(standby, bytes)| ahead::fault(view, *standby, *bytes)));
     found.extend(paused(view, primary).map(|why| HealthFault::new(Heading::Paused, why)));
     let me = view.settings.name(view.me());
     found.extend(
-        beside
+        inputs
             .unguarded
             .as_ref()
             .map(|one| HealthFault::new(Heading::Unguarded, format!("{me}: {one}")).about(me)),
@@ -102,9 +110,9 @@ pub(crate) fn faults(
         found.insert(0, HealthFault::new(heading, what));
     }
     found.extend(
-        beside.pending_change.as_ref().map(|what| HealthFault::new(Heading::ChangePending, what.as_str())),
+        inputs.pending_change.as_ref().map(|what| HealthFault::new(Heading::ChangePending, what.as_str())),
     );
-    let of_member = |(id, m)| of_member(view, id, m, beside, primary.is_some());
+    let of_member = |(id, m)| of_member(view, id, m, inputs, primary.is_some());
     // A member that has not joined yet is not a fault, as long as it has no vote.
     let is_expected = |(id, m): &(MemberId, &Member)| {
         !view.has_left(*id) && (m.votes || !view.is_awaited(*id) || view.reaches(*id))
@@ -113,9 +121,9 @@ pub(crate) fn faults(
     found.extend(of_sync);
     found.extend(super::losses::faults(view));
     found.extend(readiness::faults(view));
-    found.extend(beside.certificate.clone().map(|why| HealthFault::new(Heading::CertificateExpires, why)));
-    found.extend(beside.notes.iter().map(|note| HealthFault::new(Heading::CommandFails, note.as_str())));
-    if let Some(why) = &beside.key_refusal {
+    found.extend(inputs.certificate.clone().map(|why| HealthFault::new(Heading::CertificateExpires, why)));
+    found.extend(inputs.notes.iter().map(|note| HealthFault::new(Heading::CommandFails, note.as_str())));
+    if let Some(why) = &inputs.key_refusal {
         // The other members are running, so the advice for lost members would lead to a second primary.
         if is_apart {
             found.clear();
@@ -150,8 +158,21 @@ fn describe_unidentified(view: &MemberView, member: MemberId) -> Option<String> 
     })
 }
 
+/// Returns the winner of an election whose PostgreSQL is still in recovery.
+fn member_being_promoted(view: &MemberView) -> Option<MemberId> {
+    view.settings.ids().find(|member| {
+        let electable = if *member == view.me() {
+            Some(view.electable())
+        } else {
+            view.heartbeat(*member).map(|it| it.electable)
+        };
+        electable == Some(Err(Unelectable::Primary))
+            && postgres_of(view, *member).is_some_and(|it| it.alive && it.in_recovery == Some(true))
+    })
+}
+
 /// Describes what prevents the automatic election of a new primary, if anything does.
-fn failover_obstacle(view: &MemberView, members: &[Member], beside: &Beside) -> Option<String> {
+fn failover_obstacle(view: &MemberView, members: &[Member], inputs: &StatusInputs) -> Option<String> {
     if view.lacks_registered_logs() {
         let placed = view.settings.ids().filter_map(|member| {
             let postgres = postgres_of(view, member).filter(|it| it.alive)?;
@@ -187,7 +208,7 @@ fn failover_obstacle(view: &MemberView, members: &[Member], beside: &Beside) -> 
     if said.is_empty()
         || standbys
             .into_iter()
-            .any(|(id, _)| !beside.obstacles.get(&id).is_some_and(|o| o.prevents_promotion()))
+            .any(|(id, _)| !inputs.obstacles.get(&id).is_some_and(|o| o.prevents_promotion()))
     {
         said.push("choose a primary with `pgfo adopt NAME`".to_owned());
     }
@@ -228,21 +249,21 @@ fn of_member(
     view: &MemberView,
     id: MemberId,
     m: &Member,
-    beside: &Beside,
+    inputs: &StatusInputs,
     has_primary: bool,
 ) -> Vec<HealthFault> {
     let name = &m.name;
     let so = format!("{name} ({}): {}", m.role.word(), m.state.label());
     let down = |more: &str| Some(HealthFault::new(Heading::PostgresDown, format!("{so}{more}")));
     let own_trouble = view.instance.start_trouble.as_ref().filter(|_| id == view.me());
-    let start_trouble = own_trouble.or_else(|| beside.start_failures.get(&id));
-    let rejoin = rejoin(view, id, m, beside);
+    let start_trouble = own_trouble.or_else(|| inputs.start_failures.get(&id));
+    let rejoin = rejoin(view, id, m, inputs);
     let other_data = crate::health::other_data::fault(view, id);
     let of_its_state = match (m.state, start_trouble) {
         _ if rejoin.is_some() => rejoin.map(|why| HealthFault::new(Heading::CannotFollow, why)),
         _ if other_data.is_some() => other_data,
         (State::NoHeartbeat, _) => {
-            let why = beside.unconnected.get(&id).map_or_else(String::new, |why| format!(": {why}"));
+            let why = inputs.unconnected.get(&id).map_or_else(String::new, |why| format!(": {why}"));
             let since = silent_for(view, id).map_or_else(String::new, |length| format!(" for {length}"));
             Some(HealthFault::new(Heading::NoHeartbeat, format!("{so}{since}{why}")))
         }
@@ -253,14 +274,14 @@ fn of_member(
             "; if PostgreSQL does not restart as a standby automatically, start its unit there with `systemctl start`",
         ),
         // A separate fault explains this state, and the usual advice to rejoin would discard the newer data.
-        (State::NotStreaming, _) if beside.ahead.contains_key(&id) => None,
+        (State::NotStreaming, _) if inputs.ahead.contains_key(&id) => None,
         // R3: a WAL receiver proves nothing about the data that it is applied to.
         (State::Streaming | State::NotStreaming, _) if other_history(view, id, m.state).is_some() => {
             other_history(view, id, m.state)
-                .map(|why| HealthFault::new(Heading::CannotFollow, with_last_rejoin(why, id, beside)))
+                .map(|why| HealthFault::new(Heading::CannotFollow, with_last_rejoin(why, id, inputs)))
         }
         (State::NotStreaming, _) => match cannot_follow(view, id) {
-            Some(why) => Some(HealthFault::new(Heading::CannotFollow, with_last_rejoin(why, id, beside))),
+            Some(why) => Some(HealthFault::new(Heading::CannotFollow, with_last_rejoin(why, id, inputs))),
             // A readiness finding names the sender.
             None if readiness::has_wrong_upstream(view, id) => None,
             // A hint names the delay. It is a fault only if no other standby receives the primary's WAL meanwhile.
@@ -292,7 +313,7 @@ fn of_member(
         (State::Running | State::Streaming | State::Unidentified, _) => None,
     };
     let mut found: Vec<HealthFault> = of_its_state.into_iter().collect();
-    if let Some(obstacle) = beside.obstacles.get(&id) {
+    if let Some(obstacle) = inputs.obstacles.get(&id) {
         let what = format!("{name} {}: {obstacle}", obstacle.prevents());
         let heading = match obstacle.prevents_promotion() {
             true => Heading::CannotBePromoted,
@@ -301,7 +322,7 @@ fn of_member(
         found.push(HealthFault::new(heading, what));
     }
     // A pause is reported once, not for each member.
-    if m.able == Some(false) && m.votes && view.pauses.paused.is_none() && !beside.is_settling(view, id) {
+    if m.able == Some(false) && m.votes && view.pauses.paused.is_none() && !inputs.is_settling(view, id) {
         let why = m.unable_because.as_deref().unwrap_or("unknown");
         found.push(HealthFault::new(Heading::CannotVote, format!("{name} cannot vote: {why}")));
     }
@@ -311,19 +332,19 @@ fn of_member(
 
 /// Appends the reason why the member's last rejoin stopped. If the rejoin waits for the operator, that reason lists the options
 /// (R4).
-fn with_last_rejoin(fault: String, id: MemberId, beside: &Beside) -> String {
-    match beside.rejoins.stopped.get(&id) {
+fn with_last_rejoin(fault: String, id: MemberId, inputs: &StatusInputs) -> String {
+    match inputs.rejoins.stopped.get(&id) {
         Some(why) => format!("{fault}. Its last rejoin stopped: {why}"),
         None => fault,
     }
 }
 
 /// Describes the progress of the rejoin of a member that does not stream yet.
-fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Option<String> {
+fn rejoin(view: &MemberView, id: MemberId, m: &Member, inputs: &StatusInputs) -> Option<String> {
     let name = &m.name;
-    let own = beside.rejoin.as_ref().filter(|_| id == view.me());
+    let own = inputs.rejoin.as_ref().filter(|_| id == view.me());
     let is_down = matches!(m.state, State::StoppedSealed | State::NotAnswering | State::NoAnswerYet);
-    match (own, beside.rejoins.under_way.get(&id)) {
+    match (own, inputs.rejoins.under_way.get(&id)) {
         _ if !is_down && m.state != State::NotStreaming => None,
         (Some(RejoinState::Interrupted { doing }), _) if is_down => Some(with_last_rejoin(
             format!(
@@ -331,7 +352,7 @@ fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Optio
                  {name}` to continue"
             ),
             id,
-            beside,
+            inputs,
         )),
         (_, Some(rejoin)) => {
             let step = || pgfo_story::rejoin_step(rejoin.step).to_owned();
@@ -339,11 +360,11 @@ fn rejoin(view: &MemberView, id: MemberId, m: &Member, beside: &Beside) -> Optio
             Some(format!("{name}: a rejoin is in progress: {far}"))
         }
         (Some(RejoinState::UnderWay), None) => Some(format!("{name}: a rejoin is in progress")),
-        _ => beside.rejoins.broken_off.get(&id).filter(|_| is_down).map(|step| {
+        _ => inputs.rejoins.broken_off.get(&id).filter(|_| is_down).map(|step| {
             let step = pgfo_story::rejoin_step(*step);
             let fault =
                 format!("{name}: the rejoin was aborted ({step}); run `pgfo rejoin {name}` to continue");
-            with_last_rejoin(fault, id, beside)
+            with_last_rejoin(fault, id, inputs)
         }),
     }
 }

@@ -20,7 +20,7 @@ const RESTARTS_WITHIN: Duration = Duration::from_secs(10);
 
 /// The information that the status adds to the view.
 #[derive(Debug, Default)]
-pub(crate) struct Beside {
+pub(crate) struct StatusInputs {
     /// The problem with this member's certificate, if any.
     pub(crate) certificate: Option<String>,
     /// Why another member refuses this member's key, with the remedy.
@@ -62,7 +62,7 @@ pub(crate) struct Beside {
     pub(crate) replay: ReplaySpeeds,
 }
 
-impl Beside {
+impl StatusInputs {
     /// Returns whether a member only waits out the lease (L4) after a change of the member list, because its log was
     /// registered or its earlier release restarted the daemon. That is no fault: it ends by itself, and a failover has to wait for the same lease.
     pub(crate) fn is_settling(&self, view: &MemberView, member: MemberId) -> bool {

@@ -10,7 +10,6 @@ pub(super) mod instances;
 pub(super) mod local_status;
 pub(super) mod losses;
 pub(super) mod no_quorum;
-pub(super) mod obstacles;
 pub(super) mod other_data;
 pub(super) mod promotable;
 pub(super) mod readiness;

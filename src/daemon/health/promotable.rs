@@ -2,7 +2,7 @@
 //! promotion fail. Operators rely on the status when it shows that a member can take over.
 
 use super::instances::past_fork_of;
-use super::local_status::Beside;
+use super::local_status::StatusInputs;
 use super::readiness::bars_promotion;
 use pgfo_core::MemberView;
 use pgfo_events::MemberId;
@@ -10,12 +10,12 @@ use pgfo_postgres::Obstacle;
 use pgfo_story::unelectable;
 
 /// Returns the reason. Returns `None` if the member could be promoted or is unreachable.
-pub(crate) fn unpromotable(view: &MemberView, member: MemberId, beside: &Beside) -> Option<String> {
+pub(crate) fn unpromotable(view: &MemberView, member: MemberId, inputs: &StatusInputs) -> Option<String> {
     let electable = if member == view.me() { view.electable() } else { view.heartbeat(member)?.electable };
     // The roles do not know about obstacles: the member runs for election, and its promotion then fails. The obstacle comes
     // first, because it is the cause of that failure.
     let obstacle =
-        || beside.obstacles.get(&member).filter(|o| o.prevents_promotion()).map(Obstacle::in_short);
+        || inputs.obstacles.get(&member).filter(|o| o.prevents_promotion()).map(Obstacle::in_short);
     let reported = || electable.err().map(|why| unelectable(&why));
     // E1, I2: no member is elected while the primary's PostgreSQL is one that a fence would not find.
     let unidentified = || {

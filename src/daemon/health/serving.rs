@@ -7,7 +7,8 @@ use pgfo_story::service;
 
 /// Describes why the announced primary does not serve clients, as far as this member knows.
 pub(crate) fn unserved(view: &MemberView) -> Option<String> {
-    let primary = view.primary()?;
+    // A former primary that has sealed its instance is not expected to serve clients.
+    let primary = view.primary().filter(|primary| *primary != view.me() || !view.local.sealed)?;
     let name = view.settings.name(primary);
     let Some(seen) = view.instance.unserved else {
         let reports = view.heartbeat(primary)?.electable == Err(Unelectable::PrimaryNotServing);

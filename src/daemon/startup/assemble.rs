@@ -6,7 +6,6 @@ use super::recovery::recover;
 use super::signals::Running;
 use crate::event_feed::serve::EventServer;
 use crate::handle::Daemon;
-use crate::health::obstacles::Obstacles;
 use crate::listen::{self, Listening};
 use crate::logging::LogFlusher;
 use crate::requests::answers;
@@ -121,11 +120,10 @@ fn new_api(parts: &Parts) -> anyhow::Result<Daemon> {
         listening: parts.listening.subscribe(),
         notes: parts.notes.clone(),
         commits: parts.commits.clone(),
-        reported_commits: std::cell::RefCell::default(),
-        calls: parts.calls.clone(),
+        reports: parts.reports.clone(),
         rejoins: parts.rejoins.clone(),
         start_checks: parts.start_checks.clone(),
-        obstacles: Obstacles::new(parts.readiness.subscribe()),
+        readiness: parts.readiness.subscribe(),
         comparer: parts.comparer.clone(),
         check_now: parts.check_now.clone(),
         last_refresh: LastRefresh::default(),

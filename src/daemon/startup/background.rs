@@ -7,6 +7,7 @@ use crate::health::components::{OwnParts, check_units};
 use crate::health::saved_config::SavedConfig;
 use crate::hooks::HookParts;
 use crate::overrides;
+use crate::reports::Reports;
 use crate::tasks::archive_gap::ArchiveGapWatch;
 use crate::tasks::disk::watch_the_disk;
 use crate::tasks::guard::keep_guard;
@@ -24,15 +25,16 @@ use pgfo_actors::{
     PoolerDrivers, StorageWatch, Watchdog, beat, listen_to_peers, run_readiness_checks, sleep_about,
     spawn_vital, watch_postmaster,
 };
+use pgfo_api::call::CallError;
 use pgfo_config::Config;
 use pgfo_core::{RejoinJob, WalStoreOrder};
-use pgfo_events::Actor;
 use pgfo_events::rejoin::RejoinRequest;
+use pgfo_events::{Actor, MemberId};
 use pgfo_log::retention::Keeper;
 use pgfo_postgres::WalFiles;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 /// Connects to the guard and watches the postmaster. A witness has neither.
 pub(super) async fn watch_postgres(
@@ -72,28 +74,55 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     let heard = parts.observer(Actor::PeerLink);
     let (calls, view) = (parts.calls.clone(), parts.view.clone());
     let on_call = move |member, frame| calls.receive(member, view.borrow().has_left(member), frame);
-    let listening = listen_to_peers(
-        sources.peers,
-        heard,
-        logger.clone(),
-        parts.view.clone(),
-        (parts.check_now.clone(), parts.spread_overrides.clone()),
-        on_call,
-    );
+    let (exchange, reports) = (parts.exchange.clone(), parts.reports.clone());
+    let on_connection = move |member| {
+        reports.note_connection(member);
+        exchange.note_connection(member);
+    };
+    let (view, check_now) = (parts.view.clone(), parts.check_now.clone());
+    let listening =
+        listen_to_peers(sources.peers, heard, logger.clone(), view, check_now, on_connection, on_call);
     spawn_vital("peer link", logger, listening);
     let announcing = parts.notices.clone().announce_own(parts.calls.clone(), parts.view.clone());
     spawn_vital("announcement of planned work", logger, announcing);
     let findings = parts.findings.clone();
-    let watching = parts.notices.sync.clone().run(parts.calls.clone(), parts.view.clone(), findings);
+    let watching = parts.notices.sync.clone().run(parts.reports.clone(), parts.view.clone(), findings);
     spawn_vital("quorum commit monitor", logger, watching);
-    if !config.shadow {
-        let (calls, due) = (parts.calls.clone(), parts.spread_overrides.clone());
-        let spreading = overrides::spread(calls, parts.configured.subscribe(), parts.view.clone(), due);
-        spawn_vital("overrides", logger, spreading);
-    }
+    inform_members(parts, config);
     spawn_vital("credentials", logger, Rc::clone(&parts.credentials).run());
     let disk = watch_the_disk(parts.log.clone(), sources.disk, parts.observer(Actor::Daemon), logger.clone());
     spawn_vital("event log disk monitor", logger, disk);
+}
+
+/// Passes the state that needs no quorum to the other members.
+fn inform_members(parts: &Parts, config: &Config) {
+    spread(parts, "member report", parts.reports.own_changes(), parts.reports.clone(), Reports::deliver);
+    let credentials = &parts.credentials;
+    spread(parts, "keys", credentials.offers_due(), Rc::clone(credentials), async |it, to| {
+        it.exchange_with(to).await
+    });
+    if !config.shadow {
+        let sources = (parts.calls.clone(), parts.configured.subscribe());
+        let offer = async |(calls, config): &(_, _), to| overrides::offer(calls, config, to).await;
+        spread(parts, "overrides", parts.configured.subscribe(), sources, offer);
+    }
+}
+
+/// Offers `state` to the members that have not been removed.
+fn spread<T: 'static, S: Clone + 'static>(
+    parts: &Parts,
+    name: &'static str,
+    due: watch::Receiver<T>,
+    state: S,
+    offer: impl AsyncFn(&S, MemberId) -> Result<(), CallError> + Copy + 'static,
+) {
+    let view = parts.view.clone();
+    let offering = async move |member| {
+        let has_left = |member| view.borrow().has_left(member);
+        let me = view.borrow().me();
+        if has_left(member) || has_left(me) { Ok(()) } else { offer(&state, member).await }
+    };
+    spawn_vital(name, &parts.logger, parts.exchange.clone().spread(due, offering));
 }
 
 /// Runs the WAL store of a witness that has one (Q9).
@@ -120,9 +149,6 @@ pub(super) fn drive_poolers(parts: &Parts) {
         logger: parts.logger.clone(),
     };
     spawn_vital("pooler drivers", &parts.logger, drivers.run(parts.driven.subscribe()));
-    let (calls, findings) = (parts.calls.clone(), parts.findings.clone());
-    let comparing = crate::poolers::compare(calls, parts.driven.subscribe(), parts.view.clone(), findings);
-    spawn_vital("pooler comparison", &parts.logger, comparing);
 }
 
 /// Keeps the HTTP server running, and reports its problems.
@@ -229,6 +255,7 @@ pub(super) fn maintain_postgres(
         data_dir: postgres.data_directory.clone(),
         view: parts.view.clone(),
         recheck: parts.check_now.clone(),
+        observer: parts.observer(Actor::Daemon),
         logger: logger.clone(),
     };
     spawn_vital("WAL archive check", logger, gap.run());

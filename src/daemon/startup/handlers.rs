@@ -3,8 +3,9 @@
 use super::parts::Parts;
 use crate::calls::set_settings;
 use crate::calls::sync;
+use crate::reports::host::Describer;
+use crate::reports::refresh::Refresher;
 use crate::requests::restart::query_limits;
-use pgfo_actors::AskCommitsWaiting;
 use pgfo_api::call::Ping;
 use pgfo_api::http_endpoint::{FindHttp, HttpEndpoint};
 use pgfo_api::restart::QueryLimits;
@@ -12,13 +13,11 @@ use pgfo_api::sync::{ApplySnapshot, ReadSnapshot};
 
 pub(super) fn register(parts: &Parts) {
     register_sync(parts);
+    register_report(parts);
     parts.calls.serve(|_, Ping {}| async { Ok(env!("CARGO_PKG_VERSION").to_owned()) });
     parts.credentials.serve();
     parts.notices.serve(&parts.calls, parts.view.clone());
     crate::incidents::serve(&parts.calls, parts.log.clone());
-    parts.details.serve();
-    let commits = parts.commits.clone();
-    parts.calls.serve(move |_, AskCommitsWaiting {}| std::future::ready(Ok(commits.waiting())));
     crate::overrides::serve(
         &parts.calls,
         parts.configured.subscribe(),
@@ -52,7 +51,7 @@ pub(super) fn register(parts: &Parts) {
     );
     let config = parts.configured.subscribe();
     parts.calls.serve(move |_, FindHttp {}| std::future::ready(Ok(HttpEndpoint::of(&config.borrow()))));
-    parts.comparer.serve(parts.configured.subscribe());
+    parts.comparer.serve();
 }
 
 fn register_sync(parts: &Parts) {
@@ -62,4 +61,18 @@ fn register_sync(parts: &Parts) {
     parts
         .calls
         .serve(move |_, call: ApplySnapshot| sync::serve(call, config.borrow().clone(), logger.clone()));
+}
+
+fn register_report(parts: &Parts) {
+    let describer = Describer::serve(&parts.calls, parts.configured.subscribe());
+    parts.reports.serve_older(describer.clone());
+    let refresher = Refresher {
+        reports: parts.reports.clone(),
+        describer,
+        commits: parts.commits.clone(),
+        view: parts.view.clone(),
+        readiness: parts.readiness.subscribe(),
+        searched_at: std::cell::Cell::default(),
+    };
+    refresher.serve();
 }

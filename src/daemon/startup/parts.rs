@@ -8,11 +8,13 @@ use crate::certificate::Peers;
 use crate::comparison::Comparer;
 use crate::credentials::{CredentialParts, Credentials, stored_keys};
 use crate::details::Collector;
+use crate::exchange::Exchange;
 use crate::health::rejoin::Rejoins;
 use crate::listen::Listening;
 use crate::member_state::StateReader;
 use crate::overrides::Offered;
 use crate::record_log::new_record_logger;
+use crate::reports::Reports;
 use crate::requests::feed::RequestFeed;
 use crate::routing::Publisher;
 use crate::settings;
@@ -82,8 +84,8 @@ pub(super) struct Parts {
     pub(super) check_now: Arc<Notify>,
     pub(super) reloads: mpsc::Sender<ReloadRequest>,
     pub(super) offers: mpsc::Sender<Offered>,
-    /// Offers this member's overrides to the other members.
-    pub(super) spread_overrides: Arc<Notify>,
+    pub(super) exchange: Exchange,
+    pub(super) reports: Reports,
     /// Why the last reload was refused, if it was.
     pub(super) refused_reload: watch::Sender<Option<NotApplied>>,
     /// The current configuration. A reload or a new member list replaces it and the settings below.
@@ -236,7 +238,9 @@ impl Parts {
             readiness: readiness.clone(),
             logger: logger.clone(),
         });
-        let details = Collector::new(calls.clone(), view.clone(), configured.subscribe());
+        let reports = Reports::new(config.membership.me(), &calls);
+        let details =
+            Collector { reports: reports.clone(), view: view.clone(), config: configured.subscribe() };
         let publisher = Publisher {
             view: view.clone(),
             records: request_feed.records.clone(),
@@ -250,7 +254,7 @@ impl Parts {
         };
         let parts = Self {
             details,
-            comparer: Comparer::new(calls.clone(), view.clone()),
+            comparer: Comparer::new(calls.clone(), reports.clone(), view.clone()),
             path,
             logger: logger.clone(),
             log,
@@ -281,7 +285,8 @@ impl Parts {
             configured,
             reloads: reloads_in,
             offers: offers_in,
-            spread_overrides: Arc::default(),
+            exchange: Exchange::default(),
+            reports,
             reserve: watch::Sender::new(config.fencing.reserve),
             refused_reload: watch::Sender::new(None),
             interval: watch::Sender::new(config.heartbeat.interval),

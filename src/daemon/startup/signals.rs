@@ -223,7 +223,6 @@ impl Running<'_> {
         *config = new;
         self.parts.readiness.send_replace(readiness);
         self.parts.configured.send_replace(config.clone());
-        self.parts.spread_overrides.notify_one();
         Ok(())
     }
 

@@ -6,20 +6,19 @@ mod snapshot;
 
 use crate::assessment::assess;
 use crate::assessment::notices::Notices;
-use crate::calls::Calls;
 use crate::certificate::{self, Peers};
 use crate::comparison::{Comparer, Patience};
 use crate::handle::StatusSource;
 use crate::health::components::unguarded;
-use crate::health::local_status::Beside;
-use crate::health::obstacles::Obstacles;
+use crate::health::local_status::StatusInputs;
 use crate::health::rejoin::Rejoins;
 use crate::listen::Listening;
+use crate::reports::Reports;
 use crate::requests::membership::members;
 use crate::tasks::start_checks::StartChecks;
 use checks::Checked;
 use pgfo_actors::{
-    AskCommitsWaiting, CommitWatch, CommitsWaiting, GuardSeen, Notes, Poolers, PoolersSeen, sleep_about,
+    CommitWatch, CommitsWaiting, GuardSeen, Notes, Poolers, PoolersSeen, ReadinessConfig, sleep_about,
 };
 use pgfo_api::assessment::Assessment;
 use pgfo_api::status::StatusReport;
@@ -39,10 +38,8 @@ use tokio::time::{Instant, timeout};
 const CHECKED_VALID_FOR: Duration = Duration::from_secs(60);
 /// How long a refresh waits for a stale view to be updated, as it is a moment after the process was suspended.
 const UPDATE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The timeout for asking the primary's daemon about waiting commits, and how long its reply is used. `pgfo check` causes a refresh
-/// at most once in 5 s.
-const ASK_TIMEOUT: Duration = Duration::from_millis(500);
-const REPLY_VALID_FOR: Duration = Duration::from_secs(6);
+/// How long the primary's report of waiting commits is used. `pgfo check` causes a refresh at most once in 5 s.
+const COMMITS_VALID_FOR: Duration = Duration::from_secs(6);
 /// The interval between the checks for monitors. It is well below the validity of their results.
 const MONITORED_INTERVAL: Duration = Duration::from_secs(30);
 /// The interval while those checks report a problem, or before the first heartbeats have named the standbys.
@@ -62,12 +59,10 @@ pub(crate) struct Status {
     pub(crate) listening: watch::Receiver<Listening>,
     pub(crate) notes: Notes,
     pub(crate) commits: CommitWatch,
-    /// What the primary's daemon last reported about waiting commits, and when.
-    pub(crate) reported_commits: RefCell<Option<(Instant, CommitsWaiting)>>,
-    pub(crate) calls: Calls,
+    pub(crate) reports: Reports,
     pub(crate) rejoins: Rejoins,
     pub(crate) start_checks: StartChecks,
-    pub(crate) obstacles: Obstacles,
+    pub(crate) readiness: watch::Receiver<ReadinessConfig>,
     pub(crate) comparer: Comparer,
     /// Starts a round of readiness checks early.
     pub(crate) check_now: Arc<Notify>,
@@ -82,9 +77,9 @@ pub(crate) struct Status {
 pub(crate) struct LastRefresh(RefCell<Option<(Instant, Checked)>>);
 
 impl LastRefresh {
-    fn results(&self, now: Instant) -> Checked {
+    fn results(&self, now: Instant, age_max: Duration) -> Checked {
         match &*self.0.borrow() {
-            Some((at, checked)) if now - *at < CHECKED_VALID_FOR => checked.clone(),
+            Some((at, checked)) if now - *at < age_max => checked.clone(),
             _ => Checked::default(),
         }
     }
@@ -95,11 +90,19 @@ impl Status {
         Snapshot::new(self.view.borrow().clone(), os::boot_now())
     }
 
-    fn beside(&self, view: &MemberView, config: &Config) -> Beside {
+    fn inputs(&self, view: &MemberView, config: &Config) -> StatusInputs {
         let now = Instant::now();
-        let Checked { obstacles, ahead, stale_lock, rejoin, list_stored } = self.last_refresh.results(now);
+        let Checked { reports, ahead, stale_lock, rejoin, list_stored } =
+            self.last_refresh.results(now, CHECKED_VALID_FOR);
+        let obstacles = reports
+            .iter()
+            .filter_map(|(member, report)| Some((*member, Option::clone(report.obstacle.get()?)?)))
+            .collect();
+        let primary = view.primary().filter(|primary| view.reaches(*primary));
+        let excluded =
+            primary.and_then(|primary| self.reports.of(primary).excluded.get().map(|it| it.to_vec()));
         let unconnected = |m| Some((m, self.peers.status(m)?.last_error?));
-        Beside {
+        StatusInputs {
             certificate: certificate::complaint(&self.peers),
             key_refusal: self.peers.own_key_refusal().map(|refusal| refusal.to_string()),
             unguarded: unguarded(&self.guard.borrow(), config),
@@ -117,25 +120,19 @@ impl Status {
             rejoins: self.rejoins.seen(now),
             poolers: self.poolers.borrow().clone(),
             long_silent: self.notices.long_silent(),
-            sync: self.notices.sync.seen(),
-            commits_waiting: self.commits_waiting(now),
+            sync: self.notices.sync.seen(excluded.unwrap_or_default()),
+            commits_waiting: self.commits_waiting(view, now),
             replay: self.notices.replay_speeds(),
         }
     }
 
-    fn commits_waiting(&self, now: Instant) -> Option<CommitsWaiting> {
+    /// A member that gets no connection to the primary's PostgreSQL depends on the primary's report.
+    fn commits_waiting(&self, view: &MemberView, now: Instant) -> Option<CommitsWaiting> {
         if self.commits.is_current() {
             return self.commits.waiting();
         }
-        let reported = self.reported_commits.borrow();
-        reported.as_ref().filter(|(at, _)| now - *at < REPLY_VALID_FOR).map(|(_, waiting)| waiting.clone())
-    }
-
-    async fn ask_about_commits(&self, snapshot: &Snapshot) {
-        let Some(primary) = snapshot.primary().filter(|_| !self.commits.is_current()) else { return };
-        // An unreachable daemon is a fault of its own, and one of an earlier release does not know the call.
-        let reply = self.calls.ask(primary, &AskCommitsWaiting {}, ASK_TIMEOUT).await.ok().flatten();
-        self.reported_commits.replace(reply.map(|waiting| (Instant::now(), waiting)));
+        let reports = self.last_refresh.results(now, COMMITS_VALID_FOR).reports;
+        Option::clone(reports.get(&view.primary()?)?.commits.get()?)
     }
 
     async fn run_checks(&self, patience: Patience) {
@@ -155,7 +152,7 @@ impl Status {
                 self.comparer.compare(patience).await;
             }
         };
-        tokio::join!(self.query_and_read(&snapshot.view), comparing, self.ask_about_commits(&snapshot));
+        tokio::join!(self.query_and_read(&snapshot.view), comparing);
     }
 
     /// Runs the checks that have no schedule of their own, and returns whether they found a problem.
@@ -164,7 +161,8 @@ impl Status {
             let config = self.config.borrow();
             (config.postgres.as_ref().map(|p| p.data_directory.clone()), config.log.directory.clone())
         };
-        let checked = checks::run(view, &self.obstacles, data_dir, log_dir).await;
+        let connectors = self.readiness.borrow().targets.connectors.clone();
+        let checked = checks::run(view, &self.reports, &connectors, data_dir, log_dir).await;
         let has_problem = checked.has_problem();
         self.last_refresh.0.replace(Some((Instant::now(), checked)));
         has_problem
@@ -191,15 +189,15 @@ impl Status {
 impl StatusSource for Status {
     fn read(&self) -> StatusReport {
         let (snapshot, config) = (self.snapshot(), self.config.borrow());
-        report::status(&snapshot, &config, &self.beside(&snapshot.view, &config))
+        report::status(&snapshot, &config, &self.inputs(&snapshot.view, &config))
     }
 
     fn read_assessed(&self) -> (StatusReport, Assessment) {
         let (snapshot, config) = (self.snapshot(), self.config.borrow());
-        let (view, beside) = (&snapshot.view, self.beside(&snapshot.view, &config));
-        let status = report::status(&snapshot, &config, &beside);
+        let (view, inputs) = (&snapshot.view, self.inputs(&snapshot.view, &config));
+        let status = report::status(&snapshot, &config, &inputs);
         let notices = self.notices.seen(&view.settings, Instant::now());
-        let assessment = assess(view, &status, &beside, &notices, os::wall_now());
+        let assessment = assess(view, &status, &inputs, &notices, os::wall_now());
         (status, assessment)
     }
 

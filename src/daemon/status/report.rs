@@ -6,7 +6,7 @@ use crate::comparison::sentences;
 use crate::health::exposure::failover_loss;
 use crate::health::faults::faults;
 use crate::health::instances::{has_diverged, is_unidentified, past_fork_of, takes_writes};
-use crate::health::local_status::Beside;
+use crate::health::local_status::StatusInputs;
 use crate::health::no_quorum::is_apart;
 use crate::health::promotable::unpromotable;
 use crate::health::readiness;
@@ -26,19 +26,19 @@ use pgfo_set_up::network::ports_hint;
 use pgfo_story::refusal;
 use pgfo_system::finding::fixed_words::SETTLING;
 
-pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> StatusReport {
+pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs) -> StatusReport {
     let (view, primary) = (&snapshot.view, snapshot.primary());
-    let members: Vec<Member> = view.settings.ids().map(|m| member(view, m, primary, beside)).collect();
+    let members: Vec<Member> = view.settings.ids().map(|m| member(view, m, primary, inputs)).collect();
     // With quorum commit, the WAL that the standbys lack has no acknowledged commit, or no election takes place.
     let may_lose = !is_apart(view) && view.binding_sync_state().is_none();
     let failover_loss = primary.filter(|_| may_lose).and_then(|_| failover_loss(view, &members));
     let mut faults = match snapshot.fault() {
         // In a stale snapshot, the other members only appear to be unreachable. The remedies for that could do harm.
         Some(stale) => vec![stale],
-        None => faults(view, primary, &members, beside),
+        None => faults(view, primary, &members, inputs),
     };
     faults.extend(failover_loss.as_ref().and_then(FailoverLoss::fault));
-    let comparison = beside.comparison.as_deref().filter(|_| primary.is_some());
+    let comparison = inputs.comparison.as_deref().filter(|_| primary.is_some());
     faults.extend(comparison.into_iter().flat_map(sentences::faults));
     let small_loss = failover_loss.as_ref().filter(|loss| !loss.is_fault()).map(FailoverLoss::sentence);
     let health = if primary.is_none() {
@@ -54,11 +54,11 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
     let hints = hints.chain(comparison.into_iter().flat_map(sentences::hints));
     let is_current = !snapshot.is_stale() && !is_apart(view);
     let of_sync =
-        is_current.then(|| replication::faults::hints(view, primary, &beside.sync.excluded, &faults));
+        is_current.then(|| replication::faults::hints(view, primary, &inputs.sync.excluded, &faults));
     let hints = hints.chain(of_sync.into_iter().flatten());
     let members: Vec<Member> =
         ids.zip(members).filter(|(id, _)| !view.has_left(*id)).map(|(_, member)| member).collect();
-    let settling = view.settings.ids().any(|m| beside.is_settling(view, m)).then(|| SETTLING.to_owned());
+    let settling = view.settings.ids().any(|m| inputs.is_settling(view, m)).then(|| SETTLING.to_owned());
     let sites = sites(config, &members, view.quorum().needed());
     let mut report = StatusReport {
         cluster: view.settings.cluster_title(),
@@ -88,34 +88,34 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, beside: &Beside) -> S
             false => "manual",
         }
         .to_owned(),
-        listens: beside.listening.as_ref().map(|l| l.address.to_string()),
-        listens_because: beside.listening.as_ref().and_then(|l| l.because.clone()),
+        listens: inputs.listening.as_ref().map(|l| l.address.to_string()),
+        listens_because: inputs.listening.as_ref().and_then(|l| l.because.clone()),
         log: config.log.directory.display().to_string(),
         members,
-        poolers: beside.poolers.iter().map(pooler).collect(),
+        poolers: inputs.poolers.iter().map(pooler).collect(),
         vip: config.vip.as_ref().map(|vip| vip.address.ip.to_string()),
         lost_commits: crate::health::losses::seen(view),
-        replication: replication::commits::report(view, primary, beside.sync.refused.as_deref()),
+        replication: replication::commits::report(view, primary, inputs.sync.refused.as_deref()),
     };
-    if let Some(seen) = replication::waiting::current(view, primary, beside.commits_waiting.as_ref()) {
+    if let Some(seen) = replication::waiting::current(view, primary, inputs.commits_waiting.as_ref()) {
         let commits = &mut report.replication.commits;
         (commits.commits_wait, commits.waiting_sessions) = (true, seen.sessions);
     }
     if primary.is_some() {
-        add_replay(&mut report, view, beside);
+        add_replay(&mut report, view, inputs);
     }
     report
 }
 
 /// Adds the expected failover time and the findings about replay. Both depend on the successor, which is predicted from the rest.
-fn add_replay(report: &mut StatusReport, view: &MemberView, beside: &Beside) {
-    let successor = successor(view, report, beside);
+fn add_replay(report: &mut StatusReport, view: &MemberView, inputs: &StatusInputs) {
+    let successor = successor(view, report, inputs);
     for (id, member) in view.settings.ids().filter(|id| !view.has_left(*id)).zip(&report.members) {
         let is_successor = successor.as_ref() == Some(&member.name);
         if is_successor {
-            report.failover_time = Some(beside.replay.failover_time(view, id, member));
+            report.failover_time = Some(inputs.replay.failover_time(view, id, member));
         }
-        match beside.replay.finding(id, member, is_successor) {
+        match inputs.replay.finding(id, member, is_successor) {
             Some(fault) if is_successor => {
                 report.health = Health::Degraded;
                 report.complaints.push(fault.to_string());
@@ -218,7 +218,7 @@ fn state(view: &MemberView, member: MemberId, postgres: Option<&PostgresState>) 
     }
 }
 
-fn member(view: &MemberView, member: MemberId, primary: Option<MemberId>, beside: &Beside) -> Member {
+fn member(view: &MemberView, member: MemberId, primary: Option<MemberId>, inputs: &StatusInputs) -> Member {
     let me = member == view.me();
     let heartbeat = view.heartbeat(member);
     let postgres = postgres_of(view, member);
@@ -229,7 +229,7 @@ fn member(view: &MemberView, member: MemberId, primary: Option<MemberId>, beside
     let lsn = received.max(replayed);
     // A member past the fork is on a different timeline history. It has WAL that the primary lacks, and also lacks WAL that
     // the primary wrote.
-    let ahead_bytes = beside.ahead.get(&member).copied();
+    let ahead_bytes = inputs.ahead.get(&member).copied();
     let apart = past_fork_of(view, member).is_some_and(|bytes| bytes > 0) || has_diverged(view, member);
     let able = if me { Some(view.ability()) } else { heartbeat.map(|h| h.able) };
     let preference = if me { Some(view.preference()) } else { heartbeat.map(Heartbeat::preference) };
@@ -239,7 +239,7 @@ fn member(view: &MemberView, member: MemberId, primary: Option<MemberId>, beside
     } else {
         reported_lease_end(view, member).map(|end| Nanos(end.nanos_since(view.now)))
     };
-    let unelectable = unpromotable(view, member, beside);
+    let unelectable = unpromotable(view, member, inputs);
     Member {
         name: view.settings.name(member).to_owned(),
         role: role(view, member, primary, postgres.as_ref()),
@@ -263,12 +263,12 @@ fn member(view: &MemberView, member: MemberId, primary: Option<MemberId>, beside
         unelectable_because: unelectable,
         sealed: postgres.map(|p| p.sealed),
         votes: view.settings.votes(member),
-        rejoin: beside.rejoins.under_way.get(&member).map(|rejoin| RejoinSeen {
+        rejoin: inputs.rejoins.under_way.get(&member).map(|rejoin| RejoinSeen {
             step: rejoin.step,
             percent: rejoin.progress.map(|p| p.percent()),
             bytes_per_s: rejoin.progress.map(|p| p.bytes_per_s),
             left_s: rejoin.progress.and_then(|p| p.left_s),
-            stuck: beside.rejoins.stuck.contains(&member),
+            stuck: inputs.rejoins.stuck.contains(&member),
         }),
     }
 }

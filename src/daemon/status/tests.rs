@@ -85,7 +85,11 @@ impl Published {
     }
 
     fn read_after_ms(&self, ms: u64) -> StatusReport {
-        report::status(&Snapshot::new(self.view.clone(), after_ms(ms)), &self.config, &Beside::default())
+        report::status(
+            &Snapshot::new(self.view.clone(), after_ms(ms)),
+            &self.config,
+            &StatusInputs::default(),
+        )
     }
 }
 
@@ -164,6 +168,18 @@ fn the_results_of_a_refresh_expire() {
     let (at, checked) =
         (Instant::now(), Checked { stale_lock: Some("why".to_owned()), ..Checked::default() });
     let last = LastRefresh(RefCell::new(Some((at, checked))));
-    assert!(last.results(at + CHECKED_VALID_FOR / 2).stale_lock.is_some());
-    assert!(last.results(at + CHECKED_VALID_FOR).stale_lock.is_none());
+    assert!(last.results(at + CHECKED_VALID_FOR / 2, CHECKED_VALID_FOR).stale_lock.is_some());
+    assert!(last.results(at + CHECKED_VALID_FOR, CHECKED_VALID_FOR).stale_lock.is_none());
+}
+
+#[test]
+fn a_winner_that_replays_its_wal_needs_no_operator() {
+    let mut published = Published::by("n2", 0);
+    published.view.primary_status.verdict = Verdict::Unreachable;
+    published.view.peers[0].connected = false;
+    Arc::make_mut(published.view.peers[2].heartbeat.as_mut().unwrap()).verdict = Verdict::Unreachable;
+    published.view.leadership.tenure = Some(Term(2));
+    let faults: Vec<String> = published.read_after_ms(1).faults.into_iter().map(|fault| fault.what).collect();
+    assert!(faults[0].contains("n2 has won the election"), "{faults:?}");
+    assert!(!faults.concat().contains("pgfo adopt"), "{faults:?}");
 }

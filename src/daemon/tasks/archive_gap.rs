@@ -3,10 +3,10 @@
 
 use super::history::{copy_if, in_thread, leading};
 use crate::settings;
-use pgfo_actors::sleep_about;
+use pgfo_actors::{Observer, sleep_about};
 use pgfo_config::Config;
 use pgfo_core::MemberView;
-use pgfo_events::{Answer, Lsn, MemberId};
+use pgfo_events::{Answer, ArchiveAction, Lsn, MemberId, Observation};
 use pgfo_postgres::{ArchiveCommands, ArchiveGap, Link};
 use pgfo_system::restore_command::{is_pgfos, original};
 use slog::{Logger, info, warn};
@@ -38,6 +38,7 @@ pub(crate) struct ArchiveGapWatch {
     pub(crate) view: watch::Receiver<MemberView>,
     /// Triggers the readiness checks, which report the gap.
     pub(crate) recheck: Arc<Notify>,
+    pub(crate) observer: Observer,
     pub(crate) logger: Logger,
 }
 
@@ -113,6 +114,9 @@ impl ArchiveGapWatch {
             })
             .await?;
             (run.primary, run.fill, run.opened_at) = (None, Backoff::new(), Instant::now());
+            if !run.gap.missing.is_empty() {
+                self.record(ArchiveAction::GapFound { segments: run.gap.missing.len() as u64 }).await;
+            }
         }
         if let Some(winner) = leading(view).filter(|_| answer.in_recovery) {
             let is_behind = |before: Lsn| answer.lsn().is_some_and(|at| at.0 >= before.0 + segment_bytes);
@@ -188,6 +192,7 @@ impl ArchiveGapWatch {
         }
         let left = mark(serde_json::from_str(&text).map_err(|why| why.to_string())?).await?;
         if !left {
+            self.record(ArchiveAction::LeftoversDismissed).await;
             self.recheck.notify_one();
         }
         Ok(left)
@@ -221,8 +226,8 @@ impl ArchiveGapWatch {
         let unconfirmed = gap.missing.len();
         gap.fill(&self.data_dir, &self.settings(view).await?.1).await;
         if gap.missing.len() < unconfirmed {
-            info!(self.logger, "WAL segments from before the failover are in the archive now";
-                "segments" => unconfirmed - gap.missing.len());
+            let left = gap.missing.len() as u64;
+            self.record(ArchiveAction::GapFilled { segments: unconfirmed as u64 - left, left }).await;
         }
         if let Some(why) = gap.failure.as_ref().filter(|_| gap.failure != before.failure) {
             warn!(self.logger, "the WAL archive may lack segments from before the failover";
@@ -258,6 +263,10 @@ impl ArchiveGapWatch {
             <[String; 4]>::try_from(row).map_err(|_| "PostgreSQL returned no settings".to_owned())?;
         let restore = if is_pgfos(&restore) { original(&restore).unwrap_or_default() } else { restore };
         Ok((segment_bytes.parse().ok().filter(|_| mode == "on"), ArchiveCommands { archive, restore }))
+    }
+
+    async fn record(&self, action: ArchiveAction) {
+        self.observer.report(Observation::ArchiveHandled(action)).await;
     }
 
     async fn connect(&self, member: MemberId) -> Result<Link, String> {

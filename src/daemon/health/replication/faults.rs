@@ -170,9 +170,11 @@ fn failover_would_wait(view: &MemberView, seen: &Confirmations<'_>, primary: Mem
         ))
     };
     let why: Vec<String> = needed.iter().filter(|member| **member != primary).filter_map(reason).collect();
+    let has_postgres = needed.iter().any(|member| *member != primary && !view.settings.is_witness(*member));
+    let receiver = if has_postgres { "PostgreSQL" } else { "daemon" };
     Some(format!(
         "if {} failed now, no standby would take over, because an acknowledged commit may be only on {}; {}; bring \
-         that member back, or stop its PostgreSQL so that commits no longer depend on it",
+         that member back, or stop its {receiver} so that commits no longer depend on it",
         view.settings.name(primary),
         names(view, &needed),
         why.join("; ")

@@ -18,7 +18,7 @@ const MINUTE: i64 = 60_000_000_000;
 
 struct Case {
     published: Published,
-    beside: Beside,
+    inputs: StatusInputs,
     notices: NoticesSeen,
     wall: WallNanos,
 }
@@ -31,7 +31,7 @@ impl Case {
         published.view.primary_status.primary_lsn = Some((TERM, Lsn(LSN)));
         let case = Self {
             published,
-            beside: Beside::default(),
+            inputs: StatusInputs::default(),
             notices: NoticesSeen::default(),
             wall: WallNanos(0),
         };
@@ -76,8 +76,8 @@ impl Case {
 
     fn assessed(&self) -> Assessment {
         let snapshot = Snapshot::new(self.published.view.clone(), PUBLISHED);
-        let status = report::status(&snapshot, &self.published.config, &self.beside);
-        assess(&snapshot.view, &status, &self.beside, &self.notices, self.wall)
+        let status = report::status(&snapshot, &self.published.config, &self.inputs);
+        assess(&snapshot.view, &status, &self.inputs, &self.notices, self.wall)
     }
 
     fn successor(&self) -> Option<String> {
@@ -146,7 +146,7 @@ fn an_impossible_failover_is_never_ok_even_if_the_status_is_healthy() {
 #[test]
 fn a_standby_whose_promotion_would_fail_is_no_successor() {
     let mut case = Case::healthy();
-    case.beside.obstacles.insert(N2, Obstacle::Target("recovery_target_name".to_owned()));
+    case.inputs.obstacles.insert(N2, Obstacle::Target("recovery_target_name".to_owned()));
     assert_eq!(case.successor().unwrap(), "n3");
     let problems = ["failover-impossible", "cannot-be-promoted", "postgres-down"];
     case.stopped(N3).is(Level::Critical, Some(BlockerKind::NoStandby), &problems);
@@ -188,7 +188,7 @@ fn work_explains_only_the_faults_of_its_member_and_only_for_a_time() {
     );
     restarting(true).is(Level::Warning, None, &["planned-work-overdue", "postgres-down"]);
     let mut failed = restarting(false);
-    failed.beside.start_failures.insert(N2, "bad setting".to_owned());
+    failed.inputs.start_failures.insert(N2, "bad setting".to_owned());
     failed.is(Level::Warning, None, &["planned-work-overdue", "postgres-down"]);
     Case::healthy().announced(N2, WorkKind::Restart, true).is(Level::Ok, None, &[]);
 
@@ -201,16 +201,16 @@ fn work_explains_only_the_faults_of_its_member_and_only_for_a_time() {
 #[test]
 fn a_rejoin_is_planned_work_until_it_is_stuck() {
     let mut case = Case::healthy().stopped(N2);
-    case.beside.rejoins.under_way.insert(N2, UnderWay { step: Step::Rewind, progress: None });
+    case.inputs.rejoins.under_way.insert(N2, UnderWay { step: Step::Rewind, progress: None });
     case.is(Level::Ok, None, &[]);
-    case.beside.rejoins.stuck.insert(N2);
+    case.inputs.rejoins.stuck.insert(N2);
     case.is(Level::Warning, None, &["planned-work-overdue", "cannot-follow"]);
 }
 
 #[test]
 fn a_membership_change_is_planned_work_until_it_has_waited_too_long() {
     let mut case = Case::healthy();
-    (case.beside.pending_change, case.notices.proposed_for) =
+    (case.inputs.pending_change, case.notices.proposed_for) =
         (Some("x".to_owned()), Some(Duration::from_secs(1)));
     case.is(Level::Ok, None, &[]);
     case.notices.proposed_for = Some(Duration::from_secs(31));
@@ -227,14 +227,14 @@ fn a_replay_backlog_is_a_fault_only_for_the_successor() {
             ..standby(0, true)
         };
         (0..=4)
-            .for_each(|second| case.beside.replay.hear(member, Some(&at(second)), after_ms(second * 1_000)));
+            .for_each(|second| case.inputs.replay.hear(member, Some(&at(second)), after_ms(second * 1_000)));
         case.with(member, move |it| it.postgres = Some(at(4)))
     };
     let status = |case: &Case| {
         report::status(
             &Snapshot::new(case.published.view.clone(), PUBLISHED),
             &case.published.config,
-            &case.beside,
+            &case.inputs,
         )
     };
     let time = |case: &Case| status(case).failover_time.unwrap().sentence();

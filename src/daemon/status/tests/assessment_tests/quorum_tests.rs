@@ -44,7 +44,7 @@ impl Case {
         report::status(
             &Snapshot::new(self.published.view.clone(), PUBLISHED),
             &self.published.config,
-            &self.beside,
+            &self.inputs,
         )
     }
 
@@ -62,7 +62,7 @@ impl Case {
     }
 
     fn lasting(mut self, heading: Heading) -> Self {
-        self.beside.sync.lasting.push(heading);
+        self.inputs.sync.lasting.push(heading);
         self
     }
 
@@ -100,7 +100,7 @@ fn a_single_copy_is_a_fault_at_once_and_an_alert_if_it_lasts() {
     assert_eq!(lasting().announced(N3, WorkKind::Restart, false).alerts(Heading::CopiesMissing), None);
     assert!(lasting().announced(N3, WorkKind::Restart, true).alerts(Heading::CopiesMissing).is_some());
     let mut excluded = lasting();
-    excluded.beside.sync.excluded.push(N3);
+    excluded.inputs.sync.excluded.push(N3);
     assert_eq!(excluded.alerts(Heading::CopiesMissing), None);
 }
 
@@ -132,7 +132,7 @@ fn a_synchronous_standby_whose_position_proves_nothing_is_named() {
 
     let mut ordinary = Case::quorum(1, &[N2, N3], &[N2, N3]).primary_lost();
     assert_eq!(ordinary.fault(Heading::MemberNeeded), None);
-    ordinary.beside.sync.refused = Some(vec![N1, N3]);
+    ordinary.inputs.sync.refused = Some(vec![N1, N3]);
     assert!(ordinary.fault(Heading::MemberNeeded).unwrap().contains("could not be read or fetched"));
 }
 
@@ -166,7 +166,7 @@ fn one_failed_probe_does_not_show_a_streaming_standby_as_stopped() {
     assert_eq!(silent(true).status().members[1].state.label(), "not answering");
     assert_eq!(silent(true).alerts(Heading::PostgresDown), None);
     let mut lasting = silent(true);
-    lasting.beside.long_silent.push(N2);
+    lasting.inputs.long_silent.push(N2);
     assert_eq!(lasting.alerts(Heading::PostgresDown), Some(Level::Warning));
 }
 
@@ -174,7 +174,7 @@ fn one_failed_probe_does_not_show_a_streaming_standby_as_stopped() {
 fn a_commit_that_was_seen_to_wait_is_reported_with_its_cause_in_either_mode() {
     let seen = |mut case: Case, seconds, awaited| {
         let (setting, lasted) = ("ANY 1 (n3)".to_owned(), Some(Duration::from_secs(seconds)));
-        case.beside.commits_waiting =
+        case.inputs.commits_waiting =
             Some(pgfo_actors::CommitsWaiting { primary: N1, setting, sessions: 2, lasted, awaited });
         case
     };

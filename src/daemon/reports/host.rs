@@ -1,10 +1,9 @@
-//! Serves the calls with which the members describe themselves to each other. One query runs at a time, and callers that arrive
-//! together share its result.
+//! Describes this host for the comparison of the members. One query runs at a time, and callers that arrive together share its result.
 
 use crate::calls::Calls;
 use pgfo_api::call::Call;
 use pgfo_config::Config;
-use pgfo_postgres::inventory::{Inventory, InventoryError, RuleMemory, ServerFacts, Usage, digest, usage};
+use pgfo_postgres::inventory::{Inventory, InventoryError, RuleMemory, ServerFacts, Usage, usage};
 use pgfo_postgres::{ConnInfo, Connector, Environment, Refused, refused};
 use pgfo_system::control::ControlError;
 use serde::{Deserialize, Serialize};
@@ -24,27 +23,12 @@ const REJECTED_FOR: Duration = Duration::from_secs(10);
 const SLOW_USAGE: Duration = Duration::from_secs(1);
 const SLOW_USAGE_REUSE: u32 = 20;
 /// The code of an error that may pass by itself.
-pub(super) const TEMPORARY: &str = "not-ready";
-
-/// Asks a member for its description.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Describe {
-    /// How old the description may be.
-    pub(super) age_max: Duration,
-    /// The digest of the description that the caller already has.
-    pub(super) known: Option<String>,
-}
-
-impl Call for Describe {
-    const NAME: &'static str = "describe";
-    /// `None` if the caller's description is still current.
-    type Reply = Option<Description>;
-}
+pub(crate) const TEMPORARY: &str = "not-ready";
 
 /// Asks a member what the databases use.
 #[derive(Serialize, Deserialize)]
-pub(super) struct FindUsage {
-    pub(super) age_max: Duration,
+pub(crate) struct FindUsage {
+    pub(crate) age_max: Duration,
 }
 
 impl Call for FindUsage {
@@ -53,14 +37,12 @@ impl Call for FindUsage {
 }
 
 /// Everything that is compared about one member.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Description {
-    pub(super) is_witness: bool,
-    pub(super) inventory: Inventory,
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Description {
+    pub(crate) is_witness: bool,
+    pub(crate) inventory: Inventory,
     /// The member's `config.may_differ`.
-    pub(super) may_differ: Vec<String>,
-    /// The digest of the other fields.
-    pub(super) digest: String,
+    pub(crate) may_differ: Vec<String>,
 }
 
 /// The result of a query, and the time at which it was known to be current.
@@ -77,45 +59,35 @@ impl<T: Clone> Cached<T> {
     }
 }
 
-struct Describer {
+pub(crate) struct Describer {
     config: watch::Receiver<Config>,
-    description: Mutex<Option<Cached<Rc<Description>>>>,
+    description: Mutex<Option<Cached<Description>>>,
     /// The thread that reads the files holds this lock, so that a hung disk blocks only one thread.
     rules: Arc<Mutex<RuleMemory>>,
     usage: Mutex<Option<Cached<Usage>>>,
 }
 
-/// Registers the handlers of [`Describe`] and [`FindUsage`].
-pub(super) fn serve(calls: &Calls, config: watch::Receiver<Config>) {
-    let describer = Rc::new(Describer {
-        config,
-        description: Mutex::default(),
-        rules: Arc::default(),
-        usage: Mutex::default(),
-    });
-    let this = Rc::clone(&describer);
-    calls.serve(move |_, Describe { age_max, known }| {
-        let this = Rc::clone(&this);
-        async move {
-            let description = this.description(age_max).await?;
-            Ok((known.as_ref() != Some(&description.digest)).then(|| Description::clone(&description)))
-        }
-    });
-    calls.serve(move |_, FindUsage { age_max }| {
-        let this = Rc::clone(&describer);
-        async move { this.usage(age_max).await }
-    });
-}
-
 impl Describer {
-    async fn description(&self, age_max: Duration) -> Result<Rc<Description>, ControlError> {
+    /// Creates the describer, and registers the handler of [`FindUsage`].
+    pub(crate) fn serve(calls: &Calls, config: watch::Receiver<Config>) -> Rc<Self> {
+        let (description, rules, usage) = Default::default();
+        let describer = Rc::new(Self { config, description, rules, usage });
+        let this = Rc::clone(&describer);
+        calls.serve(move |_, FindUsage { age_max }| {
+            let this = Rc::clone(&this);
+            async move { this.usage(age_max).await }
+        });
+        describer
+    }
+
+    pub(super) async fn description(&self, age_max: Duration) -> Result<Description, ControlError> {
         let asked = Instant::now();
         let mut cached = timeout(QUERY_TIMEOUT, self.description.lock()).await.map_err(|_| busy())?;
         if let Some(result) = Cached::reuse(cached.as_ref(), asked, age_max) {
             return result;
         }
         let began = Instant::now();
-        let result = self.describe().await.map(Rc::new);
+        let result = self.describe().await;
         let is_rejected = result.as_ref().is_err_and(|why| why.code == "login");
         *cached = Some(Cached {
             current_at: if is_rejected { began + REJECTED_FOR } else { began },
@@ -145,10 +117,7 @@ impl Describer {
         let (is_witness, mut may_differ) = (config.postgres.is_none(), config.sharing.may_differ);
         // The tool that manages PostgreSQL, such as Patroni, sets it on whichever member is the primary.
         may_differ.extend(config.shadow.then(|| "synchronous_standby_names".to_owned()));
-        let mut description = Description { is_witness, inventory, may_differ, digest: String::new() };
-        description.digest =
-            digest(&serde_json::to_vec(&description).map_err(|why| failure("internal", why))?);
-        Ok(description)
+        Ok(Description { is_witness, inventory, may_differ })
     }
 
     async fn usage(&self, age_max: Duration) -> Result<Usage, ControlError> {
