@@ -64,7 +64,10 @@ impl Orders {
             }
             Decision::FreezePromised { .. } => {
                 self.freezing = true;
-                self.ordered_at = Some(view.now);
+                // The elections of another member must not postpone the repetition of a fence whose report was lost.
+                if !self.fencing || view.revision < 10 {
+                    self.ordered_at = Some(view.now);
+                }
             }
             // The actor performs one operation at a time, so starting an operation ends the previous one.
             Decision::PromotionOrdered { .. }

@@ -1,7 +1,7 @@
 //! R2: members rejoin one at a time. Reports can be lost or late, so only those in the member's own log count.
 
 use super::{Fact, Invariant, REST};
-use pgfo_events::rejoin::{News, SILENCE_MAX};
+use pgfo_events::rejoin::{News, SILENCE_MAX, Step};
 use pgfo_events::{Decision, Event, Message, Observation};
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ pub(super) fn invariant() -> Invariant {
                     from,
                     message: Message::RejoinReported(report),
                     ..
-                }) if reporters.insert(*from) && matches!(report.news, News::Step(_)) => {
+                }) if reporters.insert(*from) && matches!(report.news, News::Step(step) if step != Step::Start) => {
                     return Err(format!("m{} starts a rejoin during the rejoin of m{}", member.0, from.0));
                 }
                 _ => {}
