@@ -213,7 +213,7 @@ impl World {
         let may_reopen = |view: &MemberView| view.sync_state().is_none() || planted(Plant::ReopensInPlace);
         let allowed = daemon.is_some_and(|view| {
             !marked && view.no_member_knows_a_primary()
-                || leased && view.lease_is_valid() && !view.is_copy() && may_reopen(view)
+                || leased && view.lease_allows_start() && !view.is_copy() && may_reopen(view)
                 || view.pause_allows_start()
         });
         let awaits_peers =

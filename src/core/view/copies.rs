@@ -45,6 +45,15 @@ impl MemberView {
         self.pause_protects() && self.leadership.tenure.is_some() && checked
     }
 
+    /// M7: returns whether the lease allows that start. One of two voters gets a lease by itself when its pause expires, so a peer
+    /// must have had the chance to report a rollback.
+    pub fn lease_allows_start(&self) -> bool {
+        let mut peers =
+            self.settings.others().filter(|m| self.has_joined(*m) && !self.has_left(*m)).peekable();
+        let is_heard = peers.peek().is_none() || peers.any(|m| self.heard_from(m));
+        self.lease_is_valid() && (is_heard || planted(Plant::StartsBeforePeersAreHeard))
+    }
+
     /// M7: returns whether the start of PostgreSQL should wait, because a peer that may know of a rollback has not sent a
     /// heartbeat yet.
     pub fn start_awaits_peers(&self) -> bool {

@@ -47,8 +47,10 @@ fn answer(view: &MemberView) -> Value {
     } else if view.sync_state().is_some() && view.primary() == Some(view.me()) {
         // Q8: a restart would show the commits that no standby has confirmed.
         refused("in quorum mode, a primary that has stopped reopens only after an election".to_owned())
-    } else if view.lease_is_valid() {
+    } else if view.lease_allows_start() {
         allowed("lease", "this member holds a valid lease")
+    } else if view.lease_is_valid() {
+        refused("no other member is reachable to rule out a restored snapshot".to_owned())
     } else {
         let term = view.announced_term();
         let primary = view.primary().map_or("no member", |p| view.settings.name(p));

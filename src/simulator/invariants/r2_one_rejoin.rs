@@ -26,7 +26,9 @@ pub(super) fn invariant() -> Invariant {
                     from,
                     message: Message::RejoinReported(report),
                     ..
-                }) if reporters.insert(*from) && matches!(report.news, News::Step(step) if step != Step::Start) => {
+                }) if reporters.insert(*from)
+                    && matches!(report.news, News::Step(step) if step != Step::Start) =>
+                {
                     return Err(format!("m{} starts a rejoin during the rejoin of m{}", member.0, from.0));
                 }
                 _ => {}

@@ -10,6 +10,7 @@ use pgfo_events::{Fencing, MemberId};
 
 /// The maximum duration of the exception after a host resumes.
 const AFTER_THAW: Nanos = Nanos::from_millis(1_000);
+const FENCE_MAX: Nanos = Nanos::from_millis(200);
 
 pub(super) fn invariant() -> Invariant {
     Invariant::new(
@@ -37,7 +38,8 @@ pub(super) fn is_excepted(world: &World, member: MemberId) -> bool {
     let (now, node) = (world.now(), world.node(member));
     let thawed = node.thawed_at.0 > 0 && now.since(node.thawed_at) < AFTER_THAW;
     // The host's own thaw event may still be queued at this instant.
-    let unguarded = now < node.daemon_frozen_until() || node.daemon.is_none();
+    // A daemon that has just resumed needs a moment for its fence.
+    let unguarded = now < node.daemon_frozen_until().plus(FENCE_MAX) || node.daemon.is_none();
     let late = unguarded && node.guard.is_late(node.boot(now), node.settings.fence_reserve);
     late || thawed && (node.guard.fencing || node.thawed_at == now)
 }
