@@ -33,3 +33,30 @@ pub(super) fn text(status: StatusCode, sentence: &str) -> Response {
 pub(super) fn json(status: StatusCode, value: &serde_json::Value) -> Response {
     complete(status, "application/json", value.to_string())
 }
+
+/// Returns JSON with the spaces that Python writes, because scripts search Patroni's bodies for text such as `"role": "primary"`.
+pub(super) fn spaced_json(status: StatusCode, value: &serde_json::Value) -> Response {
+    complete(status, "application/json", spaced(value))
+}
+
+fn spaced(value: &serde_json::Value) -> String {
+    use serde_json::Value;
+    let member =
+        |(key, value): (&String, &Value)| format!("{}: {}", Value::from(key.as_str()), spaced(value));
+    match value {
+        Value::Array(items) => format!("[{}]", items.iter().map(spaced).collect::<Vec<_>>().join(", ")),
+        Value::Object(members) => {
+            format!("{{{}}}", members.iter().map(member).collect::<Vec<_>>().join(", "))
+        }
+        scalar => scalar.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn spaces_follow_only_the_separators() {
+        let value = serde_json::json!({"a\"": [1, {"b": "c,d:e"}], "role": "primary"});
+        assert_eq!(super::spaced(&value), r#"{"a\"": [1, {"b": "c,d:e"}], "role": "primary"}"#);
+    }
+}

@@ -15,7 +15,7 @@ pub(super) async fn respond(source: &Rc<Source>, request: &Parts) -> Response {
     if let Some(response) = pages::respond(source, request).await {
         return response;
     }
-    match request.uri.path() {
+    match patroni::first_segment(request.uri.path()) {
         "/metrics" => metrics::respond(source).await,
         "/status" => match source.monitoring().await {
             Ok(monitoring) => response::json(StatusCode::OK, &json!(monitoring.status)),

@@ -74,7 +74,9 @@ fn a_frozen_standby_is_no_replica(cluster: &Cluster, standby: &Node) {
         children.split_whitespace().map(|pid| pid.parse().unwrap()).chain([postmaster]).collect();
     all.iter().for_each(|pid| signal(*pid, Signal::STOP));
     assert_eq!(http::wait_status(cluster, standby, "/replica", 503).json()["state"], "unknown");
-    for (path, status) in [("/health", 503), ("/liveness", 200), ("/patroni", 200), ("/cluster", 200)] {
+    for (path, status) in
+        [("/health", 503), ("/liveness", 200), ("/patroni", 200), ("//cluster", 200), ("/metrics/", 200)]
+    {
         assert_eq!(http::get(standby, path).unwrap().status, status, "{path}");
     }
     all.iter().for_each(|pid| signal(*pid, Signal::CONT));

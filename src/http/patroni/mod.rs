@@ -33,12 +33,12 @@ pub(super) async fn respond(source: &Source, request: &Parts) -> Option<Response
         let passes = check.passes(&member, &Query::parse(request.uri.query().unwrap_or_default()));
         let code = if passes { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         return Some(match request.method == Method::GET && check.has_body() {
-            true => response::json(code, &status::body(&member)),
+            true => response::spaced_json(code, &status::body(&member)),
             false => response::complete(code, "text/plain", ""),
         });
     }
     let is_paused = || member(source).known.is_paused;
-    let body: Result<Value, String> = match path.strip_suffix('/').unwrap_or(path) {
+    let body: Result<Value, String> = match first_segment(path) {
         "/patroni" => Ok(status::body(&member(source))),
         "/cluster" => source.monitoring().await.and_then(|it| cluster::members(&it, is_paused())),
         "/config" => source.monitoring().await.and_then(|it| cluster::config(&it)),
@@ -49,10 +49,17 @@ pub(super) async fn respond(source: &Source, request: &Parts) -> Option<Response
         _ => return None,
     };
     Some(match body {
-        Ok(body) => response::json(StatusCode::OK, &body),
-        Err(why) if path.starts_with("/config") => response::text(StatusCode::BAD_GATEWAY, &why),
+        Ok(body) => response::spaced_json(StatusCode::OK, &body),
+        Err(why) if first_segment(path) == "/config" => response::text(StatusCode::BAD_GATEWAY, &why),
         Err(why) => response::text(StatusCode::SERVICE_UNAVAILABLE, &why),
     })
+}
+
+/// Returns the part of a path that Patroni routes by. A client whose endpoint ends with a slash asks for `//cluster`.
+pub(super) fn first_segment(path: &str) -> &str {
+    let slashes = path.len() - path.trim_start_matches('/').len();
+    let end = path[slashes..].find('/').map_or(path.len(), |at| slashes + at);
+    &path[slashes.saturating_sub(1)..end]
 }
 
 fn member(source: &Source) -> Member {
