@@ -8,7 +8,10 @@ groups:
   - name: pgfo
     rules:
       - alert: PgfoNoPrimary
-        expr: max by (scope) (pgfo_problems{kind=~"primary-down|nobody-takes-over"}) > 0
+        # A member without a quorum cannot know that the primary is down. It counts if no scraped member is the primary.
+        expr: |
+          max by (scope) (pgfo_problems{kind=~"primary-down|nobody-takes-over"}) > 0
+          or (max by (scope) (pgfo_problems{kind="out-of-touch"}) > 0 unless on (scope) pgfo_primary == 1)
         for: 30s
         labels:
           severity: critical

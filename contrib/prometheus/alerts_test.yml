@@ -62,6 +62,22 @@ tests:
         expr: 'max_over_time(ALERTS{alertstate="firing",alertname!="PgfoFailoverHappened"}[30m])'
         exp_samples: []
 
+  - name: a lone witness raises the alert, but not while another member is the primary
+    interval: 30s
+    input_series:
+      - series: 'pgfo_problems{scope="main",name="w",kind="out-of-touch",severity="critical",runbook="a-member-cannot-reach-a-quorum"}'
+        values: 1x10
+      - series: 'pgfo_primary{scope="main",name="a"}'
+        values: 1x4 stale
+    promql_expr_test:
+      - eval_time: 2m
+        expr: 'count(ALERTS{alertname="PgfoNoPrimary"})'
+        exp_samples: []
+      - eval_time: 4m
+        expr: 'count(ALERTS{alertname="PgfoNoPrimary",alertstate="firing"})'
+        exp_samples:
+          - { labels: "{}", value: 1 }
+
   - name: a cluster without a primary has one alert for it
     interval: 30s
     input_series:
