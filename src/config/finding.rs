@@ -90,6 +90,7 @@ impl fmt::Display for ConfigErrors {
         }
         match self.0.len().saturating_sub(ERRORS_SHOWN_MAX) {
             0 => Ok(()),
+            more if self.0.len() >= ERRORS_MAX => write!(f, "\nand at least {more} more errors"),
             more => write!(f, "\nand {more} more errors"),
         }
     }
@@ -133,6 +134,9 @@ pub(super) struct Findings<'a> {
     warnings: Vec<Warning>,
 }
 
+/// How many errors are collected. Finding the line of each takes time in proportion to the file.
+pub(super) const ERRORS_MAX: usize = 4 * ERRORS_SHOWN_MAX;
+
 impl<'a> Findings<'a> {
     pub(super) fn new(file: &'a Path, text: &'a str) -> Self {
         Self { file, text, places: BTreeMap::new(), errors: Vec::new(), warnings: Vec::new() }
@@ -167,8 +171,9 @@ impl<'a> Findings<'a> {
 
     /// Reports an error at a position in the text.
     pub(super) fn error_at(&mut self, span: &Span, key: &str, fault: ConfigFault) {
-        let finding = self.finding(span, key.to_owned(), fault);
-        self.errors.push(ConfigError(finding));
+        if self.errors.len() < ERRORS_MAX {
+            self.errors.push(ConfigError(self.finding(span, key.to_owned(), fault)));
+        }
     }
 
     /// Reports a warning at the position of `key`.

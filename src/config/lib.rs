@@ -124,7 +124,7 @@ impl Config {
             return resolve::resolve(table.get_ref(), findings);
         }
         // The contents of a file with syntax errors are unreliable, so skip the other checks.
-        for error in errors {
+        for error in errors.into_iter().take(finding::ERRORS_MAX) {
             let span = error.span().unwrap_or(0..0);
             let problem = format!("invalid TOML: {}", error.message());
             let remedy = match odd_in_line(text, locate(text, span.start).line) {

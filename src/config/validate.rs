@@ -9,8 +9,10 @@ use super::membership::MEMBERS_MAX;
 use super::schema::{Config, LOG_AGE_MIN, LOG_SIZE_MIN};
 use super::words::{FencingMode, MemberRole};
 use super::{pooler, validate_times, validate_vip};
+use pgfo_postgres::ConnInfo;
 use pgfo_system::text::{closest, confusable};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::Path;
 
 /// The path of a Unix socket is limited to 107 bytes. The remaining bytes are reserved for the socket names.
@@ -21,6 +23,7 @@ pub(super) fn validate(config: &Config, members: &[Member], findings: &mut Findi
     names_and_addresses(members, findings);
     roles(members, findings);
     upstreams(members, findings);
+    local_conninfos(members, findings);
     this_member(config, members, findings);
     voters(members, findings);
     transport(config, members, findings);
@@ -129,6 +132,29 @@ fn roles(members: &[Member], findings: &mut Findings<'_>) {
             }
             _ => {}
         }
+    }
+}
+
+/// Warns of a member's connection string that leads each of the other hosts to itself.
+fn local_conninfos(members: &[Member], findings: &mut Findings<'_>) {
+    for (index, member) in members.iter().enumerate() {
+        let is_apart = !member.address.is_loopback()
+            && members.iter().any(|other| other.address.host() != member.address.host());
+        let given = member.conninfo.as_ref().and_then(|it| ConnInfo::parameters_of(it.expose()).ok());
+        let Some(given) = given.filter(|given| is_apart && !given.contains_key("service")) else { continue };
+        let host = given.get("hostaddr").or(given.get("host")).map_or("", String::as_str);
+        let place = match host {
+            "" => "no host",
+            _ if host.starts_with(['/', '@']) => "a Unix socket",
+            _ if host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) => {
+                "a loopback address"
+            }
+            _ => continue,
+        };
+        let problem =
+            format!("it names {place}, so the other hosts would not reach PostgreSQL on {:?}", member.name);
+        let fault = ConfigFault::new(problem, format!("set host={}", member.address.host()));
+        findings.warn(&key(index, "conninfo"), fault);
     }
 }
 
@@ -365,5 +391,37 @@ fn secrets(config: &Config, members: &[Member], findings: &mut Findings<'_>) {
                 ConfigFault::new(problem, "make the command read the password from ~/.pgpass (mode 0600)"),
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(conninfo: &str, rest: &str) -> Result<String, String> {
+        let text = format!(
+            "cluster.name = 'c'\nnode.name = 'a'\ntls = {{ ca = '/x', certificate = '/x', key = '/x' }}\n\
+             postgres = {{ conninfo = 'host=/x', data_directory = '/x', bin_directory = '/x' }}\n\
+             member = [{{ name = 'a', address = 'a:1', conninfo = 'host=a' }}, \
+             {{ name = 'b', address = 'b:1', conninfo = '{conninfo}' }}]\n{rest}"
+        );
+        let (_, warnings) =
+            Config::parse("pgfo.toml".as_ref(), &text).map_err(|errors| errors.to_string())?;
+        Ok(warnings.iter().map(ToString::to_string).collect())
+    }
+
+    #[test]
+    fn a_conninfo_that_stays_on_the_asking_host_is_named() {
+        for conninfo in ["user=pgfo", "host=/run/postgresql", "host=localhost", "host=b hostaddr=127.0.0.1"] {
+            assert!(parse(conninfo, "").unwrap().contains("set host=b"), "{conninfo}");
+        }
+        assert!(!parse("host=b", "").unwrap().contains("set host=b"));
+    }
+
+    #[test]
+    fn only_the_first_errors_of_a_large_file_are_reported() {
+        let keys: String = (0..50_000).map(|number| format!("k{number} = 1\n")).collect();
+        let errors = parse("host=b", &keys).unwrap_err();
+        assert!(errors.ends_with("and at least 150 more errors"), "{errors}");
     }
 }

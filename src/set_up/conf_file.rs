@@ -79,18 +79,26 @@ pub fn parse(line: &[u8]) -> Option<(String, String)> {
     let rest = rest.trim_start();
     let rest = rest.strip_prefix('=').unwrap_or(rest).trim_start();
     let value = match rest.strip_prefix('\'') {
-        Some(quoted) => unquoted(quoted.as_bytes()),
+        Some(quoted) => unquoted(quoted.as_bytes()).0,
         None => rest.split(|c: char| c == '#' || c.is_whitespace()).next()?.to_owned(),
     };
     (!name.is_empty()).then(|| (name.to_ascii_lowercase(), value))
 }
 
-/// Returns the value up to the closing quote.
-fn unquoted(text: &[u8]) -> String {
+/// Returns the value of `text` if it is exactly one quoted string, which a comment may follow.
+pub fn quoted_value(text: &str) -> Option<String> {
+    let (value, rest) = unquoted(text.trim().strip_prefix('\'')?.as_bytes());
+    rest?.trim_ascii().first().is_none_or(|first| *first == b'#').then_some(value)
+}
+
+/// Returns the value up to the closing quote, and what follows that quote if there is one.
+fn unquoted(text: &[u8]) -> (String, Option<Vec<u8>>) {
     let (mut value, mut bytes) = (Vec::new(), text.iter().copied().peekable());
     while let Some(byte) = bytes.next() {
         value.push(match byte {
-            b'\'' if bytes.next_if_eq(&b'\'').is_none() => break,
+            b'\'' if bytes.next_if_eq(&b'\'').is_none() => {
+                return (raw_text::decode(&value), Some(bytes.collect()));
+            }
             b'\\' => match bytes.next().unwrap_or(b'\\') {
                 b'b' => 8,
                 b'f' => 12,
@@ -106,7 +114,7 @@ fn unquoted(text: &[u8]) -> String {
             other => other,
         });
     }
-    raw_text::decode(&value)
+    (raw_text::decode(&value), None)
 }
 
 /// Returns the line that sets a setting, without a line end.

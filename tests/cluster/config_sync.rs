@@ -56,6 +56,9 @@ fn a_standby_gets_the_primarys_configuration_or_keeps_its_own() {
         text + "datestyle = 'iso, dmy'\nshared_buffers = 40MB\napp.api_key = 's3cret'\n"
     });
     edit(first, "admins", &|_| "ann, bob\n".to_owned());
+    let customers: String =
+        (0..2000).map(|n| format!("host customer_{n} customer_{n} 10.0.0.0/24 scram-sha-256\n")).collect();
+    edit(first, "pg_hba.conf", &|text| text + &customers);
     edit(first, "pg_hba.conf", &|text| format!("local all @admins peer map=staff\n{text}"));
     edit(first, "pg_ident.conf", &|_| "staff root ann\n".to_owned());
     first.query(r#"ALTER SYSTEM SET search_path = "$user", "a,b", public"#).unwrap();

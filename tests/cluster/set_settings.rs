@@ -36,6 +36,7 @@ fn a_setting_is_checked_changed_and_applied_on_every_member() {
     expect(node2, &["reload"], 0, "config.accept_changes");
 
     for (setting, words) in [
+        ("archive_command = '/no/such/program %p'", "the program /no/such/program"),
         ("wrok_mem=9MB", "did you mean work_mem?"),
         ("maintenance_work_mem=lots", "lots"),
         ("shared_buffers=1TB", "shared_buffers"),

@@ -121,6 +121,15 @@ fn patroni_callbacks_keep_their_three_arguments() {
     assert!(notes.contains("on_reload") && notes.contains("`master`"), "{notes}");
 }
 
+#[test]
+fn patroni_callbacks_come_from_the_dynamic_configuration_unless_the_member_has_its_own() {
+    let file = "scope: c\nname: a\nbootstrap:\n  dcs:\n    postgresql:\n      callbacks:\n        on_role_change: /shared\n\
+        postgresql:\n  connect_address: 127.0.0.1:5432\n  data_dir: /d\n";
+    let commands = |file: &str| imported(&[("patroni.yml", file)], &["patroni.yml"]).0.hooks.commands;
+    assert_eq!(commands(file)[&Hook::Promote], words(&["/shared", "on_role_change", "primary", "c"]));
+    assert!(!commands(&format!("{file}  callbacks:\n    on_stop: /own\n")).contains_key(&Hook::Promote));
+}
+
 /// Returns an example that finds the stand-ins in `dir` before any real program.
 fn example(name: &str, dir: &Path) -> Command {
     let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("contrib/hooks").join(name));

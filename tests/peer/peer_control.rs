@@ -214,7 +214,9 @@ async fn bad_requests_are_refused_with_a_code() {
         assert!(ask(b"\xff\xfe\n").contains("bad-request"));
         assert!(ask(&vec![b'x'; REQUEST_BYTES_MAX + 10]).contains("too-large"));
         let mut client = Client::connect(path).unwrap();
-        let error = client.call(&Request::Adopt { name: "x".repeat(300_000), confirmed: false }).unwrap_err();
+        let error = client
+            .call(&Request::Adopt { name: "x".repeat(2 * REQUEST_BYTES_MAX), confirmed: false })
+            .unwrap_err();
         assert!(matches!(&error, ClientError::Refused(e) if e.code == "too-large"), "{error}");
     })
     .await;

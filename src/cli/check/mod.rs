@@ -16,6 +16,7 @@ use std::time::Duration;
 /// Arguments of `pgfo check`.
 #[derive(clap::Args, Debug)]
 #[command(
+    version,
     after_help = "Exit codes: 0 OK; 1 WARNING; 2 CRITICAL; 3 UNKNOWN, which includes a timeout and an invalid command line."
 )]
 pub struct CheckArgs {
@@ -38,6 +39,9 @@ pub struct CheckArgs {
     /// Configuration file of the member, for root and the daemon's user.
     #[arg(long, value_name = "FILE", group = "daemon")]
     config: Option<PathBuf>,
+    /// Has no effect, because the output always has all details. Monitors pass it to every plugin.
+    #[arg(long, short, action = clap::ArgAction::Count)]
+    verbose: u8,
     /// Prints one JSON object.
     #[arg(long)]
     json: bool,

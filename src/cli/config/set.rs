@@ -10,6 +10,7 @@ use pgfo_api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME}
 use pgfo_config::Config;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_postgres::{SettingChange, SettingReport, SettingState};
+use pgfo_set_up::conf_file::quoted_value;
 use serde::Serialize;
 use std::path::Path;
 use std::time::Duration;
@@ -23,7 +24,7 @@ pub(super) const EXIT_CODES: &str = "Exit codes: 0 in effect or waiting for a re
 /// Arguments of `pgfo config set`.
 #[derive(clap::Args, Debug)]
 pub(super) struct SetArgs {
-    /// Settings to change. Write each value as in postgresql.conf, without the enclosing quotes.
+    /// Settings to change. Write each value as in postgresql.conf, with or without the enclosing single quotes.
     #[arg(required = true, value_name = "NAME=VALUE")]
     settings: Vec<String>,
     #[command(flatten)]
@@ -45,7 +46,7 @@ struct Options {
     /// Checks the change on every member and shows its expected effect, without making it.
     #[arg(long)]
     dry_run: bool,
-    /// Skips the trial start, which checks whether PostgreSQL would start after the change.
+    /// Skips the checks that PostgreSQL would start after the change, and that the programs of a command exist.
     #[arg(long)]
     no_check: bool,
 }
@@ -89,7 +90,17 @@ fn assignment(text: &str) -> Result<SettingChange, String> {
     )?;
     // In `name = value`, the spaces belong to neither.
     let value = if name.ends_with(' ') { value.trim_start() } else { value };
-    Ok(SettingChange { name: name.trim().to_ascii_lowercase(), value: Some(value.to_owned()) })
+    let name = name.trim().to_ascii_lowercase();
+    let inner = value.trim().strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    let is_quoted_command =
+        name.ends_with("_command") && inner.is_some_and(|it| it.contains('%') && !it.contains('"'));
+    if is_quoted_command || value.trim_start().starts_with(['‘', '’', '“', '”']) {
+        return Err(
+            "a value is enclosed in quotes that would become part of it; use straight single quotes, or none"
+                .to_owned(),
+        );
+    }
+    Ok(SettingChange { name, value: Some(quoted_value(value).unwrap_or_else(|| value.to_owned())) })
 }
 
 fn run(
@@ -295,5 +306,20 @@ mod tests {
         assert_eq!(read("Log_Line_Prefix= u=%u "), Ok(("log_line_prefix".to_owned(), " u=%u ".to_owned())));
         assert_eq!(read("work_mem = 8MB"), Ok(("work_mem".to_owned(), "8MB".to_owned())));
         assert!(!read("s3cret").unwrap_err().contains("s3cret"));
+    }
+
+    #[test]
+    fn a_line_of_postgresql_conf_loses_its_quotes() {
+        let value = |text| assignment(text).map(|change| change.value.unwrap());
+        for (text, expected) in [
+            ("archive_command = 'cp %p /a/%f'", "cp %p /a/%f"),
+            ("archive_command='echo ''a'' \\'b\\''  # comment\r", "echo 'a' 'b'"),
+            ("archive_command=''", ""),
+            ("archive_command='/my dir/push' %p 'x'", "'/my dir/push' %p 'x'"),
+            ("search_path=\"$user\"", "\"$user\""),
+        ] {
+            assert_eq!(value(text).as_deref(), Ok(expected));
+        }
+        assert!(value("archive_command = \"cp %p /a/%f\"").is_err() && value("work_mem = ‘8MB’").is_err());
     }
 }

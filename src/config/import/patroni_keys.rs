@@ -4,10 +4,11 @@ use super::{JOURNAL, Note, PASSFILE, SourceLocation};
 use pgfo_system::text::closest;
 
 /// The paths that contain further settings.
-pub(super) const SECTIONS: [&str; 12] = [
+pub(super) const SECTIONS: [&str; 13] = [
     "bootstrap",
     "bootstrap.dcs",
     "bootstrap.dcs.postgresql",
+    "bootstrap.dcs.postgresql.callbacks",
     "log",
     "postgresql",
     "postgresql.authentication",

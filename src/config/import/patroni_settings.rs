@@ -12,6 +12,7 @@ use std::path::Path;
 const DYNAMIC: &str = "bootstrap.dcs";
 /// The `postgresql` settings that Patroni never takes from the dynamic configuration.
 const ONLY_LOCAL: [&str; 4] = ["connect_address", "listen", "data_dir", "authentication"];
+const CALLBACKS: &str = "postgresql.callbacks.";
 /// The only PostgreSQL parameter that the import needs.
 pub(super) const SOCKETS: &str = "postgresql.parameters.unix_socket_directories";
 
@@ -117,6 +118,9 @@ impl Settings {
     fn get(&self, path: &str) -> Option<&Setting> {
         let shared =
             path.strip_prefix("postgresql.").filter(|key| !ONLY_LOCAL.iter().any(|own| key.starts_with(own)));
+        // The member's own `callbacks` replace the whole section.
+        let is_replaced = path.starts_with(CALLBACKS) && self.keys(CALLBACKS).next().is_some();
+        let shared = shared.filter(|_| !is_replaced);
         self.all.get(path).or_else(|| self.all.get(&format!("{DYNAMIC}.postgresql.{}", shared?)))
     }
 

@@ -4,6 +4,7 @@ use super::permission::require_accepted;
 use pgfo_api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME};
 use pgfo_config::{Config, Postgres};
 use pgfo_events::{MemberId, StartCheck};
+use pgfo_postgres::inventory::missing_program;
 use pgfo_postgres::{
     ConnInfo, Connector, EditError, Environment, MANAGED_SETTINGS, SettingChange, SettingEditor,
     SettingReport, SettingState, SyncMarker, check_start_with,
@@ -97,9 +98,20 @@ async fn try_start(
 ) -> Result<(), ControlError> {
     let same_command_line = has_unit || postgres.start_command.is_some();
     let checking = tokio::task::spawn_blocking(move || {
-        check_start_with(&postgres.bin_directory, &postgres.data_directory, same_command_line, &changes)
+        let commands = changes.iter().filter(|change| change.name.ends_with("_command"));
+        for (name, command) in commands.filter_map(|change| Some((&change.name, change.value.as_ref()?))) {
+            if let Some(program) = missing_program(command, &postgres.data_directory) {
+                let why = format!("the program {program}, which {name} runs, is missing");
+                return Err(ControlError::new(
+                    "missing-program",
+                    why,
+                    "install it, or skip this check with --no-check",
+                ));
+            }
+        }
+        Ok(check_start_with(&postgres.bin_directory, &postgres.data_directory, same_command_line, &changes))
     });
-    match checking.await.unwrap_or_else(|why| StartCheck::Unknown(why.to_string())) {
+    match checking.await.unwrap_or_else(|why| Ok(StartCheck::Unknown(why.to_string())))? {
         StartCheck::Passed => Ok(()),
         StartCheck::Failed(why) => Err(ControlError::new(
             "would-not-start",

@@ -14,10 +14,9 @@ pub(super) fn lacks(command: &str, data_dir: &Path, stores: bool) -> Vec<String>
     let creates_directories = commands.iter().flatten().any(|word| word.ends_with("mkdir"));
     let mut lacks = Vec::new();
     for words in &commands {
-        let mut words =
-            words.iter().skip_while(|word| word.contains('=') || PREFIXES.contains(&word.as_str()));
+        let mut words = from_program(words);
         let Some(program) = words.next() else { continue };
-        if is_plain(program) && !is_builtin(program) && !is_program(program, data_dir) {
+        if is_missing(program, data_dir) {
             lacks.push(format!("the program {program} is missing"));
         }
         let mut previous = program.as_str();
@@ -42,6 +41,24 @@ pub(super) fn lacks(command: &str, data_dir: &Path, stores: bool) -> Vec<String>
     lacks.sort();
     lacks.dedup();
     lacks
+}
+
+/// Returns the first program of a command that this host lacks.
+pub fn missing_program(command: &str, data_dir: &Path) -> Option<String> {
+    let commands = simple_commands(command);
+    let programs = commands.iter().filter_map(|words| from_program(words).next());
+    // These change where the shell finds a program.
+    let mut known =
+        programs.take_while(|program| !["cd", "export", "source", "."].contains(&program.as_str()));
+    known.find(|program| is_missing(program, data_dir)).cloned()
+}
+
+fn from_program(words: &[String]) -> impl Iterator<Item = &String> {
+    words.iter().skip_while(|word| word.contains('=') || PREFIXES.contains(&word.as_str()))
+}
+
+fn is_missing(program: &str, data_dir: &Path) -> bool {
+    is_plain(program) && !is_builtin(program) && !is_program(program, data_dir)
 }
 
 /// Returns the part of an argument that must exist before the command runs, if the argument is a local path.

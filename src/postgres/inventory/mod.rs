@@ -9,6 +9,7 @@ mod rules;
 mod settings;
 mod usage;
 
+pub use commands::missing_program;
 pub use property::{Inventory, Kind, Problem, Property, Value, digest};
 pub use rules::has_hostssl_rule;
 pub use usage::{Usage, usage};

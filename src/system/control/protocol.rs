@@ -12,12 +12,12 @@ use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The maximum length of a request line in bytes. Most requests carry only a name or a few numbers.
-pub const REQUEST_BYTES_MAX: usize = 64 * 1024;
+/// The maximum length of a request line in bytes. It has room for the largest call, which carries a member's configuration.
+pub const REQUEST_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The maximum length of a reply line in bytes. It is many times the size of the largest cluster's status. Larger replies are
 /// sent as several lines or as chunks.
-pub(crate) const REPLY_LINE_BYTES_MAX: usize = 1024 * 1024;
+pub(crate) const REPLY_LINE_BYTES_MAX: usize = REQUEST_BYTES_MAX;
 
 /// The maximum size of a chunk of raw bytes. Each side holds one chunk at a time.
 pub(crate) const CHUNK_BYTES_MAX: usize = 64 * 1024;

@@ -13,6 +13,10 @@ impl Patroni {
         let what = "imported as [http], which is read-only: it has Patroni's health checks and monitoring endpoints, and `pgfo` \
              commands replace the others. Stop Patroni before you start pgfo, because only one of them can have the port";
         draft.notes.push(self.settings.note("restapi.listen", what));
+        let what = "some health checks will answer differently: /primary and /leader fail while PostgreSQL is down; /replica \
+             fails on a former primary until it streams, and with `lag` after 15 s without a primary; a check's name must be the \
+             first segment of its path, so /api/primary fails; and the checks keep answering while the daemon is stopped";
+        draft.notes.push(self.settings.note("restapi.listen", what));
 
         let path = "restapi.connect_address";
         match self.settings.text(path).map(|text| PeerAddress::parse(text.trim())) {
