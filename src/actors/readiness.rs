@@ -53,6 +53,8 @@ pub struct ReadinessConfig {
     pub operator: Option<ControllerConfig>,
     /// The standby from which this member is configured to stream.
     pub upstream: Option<MemberId>,
+    /// The logical slots whose loss the operator accepts.
+    pub expendable_slots: Vec<String>,
 }
 
 /// Runs the readiness checks for as long as the daemon runs. A round starts early when `asked` is notified or the configuration
@@ -132,7 +134,10 @@ struct Ahead {
 
 impl Ahead {
     fn new(config: ReadinessConfig, instance_of: InstanceOf) -> Self {
-        let local = config.operator.as_ref().map(|o| ReadinessChecker::new(o.local.clone()));
+        let local = config
+            .operator
+            .as_ref()
+            .map(|o| ReadinessChecker::new(o.local.clone()).with_expendable(&config.expendable_slots));
         let others = Others::new(&config, instance_of);
         Self {
             config,
@@ -251,8 +256,8 @@ impl Ahead {
             && self.passing.is_empty()
             && at.elapsed() < ROUND
             && let Ok(now) = local.identify(until()).await
-            && (now.loaded, now.in_recovery, &now.sender)
-                == (before.loaded, before.in_recovery, &before.sender)
+            && (now.loaded, now.in_recovery, &now.sender, &now.logical_slots)
+                == (before.loaded, before.in_recovery, &before.sender, &before.logical_slots)
         {
             return;
         }

@@ -141,6 +141,9 @@ table! {
         /// set, there is no limit; `pgfo init` and `pgfo join` write `"16MB"`. A lower value loses fewer commits when a host is
         /// lost, but leaves the cluster without a primary more often.
         lag_max: Option<ByteCount> = none, values::size, Live, DataMembers;
+        /// Lists the [logical replication slots](archive-and-slots.md#logical-replication) whose loss in a failover is no fault. `*`
+        /// stands for any text.
+        expendable_slots: Vec<String> = none, values::slot_names, Live, DataMembers;
         /// Sets a [custom command](#custom-commands) that promotes PostgreSQL. If it is not set, the daemon calls `pg_promote()`.
         promote_command: Option<CommandLine> = none, values::command, Live, Copied;
         /// Sets a custom command that makes this standby stream from a new primary. If it is not set, the daemon changes

@@ -232,6 +232,15 @@ pub(super) fn patterns(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> 
     })
 }
 
+pub(super) fn slot_names(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
+    let remedy =
+        "write names of lower-case letters, digits and underscores, such as [\"debezium\", \"cdc_*\"]";
+    let is_valid = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'*');
+    list(value, "names", remedy, |name| {
+        (name.is_empty() || !name.bytes().all(is_valid)).then_some("is not the name of a slot")
+    })
+}
+
 pub(super) fn pooler_conninfo(value: &DeValue<'_>) -> Result<Conninfo, ConfigFault> {
     let conninfo = conninfo(value)?;
     // The server is arbitrary: this only checks that the string does not specify a server itself.

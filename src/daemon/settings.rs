@@ -100,7 +100,13 @@ pub(crate) fn targets(config: &Config) -> anyhow::Result<ProbeTargets> {
 pub(crate) fn readiness_config(config: &Config) -> anyhow::Result<ReadinessConfig> {
     let names = config.membership.members().iter().map(|m| m.name.clone()).collect();
     let upstream = config.this_member().upstream.as_ref().and_then(|name| config.membership.id_of(name));
-    Ok(ReadinessConfig { names, targets: targets(config)?, operator: operator(config)?, upstream })
+    Ok(ReadinessConfig {
+        names,
+        targets: targets(config)?,
+        operator: operator(config)?,
+        upstream,
+        expendable_slots: config.failover.expendable_slots.clone(),
+    })
 }
 
 fn command(line: Option<&CommandLine>) -> Option<String> {

@@ -6,11 +6,13 @@
 //! permanently if the command refuses a segment that the archive already has.
 
 use super::archive_commands::{archive_file, archive_has};
+use super::format::shell::simple_commands;
 use super::promotion::{parse_history, read_history};
 use super::timelines::{is_segment_name, segment_name, segment_start};
 use pgfo_events::{Lsn, Timeline};
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::os::{if_there, write_whole};
+use pgfo_system::raw_text::os_string;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
@@ -47,6 +49,30 @@ pub struct ArchiveCommands {
     pub restore: String,
 }
 
+impl ArchiveCommands {
+    /// Returns whether this host is known to lack an archived segment. Without `restore_command`, that is known only if
+    /// `archive_command` names a local path for it.
+    pub async fn lacks(&self, data_dir: &Path, name: &str) -> Result<bool, String> {
+        if !self.restore.is_empty() {
+            return archive_has(data_dir, &self.restore, name).await.map(|has| !has);
+        }
+        let commands = simple_commands(&self.archive);
+        let is_copy = |words: &&Vec<String>| {
+            words.first().is_some_and(|program| ["cp", "/bin/cp", "/usr/bin/cp"].contains(&program.as_str()))
+        };
+        // A later step may move or compress the file.
+        let target = commands.last().filter(is_copy).and_then(|words| words.last());
+        let Some(directory) = target.map(|path| path.strip_suffix("%f").unwrap_or(path)) else {
+            return Ok(false);
+        };
+        if !directory.starts_with('/') || directory.contains(['%', '$', '`']) || !directory.ends_with('/') {
+            return Ok(false);
+        }
+        let path = Path::new(&os_string(directory)).join(name);
+        tokio::fs::try_exists(path).await.map(|exists| !exists).map_err(|why| why.to_string())
+    }
+}
+
 impl ArchiveGap {
     /// The file's name in the data directory.
     pub const FILE: &str = "pgfo.archive.json";
@@ -73,7 +99,9 @@ impl ArchiveGap {
         }
         for entry in if_there(fs::read_dir(copies))?.into_iter().flatten() {
             let entry = entry?;
-            if !self.missing.iter().any(|name| entry.file_name() == name.as_str()) {
+            if !entry.file_type()?.is_dir()
+                && !self.missing.iter().any(|name| entry.file_name() == name.as_str())
+            {
                 fs::remove_file(entry.path())?;
             }
         }
@@ -215,7 +243,14 @@ async fn attempt(data_dir: &Path, commands: &ArchiveCommands, name: &str) -> Res
     if commands.archive.is_empty() {
         return Err(failed(format!("archive_command is not set; the segments are in {COPIES}")));
     }
+    // With `archive-async`, pgBackRest pushes only the files that are marked as ready in their directory.
+    let statuses = data_dir.join(COPIES).join("archive_status");
+    let ready = statuses.join(format!("{name}.ready"));
+    let unmarked = |why: io::Error| failed(format!("could not change {}: {why}", ready.display()));
+    tokio::fs::create_dir_all(&statuses).await.map_err(unmarked)?;
+    tokio::fs::write(&ready, "").await.map_err(unmarked)?;
     let archived = archive_file(data_dir, &commands.archive, name, &format!("{COPIES}/{name}")).await;
+    tokio::fs::remove_file(&ready).await.map_err(unmarked)?;
     archived.map_err(|why| Failed { why, by_command: true })
 }
 

@@ -67,6 +67,8 @@ headings! {
     DiskFull = "disk-full", "A disk is full";
     WalStoreFails = "wal-store-fails", "The WAL store of a witness does not work";
     ArchiveFails = "archive-fails", "WAL archiving fails";
+    ArchiveIncomplete = "archive-incomplete", "The WAL archive is incomplete";
+    LogicalSlotAtRisk = "logical-slot-at-risk", "A logical replication slot needs attention";
     CertificateExpires = "certificate-expires", "A certificate expires";
     RotationUnfinished = "rotation-unfinished", "A rotation is unfinished";
     CommandFails = "command-fails", "A configured command fails";

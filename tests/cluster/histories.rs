@@ -222,3 +222,61 @@ fn segments_that_the_old_primary_did_not_archive_are_reported_and_archived() {
     eventually(&cluster, "the former primary to mark them as archived", || !missing.iter().any(waits));
     finish(&cluster);
 }
+
+#[test]
+fn pgbackrest_fills_the_gap_with_asynchronous_archiving() {
+    let archive = archive();
+    let dir = archive.path().display();
+    let pgbackrest = format!(
+        "pgbackrest --stanza=main --repo1-path={dir}/repo --pg1-path=$PWD --lock-path=$PWD.lock \
+         --log-level-file=off --log-level-console=error"
+    );
+    let push =
+        format!("test -e {dir}/open && {pgbackrest} --archive-async --spool-path=$PWD.spool archive-push %p");
+    let settings = format!("archive_mode = on\nwal_keep_size = 256MB\narchive_command = '{push}'");
+    let cluster = healthy(support::quick_cluster().data(2).witness(1).setting(settings));
+    let (old, new) = (cluster.node("node1"), cluster.node("node2"));
+    let data = old.data_directory().unwrap().display();
+    shell(&cluster, &format!("cd {data}; {pgbackrest} --no-online stanza-create"));
+    let noted = new.data_directory().unwrap().join("pgfo.archive.json");
+    eventually(&cluster, "the standby to note the primary's progress", || noted.exists());
+    let missing = [switch_wal(old), switch_wal(old)];
+    support::wait_received(&cluster, old, new);
+    old.kill_node().unwrap();
+    fs::write(archive.path().join("open"), "").unwrap();
+    cluster.wait_primary(Some("node1"), within(20)).unwrap();
+
+    let filled = cluster.wait_until("the gap to be closed", within(120), || {
+        let found = std::process::Command::new("find").arg(archive.path()).output().unwrap().stdout;
+        let found = String::from_utf8(found).unwrap();
+        if missing.iter().all(|name| found.contains(&format!("{name}-"))) { Ok(()) } else { Err(found) }
+    });
+    filled.unwrap();
+    finish(&cluster);
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn an_archive_that_a_standby_cannot_read_is_a_fault_until_it_can() {
+    let (archive, elsewhere) = (archive(), archive());
+    let cluster = healthy(archiving(support::quick_cluster().data(2).witness(1), archive.path()));
+    let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
+    let await_fault = |is_expected: bool| {
+        let seen = cluster.wait_until("the archive to be verified", within(150), || {
+            (status_has(primary, "archive-incomplete") == is_expected)
+                .then_some(())
+                .ok_or_else(|| "not yet".to_owned())
+        });
+        seen.unwrap();
+    };
+    let set = |name: &str, command: String| {
+        standby.query(&format!("ALTER SYSTEM SET {name} = '{command}'")).unwrap();
+        standby.query("SELECT pg_reload_conf()").unwrap();
+    };
+    set("archive_command", format!("cp %p {}/%f", elsewhere.path().display()));
+    switch_wal(primary);
+    await_fault(true);
+    set("restore_command", format!("cp {}/%f %p", archive.path().display()));
+    await_fault(false);
+    finish(&cluster);
+}

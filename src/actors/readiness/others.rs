@@ -43,6 +43,7 @@ struct Other {
     stream: Option<(ConnInfo, Stream)>,
     /// Whether `follow_command`, rather than pgfo itself, points PostgreSQL at its upstream.
     follows_by_command: bool,
+    expendable_slots: Vec<String>,
     instance_of: InstanceOf,
     /// The last instance that the member's daemon confirmed as its own.
     confirmed: Rc<Cell<Option<Instance>>>,
@@ -79,7 +80,10 @@ impl Tried {
     /// Whether to check again. `loaded` is what the member reports now, or 0 if it does not know.
     fn is_due(&self, loaded: i64) -> bool {
         let has_reloaded = self.loaded != loaded && (loaded != 0 || !self.found.is_empty());
-        has_reloaded || self.is_suspect || self.at.elapsed() >= if self.seen { ROUND } else { SOON }
+        let awaits_copy = self.found.iter().any(|one| one.check == Check::LogicalSlotCopy);
+        has_reloaded
+            || self.is_suspect
+            || self.at.elapsed() >= if self.seen && !awaits_copy { ROUND } else { SOON }
     }
 }
 
@@ -118,6 +122,7 @@ impl Others {
                     connector,
                     stream,
                     follows_by_command,
+                    expendable_slots: config.expendable_slots.clone(),
                     instance_of,
                     confirmed,
                 },
@@ -176,7 +181,8 @@ impl Other {
     async fn ask(&self, own: Option<&InstanceReadiness>, leads: bool, stands_by: bool) -> Answer {
         let name = &self.name;
         let deadline = Instant::now() + ASK_TIMEOUT;
-        let mut checker = ReadinessChecker::new(self.connector.clone());
+        let mut checker =
+            ReadinessChecker::new(self.connector.clone()).with_expendable(&self.expendable_slots);
         let there = match checker.identify(deadline).await {
             Ok(there) => there,
             Err(error) => {
@@ -212,6 +218,15 @@ impl Other {
                  primary_slot_name on this member and reload PostgreSQL"
             );
             found.push(Finding::new(Check::SlotMissing, what, remedy));
+        }
+        if let Some(own) = own.filter(|own| leads && own.in_recovery) {
+            found.extend(
+                there
+                    .failover_slots
+                    .iter()
+                    .filter(|slot| !own.failover_slots.contains(slot))
+                    .map(|slot| no_copy(slot)),
+            );
         }
         // The primary's last free WAL sender is left for a standby that reconnects.
         let free = there.senders_left > i64::from(leads);
@@ -298,6 +313,15 @@ impl Other {
             }
         }
     }
+}
+
+fn no_copy(slot: &str) -> Finding {
+    let what = format!(
+        "this member has no usable copy of the failover slot {slot}, so a failover to it would lose that slot"
+    );
+    let remedy = "set sync_replication_slots, hot_standby_feedback, primary_slot_name and a dbname in primary_conninfo on this \
+         member, and let the consumer read; PostgreSQL's log says why a slot is not synchronized";
+    Finding::new(Check::LogicalSlotCopy, what, remedy)
 }
 
 #[cfg(test)]

@@ -258,7 +258,8 @@ pub(super) fn maintain_postgres(
         observer: parts.observer(Actor::Daemon),
         logger: logger.clone(),
     };
-    spawn_vital("WAL archive check", logger, gap.run());
+    let findings = parts.findings.clone();
+    spawn_vital("WAL archive check", logger, async move { _ = tokio::join!(gap.run(), gap.prove(findings)) });
 
     let slots = MemberSlots {
         config: configured.subscribe(),

@@ -78,7 +78,7 @@ impl Backoff {
 
 impl ArchiveGapWatch {
     /// Runs for as long as the daemon does.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(&self) {
         let (mut run, mut failure) = (None::<Run>, None);
         loop {
             let may_archive = |_: &MemberView, answer: &Answer| {
@@ -257,7 +257,7 @@ impl ArchiveGapWatch {
     }
 
     /// Returns the segment size if `archive_mode` is `on`, and the operator's archive and restore commands.
-    async fn settings(&self, view: &MemberView) -> Result<(Option<u64>, ArchiveCommands), String> {
+    pub(super) async fn settings(&self, view: &MemberView) -> Result<(Option<u64>, ArchiveCommands), String> {
         let row = rows(&self.connect(view.me()).await?, SETTINGS).await?.concat();
         let [mode, segment_bytes, archive, restore] =
             <[String; 4]>::try_from(row).map_err(|_| "PostgreSQL returned no settings".to_owned())?;
@@ -269,7 +269,7 @@ impl ArchiveGapWatch {
         self.observer.report(Observation::ArchiveHandled(action)).await;
     }
 
-    async fn connect(&self, member: MemberId) -> Result<Link, String> {
+    pub(super) async fn connect(&self, member: MemberId) -> Result<Link, String> {
         let mut targets = settings::targets(&self.config.borrow()).map_err(|why| why.to_string())?;
         let connector = targets.connectors.remove(&member).ok_or("the member has no conninfo")?;
         connector.open(None, Instant::now() + ASK_MAX).await.map_err(|why| why.to_string())
@@ -287,7 +287,7 @@ impl ArchiveGapWatch {
 }
 
 /// Runs statements; NULL becomes the empty string.
-async fn rows(link: &Link, sql: &str) -> Result<Vec<Vec<String>>, String> {
+pub(super) async fn rows(link: &Link, sql: &str) -> Result<Vec<Vec<String>>, String> {
     let rows = link.rows(sql, Instant::now() + ASK_MAX).await.map_err(|why| why.to_string())?;
     Ok(rows.into_iter().map(|row| row.into_iter().map(Option::unwrap_or_default).collect()).collect())
 }

@@ -1,6 +1,7 @@
 //! The background loops of the daemon.
 
 pub(super) mod archive_gap;
+mod archive_proof;
 pub(super) mod disk;
 pub(super) mod guard;
 pub(super) mod history;

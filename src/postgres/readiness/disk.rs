@@ -27,7 +27,8 @@ pub fn unarchived(data_dir: &Path) -> Option<Finding> {
         "copy them from {} into the archive before they are recycled, or take a new base backup of the primary",
         data_dir.join("pg_wal").display()
     );
-    Some(Finding::new(Check::ArchiveGap, what, remedy))
+    // The new primary archives these files, and reports a fault if it cannot.
+    Some(Finding::new(Check::ArchiveGap, what, remedy).hint_if(true))
 }
 
 /// Returns a finding if the file system of the WAL or the data is almost full. PostgreSQL shuts down when it has no space for

@@ -6,6 +6,7 @@ mod archive;
 mod certificates;
 mod disk;
 mod kept;
+mod logical;
 mod login;
 mod quorum_commit;
 mod replication;
@@ -75,7 +76,8 @@ impl Query {
 }
 
 /// All queries, with one file for each kind.
-const TABLE: [&[Query]; 7] = [
+const TABLE: [&[Query]; 8] = [
+    logical::QUERIES,
     archive::QUERIES,
     rights::QUERIES,
     settings::QUERIES,
@@ -120,6 +122,10 @@ pub struct InstanceReadiness {
     /// How many more WAL senders the server can start.
     pub senders_left: i64,
     pub slots: Vec<String>,
+    /// The failover slots that a consumer could use here, now or after a promotion, except for the expendable ones.
+    pub failover_slots: Vec<String>,
+    /// The names of all logical slots, each with whether it is in use.
+    pub logical_slots: String,
     /// The replication slot that the server requests from its primary.
     pub primary_slot_name: String,
     pub found: Vec<Finding>,
@@ -136,7 +142,10 @@ const IDENTITY: &str = "SELECT coalesce((extract(epoch FROM pg_conf_load_time())
  CASE current_setting('ssl') WHEN 'on' THEN current_setting('ssl_cert_file') END, \
  (SELECT string_agg(slot_name, ' ') FROM pg_replication_slots WHERE slot_type = 'physical'), \
  current_setting('primary_slot_name'), (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, \
- (SELECT concat_ws(' ', pid, sender_port, sender_host) FROM pg_stat_wal_receiver WHERE status = 'streaming')";
+ (SELECT concat_ws(' ', pid, sender_port, sender_host) FROM pg_stat_wal_receiver WHERE status = 'streaming'), \
+ (SELECT string_agg(slot_name, ' ') FROM pg_replication_slots s, to_jsonb(s) j WHERE j ->> 'failover' = 'true' AND NOT temporary \
+  AND j ->> 'invalidation_reason' IS NULL AND (j ->> 'synced' = 'true' OR NOT pg_is_in_recovery()) AND slot_name::text !~ '{expendable}'), \
+ (SELECT string_agg(slot_name || active::text, ' ') FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary)";
 
 /// The single session that checks a PostgreSQL instance. The session is kept open, so that it appears in the server's log only
 /// once.
@@ -146,12 +155,20 @@ pub struct ReadinessChecker {
     link: Option<Link>,
     /// Whether the next query tries a new login.
     is_renewed: bool,
+    /// Matches the logical slots whose loss the operator accepts.
+    expendable: String,
 }
 
 impl ReadinessChecker {
     /// Returns a `ReadinessChecker` that is not connected yet.
-    pub const fn new(connector: Connector) -> Self {
-        Self { connector, link: None, is_renewed: false }
+    pub fn new(connector: Connector) -> Self {
+        Self { connector, link: None, is_renewed: false, expendable: logical::pattern(&[]) }
+    }
+
+    /// Makes the checks ignore the loss of these logical slots.
+    #[must_use]
+    pub fn with_expendable(self, slots: &[String]) -> Self {
+        Self { expendable: logical::pattern(slots), ..self }
     }
 
     /// Returns the connector for this PostgreSQL instance.
@@ -191,6 +208,7 @@ impl ReadinessChecker {
             }
             let sql = query
                 .sql
+                .replace("{expendable}", &self.expendable)
                 .replace("{followers}", &needs.followers.to_string())
                 .replace("{streaming}", &needs.streaming.to_string());
             let rows = match self.rows(&sql, deadline).await {
@@ -213,7 +231,7 @@ impl ReadinessChecker {
     }
 
     async fn identity(&mut self, deadline: Instant) -> Result<(InstanceReadiness, i32), LinkError> {
-        let rows = self.rows(IDENTITY, deadline).await?;
+        let rows = self.rows(&IDENTITY.replace("{expendable}", &self.expendable), deadline).await?;
         let text = |n: usize| rows.first().and_then(|row| row.get(n).cloned().flatten()).unwrap_or_default();
         let alike = self.rows(ALIKE, deadline).await?.into_iter();
         let pair = |row: Vec<Option<String>>| match <[Option<String>; 2]>::try_from(row) {
@@ -236,6 +254,8 @@ impl ReadinessChecker {
             primary_conninfo: Setting { value: text(8), set_by_alter_system: false },
             senders_left: text(3).parse().unwrap_or_default(),
             slots: text(10).split_whitespace().map(str::to_owned).collect(),
+            failover_slots: text(14).split_whitespace().map(str::to_owned).collect(),
+            logical_slots: text(15),
             primary_slot_name: text(11),
             alike: alike.filter_map(pair).collect(),
             ..InstanceReadiness::default()

@@ -56,4 +56,14 @@ pub(super) const QUERIES: &[Query] = &[
          AND NOT pg_is_in_recovery() HAVING count(*) > 0",
     )
     .in_quorum_mode(true),
+    // An apply worker ignores the server's value, and its default is `off`.
+    Query::new(
+        Check::SubscriptionCommit,
+        "SELECT format('the subscription %I in database %I commits with synchronous_commit = %s: a failover can lose rows \
+         that the publisher never sends again', subname, datname, subsynccommit), format('in that database: ALTER \
+         SUBSCRIPTION %I SET (synchronous_commit = on)', subname) FROM pg_subscription JOIN pg_database d ON d.oid = subdbid \
+         WHERE subenabled AND lower(subsynccommit) NOT IN ('on', 'true', 'yes', '1', 'remote_apply') AND NOT pg_is_in_recovery()",
+    )
+    .allowed("has_column_privilege('pg_subscription', 'subsynccommit', 'SELECT')")
+    .in_quorum_mode(true),
 ];

@@ -111,8 +111,13 @@ checks! {
     SlotKeepsWal = "slot-keeps-wal", Hint, FailoverWouldFail, Ignored;
     SlotLostWal = "slot-lost-wal", Hint, FailoverWouldFail, Ignored;
     SynchronizedSlots = "synchronized-slots", Hint, FailoverWouldFail, Ignored;
+    LogicalSlot = "logical-slot", Fault, LogicalSlotAtRisk, Noted;
+    LogicalSlotAhead = "logical-slot-ahead", Fault, LogicalSlotAtRisk, Noted;
+    LogicalSlotCopy = "logical-slot-copy", Fault, LogicalSlotAtRisk, Noted;
+    LogicalSlotIdle = "logical-slot-idle", Fault, LogicalSlotAtRisk, Noted;
     Archive = "archive", Fault, ArchiveFails, NoSwitchover;
-    ArchiveGap = "archive-gap", Hint, FailoverWouldFail, Ignored;
+    ArchiveGap = "archive-gap", Fault, ArchiveIncomplete, Noted;
+    ArchiveSplit = "archive-split", Fault, ArchiveIncomplete, Noted;
     ArchiveTimeline = "archive-timeline", Hint, FailoverWouldFail, Ignored;
     DiskFull = "disk-full", Fault, DiskFull, NoSwitchover;
     Storage = "storage", Fault, FailoverWouldFail, NoSwitchover;
@@ -123,6 +128,7 @@ checks! {
     /// The operator's `synchronous_standby_names` already blocks the primary's commits.
     CommitsWait = "synchronous", Fault, CommitsWait, NoSwitchover;
     SynchronousCommit = "synchronous-commit", Fault, FailoverWouldFail, NoSwitchover;
+    SubscriptionCommit = "subscription-commit", Hint, FailoverWouldFail, Ignored;
     SynchronousCommitLowered = "synchronous-commit-lowered", Hint, FailoverWouldFail, Ignored;
     QuorumCommitGrant = "quorum-commit-grant", Fault, FailoverWouldFail, NoSwitchover;
     QuorumCommitLeft = "quorum-commit-left", Fault, FailoverWouldFail, NoSwitchover;

@@ -1,0 +1,64 @@
+//! Readiness checks of logical replication slots. `{expendable}` stands for a regular expression that matches the slots whose loss
+//! the operator accepts.
+
+use super::Query;
+use pgfo_system::finding::Check;
+
+/// Selects the primary's slots that PostgreSQL does not copy to standbys. A table's initial copy uses a slot only briefly.
+macro_rules! lost_slots {
+    ($condition:literal) => {
+        concat!(
+            "SELECT format('a failover would lose the logical replication slot %s, and its consumer would miss changes', \
+             slot_name), format('%s, or accept that by listing the slot in failover.expendable_slots on every data member', \
+             CASE WHEN j ? 'failover' THEN 'make it a failover slot' ELSE 'upgrade to PostgreSQL 17 for failover slots' END) \
+             FROM pg_replication_slots s LEFT JOIN pg_stat_replication_slots t USING (slot_name), to_jsonb(s) j \
+             WHERE NOT pg_is_in_recovery() AND {followers} > 0 AND slot_type = 'logical' AND NOT temporary \
+             AND wal_status IS DISTINCT FROM 'lost' AND j ->> 'failover' IS DISTINCT FROM 'true' \
+             AND slot_name::text !~ '{expendable}|^pg_[0-9]+_sync_' AND ",
+            $condition,
+            " (active OR coalesce(t.total_txns, 0) > 0) ORDER BY slot_name"
+        )
+    };
+}
+
+/// Selects the slots on a standby that no consumer reads and no synchronization advances. From PostgreSQL 16 on, a consumer may
+/// decode on a standby, and be away for a moment.
+macro_rules! idle_slots {
+    ($condition:literal) => {
+        concat!(
+            "SELECT format('the logical replication slot %s on this standby is inactive: it keeps WAL, and with \
+             hot_standby_feedback it holds back vacuum on the primary', slot_name), format('if it is left from this member''s \
+             time as the primary, run SELECT pg_drop_replication_slot(%L) here', slot_name) \
+             FROM pg_replication_slots s, to_jsonb(s) j WHERE pg_is_in_recovery() AND slot_type = 'logical' AND NOT active \
+             AND NOT temporary AND restart_lsn IS NOT NULL AND j ->> 'synced' IS DISTINCT FROM 'true' AND ",
+            $condition,
+            " (NOT j ? 'conflicting' OR pg_last_wal_replay_lsn() - restart_lsn > 256 * 1024 * 1024) ORDER BY slot_name"
+        )
+    };
+}
+
+pub(super) const QUERIES: &[Query] = &[
+    Query::new(Check::LogicalSlot, lost_slots!("")),
+    // No consumer is known to have read this slot yet.
+    Query::new(Check::LogicalSlot, lost_slots!("NOT")).hint(),
+    Query::new(
+        Check::LogicalSlotAhead,
+        "SELECT format('%sthe consumer of the failover slot %s can receive commits that no standby has, and would keep them \
+         after a failover', CASE WHEN pg_is_in_recovery() THEN 'if this member became the primary, ' END, slot_name), \
+         'list the replication slots of the other data members in synchronized_standby_slots on this member and reload \
+         PostgreSQL, or accept that by listing the slot in failover.expendable_slots on every data member' \
+         FROM pg_replication_slots WHERE failover AND NOT temporary AND {followers} > 0 AND slot_name::text !~ '{expendable}' \
+         AND synced >= pg_is_in_recovery() AND btrim(current_setting('synchronized_standby_slots')) = '' ORDER BY slot_name",
+    )
+    .since(170_000),
+    Query::new(Check::LogicalSlotIdle, idle_slots!("")),
+    Query::new(Check::LogicalSlotIdle, idle_slots!("NOT")).hint(),
+];
+
+/// Returns the regular expression for these slot names, in which `*` stands for any text. It ignores a name that no slot can have.
+pub(super) fn pattern(expendable: &[String]) -> String {
+    let is_plain =
+        |name: &&String| name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'*'));
+    let names: Vec<String> = expendable.iter().filter(is_plain).map(|name| name.replace('*', ".*")).collect();
+    format!("^({})$", names.join("|"))
+}
