@@ -158,9 +158,16 @@ fn members_of_two_releases_work_together() {
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(report["contradictions"], 0);
     assert_eq!(report["logs"].as_array().unwrap().len(), 3);
+    // An earlier commit may have the same version number.
+    let old = std::process::Command::new(std::env::var_os("PGFO_OLD_BINARY").unwrap())
+        .arg("--version")
+        .output()
+        .unwrap();
+    let versions =
+        if String::from_utf8_lossy(&old.stdout).contains(env!("CARGO_PKG_VERSION")) { 1 } else { 2 };
     for log in report["logs"].as_array().unwrap() {
         println!("{}: versions {}, replay {}", log["member"], log["versions"], log["verdict"]);
-        assert_eq!(log["versions"].as_array().unwrap().len(), 2, "{}", log["versions"]);
+        assert_eq!(log["versions"].as_array().unwrap().len(), versions, "{}", log["versions"]);
         let verdict = log["verdict"].as_str().unwrap();
         // The rules changed between the releases, for example for the lease of a restarted daemon (L12).
         assert!(matches!(verdict, "identical" | "diverged-from-other-revision"), "{}", log["divergences"]);
