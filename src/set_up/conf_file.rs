@@ -85,10 +85,10 @@ pub fn parse(line: &[u8]) -> Option<(String, String)> {
     (!name.is_empty()).then(|| (name.to_ascii_lowercase(), value))
 }
 
-/// Returns the value of `text` if it is exactly one quoted string, which a comment may follow.
+/// Returns the value of `text` if it is exactly one quoted string, which a comment or the semicolon of a statement may follow.
 pub fn quoted_value(text: &str) -> Option<String> {
     let (value, rest) = unquoted(text.trim().strip_prefix('\'')?.as_bytes());
-    rest?.trim_ascii().first().is_none_or(|first| *first == b'#').then_some(value)
+    matches!(rest?.trim_ascii(), [] | [b';'] | [b'#', ..]).then_some(value)
 }
 
 /// Returns the value up to the closing quote, and what follows that quote if there is one.

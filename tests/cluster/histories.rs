@@ -280,3 +280,17 @@ fn an_archive_that_a_standby_cannot_read_is_a_fault_until_it_can() {
     await_fault(false);
     finish(&cluster);
 }
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn an_archive_command_that_is_not_found_is_a_fault() {
+    let settings = "archive_mode = on\narchive_command = '/no/such/program %p'";
+    let cluster = healthy(support::quick_cluster().data(2).witness(1).setting(settings));
+    let primary = cluster.node("node1");
+    switch_wal(primary);
+    let reported = cluster.wait_until("the stalled archiver to be reported", within(240), || {
+        status_has(primary, "has archived nothing").then_some(()).ok_or_else(|| "not yet".to_owned())
+    });
+    reported.unwrap();
+    finish(&cluster);
+}

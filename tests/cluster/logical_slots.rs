@@ -82,6 +82,10 @@ fn a_failover_slot_needs_a_copy_and_synchronized_standby_slots_unless_it_is_expe
     assert_eq!(await_status(&cluster, primary, "no usable copy of the failover slot reader", true), 1);
     assert!(!primary.status().unwrap().raw.to_string().contains("slot spare_"));
 
+    await_status(&cluster, primary, "because it lacks primary_slot_name, sync_replication_slots", true);
+    set(primary, "primary_slot_name", "pgfo_node1");
+    set(primary, "synchronized_standby_slots", "mistyped");
+    await_status(&cluster, primary, "lists slots that do not exist: mistyped", true);
     set(primary, "synchronized_standby_slots", "node2");
     set(standby, "synchronized_standby_slots", "pgfo_node1");
     for node in [primary, standby] {
@@ -92,8 +96,10 @@ fn a_failover_slot_needs_a_copy_and_synchronized_standby_slots_unless_it_is_expe
         primary.query("SELECT pg_log_standby_snapshot()").unwrap();
         consume(primary, "reader");
         let status = primary.status().map_err(|why| why.to_string())?.raw.to_string();
-        if status.contains("slot reader") { Err(status) } else { Ok(()) }
+        if status.contains("logical-slot-at-risk") { Err(status) } else { Ok(()) }
     });
     copied.unwrap();
+    standby.kill_node().unwrap();
+    await_status(&cluster, primary, "lists slots that no standby uses: node2", true);
     finish(&cluster);
 }

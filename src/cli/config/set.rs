@@ -90,6 +90,11 @@ fn assignment(text: &str) -> Result<SettingChange, String> {
     )?;
     // In `name = value`, the spaces belong to neither.
     let value = if name.ends_with(' ') { value.trim_start() } else { value };
+    // In a line of postgresql.conf, a value without quotes is one word.
+    let commented =
+        value.split_once(char::is_whitespace).filter(|(_, rest)| rest.trim_start().starts_with('#'));
+    let value =
+        commented.filter(|_| name.ends_with(' ') && !value.starts_with('\'')).map_or(value, |(word, _)| word);
     let name = name.trim().to_ascii_lowercase();
     let inner = value.trim().strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     let is_quoted_command =
@@ -315,6 +320,9 @@ mod tests {
             ("archive_command = 'cp %p /a/%f'", "cp %p /a/%f"),
             ("archive_command='echo ''a'' \\'b\\''  # comment\r", "echo 'a' 'b'"),
             ("archive_command=''", ""),
+            ("archive_command = 'cp %p /a/%f';", "cp %p /a/%f"),
+            ("work_mem = 16MB\t\t# min 64kB", "16MB"),
+            ("cluster_name = 'a # b'", "a # b"),
             ("archive_command='/my dir/push' %p 'x'", "'/my dir/push' %p 'x'"),
             ("search_path=\"$user\"", "\"$user\""),
         ] {

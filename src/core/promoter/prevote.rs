@@ -64,7 +64,7 @@ impl Promoter {
         let is_superseded = self.view.data.lineage.is_some_and(|own| self.view.is_superseded(own));
         match self.view.electable() {
             // Q13: it cannot be proven, and each of its attempts would delay the member that can.
-            Ok(()) if is_superseded && !self.is_named() => Err(Unelectable::Diverged),
+            Ok(()) if is_superseded && !self.candidate.tries.accepts_data_loss => Err(Unelectable::Diverged),
             Err(Unelectable::Manual | Unelectable::PriorityZero) if self.is_named() => Ok(()),
             Err(Unelectable::Lagging { .. }) if self.candidate.tries.named || self.is_successor() => Ok(()),
             // E7: it runs for election only to fetch what it lacks.

@@ -32,26 +32,29 @@ impl MemberView {
     /// M7: returns whether a pause allows this member's PostgreSQL instance to start as the primary. Only the peers can detect
     /// a rollback of the log, so heartbeats from a quorum with registered logs must have arrived.
     pub fn pause_allows_start(&self) -> bool {
-        let remembers = |m: MemberId| {
-            let registered =
-                self.peer(m).and_then(|p| p.process).is_some_and(|p| self.peer_registered(m, &p));
-            m == self.me() || registered && self.heard_from(m)
-        };
-        // A primary that is the only voter is a quorum by itself.
+        let checked = self.has_heard_a_peer() && self.is_quorum(|m| self.remembers_log(m))
+            || planted(Plant::StartsBeforePeersAreHeard);
+        self.pause_protects() && self.leadership.tenure.is_some() && checked
+    }
+
+    /// Returns whether a member would have reported a rollback of this member's log by now.
+    fn remembers_log(&self, member: MemberId) -> bool {
+        let registered =
+            self.peer(member).and_then(|p| p.process).is_some_and(|p| self.peer_registered(member, &p));
+        member == self.me() || registered && self.heard_from(member)
+    }
+
+    /// A primary that is the only voter is a quorum by itself, so a quorum alone does not suffice.
+    fn has_heard_a_peer(&self) -> bool {
         let mut peers =
             self.settings.others().filter(|m| self.has_joined(*m) && !self.has_left(*m)).peekable();
-        let heard = peers.peek().is_none() || peers.any(remembers);
-        let checked = heard && self.is_quorum(remembers) || planted(Plant::StartsBeforePeersAreHeard);
-        self.pause_protects() && self.leadership.tenure.is_some() && checked
+        peers.peek().is_none() || peers.any(|m| self.remembers_log(m))
     }
 
     /// M7: returns whether the lease allows that start. One of two voters gets a lease by itself when its pause expires, so a peer
     /// must have had the chance to report a rollback.
     pub fn lease_allows_start(&self) -> bool {
-        let mut peers =
-            self.settings.others().filter(|m| self.has_joined(*m) && !self.has_left(*m)).peekable();
-        let is_heard = peers.peek().is_none() || peers.any(|m| self.heard_from(m));
-        self.lease_is_valid() && (is_heard || planted(Plant::StartsBeforePeersAreHeard))
+        self.lease_is_valid() && (self.has_heard_a_peer() || planted(Plant::StartsBeforePeersAreHeard))
     }
 
     /// M7: returns whether the start of PostgreSQL should wait, because a peer that may know of a rollback has not sent a

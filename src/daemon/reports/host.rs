@@ -22,6 +22,8 @@ const REJECTED_FOR: Duration = Duration::from_secs(10);
 /// A search of the databases that took longer than this is reused for [`SLOW_USAGE_REUSE`] times its duration.
 const SLOW_USAGE: Duration = Duration::from_secs(1);
 const SLOW_USAGE_REUSE: u32 = 20;
+/// A larger description would not fit into one call with the other sections of the report, and would block them.
+const DESCRIPTION_BYTES_MAX: usize = 900_000;
 /// The code of an error that may pass by itself.
 pub(crate) const TEMPORARY: &str = "not-ready";
 
@@ -117,7 +119,15 @@ impl Describer {
         let (is_witness, mut may_differ) = (config.postgres.is_none(), config.sharing.may_differ);
         // The tool that manages PostgreSQL, such as Patroni, sets it on whichever member is the primary.
         may_differ.extend(config.shadow.then(|| "synchronous_standby_names".to_owned()));
-        Ok(Description { is_witness, inventory, may_differ })
+        let description = Description { is_witness, inventory, may_differ };
+        let bytes = serde_json::to_vec(&description).map_err(|why| failure("internal", why))?.len();
+        if bytes > DESCRIPTION_BYTES_MAX {
+            let why = format!(
+                "its settings and rules take {bytes} bytes, and at most {DESCRIPTION_BYTES_MAX} can be compared"
+            );
+            return Err(failure("too-large", why));
+        }
+        Ok(description)
     }
 
     async fn usage(&self, age_max: Duration) -> Result<Usage, ControlError> {

@@ -12,7 +12,8 @@ use pgfo_api::call::{Call, CallError};
 use pgfo_api::details::Details;
 use pgfo_events::MemberId;
 use pgfo_postgres::Obstacle;
-use serde::{Deserialize, Serialize};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,7 +23,7 @@ use tokio::sync::{Mutex, watch};
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One part of a report. It is absent until its member has published it, and in a message if it has not changed.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize)]
 #[serde(transparent)]
 pub(crate) struct Section<T>(Option<[Rc<T>; 1]>);
 
@@ -38,6 +39,13 @@ impl<T> Section<T> {
 
     fn differs_from(&self, other: &Self) -> bool {
         self.get().map(Rc::as_ptr) != other.get().map(Rc::as_ptr)
+    }
+}
+
+/// A section that a later release has changed beyond recognition counts as absent, so that the others still arrive.
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Section<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(Self(serde_json::from_value(serde_json::Value::deserialize(deserializer)?).unwrap_or_default()))
     }
 }
 
@@ -194,5 +202,10 @@ mod tests {
         theirs.merge(over_the_wire(changes));
         assert_eq!(**theirs.obstacle.get().unwrap(), None);
         assert_eq!(**theirs.excluded.get().unwrap(), [MemberId(1)]);
+
+        theirs.merge(
+            serde_json::from_str(r#"{"obstacle": ["Later"], "later": [1], "excluded": [[]]}"#).unwrap(),
+        );
+        assert!(theirs.excluded.get().unwrap().is_empty());
     }
 }

@@ -15,6 +15,17 @@ pub(super) const QUERIES: &[Query] = &[
          'always' OR NOT pg_is_in_recovery())",
     )
     .lasting(),
+    // pg_stat_archiver counts no failure if the command hangs, is killed, or is not found.
+    Query::new(
+        Check::ArchiveStalled,
+        "SELECT format('PostgreSQL has archived nothing for over a minute, although WAL file %s is ready', left(min(name), 24)), \
+         'see PostgreSQL''s log, and check that archive_command exists and does not hang' FROM pg_ls_archive_statusdir(), \
+         pg_stat_archiver WHERE current_setting('archive_mode') <> 'off' AND NOT pg_is_in_recovery() AND name LIKE '%.ready' \
+         AND greatest(modification, last_archived_time, last_failed_time, pg_postmaster_start_time()) < now() - interval '75 s' \
+         HAVING count(*) > 0",
+    )
+    .allowed("has_function_privilege('pg_ls_archive_statusdir()', 'EXECUTE')")
+    .lasting(),
     Query::new(
         Check::SlotKeepsWal,
         "SELECT format('replication slot %s keeps more than %s of WAL and is inactive', slot_name, pg_size_pretty((2 \

@@ -37,6 +37,23 @@ macro_rules! idle_slots {
     };
 }
 
+/// Selects the names in the primary's `synchronized_standby_slots` whose slots are in the given state.
+macro_rules! awaited_slots {
+    ($condition:literal, $state:literal, $remedy:literal) => {
+        concat!(
+            "SELECT format('decoding from the failover slots waits, because synchronized_standby_slots lists slots that ",
+            $state,
+            ": %s', string_agg(listed, ', ')), '",
+            $remedy,
+            "' FROM regexp_split_to_table(lower(current_setting('synchronized_standby_slots')), '[\\s,\"]+') listed \
+             LEFT JOIN pg_replication_slots ON slot_name = listed AND slot_type = 'physical' WHERE listed <> '' \
+             AND NOT pg_is_in_recovery() AND EXISTS (SELECT FROM pg_replication_slots WHERE failover) AND ",
+            $condition,
+            " HAVING count(*) > 0"
+        )
+    };
+}
+
 pub(super) const QUERIES: &[Query] = &[
     Query::new(Check::LogicalSlot, lost_slots!("")),
     // No consumer is known to have read this slot yet.
@@ -49,6 +66,26 @@ pub(super) const QUERIES: &[Query] = &[
          PostgreSQL, or accept that by listing the slot in failover.expendable_slots on every data member' \
          FROM pg_replication_slots WHERE failover AND NOT temporary AND {followers} > 0 AND slot_name::text !~ '{expendable}' \
          AND synced >= pg_is_in_recovery() AND btrim(current_setting('synchronized_standby_slots')) = '' ORDER BY slot_name",
+    )
+    .since(170_000),
+    Query::new(
+        Check::LogicalSlotWaits,
+        awaited_slots!("slot_name IS NULL", "do not exist", "list the primary_slot_name of each other data member there, and reload PostgreSQL"),
+    )
+    .since(170_000),
+    Query::new(
+        Check::LogicalSlotWaits,
+        awaited_slots!("NOT active", "no standby uses", "let those members stream through their slots, or remove the slots from that setting and reload PostgreSQL"),
+    )
+    .since(170_000)
+    .lasting(),
+    // The primary needs these settings as soon as it has rejoined.
+    Query::new(
+        Check::LogicalSlotCopy,
+        "SELECT format('as a standby, this member cannot copy the failover slots, because it lacks %s', string_agg(name, ', ')), \
+         'set that on this member, and reload PostgreSQL' FROM pg_settings WHERE name IN ('primary_slot_name', \
+         'sync_replication_slots', 'hot_standby_feedback') AND setting IN ('', 'off') AND {followers} > 0 AND EXISTS (SELECT FROM \
+         pg_replication_slots WHERE failover AND NOT temporary AND slot_name::text !~ '{expendable}') HAVING count(*) > 0",
     )
     .since(170_000),
     Query::new(Check::LogicalSlotIdle, idle_slots!("")),

@@ -114,8 +114,10 @@ checks! {
     LogicalSlot = "logical-slot", Fault, LogicalSlotAtRisk, Noted;
     LogicalSlotAhead = "logical-slot-ahead", Fault, LogicalSlotAtRisk, Noted;
     LogicalSlotCopy = "logical-slot-copy", Fault, LogicalSlotAtRisk, Noted;
+    LogicalSlotWaits = "logical-slot-waits", Fault, LogicalSlotAtRisk, Noted;
     LogicalSlotIdle = "logical-slot-idle", Fault, LogicalSlotAtRisk, Noted;
     Archive = "archive", Fault, ArchiveFails, NoSwitchover;
+    ArchiveStalled = "archive-stalled", Fault, ArchiveFails, Noted;
     ArchiveGap = "archive-gap", Fault, ArchiveIncomplete, Noted;
     ArchiveSplit = "archive-split", Fault, ArchiveIncomplete, Noted;
     ArchiveTimeline = "archive-timeline", Hint, FailoverWouldFail, Ignored;
