@@ -81,7 +81,7 @@ fn quorum_models() -> Vec<(Bounds, Restriction)> {
             },
             without_renewals,
         ),
-        (Bounds { name: "quorum commit: a killed primary starts again", ..killed }, essentials),
+        (Bounds { name: "quorum commit: a killed primary starts again", ..killed }, without_renewals),
         (
             Bounds {
                 name: "quorum commit: a standby stalls",
