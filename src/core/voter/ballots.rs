@@ -4,8 +4,8 @@ use super::{CastOn, Voter};
 use crate::{Freeze, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    CandidacyKind, Decision, Event, FreezeOutcome, Lineage, Lsn, MemberId, Position, Refusal, Unelectable,
-    Verdict, VoteAsk,
+    CandidacyKind, Decision, Event, FreezeOutcome, Lineage, Lsn, MemberId, Position, Refusal, SyncRule,
+    Unelectable, Verdict, VoteAsk,
 };
 
 /// The outcome of a vote request.
@@ -248,7 +248,16 @@ impl Voter {
                 | Unelectable::BeingRemoved
                 | Unelectable::Diverged)
         );
-        if accepts_loss && for_good {
+        // E16: no other member can be proven, and this member's additional WAL lies past the needed member's fork.
+        let is_past_fork = self.view.binding_sync_state().is_some_and(|state| {
+            self.view.revision >= 10
+                && state.rule == SyncRule::ALONE
+                && state.primary != self.view.me()
+                && state.version.term > self.view.announced_term()
+                && state.floor == Some(candidate)
+                && own_position.lineage == candidate.lineage
+        });
+        if accepts_loss && (for_good || is_past_fork) {
             return Ballot::Grant { own, loss_bytes: own_position.lsn.bytes_since(candidate.lsn) };
         }
         Ballot::Refuse(Refusal::PositionBehind { own: own_position, electable: electable.is_ok() })
