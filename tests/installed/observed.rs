@@ -24,7 +24,7 @@ const HOST_SPECIFIC: [&str; 12] = [
 const CLIENT: &str = "witness1";
 
 /// Makes the instance on `primary` untidy. The other hosts get only what an administrator must provide, because pgfo does not copy
-/// it: the certificates and the directory of the archive.
+/// it: the certificates and access to the shared archive.
 pub(crate) fn make_untidy(hosts: &Hosts, primary: &str, others: &[&str]) {
     let certificates = "mkdir /etc/ssl/db; cd /etc/ssl/db
         for name in server alice; do
@@ -39,7 +39,7 @@ pub(crate) fn make_untidy(hosts: &Hosts, primary: &str, others: &[&str]) {
             &format!("mkdir -p /etc/ssl/db; echo '{certificates}' | base64 -d | tar -xzC /etc/ssl/db"),
         );
         if *host != CLIENT {
-            hosts.run(host, "chown postgres /etc/ssl/db/server.key; install -d -o postgres /srv/archive");
+            hosts.run(host, "chown postgres /etc/ssl/db/server.key; ln -s shared /srv/archive");
         }
     }
     let layout = hosts.layout(primary);
