@@ -19,7 +19,7 @@ mod repoint;
 mod restart;
 mod saved_upstream;
 pub(super) mod shadow;
-mod slots;
+pub(crate) mod slots;
 mod start;
 mod switchover;
 mod synchronize;
@@ -174,6 +174,7 @@ impl PostgresController {
                     unseen_targets: Rc::new(Complaint::new(logger.clone())),
                     archive_access: Rc::new(Complaint::new(logger.clone())),
                     left_slots: Rc::new(Complaint::new(logger.clone())),
+                    slot_sync: Rc::new(Complaint::new(logger.clone())),
                     held: postmaster.clone(),
                     logger,
                 },

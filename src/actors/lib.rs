@@ -42,6 +42,7 @@ pub use controller::identity::IdentityWatch;
 pub use controller::operations::Notes;
 pub use controller::receiver_password::UsePassfile;
 pub use controller::shadow::not_promoted;
+pub use controller::slots::StreamThroughSlot;
 pub use controller::unguarded::GuardSeen;
 pub use controller::wal_source::{StoredWal, WalFetcher};
 pub use controller::{ControllerShared, GuardReached, Perform, PostgresController, Reconfigure};

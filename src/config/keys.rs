@@ -141,6 +141,9 @@ table! {
         /// set, there is no limit; `pgfo init` and `pgfo join` write `"16MB"`. A lower value loses fewer commits when a host is
         /// lost, but leaves the cluster without a primary more often.
         lag_max: Option<ByteCount> = none, values::size, Live, DataMembers;
+        /// Makes the [failover slots](archive-and-slots.md#logical-replication) of PostgreSQL 17 and later survive a failover. pgfo
+        /// then sets up their synchronization, and manages `synchronized_standby_slots`.
+        synchronize_slots: bool = implicit(false), values::boolean, Live, DataMembers;
         /// Lists the [logical replication slots](archive-and-slots.md#logical-replication) whose loss in a failover is no fault. `*`
         /// stands for any text.
         expendable_slots: Vec<String> = none, values::slot_names, Live, DataMembers;

@@ -4,8 +4,10 @@ use super::conninfo::ConnInfo;
 use super::outcome::{OperationError, Outcome};
 use super::readiness::lists;
 use super::session::{Session, alter_set};
+use super::settings::UpstreamSettings;
 use super::sql;
 use super::synchronous::BLOCKED;
+use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 /// The settings that the name depends on, besides `primary_conninfo`.
@@ -62,6 +64,17 @@ impl Session {
 
     /// Sets `application_name` in `primary_conninfo`. The WAL receiver reconnects at once.
     pub async fn stream_as(&mut self, name: &str, deadline: Instant) -> Outcome<()> {
+        let (_, mut parameters) = self.changeable_upstream(deadline).await?;
+        parameters.insert("application_name".to_owned(), name.to_owned());
+        let statement = alter_set("primary_conninfo", &ConnInfo::of_parameters(&parameters));
+        self.alter(&[statement], deadline).await
+    }
+
+    /// Returns the upstream settings and the parameters of `primary_conninfo`, unless they must not be changed now.
+    pub(super) async fn changeable_upstream(
+        &mut self,
+        deadline: Instant,
+    ) -> Outcome<(UpstreamSettings, BTreeMap<String, String>)> {
         let failed = |why: &str| OperationError::Failed(why.to_owned());
         let settings = self.read_upstream_settings(deadline).await?;
         // E2: a freeze must not be undone.
@@ -72,11 +85,7 @@ impl Session {
             return Err(failed("primary_conninfo is set on PostgreSQL's command line"));
         }
         let parameters = ConnInfo::parameters_of(&settings.primary_conninfo.value);
-        let mut parameters =
-            parameters.map_err(|_| failed("primary_conninfo is not a valid connection string"))?;
-        parameters.insert("application_name".to_owned(), name.to_owned());
-        let statement = alter_set("primary_conninfo", &ConnInfo::of_parameters(&parameters));
-        self.alter(&[statement], deadline).await
+        Ok((settings, parameters.map_err(|_| failed("primary_conninfo is not a valid connection string"))?))
     }
 }
 

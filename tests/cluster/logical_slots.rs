@@ -80,12 +80,15 @@ fn a_failover_slot_needs_a_copy_and_synchronized_standby_slots_unless_it_is_expe
     set(primary, "work_mem", "5MB");
     await_status(&cluster, primary, "failover slot reader can receive commits that no standby has", true);
     assert_eq!(await_status(&cluster, primary, "no usable copy of the failover slot reader", true), 1);
-    assert!(!primary.status().unwrap().raw.to_string().contains("slot spare_"));
+    let status = primary.status().unwrap().raw;
+    assert!(!status["faults"].to_string().contains("slot spare_"), "{status}");
+    assert!(
+        status["hints"].to_string().contains("would lose the logical replication slot spare_1"),
+        "{status}"
+    );
 
     await_status(&cluster, primary, "because it lacks primary_slot_name, sync_replication_slots", true);
     set(primary, "primary_slot_name", "pgfo_node1");
-    set(primary, "synchronized_standby_slots", "mistyped");
-    await_status(&cluster, primary, "lists slots that do not exist: mistyped", true);
     set(primary, "synchronized_standby_slots", "node2");
     set(standby, "synchronized_standby_slots", "pgfo_node1");
     for node in [primary, standby] {

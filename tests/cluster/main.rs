@@ -27,6 +27,7 @@ mod hooks;
 mod http_server;
 mod identity;
 mod log_lost;
+mod logical_consumers;
 mod logical_slots;
 mod member_slots;
 mod membership;

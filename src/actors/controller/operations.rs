@@ -59,6 +59,8 @@ pub(super) struct Tools {
     pub(super) archive_access: Rc<Complaint>,
     /// The leftover replication slots that cannot be dropped.
     pub(super) left_slots: Rc<Complaint>,
+    /// Why this standby cannot be set up to copy failover slots.
+    pub(super) slot_sync: Rc<Complaint>,
     /// The PostgreSQL processes that are known to be running.
     pub(super) held: Held,
     pub(super) logger: Logger,

@@ -1,9 +1,11 @@
 //! Manages the replication slots of a standby that changes its upstream. A slot is created on the new upstream and dropped
 //! where it is no longer used. A missing slot must never prevent a standby from streaming.
 
+use super::PostgresController;
 use super::operations::{QUERY_TIMEOUT, Tools};
+use actix::prelude::*;
 use pgfo_events::MemberId;
-use pgfo_postgres::{ConnInfo, Connector, NO_SLOT, OperationError, WalReceiver};
+use pgfo_postgres::{ConnInfo, Connector, NO_SLOT, OperationError, Outcome, WalReceiver};
 use slog::{info, warn};
 use std::time::Duration;
 
@@ -20,7 +22,40 @@ pub(super) enum Slot {
     Missing,
 }
 
+/// Asks for what a standby needs to copy the failover slots of `primary`. It is ignored while another operation is in progress,
+/// because only one operation at a time may change the upstream settings (E2).
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct StreamThroughSlot {
+    pub primary: MemberId,
+    /// The `primary_slot_name` for a standby that has none.
+    pub slot: String,
+}
+
+impl Handler<StreamThroughSlot> for PostgresController {
+    type Result = ();
+
+    fn handle(&mut self, request: StreamThroughSlot, _: &mut Context<Self>) {
+        self.begin_if_free(|tools| async move {
+            match tools.stream_through_slot(&request).await {
+                Ok(()) => info!(tools.logger, "set primary_slot_name and a dbname in primary_conninfo"),
+                Err(why) => {
+                    tools.slot_sync.say("could not set up the synchronization of failover slots", &why)
+                }
+            }
+        });
+    }
+}
+
 impl Tools {
+    async fn stream_through_slot(&self, request: &StreamThroughSlot) -> Outcome<()> {
+        let failed = |why: String| OperationError::Failed(why);
+        let upstream = self.config.upstreams.get(&request.primary);
+        let (_, conninfo) = upstream.ok_or_else(|| failed("the primary has no conninfo".to_owned()))?;
+        let primary = Connector::new(conninfo.clone()).map_err(|why| failed(why.to_string()))?;
+        self.session.lock().await.stream_through_slot(&primary, &request.slot, self.until(SLOT_TIMEOUT)).await
+    }
+
     /// Creates the slot on `upstream` through which the local standby will stream. Without the slot, PostgreSQL would keep
     /// requesting it and never stream.
     pub(super) async fn provide_slot(&self, upstream: MemberId) -> Slot {

@@ -44,6 +44,8 @@ struct Other {
     /// Whether `follow_command`, rather than pgfo itself, points PostgreSQL at its upstream.
     follows_by_command: bool,
     expendable_slots: Vec<String>,
+    /// Whether this member can be promoted automatically.
+    may_take_over: bool,
     instance_of: InstanceOf,
     /// The last instance that the member's daemon confirmed as its own.
     confirmed: Rc<Cell<Option<Instance>>>,
@@ -123,6 +125,7 @@ impl Others {
                     stream,
                     follows_by_command,
                     expendable_slots: config.expendable_slots.clone(),
+                    may_take_over: true,
                     instance_of,
                     confirmed,
                 },
@@ -161,7 +164,8 @@ impl Others {
             .filter(|(m, _)| self.tried.get(m).is_none_or(|t| t.is_due(loaded(m))));
         // The checks run concurrently, so that a hung instance does not use up the time of the others.
         let asked = due.map(|(member, other)| {
-            let (other, own) = (other.clone(), own.cloned());
+            let (other, own) =
+                (Other { may_take_over: view.settings.priority > 0, ..other.clone() }, own.cloned());
             let leads = view.primary() == Some(*member);
             let stands_by = postgres_of(view, *member).is_some_and(|p| p.in_recovery == Some(true));
             let answer = actix::spawn(async move { other.ask(own.as_ref(), leads, stands_by).await });
@@ -225,7 +229,7 @@ impl Other {
                     .failover_slots
                     .iter()
                     .filter(|slot| !own.failover_slots.contains(slot))
-                    .map(|slot| no_copy(slot)),
+                    .map(|slot| no_copy(slot).hint_if(!self.may_take_over)),
             );
         }
         // The primary's last free WAL sender is left for a standby that reconnects.
@@ -319,8 +323,8 @@ fn no_copy(slot: &str) -> Finding {
     let what = format!(
         "this member has no usable copy of the failover slot {slot}, so a failover to it would lose that slot"
     );
-    let remedy = "set sync_replication_slots, hot_standby_feedback, primary_slot_name and a dbname in primary_conninfo on this \
-         member, and let the consumer read; PostgreSQL's log says why a slot is not synchronized";
+    let remedy = "set failover.synchronize_slots = true on every data member, let this member stream directly from the primary, \
+         and let the consumer read; PostgreSQL's log says why a slot is not synchronized";
     Finding::new(Check::LogicalSlotCopy, what, remedy)
 }
 

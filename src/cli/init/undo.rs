@@ -12,7 +12,7 @@ use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::http_lock::HttpLock;
 use pgfo_host::unit;
 use pgfo_postgres::guard::seal;
-use pgfo_postgres::{MANAGED_SETTINGS, SyncMarker};
+use pgfo_postgres::{AWAITED_SLOTS, MANAGED_SETTINGS, SyncMarker};
 use pgfo_set_up::conf_file::{self, AUTO_CONF};
 use pgfo_set_up::files::{self, AUTHORITY, CONFIG, PASSWORDS, TLS_DIR};
 use pgfo_set_up::instance::{self, Instance};
@@ -83,6 +83,12 @@ pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> 
             MANAGED_SETTINGS.map(str::to_owned).into(),
         );
     }
+    if config.failover.synchronize_slots && data_dir.is_some() {
+        plan.add(
+            "Reset this setting, so that logical decoding waits for no standby:",
+            vec![AWAITED_SLOTS.to_owned()],
+        );
+    }
     if !plan.confirm(args, report)? {
         return Ok(());
     }
@@ -92,6 +98,10 @@ pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> 
     files::remove(&Path::new(CHECK_DIRECTORY).join(format!("{}.sock", config.cluster.name)))?;
     if let Some(data) = &data_dir {
         end_quorum_commit(data)?;
+        if config.failover.synchronize_slots {
+            replace_settings(data, &[AWAITED_SLOTS], "")
+                .with_context(|| format!("could not reset {AWAITED_SLOTS}"))?;
+        }
     }
     if let Some(server) = &server {
         settings::take_back(server)?;
@@ -179,17 +189,21 @@ fn stop() -> Result<(), Refusal> {
 fn end_quorum_commit(data_dir: &Path) -> anyhow::Result<()> {
     let failed = || format!("could not restore synchronous_standby_names in {}", data_dir.display());
     let Some(marker) = SyncMarker::load(data_dir).with_context(failed)? else { return Ok(()) };
-    let file = data_dir.join(AUTO_CONF);
-    let before = conf_file::read_if_there(&file)?.unwrap_or_default();
-    let is_managed =
-        |line: &[u8]| conf_file::parse(line).is_some_and(|(name, _)| MANAGED_SETTINGS.contains(&&*name));
-    let others: Vec<&[u8]> = conf_file::lines(&before).filter(|line| !is_managed(line)).collect();
     let line = |(name, value): (&str, Option<&str>)| Some(conf_file::line(name, value?) + "\n");
     let restored: String = marker.originals().into_iter().filter_map(line).collect();
-    let text = conf_file::with_block(&others.concat(), restored.as_bytes());
-    let dir = std::fs::metadata(data_dir).with_context(failed)?;
-    write_whole_for(Some((dir.uid(), dir.gid())), &file, &text, dir.mode() & 0o640).with_context(failed)?;
+    replace_settings(data_dir, &MANAGED_SETTINGS, &restored).with_context(failed)?;
     SyncMarker::remove(data_dir).with_context(failed)
+}
+
+/// Replaces the entries with these names in `postgresql.auto.conf` with `lines`.
+fn replace_settings(data_dir: &Path, names: &[&str], lines: &str) -> anyhow::Result<()> {
+    let file = data_dir.join(AUTO_CONF);
+    let before = conf_file::read_if_there(&file)?.unwrap_or_default();
+    let is_named = |line: &[u8]| conf_file::parse(line).is_some_and(|(name, _)| names.contains(&&*name));
+    let others: Vec<&[u8]> = conf_file::lines(&before).filter(|line| !is_named(line)).collect();
+    let text = conf_file::with_block(&others.concat(), lines.as_bytes());
+    let dir = std::fs::metadata(data_dir)?;
+    Ok(write_whole_for(Some((dir.uid(), dir.gid())), &file, &text, dir.mode() & 0o640)?)
 }
 
 /// Locates the configuration files of a stopped instance. Returns `None` if they were removed.

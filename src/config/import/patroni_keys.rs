@@ -134,7 +134,10 @@ const KEYS: &[(&str, &str)] = &[
     ("bootstrap.dcs.max_timelines_history", "not needed: the event log records every failover"),
     ("bootstrap.dcs.standby_cluster", STANDBY_CLUSTER),
     ("bootstrap.dcs.pause", PAUSE),
-    ("bootstrap.dcs.slots", SLOTS),
+    (
+        "bootstrap.dcs.slots",
+        "no equivalent: on PostgreSQL 17 or later, `failover.synchronize_slots` keeps the logical slots",
+    ),
     ("bootstrap.dcs.ignore_slots", SLOTS),
     ("bootstrap.dcs.member_slots_ttl", SLOTS),
     ("postgresql.name", TAKEN),

@@ -139,8 +139,9 @@ impl Seen<'_> {
     /// Logical decoding from a failover slot waits for every slot in `synchronized_standby_slots`.
     fn decoding(&self) -> Option<Check> {
         let Prospects { synchronized_standby_slots: awaited, active_slots, .. } = &self.successor;
-        let unused =
-            awaited.iter().filter(|slot| !self.follower_slots.contains(slot) && !active_slots.contains(slot));
+        let is_used = |slot: &String| self.follower_slots.contains(slot) || active_slots.contains(slot);
+        // The successor's daemon replaces its placeholder.
+        let unused = awaited.iter().filter(|slot| !is_used(slot) && *slot != pgfo_postgres::AWAITS_STANDBY);
         let (to, unused) = (self.to, unused.map(String::as_str).collect::<Vec<_>>().join(", "));
         let text = format!(
             "logical decoding from failover slots will stall: synchronized_standby_slots on {to} names {unused}, which no \
@@ -195,7 +196,7 @@ impl Seen<'_> {
         let lost: Vec<&str> = lost.map(String::as_str).collect();
         if !lost.is_empty() {
             let text = format!(
-                "{to} has no copy of the failover slots {}: set sync_replication_slots = on there, or drop them",
+                "{to} has no copy of the failover slots {}: set failover.synchronize_slots = true on every data member, or drop them",
                 lost.join(", ")
             );
             return Check::forbids("slots", text);

@@ -18,6 +18,7 @@ use crate::tasks::own_settings;
 use crate::tasks::places;
 use crate::tasks::rejoin::Rejoining;
 use crate::tasks::shadow::{suppose_a_guard, watch_others};
+use crate::tasks::slot_sync::SlotSyncTask;
 use crate::tasks::standby_settings;
 use crate::tasks::vip;
 use crate::wal_store::{self, LoginChecks, SharedFiles, StoreParts, StoreTask};
@@ -261,13 +262,26 @@ pub(super) fn maintain_postgres(
     let findings = parts.findings.clone();
     spawn_vital("WAL archive check", logger, async move { _ = tokio::join!(gap.run(), gap.prove(findings)) });
 
+    let (names, slot_names) = watch::channel(std::collections::BTreeSet::new());
     let slots = MemberSlots {
+        names,
         config: configured.subscribe(),
         view: parts.view.clone(),
         findings: parts.findings.clone(),
         logger: logger.clone(),
     };
     spawn_vital("member slots", logger, slots.run());
+
+    let synchronization = SlotSyncTask {
+        config: configured.subscribe(),
+        data_dir: postgres.data_directory.clone(),
+        view: parts.view.clone(),
+        slot_names,
+        controller: controller.clone(),
+        findings: parts.findings.clone(),
+        logger: logger.clone(),
+    };
+    spawn_vital("slot synchronization", logger, synchronization.run());
 }
 
 /// Runs the commands in `[hooks]`. A shadow runs none.

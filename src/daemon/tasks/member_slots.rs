@@ -43,6 +43,8 @@ struct Saved {
 pub(crate) struct MemberSlots {
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) view: watch::Receiver<MemberView>,
+    /// Publishes the members' `primary_slot_name`.
+    pub(crate) names: watch::Sender<BTreeSet<String>>,
     pub(crate) findings: Findings,
     pub(crate) logger: Logger,
 }
@@ -78,6 +80,7 @@ impl MemberSlots {
         let mut state = State { written: saved.clone(), saved, ..State::default() };
         let mut failures = 0;
         loop {
+            self.names.send_replace(state.saved.names.values().cloned().collect());
             sleep_about(INTERVAL).await;
             let failure = self.round(&mut state).await.err();
             failures = if failure.is_some() { failures + 1 } else { 0 };
@@ -321,7 +324,7 @@ fn data_members(config: &Config) -> impl Iterator<Item = (MemberId, &Member)> {
 }
 
 /// Returns the name that `pgfo join` gives to a member's slot.
-fn default_name(member: &str) -> String {
+pub(super) fn default_name(member: &str) -> String {
     valid_slot_name(&slot_name("pgfo", member)).unwrap_or_default().to_owned()
 }
 

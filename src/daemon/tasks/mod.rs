@@ -11,6 +11,7 @@ pub(super) mod own_settings;
 pub(super) mod places;
 pub(super) mod rejoin;
 pub(super) mod shadow;
+pub(super) mod slot_sync;
 pub(super) mod standby_settings;
 pub(super) mod start_checks;
 pub(super) mod vip;

@@ -16,6 +16,7 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout_at};
@@ -288,7 +289,8 @@ impl ReplicationLink {
 
     /// Asks for the WAL of `timeline` from this position on.
     pub async fn start(&mut self, timeline: Timeline, from: Lsn) -> Result<(), LinkError> {
-        let command = format!("START_REPLICATION PHYSICAL {from} TIMELINE {}", timeline.0);
+        let slot = self.temporary_slot().await?.map(|name| format!("SLOT {name} ")).unwrap_or_default();
+        let command = format!("START_REPLICATION {slot}PHYSICAL {from} TIMELINE {}", timeline.0);
         self.send(Some(b'Q'), &terminated(&command)).await?;
         loop {
             match self.message().await? {
@@ -297,6 +299,23 @@ impl ReplicationLink {
                 (b'N' | b'S', _) => {}
                 _ => return Err(unexpected()),
             }
+        }
+    }
+
+    /// Creates a slot for this connection if the cluster synchronizes logical slots, because decoding can wait only for a slot.
+    /// The slot ends with the connection. The primary's daemon reports a receiver that got none.
+    async fn temporary_slot(&mut self) -> Result<Option<String>, LinkError> {
+        let version = self.parameters.iter().find_map(|body| body.strip_prefix(b"server_version\0"));
+        let has_failover_slots = version.is_some_and(|version| version >= b"17".as_slice());
+        if !has_failover_slots || self.row("SHOW sync_replication_slots").await? != ["on"] {
+            return Ok(None);
+        }
+        // The primary may still hold the slot of a connection that was lost.
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let name = format!("pgfo_wal_store_{:x}", now.as_micros());
+        match self.row(&format!("CREATE_REPLICATION_SLOT {name} TEMPORARY PHYSICAL")).await {
+            Err(refused) if refused.by_server => Ok(None),
+            created => created.map(|_| Some(name)),
         }
     }
 

@@ -9,14 +9,15 @@ macro_rules! lost_slots {
     ($condition:literal) => {
         concat!(
             "SELECT format('a failover would lose the logical replication slot %s, and its consumer would miss changes', \
-             slot_name), format('%s, or accept that by listing the slot in failover.expendable_slots on every data member', \
-             CASE WHEN j ? 'failover' THEN 'make it a failover slot' ELSE 'upgrade to PostgreSQL 17 for failover slots' END) \
+             slot_name), CASE WHEN slot_name::text ~ '{expendable}' THEN 'failover.expendable_slots accepts that' ELSE \
+             format('%s, or accept that by listing the slot in failover.expendable_slots on every data member', \
+             CASE WHEN j ? 'failover' THEN 'make it a failover slot' ELSE 'upgrade to PostgreSQL 17 for failover slots' END) END \
              FROM pg_replication_slots s LEFT JOIN pg_stat_replication_slots t USING (slot_name), to_jsonb(s) j \
              WHERE NOT pg_is_in_recovery() AND {followers} > 0 AND slot_type = 'logical' AND NOT temporary \
              AND wal_status IS DISTINCT FROM 'lost' AND j ->> 'failover' IS DISTINCT FROM 'true' \
-             AND slot_name::text !~ '{expendable}|^pg_[0-9]+_sync_' AND ",
+             AND slot_name::text !~ '^pg_[0-9]+_sync_' AND ",
             $condition,
-            " (active OR coalesce(t.total_txns, 0) > 0) ORDER BY slot_name"
+            " ((active OR coalesce(t.total_txns, 0) > 0) AND slot_name::text !~ '{expendable}') ORDER BY slot_name"
         )
     };
 }
@@ -37,45 +38,39 @@ macro_rules! idle_slots {
     };
 }
 
-/// Selects the names in the primary's `synchronized_standby_slots` whose slots are in the given state.
-macro_rules! awaited_slots {
-    ($condition:literal, $state:literal, $remedy:literal) => {
-        concat!(
-            "SELECT format('decoding from the failover slots waits, because synchronized_standby_slots lists slots that ",
-            $state,
-            ": %s', string_agg(listed, ', ')), '",
-            $remedy,
-            "' FROM regexp_split_to_table(lower(current_setting('synchronized_standby_slots')), '[\\s,\"]+') listed \
-             LEFT JOIN pg_replication_slots ON slot_name = listed AND slot_type = 'physical' WHERE listed <> '' \
-             AND NOT pg_is_in_recovery() AND EXISTS (SELECT FROM pg_replication_slots WHERE failover) AND ",
-            $condition,
-            " HAVING count(*) > 0"
-        )
-    };
-}
-
 pub(super) const QUERIES: &[Query] = &[
     Query::new(Check::LogicalSlot, lost_slots!("")),
-    // No consumer is known to have read this slot yet.
+    // The slot is expendable, or no consumer is known to have read it yet.
     Query::new(Check::LogicalSlot, lost_slots!("NOT")).hint(),
     Query::new(
         Check::LogicalSlotAhead,
         "SELECT format('%sthe consumer of the failover slot %s can receive commits that no standby has, and would keep them \
          after a failover', CASE WHEN pg_is_in_recovery() THEN 'if this member became the primary, ' END, slot_name), \
-         'list the replication slots of the other data members in synchronized_standby_slots on this member and reload \
-         PostgreSQL, or accept that by listing the slot in failover.expendable_slots on every data member' \
+         'set failover.synchronize_slots = true on every data member, so that pgfo lists the running standbys in \
+         synchronized_standby_slots, or accept that by listing the slot in failover.expendable_slots' \
          FROM pg_replication_slots WHERE failover AND NOT temporary AND {followers} > 0 AND slot_name::text !~ '{expendable}' \
          AND synced >= pg_is_in_recovery() AND btrim(current_setting('synchronized_standby_slots')) = '' ORDER BY slot_name",
     )
     .since(170_000),
     Query::new(
         Check::LogicalSlotWaits,
-        awaited_slots!("slot_name IS NULL", "do not exist", "list the primary_slot_name of each other data member there, and reload PostgreSQL"),
+        "SELECT format('decoding from the failover slots waits, because synchronized_standby_slots lists slots that no standby \
+         uses: %s', string_agg(listed, ', ')), 'let the standbys stream through their slots; without \
+         failover.synchronize_slots, you can also remove those names from the setting and reload PostgreSQL' \
+         FROM regexp_split_to_table(lower(current_setting('synchronized_standby_slots')), '[\\s,\"]+') listed \
+         LEFT JOIN pg_replication_slots ON slot_name = listed AND slot_type = 'physical' WHERE listed <> '' \
+         AND NOT pg_is_in_recovery() AND EXISTS (SELECT FROM pg_replication_slots WHERE failover) AND active IS NOT TRUE \
+         HAVING count(*) > 0",
     )
-    .since(170_000),
+    .since(170_000)
+    .lasting(),
     Query::new(
-        Check::LogicalSlotWaits,
-        awaited_slots!("NOT active", "no standby uses", "let those members stream through their slots, or remove the slots from that setting and reload PostgreSQL"),
+        Check::LogicalSlotCopy,
+        "SELECT 'the copies of the failover slots on this standby no longer advance, because its slot synchronization worker \
+         fails', 'see the log of PostgreSQL on this member; the worker logs in to the dbname of primary_conninfo' \
+         FROM pg_stat_wal_receiver WHERE status = 'streaming' AND current_setting('sync_replication_slots')::bool \
+         AND EXISTS (SELECT FROM pg_replication_slots WHERE synced AND slot_name::text !~ '{expendable}') \
+         AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'slotsync worker')",
     )
     .since(170_000)
     .lasting(),
@@ -83,7 +78,7 @@ pub(super) const QUERIES: &[Query] = &[
     Query::new(
         Check::LogicalSlotCopy,
         "SELECT format('as a standby, this member cannot copy the failover slots, because it lacks %s', string_agg(name, ', ')), \
-         'set that on this member, and reload PostgreSQL' FROM pg_settings WHERE name IN ('primary_slot_name', \
+         'set failover.synchronize_slots = true on every data member' FROM pg_settings WHERE name IN ('primary_slot_name', \
          'sync_replication_slots', 'hot_standby_feedback') AND setting IN ('', 'off') AND {followers} > 0 AND EXISTS (SELECT FROM \
          pg_replication_slots WHERE failover AND NOT temporary AND slot_name::text !~ '{expendable}') HAVING count(*) > 0",
     )

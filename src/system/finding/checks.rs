@@ -115,6 +115,7 @@ checks! {
     LogicalSlotAhead = "logical-slot-ahead", Fault, LogicalSlotAtRisk, Noted;
     LogicalSlotCopy = "logical-slot-copy", Fault, LogicalSlotAtRisk, Noted;
     LogicalSlotWaits = "logical-slot-waits", Fault, LogicalSlotAtRisk, Noted;
+    SlotSynchronization = "slot-synchronization", Fault, LogicalSlotAtRisk, Noted;
     LogicalSlotIdle = "logical-slot-idle", Fault, LogicalSlotAtRisk, Noted;
     Archive = "archive", Fault, ArchiveFails, NoSwitchover;
     ArchiveStalled = "archive-stalled", Fault, ArchiveFails, Noted;

@@ -3,9 +3,11 @@
 use super::gathered::Gathered;
 use super::incident::Incident;
 use pgfo_events::{MemberId, Readiness, Settings};
+use pgfo_system::finding::Check;
 use std::collections::BTreeMap;
 
-/// Returns the findings that each member had last reported when the incident began. Hints are omitted.
+/// Returns the findings that each member had last reported when the incident began. Hints are omitted, except for the
+/// logical slots that a failover loses.
 pub(super) fn foretold(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Vec<String> {
     let mut last: BTreeMap<MemberId, (i64, &Readiness)> = BTreeMap::new();
     for log in logs {
@@ -19,7 +21,7 @@ pub(super) fn foretold(logs: &[Gathered], incident: &Incident, settings: &Settin
     }
     let graves = |(who, (_, found)): (&MemberId, &(i64, &Readiness))| {
         let name = settings.name(*who).to_owned();
-        let graves = found.found.iter().filter(|one| !one.hint);
+        let graves = found.found.iter().filter(|one| !one.hint || one.check == Check::LogicalSlot.name());
         graves.map(|one| format!("{name}: {one}")).collect::<Vec<_>>()
     };
     last.iter().flat_map(graves).collect()
