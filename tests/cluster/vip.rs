@@ -68,6 +68,13 @@ fn an_ipv6_address_moves_at_once_and_its_former_holder_refuses_clients() {
     let holders: Vec<&str> =
         cluster.data_nodes().map(|node| node.name()).filter(|node| holds(node)).collect();
     assert_eq!(holders, [new.name()]);
+    // Nothing is known about the configuration of the member that is down.
+    let status = new.pgfo(
+        &["status", "--json", "--config", new.config_file().to_str().unwrap()],
+        Duration::from_secs(20),
+    );
+    let status = String::from_utf8(status.unwrap().stdout).unwrap();
+    assert!(status.contains("\"faults\"") && !status.contains("vip.address"), "{status}");
 
     // No member can take over, so the client keeps sending to a host that lacks the address.
     for other in cluster.data_nodes().filter(|node| node.name() != new.name()) {

@@ -41,6 +41,8 @@ struct Shared {
     /// Why the last change of the local setting failed. The view forgets that with each new attempt.
     failure: RefCell<Option<String>>,
     refused: RefCell<Option<Vec<MemberId>>>,
+    /// The member from which this one is fetching WAL.
+    fetching: Cell<Option<MemberId>>,
 }
 
 /// How long each kind of fault has been present. Short gaps do not reset that time, so a fault that comes and goes is reported too.
@@ -87,6 +89,19 @@ impl SyncWatch {
     /// Processes a record from this member's event log.
     pub(super) fn see(&self, record: &Record) {
         let shared = &*self.0;
+        let fetching = match &record.event {
+            Event::Decided(Decision::CatchUpOrdered { from, .. }) => Some(*from),
+            Event::Observed(Observation::CatchUpCompleted { .. })
+            | Event::Decided(
+                Decision::FreezePromised { .. }
+                | Decision::PrimaryAnnounced(_)
+                | Decision::AnnouncementAdopted(_),
+            ) => None,
+            _ => shared.fetching.get(),
+        };
+        if shared.fetching.replace(fetching) != fetching {
+            shared.due.notify_one();
+        }
         let mentions =
             |it: &Heartbeat| it.extensions.sync.version.number > 0 || it.extensions.sync.policy.is_quorum();
         match &record.event {
@@ -133,6 +148,7 @@ impl SyncWatch {
         loop {
             self.0.due.notified().await;
             let view = view.borrow();
+            reports.publish(|own| &mut own.fetching, self.0.fetching.get());
             findings.set("quorum commit", self.update(&view));
             let excluded =
                 view.quorum_commit.standbys.excluded.iter().filter(|(_, until)| view.now < **until);

@@ -40,6 +40,7 @@ pub(crate) fn faults(
     let winner = member_being_promoted(view);
     let may_elect = primary.is_none()
         && winner.is_none()
+        && inputs.fetch.is_none()
         && !is_apart
         && view.announced().is_some()
         && view.pauses.paused.is_none();
@@ -62,7 +63,10 @@ pub(crate) fn faults(
                         "; the other members can elect a new primary automatically: check again in 10 seconds"
                             .to_owned()
                     }
-                    None => String::new(),
+                    None => inputs.fetch.map_or_else(String::new, |(candidate, source)| {
+                        let (candidate, source) = (view.settings.name(candidate), view.settings.name(source));
+                        format!("; {candidate} is fetching WAL from {source} in order to take over: check again in 10 seconds")
+                    }),
                 };
                 let state = if takes_writes(view, a.primary) { "has lost its lease" } else { "is down" };
                 format!("the primary of term {}, {}, {state}{then}", a.term, view.settings.name(a.primary))

@@ -21,6 +21,8 @@ const RESTARTS_WITHIN: Duration = Duration::from_secs(10);
 /// The information that the status adds to the view.
 #[derive(Debug, Default)]
 pub(crate) struct StatusInputs {
+    /// A candidate that is fetching WAL, and its source.
+    pub(crate) fetch: Option<(MemberId, MemberId)>,
     /// The problem with this member's certificate, if any.
     pub(crate) certificate: Option<String>,
     /// Why another member refuses this member's key, with the remedy.

@@ -37,8 +37,11 @@ pub(crate) fn hints(view: &MemberView) -> Vec<String> {
 /// missing privilege, appears once.
 fn described_findings(view: &MemberView, hints: bool) -> Vec<(&ReadinessFinding, String)> {
     let mut said: Vec<(Vec<&str>, &ReadinessFinding)> = Vec::new();
-    let reports =
-        |(m, one): &(MemberId, &ReadinessFinding)| one.hint == hints && !is_known_better(view, *m, one);
+    // The advice of a member that is down may be outdated, and cannot be followed.
+    let is_current = |member| !hints || member == view.me() || view.heartbeat(member).is_some();
+    let reports = |(m, one): &(MemberId, &ReadinessFinding)| {
+        one.hint == hints && is_current(*m) && !is_known_better(view, *m, one)
+    };
     for (member, one) in all(view).filter(reports) {
         let name = view.settings.name(member);
         match said.iter_mut().find(|(_, other)| *other == one) {

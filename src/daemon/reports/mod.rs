@@ -90,6 +90,8 @@ sections! {
     details: Details,
     /// The standbys on which work is planned. Only the primary's list counts.
     excluded: Vec<MemberId>,
+    /// The member from which this candidate is fetching WAL.
+    fetching: Option<MemberId>,
     /// The commits that waited on the primary at the last refresh.
     commits: Option<CommitsWaiting>,
     /// What prevented the promotion of this standby at the last refresh.

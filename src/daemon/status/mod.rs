@@ -101,6 +101,8 @@ impl Status {
         let primary = view.primary().filter(|primary| view.reaches(*primary));
         let excluded =
             primary.and_then(|primary| self.reports.of(primary).excluded.get().map(|it| it.to_vec()));
+        let mut reachable = view.settings.ids().filter(|m| *m == view.me() || view.heartbeat(*m).is_some());
+        let fetch = reachable.find_map(|member| Some((member, (**self.reports.of(member).fetching.get()?)?)));
         let unconnected = |m| Some((m, self.peers.status(m)?.last_error?));
         StatusInputs {
             certificate: certificate::complaint(&self.peers),
@@ -108,6 +110,7 @@ impl Status {
             unguarded: unguarded(&self.guard.borrow(), config),
             unconnected: view.settings.others().filter_map(unconnected).collect(),
             obstacles,
+            fetch,
             ahead,
             notes: self.notes.borrow().values().cloned().collect(),
             listening: Some(self.listening.borrow().clone()),

@@ -29,12 +29,23 @@ pub(super) const QUERIES: &[Query] = &[
     Query::new(
         Check::SlotKeepsWal,
         "SELECT format('replication slot %s keeps more than %s of WAL and is inactive', slot_name, pg_size_pretty((2 \
-         ^ floor(log(2, kept)))::bigint)), format('reconnect the standby or client that used it; if that is gone \
-         permanently, drop the slot, on the primary if it exists there: SELECT pg_drop_replication_slot(%L). max_slot_wal_keep_size is %s: it \
-         limits the WAL that slots may keep', slot_name, current_setting('max_slot_wal_keep_size')) FROM (SELECT \
+         ^ floor(log(2, kept)))::bigint)), format('%s. max_slot_wal_keep_size is %s: it limits the WAL that slots may \
+         keep', CASE WHEN starts_with(slot_name::text, 'pgfo_') THEN 'a member needs that WAL, so keep the slot: bring the member \
+         back, or remove it with `pgfo member remove`' ELSE format('reconnect the standby or client that used it; if that is \
+         gone permanently and is not a member, drop the slot, on the primary if it exists there: SELECT \
+         pg_drop_replication_slot(%L)', slot_name) END, current_setting('max_slot_wal_keep_size')) FROM (SELECT \
          slot_name, pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery() THEN (pg_control_checkpoint()).redo_lsn ELSE \
          pg_current_wal_lsn() END, restart_lsn) AS kept FROM pg_replication_slots WHERE NOT active AND restart_lsn \
          IS NOT NULL) s WHERE kept >= 256 * 1024 * 1024",
+    ),
+    // A receiver that replays nothing keeps a WAL archive, as Barman's does.
+    Query::new(
+        Check::StreamedArchive,
+        "SELECT format('%s streams WAL through the replication slot %s, which a new primary will not have', application_name, \
+         slot_name), 'let that tool find the primary among all data members and create its slot again, as Barman does with \
+         create_slot = auto; wal_keep_size must cover the WAL until then' FROM pg_replication_slots \
+         JOIN pg_stat_replication ON pid = active_pid WHERE slot_type = 'physical' AND NOT temporary AND state = 'streaming' \
+         AND replay_lsn IS NULL AND NOT starts_with(slot_name::text, 'pgfo_') AND {followers} > 0 AND NOT pg_is_in_recovery()",
     ),
     Query::new(
         Check::SlotLostWal,

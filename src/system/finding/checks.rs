@@ -109,6 +109,7 @@ checks! {
     MemberSlots = "member-slots", Fault, FailoverWouldFail, NoSwitchover;
     SlotMissing = "slot-missing", Fault, FailoverWouldFail, NoSwitchover;
     SlotKeepsWal = "slot-keeps-wal", Hint, FailoverWouldFail, Ignored;
+    StreamedArchive = "streamed-archive", Hint, FailoverWouldFail, Ignored;
     SlotLostWal = "slot-lost-wal", Hint, FailoverWouldFail, Ignored;
     SynchronizedSlots = "synchronized-slots", Hint, FailoverWouldFail, Ignored;
     LogicalSlot = "logical-slot", Fault, LogicalSlotAtRisk, Noted;

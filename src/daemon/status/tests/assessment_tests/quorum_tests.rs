@@ -134,6 +134,9 @@ fn a_synchronous_standby_whose_position_proves_nothing_is_named() {
     assert_eq!(ordinary.fault(Heading::MemberNeeded), None);
     ordinary.inputs.sync.refused = Some(vec![N1, N3]);
     assert!(ordinary.fault(Heading::MemberNeeded).unwrap().contains("could not be read or fetched"));
+    ordinary.inputs.fetch = Some((N2, N3));
+    assert!(ordinary.fault(Heading::PrimaryDown).unwrap().contains("n2 is fetching WAL from n3"));
+    assert!(ordinary.status().faults.iter().all(|fault| !fault.what.contains("pgfo adopt")));
 }
 
 #[test]
