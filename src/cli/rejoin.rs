@@ -56,6 +56,13 @@ pub struct RejoinArgs {
     /// Replaces the data with a new base backup even if a rewind is possible. The old data is kept next to it.
     #[arg(long)]
     rebuild: bool,
+    /// Command that copies the data for --rebuild, as with `pgfo join`; `%d` is the directory to fill. The default is
+    /// rejoin.copy_command. The command must not restore tablespaces over those of the old data.
+    #[arg(long, value_name = "COMMAND", requires = "rebuild")]
+    copy_command: Option<String>,
+    /// Copies the primary with pg_basebackup for --rebuild, although rejoin.copy_command is set.
+    #[arg(long, requires = "rebuild", conflicts_with = "copy_command")]
+    from_primary: bool,
     /// How long to wait for replication to start at the end.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = read_duration)]
     timeout: Nanos,
@@ -85,6 +92,12 @@ fn refused<T>(why: impl Into<String>) -> Result<T, Refusal> {
 pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
     if let Some(name) = args.name.as_deref().filter(|name| *name != config.node.name) {
+        if args.copy_command.is_some() || args.from_primary {
+            let why = format!(
+                "--copy-command and --from-primary apply only to this member: run the command on {name}"
+            );
+            return Ok(Refusal::refused(why).report());
+        }
         if !args.dry_run {
             say_if_interrupted(format!("the rejoin of {name} continues: `pgfo status` shows its progress"))?;
         }
@@ -102,12 +115,14 @@ pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
         let options = [
             (args.dry_run, "--dry-run"),
             (args.rebuild, "--rebuild"),
+            (args.from_primary, "--from-primary"),
             (args.json, "--json"),
             (args.in_turn, "--in-turn"),
             (args.implicit, "--implicit"),
             (args.count_loss, "--count-loss"),
         ];
         command.args(options.iter().filter(|(set, _)| *set).map(|(_, option)| option));
+        command.args(args.copy_command.iter().map(|line| format!("--copy-command={line}")));
         command.args(args.run.map(|run| format!("--run={run}")));
         return Err(command.exec())
             .context("could not run this command as the owner of the data directory with setpriv");
@@ -170,6 +185,7 @@ fn rejoin(
     outcome.primary = Some(primary.clone());
     let mut job = job(config, postgres, &primary, args.rebuild)?;
     job.allowed.always_rebuild = args.rebuild;
+    job.copy_command = copy_command(args, config, &job, printer)?;
     if args.dry_run {
         print_dry_run(&job, printer, outcome)?;
         if outcome.method != Some(Method::Nothing)
@@ -265,6 +281,22 @@ fn rejoin(
             ),
         }),
     }
+}
+
+/// Returns the command that replaces `pg_basebackup` in a rebuild.
+fn copy_command(
+    args: &RejoinArgs,
+    config: &Config,
+    job: &Job,
+    printer: &mut ProgressPrinter,
+) -> Result<Option<String>, Refusal> {
+    let configured = config.rejoin.copy_command.as_ref().filter(|_| !args.from_primary);
+    if args.copy_command.is_none() && configured.is_some() && rejoin::has_tablespaces(job)? {
+        let note = "rejoin.copy_command is not used, because a restore would overwrite the tablespaces of the old data";
+        printer.report(&News::Note(note.to_owned()));
+        return Ok(None);
+    }
+    Ok(args.copy_command.clone().or_else(|| configured.map(|line| line.expose().to_owned())))
 }
 
 /// Q7: takes a standby that confirms commits out of the synchronous standbys. Any other member is repaired without that wait.

@@ -1,20 +1,25 @@
 //! Takes a new base backup when the data cannot be rewound. The backup is created next to the old data, which is kept.
 
 use super::Job;
+use super::controldata::ControlData;
 use super::copy;
 use super::error::{RejoinError, at};
 use super::mounts::Mounts;
 use super::places::{PREFIX, Places};
+use super::plan::begins_at;
 use super::primary::Primary;
 use super::progress::Meter;
 use super::room::Room;
 use super::settings;
 use super::source::Source;
+use super::timelines::first_timeline;
 use super::tools::{Tools, succeeded};
 use crate::{ConnInfo, expand};
 use pgfo_events::rejoin::{News, Step};
 use std::path::{Path, PathBuf};
 
+/// The label of the base backups that become a member's data.
+pub const COPY_LABEL: &str = "pgfo copy";
 /// The file that lists the directories outside the work area while they are being filled.
 const MADE: &str = "new.tablespaces";
 
@@ -46,7 +51,8 @@ pub(super) fn take(
     };
     let wal = places.wal.as_deref().map(&mut create_in).transpose()?;
     if let Some(command) = &job.copy_command {
-        bring(tools, job, command, room)?;
+        on_news(News::Note("running the copy command".to_owned()));
+        bring(tools, job, primary, command, room)?;
         if let Some(wal) = &wal {
             move_wal(&new.join("pg_wal"), wal).map_err(at("could not move the WAL to", wal))?;
         }
@@ -77,6 +83,8 @@ fn stream(
     let source = format!("--dbname={source}");
     let mut arguments =
         vec![source.as_str(), "--wal-method=stream", "--checkpoint=fast", "--progress", "--no-password"];
+    let label = format!("--label={COPY_LABEL}");
+    arguments.push(&label);
     arguments.extend(directories.iter().map(String::as_str));
     let mut meter = Meter::new(Step::BaseBackup);
     let env = password.as_deref().map(|password| ("PGPASSWORD", password));
@@ -102,7 +110,13 @@ fn move_wal(wal: &Path, place: &Path) -> std::io::Result<()> {
 
 /// Runs the operator's command to create the copy. For WAL that the primary no longer has, PostgreSQL uses the
 /// `restore_command` that this command configured.
-fn bring(tools: &Tools, job: &Job, command: &str, room: &Room) -> Result<(), RejoinError> {
+fn bring(
+    tools: &Tools,
+    job: &Job,
+    primary: &Primary<'_>,
+    command: &str,
+    room: &Room,
+) -> Result<(), RejoinError> {
     let new = &room.new_data();
     empty(new)?;
     let line = expand(command, &[('d', &new.display().to_string())])
@@ -111,6 +125,11 @@ fn bring(tools: &Tools, job: &Job, command: &str, room: &Room) -> Result<(), Rej
     if !new.join("PG_VERSION").exists() {
         let why = format!("the copy command succeeded, but left no data in {}", new.display());
         return Err(RejoinError::Failed(why));
+    }
+    if let Some(why) = foreign(tools, primary, new)? {
+        let remedy =
+            "take a new backup, or copy the primary instead, as `pgfo rejoin --rebuild --from-primary` does";
+        return Err(RejoinError::Failed(format!("the copy command restored {why}: {remedy}")));
     }
     const RESTORES: &str = "restore_command";
     let (theirs, ours) = (settings::get(new, RESTORES)?, settings::get(&job.data_dir, RESTORES)?);
@@ -122,6 +141,23 @@ fn bring(tools: &Tools, job: &Job, command: &str, room: &Room) -> Result<(), Rej
         }
         _ => Ok(()),
     }
+}
+
+/// Describes a copy that can never follow the primary.
+fn foreign(tools: &Tools, primary: &Primary<'_>, copy: &Path) -> Result<Option<String>, RejoinError> {
+    if ControlData::read(tools, copy)?.system_id != primary.system_id()? {
+        return Ok(Some("a backup of another cluster".to_owned()));
+    }
+    let Some(begin) = begins_at(copy) else { return Ok(None) };
+    let (timeline, history) = (first_timeline(tools, copy)?, primary.history(primary.position()?.0)?);
+    let of_primary = history.iter().rev().find(|line| line.begin <= begin).map(|line| line.timeline);
+    let what = || {
+        format!(
+            "a backup that begins at {begin} on timeline {}, which is not in the primary's history",
+            timeline.0
+        )
+    };
+    Ok((of_primary != Some(timeline)).then(what))
 }
 
 /// Creates an empty directory, replacing any leftovers of an earlier run.

@@ -41,11 +41,12 @@ mod timelines;
 mod tools;
 mod unused;
 
+pub use backup::COPY_LABEL;
 pub use copy::free_bytes;
 pub use discard::count_loss;
 pub use divergence::{Compared, DivergenceMark, compare_history};
 pub use error::RejoinError;
-pub use places::record_places;
+pub use places::{has_tablespaces, record_places};
 pub use plan::{Inspection, inspect};
 pub use primary::{WalHeld, hold_wal, slot_name};
 pub use run::{Done, run};

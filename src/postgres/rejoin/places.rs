@@ -56,6 +56,14 @@ impl Places {
     }
 }
 
+/// Returns whether the member's data has tablespaces, or had them before it was lost.
+///
+/// # Errors
+/// Returns an error if the data directory cannot be read.
+pub fn has_tablespaces(job: &super::Job) -> Result<bool, RejoinError> {
+    Ok(!Places::of(&job.data_dir, &job.state_dir)?.tablespaces.is_empty())
+}
+
 /// Records where the data in `data_dir` keeps its WAL and its tablespaces.
 pub fn record_places(data_dir: &Path, state_dir: &Path) -> io::Result<()> {
     // A rejoin may have moved the data away.

@@ -64,7 +64,7 @@ pub(super) fn adopt_those_of_primary(
 }
 
 /// Returns the timeline on which recovery begins.
-fn first_timeline(tools: &Tools, data: &Path) -> Result<Timeline, RejoinError> {
+pub(super) fn first_timeline(tools: &Tools, data: &Path) -> Result<Timeline, RejoinError> {
     let path = data.join(FRESH);
     let label = pgfo_system::os::if_there(pgfo_system::limited::read_to_string(&path))
         .map_err(at("could not read", &path))?;
