@@ -1,6 +1,7 @@
 //! The requests and responses of the daemon's API. `--json` prints the responses, so their keys are stable.
 
 pub mod adoption;
+pub mod archive;
 pub mod assessment;
 pub mod call;
 pub mod check;

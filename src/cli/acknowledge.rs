@@ -1,8 +1,12 @@
-//! `pgfo acknowledge`: records that the operator knows about the lost commits that `pgfo status` reports (R5).
+//! `pgfo acknowledge`: records that the operator knows about the lost commits that `pgfo status` reports (R5), or about
+//! the segments that the WAL archive lacks.
 
+use super::call::call_all;
 use super::request::submit;
 use super::{Target, load, pipe};
+use pgfo_api::archive::AcknowledgeArchive;
 use pgfo_api::status::LossSeen;
+use pgfo_config::Config;
 use pgfo_events::printable;
 use pgfo_host::exit::Exit;
 use pgfo_system::control::Command;
@@ -10,15 +14,21 @@ use serde_json::json;
 use std::io::Write as _;
 use std::time::Duration;
 
-/// Timeout for recording the acknowledgement, which involves no other member.
+/// The timeout for recording the acknowledgement.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of `pgfo acknowledge`.
 #[derive(clap::Args, Debug)]
-#[command(after_help = "Exit codes: 0 no unacknowledged loss remains; 7 the daemon is unreachable.")]
+#[command(
+    after_help = "Exit codes: 0 no unacknowledged loss remains; 7 the daemon is unreachable, or with --archive that of any data member."
+)]
 pub struct AcknowledgeArgs {
     #[command(flatten)]
     target: Target,
+    /// Acknowledges the WAL segments that the archive lacks, instead of lost commits. pgfo stops trying to archive them, and
+    /// deletes its copies.
+    #[arg(long)]
+    archive: bool,
     /// Lists the losses without acknowledging them.
     #[arg(long)]
     dry_run: bool,
@@ -30,6 +40,9 @@ pub struct AcknowledgeArgs {
 /// Runs the command.
 pub fn run(args: &AcknowledgeArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
+    if args.archive {
+        return acknowledge_archive(args, &config);
+    }
     let command = Command::AcknowledgeLosses { dry_run: args.dry_run };
     let acknowledged = submit::<Vec<LossSeen>>(&config, command, TIMEOUT).and_then(|(losses, submission)| {
         if !args.dry_run && !losses.is_empty() {
@@ -54,4 +67,39 @@ pub fn run(args: &AcknowledgeArgs) -> anyhow::Result<Exit> {
         writeln!(out, "{done}: {}", printable(loss.what))?;
     }
     Ok(Exit::Ok)
+}
+
+fn acknowledge_archive(args: &AcknowledgeArgs, config: &Config) -> anyhow::Result<Exit> {
+    let members = config.membership.members().iter().filter(|it| !it.removed && it.conninfo.is_some());
+    let names: Vec<&str> = members.map(|member| member.name.as_str()).collect();
+    let replies = match call_all(config, &names, &AcknowledgeArchive { dry_run: args.dry_run }, TIMEOUT) {
+        Ok(replies) => replies,
+        Err(refusal) => return Ok(refusal.report()),
+    };
+    let (mut segments, mut exit) = (std::collections::BTreeSet::new(), Exit::Ok);
+    for (member, reply) in replies {
+        match reply {
+            Ok(theirs) => segments.extend(theirs),
+            Err(why) => {
+                anstream::eprintln!(
+                    "pgfo: {member} may still report missing segments: {}",
+                    printable(why.to_string())
+                );
+                exit = Exit::Unreachable;
+            }
+        }
+    }
+    let mut out = pipe::stdout();
+    let done = if args.dry_run { "not acknowledged yet" } else { "acknowledged" };
+    match segments.first().zip(segments.last()) {
+        _ if args.json => {
+            writeln!(out, "{}", json!({ "acknowledged": !args.dry_run, "missing_segments": segments }))?
+        }
+        Some((first, last)) => {
+            let what = format!("the WAL archive may lack segments from {first} to {last}");
+            writeln!(out, "{done}: {}; point-in-time recovery cannot pass them", printable(what))?;
+        }
+        None => writeln!(out, "no reachable member reports that the WAL archive lacks a segment")?,
+    }
+    Ok(exit)
 }

@@ -20,4 +20,6 @@ pub enum ArchiveAction {
     GapFilled { segments: u64, left: u64 },
     /// The primary has archived all segments that were still marked as ready here, so they were marked as done.
     LeftoversDismissed,
+    /// This many segments are no longer reported as missing, because of a newer base backup or else at the operator's request.
+    GapDismissed { segments: u64, by_backup: bool },
 }

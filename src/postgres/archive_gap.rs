@@ -41,6 +41,9 @@ pub struct ArchiveGap {
     pub archived: Vec<String>,
     /// Why the last attempt left segments missing.
     pub failure: Option<String>,
+    /// On a standby: the segments that the primary has failed to archive. They stay missing after a failover.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub inherited: Vec<String>,
 }
 
 /// The archive commands of the local PostgreSQL. An empty string means that the command is not set.
@@ -117,6 +120,7 @@ impl ArchiveGap {
     /// After the promotion to `timeline`, lists the complete segments before the fork that were not known to be archived.
     pub fn open(&mut self, data_dir: &Path, timeline: Timeline, segment_bytes: u64) {
         let Some(from) = self.archived_before.take() else { return };
+        self.missing.append(&mut self.inherited);
         let ends = parse_history(&read_history(data_dir, timeline).unwrap_or_default());
         let Some((_, fork)) = ends.last() else { return };
         let name = |number: u64| {
@@ -188,6 +192,12 @@ impl ArchiveGap {
         }
     }
 
+    /// Forgets the missing segments, and returns them.
+    pub fn dismiss(&mut self) -> Vec<String> {
+        (self.failure, self.inherited) = (None, Vec::new());
+        std::mem::take(&mut self.missing)
+    }
+
     fn note_archived(&mut self, name: &str) {
         self.missing.retain(|missing| missing != name);
         self.archived.push(name.to_owned());
@@ -212,10 +222,7 @@ impl ArchiveGap {
              recovery would stop there ({why})",
             gap.missing.len()
         );
-        let remedy = format!(
-            "pgfo keeps trying; if the archive has them, or once you have a new base backup, delete {}",
-            data_dir.join(Self::FILE).display()
-        );
+        let remedy = "pgfo keeps trying; if they are gone, take a new base backup, or run `pgfo acknowledge --archive`";
         Some(Finding::new(Check::ArchiveGap, what, remedy))
     }
 }

@@ -34,6 +34,11 @@ pub(super) fn handled(me: &str, action: ArchiveAction) -> Description {
                 "WAL segments from before the failover are in the archive now (segments: {segments}, still missing: {left})"
             ),
         ),
+        ArchiveAction::GapDismissed { segments, by_backup } => {
+            let why = if by_backup { "a newer base backup exists" } else { "the operator acknowledged that" };
+            let what = "no longer reports that the WAL archive lacks segments";
+            (Level::Warning, format!("{me} {what}, because {why} (segments: {segments})"))
+        }
         ArchiveAction::LeftoversDismissed => (
             Level::Info,
             format!(

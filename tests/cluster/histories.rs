@@ -1,5 +1,4 @@
-//! Data from another history is never electable (R3), standbys avoid stray archive timelines (E13), and a failover leaves no
-//! gap in the WAL archive (A1).
+//! Data from another history is never electable (R3), and standbys avoid stray archive timelines (E13).
 
 use crate::support;
 
@@ -8,14 +7,14 @@ use std::fs;
 use std::path::Path;
 use support::{finish, healthy, pgfo, wait_followed, wait_member, within};
 
-fn archive() -> tempfile::TempDir {
+pub(crate) fn archive() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     fs::set_permissions(dir.path(), std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
     dir
 }
 
 /// The command refuses existing files, and fails while the archive has a file `outage`.
-fn archiving(builder: Builder, archive: &Path) -> Builder {
+pub(crate) fn archiving(builder: Builder, archive: &Path) -> Builder {
     let dir = archive.display();
     builder.setting("archive_mode = on").setting("wal_keep_size = 256MB").setting(format!(
         "archive_command = 'test ! -e {dir}/outage && test ! -e {dir}/%f && cp %p {dir}/%f'"
@@ -23,12 +22,12 @@ fn archiving(builder: Builder, archive: &Path) -> Builder {
 }
 
 /// Runs a command of pgfo with the member's configuration.
-fn on(node: &Node, arguments: &[&str]) -> (i32, String) {
+pub(crate) fn on(node: &Node, arguments: &[&str]) -> (i32, String) {
     let config = node.config_file().display().to_string();
     pgfo(node, &[arguments, &["--config", &config]].concat())
 }
 
-fn eventually(cluster: &Cluster, what: &str, holds: impl Fn() -> bool) {
+pub(crate) fn eventually(cluster: &Cluster, what: &str, holds: impl Fn() -> bool) {
     cluster
         .wait_until(what, within(20), || holds().then_some(()).ok_or_else(|| "not yet".to_owned()))
         .unwrap();
@@ -38,7 +37,7 @@ fn answers(node: &Node, sql: &str, expected: &str) -> bool {
     node.query_one(sql).is_ok_and(|answer| answer == expected)
 }
 
-fn status_has(node: &Node, words: &str) -> bool {
+pub(crate) fn status_has(node: &Node, words: &str) -> bool {
     node.status().is_ok_and(|status| status.raw.to_string().contains(words))
 }
 
@@ -54,7 +53,7 @@ fn await_diverged(cluster: &Cluster, asked: &Node, name: &str) {
 }
 
 /// Completes a segment, and returns its name.
-fn switch_wal(primary: &Node) -> String {
+pub(crate) fn switch_wal(primary: &Node) -> String {
     primary.query("CREATE TABLE IF NOT EXISTS filler (id int); INSERT INTO filler VALUES (1)").unwrap();
     primary.query_one("SELECT pg_walfile_name(pg_switch_wal())").unwrap()
 }
@@ -80,7 +79,7 @@ fn trial_restore(cluster: &Cluster, dir: &Path, archive: &Path) {
     );
 }
 
-fn shell(cluster: &Cluster, script: &str) {
+pub(crate) fn shell(cluster: &Cluster, script: &str) {
     let mut shell = std::process::Command::new("/bin/sh");
     shell.current_dir("/").arg("-ec").arg(script);
     let output = cluster.sandbox().user().apply(&mut shell).output().unwrap();
@@ -187,110 +186,4 @@ fn data_that_was_written_outside_the_cluster_stays_diverged_until_it_is_rebuilt(
     wait_member(&cluster, (primary, "node3"), "electable", within(20), |member| member["electable"] == true);
     assert!(!data.join("pg_logical/pgfo.diverged").exists());
     support::finish_but(&cluster, Some("node3"));
-}
-
-#[test]
-fn segments_that_the_old_primary_did_not_archive_are_reported_and_archived() {
-    let archive = archive();
-    let cluster = healthy(archiving(support::quick_cluster().data(2).witness(1), archive.path()));
-    let (old, new) = (cluster.node("node1"), cluster.node("node2"));
-    let is_archived = |name: &String| archive.path().join(name).exists();
-    let archived = switch_wal(old);
-    eventually(&cluster, "a segment to be archived", || is_archived(&archived));
-    let noted = new.data_directory().unwrap().join("pgfo.archive.json");
-    eventually(&cluster, "the standby to note the primary's progress", || noted.exists());
-    fs::write(archive.path().join("outage"), "").unwrap();
-    let missing = [switch_wal(old), switch_wal(old)];
-    support::wait_received(&cluster, old, new);
-    old.kill_node().unwrap();
-    cluster.wait_primary(Some("node1"), within(20)).unwrap();
-    eventually(&cluster, "the gap to be reported", || status_has(new, "the WAL archive may lack"));
-
-    fs::remove_file(archive.path().join("outage")).unwrap();
-    eventually(&cluster, "the gap to be closed", || missing.iter().all(is_archived));
-    eventually(&cluster, "the report to end", || !status_has(new, "the WAL archive may lack"));
-    let later = switch_wal(new);
-    eventually(&cluster, "PostgreSQL to go on archiving", || is_archived(&later));
-
-    // After another promotion, the former primary would archive these segments again, and the archive would reject them
-    // permanently.
-    let data = old.data_directory().unwrap();
-    shell(&cluster, &format!("touch {}/standby.signal", data.display()));
-    old.start_postgres().unwrap();
-    old.start_daemon().unwrap();
-    let waits = |name: &String| data.join(format!("pg_wal/archive_status/{name}.ready")).exists();
-    eventually(&cluster, "the former primary to mark them as archived", || !missing.iter().any(waits));
-    finish(&cluster);
-}
-
-#[test]
-fn pgbackrest_fills_the_gap_with_asynchronous_archiving() {
-    let archive = archive();
-    let dir = archive.path().display();
-    let pgbackrest = format!(
-        "pgbackrest --stanza=main --repo1-path={dir}/repo --pg1-path=$PWD --lock-path=$PWD.lock \
-         --log-level-file=off --log-level-console=error"
-    );
-    let push =
-        format!("test -e {dir}/open && {pgbackrest} --archive-async --spool-path=$PWD.spool archive-push %p");
-    let settings = format!("archive_mode = on\nwal_keep_size = 256MB\narchive_command = '{push}'");
-    let cluster = healthy(support::quick_cluster().data(2).witness(1).setting(settings));
-    let (old, new) = (cluster.node("node1"), cluster.node("node2"));
-    let data = old.data_directory().unwrap().display();
-    shell(&cluster, &format!("cd {data}; {pgbackrest} --no-online stanza-create"));
-    let noted = new.data_directory().unwrap().join("pgfo.archive.json");
-    eventually(&cluster, "the standby to note the primary's progress", || noted.exists());
-    let missing = [switch_wal(old), switch_wal(old)];
-    support::wait_received(&cluster, old, new);
-    old.kill_node().unwrap();
-    fs::write(archive.path().join("open"), "").unwrap();
-    cluster.wait_primary(Some("node1"), within(20)).unwrap();
-
-    let filled = cluster.wait_until("the gap to be closed", within(120), || {
-        let found = std::process::Command::new("find").arg(archive.path()).output().unwrap().stdout;
-        let found = String::from_utf8(found).unwrap();
-        if missing.iter().all(|name| found.contains(&format!("{name}-"))) { Ok(()) } else { Err(found) }
-    });
-    filled.unwrap();
-    finish(&cluster);
-}
-
-#[test]
-#[ignore = "takes long: run `make test-long`"]
-fn an_archive_that_a_standby_cannot_read_is_a_fault_until_it_can() {
-    let (archive, elsewhere) = (archive(), archive());
-    let cluster = healthy(archiving(support::quick_cluster().data(2).witness(1), archive.path()));
-    let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
-    let await_fault = |is_expected: bool| {
-        let seen = cluster.wait_until("the archive to be verified", within(150), || {
-            (status_has(primary, "archive-incomplete") == is_expected)
-                .then_some(())
-                .ok_or_else(|| "not yet".to_owned())
-        });
-        seen.unwrap();
-    };
-    let set = |name: &str, command: String| {
-        standby.query(&format!("ALTER SYSTEM SET {name} = '{command}'")).unwrap();
-        standby.query("SELECT pg_reload_conf()").unwrap();
-    };
-    set("archive_command", format!("cp %p {}/%f", elsewhere.path().display()));
-    switch_wal(primary);
-    await_fault(true);
-    set("restore_command", format!("cp {}/%f %p", archive.path().display()));
-    await_fault(false);
-    finish(&cluster);
-}
-
-#[test]
-#[ignore = "takes long: run `make test-long`"]
-fn an_archive_command_that_is_not_found_is_a_fault() {
-    let settings = "archive_mode = on\narchive_command = '/no/such/program %p'";
-    let cluster = healthy(support::quick_cluster().data(2).witness(1).setting(settings));
-    let primary = cluster.node("node1");
-    switch_wal(primary);
-    let reported = cluster.wait_until("the stalled archiver to be reported", within(240), || {
-        status_has(primary, "has archived nothing").then_some(()).ok_or_else(|| "not yet".to_owned())
-    });
-    reported.unwrap();
-    finish(&cluster);
 }

@@ -1,5 +1,6 @@
 //! Tests with clusters of real PostgreSQL instances and real daemons.
 
+mod archive;
 mod cascade;
 mod check;
 mod clients;

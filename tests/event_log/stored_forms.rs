@@ -97,6 +97,7 @@ fn archive_actions_keep_their_stored_form() {
         (ArchiveAction::GapFound { segments: 3 }, &[0x33, 2, 3]),
         (ArchiveAction::GapFilled { segments: 2, left: 1 }, &[0x33, 3, 2, 1]),
         (ArchiveAction::LeftoversDismissed, &[0x33, 4]),
+        (ArchiveAction::GapDismissed { segments: 2, by_backup: true }, &[0x33, 5, 2, 1]),
     ] {
         let observation = Observation::ArchiveHandled(action);
         assert_eq!(bincode::options().serialize(&observation).unwrap(), stored);

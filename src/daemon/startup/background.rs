@@ -256,11 +256,13 @@ pub(super) fn maintain_postgres(
         data_dir: postgres.data_directory.clone(),
         view: parts.view.clone(),
         recheck: parts.check_now.clone(),
+        findings: parts.findings.clone(),
         observer: parts.observer(Actor::Daemon),
         logger: logger.clone(),
     };
-    let findings = parts.findings.clone();
-    spawn_vital("WAL archive check", logger, async move { _ = tokio::join!(gap.run(), gap.prove(findings)) });
+    let gap = Rc::new(gap);
+    gap.serve(&parts.calls);
+    spawn_vital("WAL archive check", logger, async move { _ = tokio::join!(gap.run(), gap.prove()) });
 
     let (names, slot_names) = watch::channel(std::collections::BTreeSet::new());
     let slots = MemberSlots {

@@ -8,6 +8,7 @@ use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_events::{Answer, ArchiveAction, Lsn, MemberId, Observation};
 use pgfo_postgres::{ArchiveCommands, ArchiveGap, Link};
+use pgfo_system::finding::Findings;
 use pgfo_system::restore_command::{is_pgfos, original};
 use slog::{Logger, info, warn};
 use std::path::PathBuf;
@@ -20,6 +21,8 @@ const TICK: Duration = Duration::from_secs(1);
 const ASK_MAX: Duration = Duration::from_secs(2);
 /// The longest interval between two queries to a primary whose archiving makes no progress.
 const ASK_PAUSE_MAX: Duration = Duration::from_secs(8);
+/// The longest interval between two queries to an idle primary.
+const ASK_IDLE: Duration = Duration::from_secs(20);
 /// The longest interval between two attempts to archive.
 const FILL_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long to wait for a former primary with a reachable daemon to start and report what it has archived.
@@ -38,6 +41,7 @@ pub(crate) struct ArchiveGapWatch {
     pub(crate) view: watch::Receiver<MemberView>,
     /// Triggers the readiness checks, which report the gap.
     pub(crate) recheck: Arc<Notify>,
+    pub(crate) findings: Findings,
     pub(crate) observer: Observer,
     pub(crate) logger: Logger,
 }
@@ -120,7 +124,8 @@ impl ArchiveGapWatch {
         }
         if let Some(winner) = leading(view).filter(|_| answer.in_recovery) {
             let is_behind = |before: Lsn| answer.lsn().is_some_and(|at| at.0 >= before.0 + segment_bytes);
-            if (run.has_ready || run.gap.archived_before.is_none_or(is_behind))
+            let is_outdated = run.ask.due + ASK_IDLE < Instant::now() || !run.gap.inherited.is_empty();
+            if (run.has_ready || is_outdated || run.gap.archived_before.is_none_or(is_behind))
                 && run.ask.take_turn(ASK_PAUSE_MAX)
             {
                 self.ask_primary(winner.primary, run, segment_bytes).await?;
@@ -160,21 +165,28 @@ impl ArchiveGapWatch {
             }
             None => run.gap.archived_before = None,
         }
-        if run.gap.archived_before != before {
+        let has_advanced = run.gap.archived_before != before;
+        if has_advanced {
             run.ask = Backoff::new();
-            // The operator dismisses a gap by deleting the file.
-            run.gap = ArchiveGap { archived_before: run.gap.archived_before, ..self.load().await? };
+        }
+        let theirs = gap_of(&link).await?;
+        let inherited =
+            theirs.iter().filter(|it| it.failure.is_some()).flat_map(|it| it.missing.clone()).collect();
+        if has_advanced || inherited != run.gap.inherited {
+            // The operator may have dismissed the gap.
+            run.gap =
+                ArchiveGap { archived_before: run.gap.archived_before, inherited, ..self.load().await? };
             self.save(&run.gap).await?;
         }
         if run.has_ready {
-            run.has_ready = self.mark_archived(&link).await?;
+            run.has_ready = self.mark_archived(theirs).await?;
         }
         run.primary = Some((primary, link));
         Ok(())
     }
 
     /// Marks local segments as done if the primary has archived them. Returns whether other segments remain.
-    async fn mark_archived(&self, primary: &Link) -> Result<bool, String> {
+    async fn mark_archived(&self, primary: Option<ArchiveGap>) -> Result<bool, String> {
         let mark = |gap: ArchiveGap| {
             let dir = self.data_dir.clone();
             in_thread(move || gap.mark_archived(&dir))
@@ -182,15 +194,8 @@ impl ArchiveGapWatch {
         if !mark(ArchiveGap::default()).await? {
             return Ok(false);
         }
-        let read = format!(
-            "SELECT convert_from(pg_read_binary_file('{}', 0, 8000000, true), 'UTF8')",
-            ArchiveGap::FILE
-        );
-        let text = rows(primary, &read).await?.concat().concat();
-        if text.is_empty() {
-            return Ok(true);
-        }
-        let left = mark(serde_json::from_str(&text).map_err(|why| why.to_string())?).await?;
+        let Some(primary) = primary else { return Ok(true) };
+        let left = mark(primary).await?;
         if !left {
             self.record(ArchiveAction::LeftoversDismissed).await;
             self.recheck.notify_one();
@@ -199,7 +204,7 @@ impl ArchiveGapWatch {
     }
 
     async fn fill(&self, view: &MemberView, run: &mut Run) -> Result<(), String> {
-        // The operator dismisses a gap by deleting the file.
+        // The operator may have dismissed the gap.
         let (before, mut gap) = (run.gap.clone(), self.load().await?);
         let (copy, dir) = (gap.clone(), self.data_dir.clone());
         if let Err(why) = in_thread(move || copy.keep_copies(&dir)).await {
@@ -233,6 +238,15 @@ impl ArchiveGapWatch {
             warn!(self.logger, "the WAL archive may lack segments from before the failover";
                 "segments" => gap.missing.len(), "why" => why);
         }
+        if let Some(last) = gap.missing.last() {
+            // The operator may also have dismissed it during the attempt.
+            let is_acknowledged = self.load().await?.missing.is_empty();
+            if is_acknowledged {
+                gap.dismiss();
+            } else if self.is_covered(view, last).await == Ok(true) {
+                self.note_dismissed(gap.dismiss().len(), true).await;
+            }
+        }
         if gap != before {
             self.save(&gap).await?;
             self.recheck.notify_one();
@@ -265,7 +279,7 @@ impl ArchiveGapWatch {
         Ok((segment_bytes.parse().ok().filter(|_| mode == "on"), ArchiveCommands { archive, restore }))
     }
 
-    async fn record(&self, action: ArchiveAction) {
+    pub(super) async fn record(&self, action: ArchiveAction) {
         self.observer.report(Observation::ArchiveHandled(action)).await;
     }
 
@@ -275,15 +289,23 @@ impl ArchiveGapWatch {
         connector.open(None, Instant::now() + ASK_MAX).await.map_err(|why| why.to_string())
     }
 
-    async fn load(&self) -> Result<ArchiveGap, String> {
+    pub(super) async fn load(&self) -> Result<ArchiveGap, String> {
         let dir = self.data_dir.clone();
         in_thread(move || ArchiveGap::load(&dir)).await
     }
 
-    async fn save(&self, gap: &ArchiveGap) -> Result<(), String> {
+    pub(super) async fn save(&self, gap: &ArchiveGap) -> Result<(), String> {
         let (gap, dir) = (gap.clone(), self.data_dir.clone());
         in_thread(move || gap.save(&dir)).await
     }
+}
+
+/// Reads what another member knows about the archive.
+async fn gap_of(member: &Link) -> Result<Option<ArchiveGap>, String> {
+    let read =
+        format!("SELECT convert_from(pg_read_binary_file('{}', 0, 8000000, true), 'UTF8')", ArchiveGap::FILE);
+    let text = rows(member, &read).await?.concat().concat();
+    (!text.is_empty()).then(|| serde_json::from_str(&text).map_err(|why| why.to_string())).transpose()
 }
 
 /// Runs statements; NULL becomes the empty string.

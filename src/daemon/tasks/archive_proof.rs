@@ -2,11 +2,12 @@
 //! failover.
 
 use super::archive_gap::{ArchiveGapWatch, rows};
-use super::history::{copy_if, leading};
+use super::history::{copy_if, in_thread, leading};
 use pgfo_actors::sleep_about;
 use pgfo_core::MemberView;
 use pgfo_events::{MemberId, Term};
-use pgfo_system::finding::{Check, Finding, Findings};
+use pgfo_system::finding::{Check, Finding};
+use pgfo_system::os::{if_there, write_whole};
 use slog::info;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -16,9 +17,12 @@ const INTERVAL: Duration = Duration::from_secs(15);
 const VALID_FOR: Duration = Duration::from_secs(600);
 /// NFS may cache the absence of a file for a minute, and Barman takes in new files once a minute.
 const GRACE: Duration = Duration::from_secs(65);
-/// A standby with `archive_cleanup_command` may have deleted the segment itself.
+/// The file in the log directory that names the newest segment that this member could not fetch.
+const UNFETCHED: &str = "unfetched-segment";
+/// A standby with `archive_cleanup_command` may have deleted the segment itself. A segment from the primary's earlier timelines may
+/// have expired.
 const LAST_ARCHIVED: &str = "SELECT last_archived_wal FROM pg_stat_archiver WHERE last_archived_wal ~ '^[0-9A-F]{24}$' \
-    AND current_setting('archive_cleanup_command') = ''";
+    AND current_setting('archive_cleanup_command') = '' AND left(last_archived_wal, 8) = left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
 /// The term, and when the local PostgreSQL was started and last loaded its configuration.
 type Situation = (Term, i64, i64);
@@ -33,9 +37,12 @@ enum Proof {
 
 impl ArchiveGapWatch {
     /// Runs for as long as the daemon does.
-    pub(crate) async fn prove(&self, findings: Findings) {
+    pub(crate) async fn prove(&self) {
         let mut proven: Option<(Situation, Instant)> = None;
-        let (mut missing, mut failure): (Option<(String, Instant)>, _) = (None, None);
+        let (mut missing, mut failure): (Option<(String, Instant)>, Option<String>) = (None, None);
+        if let Err(why) = self.unfetched().await {
+            info!(self.logger, "could not read the last result of verifying the WAL archive"; "why" => why);
+        }
         loop {
             sleep_about(INTERVAL).await;
             let Some(view) = copy_if(&self.view, |_, _| true) else { continue };
@@ -54,20 +61,61 @@ impl ArchiveGapWatch {
                     self.fetch_last(&view, winner.primary, awaited.map(|(name, _)| name)).await
                 }
             };
-            match proof {
-                Ok(Proof::Holds) => (proven, missing) = (Some((situation, Instant::now())), None),
-                Ok(Proof::Pending) => {}
-                Ok(Proof::Missing(name)) => {
-                    missing = Some((name, missing.map_or_else(Instant::now, |(_, since)| since)))
+            let noted = async {
+                match proof? {
+                    Proof::Holds => {
+                        missing = None;
+                        proven = self.is_complete(&view).await?.then(|| (situation, Instant::now()));
+                    }
+                    Proof::Pending => {}
+                    Proof::Missing(name) => {
+                        let since = missing.as_ref().map_or_else(Instant::now, |(_, since)| *since);
+                        missing = Some((name.clone(), since));
+                        if since.elapsed() >= GRACE {
+                            self.set_unfetched(Some(name)).await?;
+                        }
+                    }
                 }
-                Err(why) if failure.as_ref() == Some(&why) => {}
-                Err(why) => {
-                    info!(self.logger, "could not verify the WAL archive"; "why" => &*failure.insert(why))
-                }
+                Ok(())
+            };
+            if let Err(why) = noted.await
+                && failure.as_ref() != Some(&why)
+            {
+                info!(self.logger, "could not verify the WAL archive"; "why" => &*failure.insert(why));
             }
-            let lasting = missing.as_ref().filter(|(_, since)| since.elapsed() >= GRACE);
-            findings.set("archive proof", lasting.map(|(name, _)| finding(name)).into_iter().collect());
         }
+    }
+
+    /// Returns whether the segment that was missing earlier, if any, no longer matters. A repair alone leaves the older segments
+    /// where they are.
+    async fn is_complete(&self, view: &MemberView) -> Result<bool, String> {
+        let Some(name) = self.unfetched().await? else { return Ok(true) };
+        if self.settings(view).await?.1.lacks(&self.data_dir, &name).await? {
+            if !self.is_covered(view, &name).await? {
+                return Ok(false);
+            }
+            self.note_dismissed(1, true).await;
+        }
+        self.set_unfetched(None).await.map(|()| true)
+    }
+
+    /// Returns the segment that this member could not fetch, and reports it.
+    pub(super) async fn unfetched(&self) -> Result<Option<String>, String> {
+        let file = self.config.borrow().log.directory.join(UNFETCHED);
+        let name = in_thread(move || if_there(pgfo_system::limited::read_to_string(file))).await?;
+        let name = name.filter(|name| name.len() == 24 && name.bytes().all(|byte| byte.is_ascii_hexdigit()));
+        self.findings.set("archive proof", name.iter().map(|name| finding(name)).collect());
+        Ok(name)
+    }
+
+    pub(super) async fn set_unfetched(&self, name: Option<String>) -> Result<(), String> {
+        self.findings.set("archive proof", name.iter().map(|name| finding(name)).collect());
+        let file = self.config.borrow().log.directory.join(UNFETCHED);
+        in_thread(move || match name {
+            Some(name) => write_whole(&file, name.as_bytes(), 0o600),
+            None => if_there(std::fs::remove_file(file)).map(drop),
+        })
+        .await
     }
 
     async fn fetch_last(
@@ -96,6 +144,7 @@ fn finding(name: &str) -> Finding {
         "this member cannot fetch the WAL segment {name}, which the primary has archived, so after a failover each host may \
          have only a part of the archive"
     );
-    let remedy = "let all data members use one archive, and test restore_command on this member; then take a new base backup";
+    let remedy = "let all data members use one archive, and test restore_command on this member; then take a new base \
+         backup, or run `pgfo acknowledge --archive`";
     Finding::new(Check::ArchiveSplit, what, remedy)
 }

@@ -1,5 +1,6 @@
 //! The background loops of the daemon.
 
+mod archive_dismissal;
 pub(super) mod archive_gap;
 mod archive_proof;
 pub(super) mod disk;
