@@ -26,6 +26,10 @@ pub struct MemberInfo {
     /// Whether its PostgreSQL has a `restore_command`.
     pub has_restore_command: bool,
     pub settings: Option<FailoverSettings>,
+    /// The virtual address in its configuration.
+    pub vip: Option<String>,
+    /// Whether it has reported that nothing keeps it from serving that address as the primary.
+    pub can_serve_vip: bool,
 }
 
 /// How the commits on the primary depend on a standby.
@@ -55,6 +59,9 @@ pub struct Details {
     pub settings: Option<FailoverSettings>,
     /// `None` if its PostgreSQL did not answer the last query.
     pub server: Option<Arc<ServerDetails>>,
+    /// The virtual address in its configuration, without the prefix.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vip: Option<String>,
 }
 
 /// The settings from which `/config` is derived.

@@ -1,5 +1,6 @@
 //! The virtual address in network namespaces. The tests on hosts cover systemd.
 
+use crate::support::http;
 use pgfo_lab::testbed::vip::{CLIENT, VIP_V4, VIP_V6, VipNetwork};
 use pgfo_lab::testbed::{Cluster, Deadline, SHARED_PORT, Session, application, networks_possible, takeover};
 use pgfo_log::analysis::incidents::{Page, Why, gather, incidents};
@@ -23,7 +24,7 @@ fn an_ipv6_address_moves_at_once_and_its_former_holder_refuses_clients() {
     if !has_networks() {
         return;
     }
-    let cluster = Cluster::builder().pgfo(env!("CARGO_BIN_EXE_pgfo")).vip(VIP_V6).build().unwrap();
+    let cluster = Cluster::builder().pgfo(env!("CARGO_BIN_EXE_pgfo")).vip(VIP_V6).http().build().unwrap();
     let network = VipNetwork::start(&cluster).unwrap();
     let ip = |host: &str, arguments: &str| network.ip(host, arguments).unwrap();
     let holds = |node: &str| !ip(node, &format!("address show to {ADDRESS}")).is_empty();
@@ -75,6 +76,11 @@ fn an_ipv6_address_moves_at_once_and_its_former_holder_refuses_clients() {
     );
     let status = String::from_utf8(status.unwrap().stdout).unwrap();
     assert!(status.contains("\"faults\"") && !status.contains("vip.address"), "{status}");
+    let shown = || match http::page_state(old)["vip"].take() {
+        vip if vip == serde_json::json!({ "address": ADDRESS, "holder": new.name() }) => Ok(()),
+        vip => Err(vip.to_string()),
+    };
+    cluster.wait_until("the page to show the holder", soon(), shown).unwrap();
 
     // No member can take over, so the client keeps sending to a host that lacks the address.
     for other in cluster.data_nodes().filter(|node| node.name() != new.name()) {

@@ -10,7 +10,7 @@ use pgfo_actors::{postgres_of, sleep_about};
 use pgfo_api::details::{Details, FailoverSettings, MemberInfo, ServerDetails, SyncRole};
 use pgfo_config::{Config, Member, NO_LOAD_BALANCE, RejoinMode, TagValue, Tags};
 use pgfo_core::MemberView;
-use pgfo_events::{MemberId, ProbeReport, SignOfLife};
+use pgfo_events::{ClientAccess, MemberId, ProbeReport, SignOfLife};
 use pgfo_postgres::ConnInfo;
 use server::Connection;
 use slog::{Logger, warn};
@@ -98,6 +98,7 @@ impl Collector {
             upstream: view.sender().map(|sender| view.settings.name(sender).to_owned()),
             settings: config.postgres.is_some().then(|| settings(&config)),
             server,
+            vip: config.active_vip().map(|vip| vip.address.ip.to_string()),
         };
         self.reports.publish(|own| &mut own.details, details);
     }
@@ -189,6 +190,8 @@ impl Collector {
                 pending_restart: server.pending_restart.clone(),
                 has_restore_command: server.has_restore_command,
                 settings: details.settings,
+                vip: details.vip,
+                can_serve_vip: view.reach_of(member).is_some_and(|it| it.clients == ClientAccess::Ready),
             }
         };
         config.membership.iter().filter(|(member, _)| !view.has_left(*member)).map(info).collect()

@@ -35,6 +35,7 @@ impl Frame {
                 state["status"] = json!(monitoring.status);
                 state["assessment"] = json!(monitoring.assessment);
                 state["upstreams"] = upstreams(monitoring);
+                state["vip"] = vip(monitoring);
                 state["lease_ms"] = json!(config.lease.duration.as_millis());
             }
             Err(why) => state["error"] = json!(why),
@@ -47,6 +48,14 @@ impl Frame {
 fn upstreams(monitoring: &Monitoring) -> Value {
     let members = monitoring.members.iter();
     members.filter_map(|member| Some((member.name.clone(), member.upstream.clone()?))).collect()
+}
+
+/// Returns the virtual address and its holder. A witness has no `[vip]`, so the address comes from the data members.
+fn vip(Monitoring { status, members, .. }: &Monitoring) -> Value {
+    let primary = members.iter().find(|member| Some(&member.name) == status.primary.as_ref());
+    let holder = primary.filter(|primary| primary.can_serve_vip).map(|primary| &primary.name);
+    let address = primary.into_iter().chain(members).find_map(|member| member.vip.as_ref());
+    address.map_or(Value::Null, |address| json!({ "address": address, "holder": holder }))
 }
 
 /// Returns a response that sends the frames until the client disconnects.

@@ -3,7 +3,7 @@
 use super::within;
 use pgfo_lab::testbed::{Cluster, Node};
 use serde_json::Value;
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead as _, Read, Write};
 use std::time::Duration;
 
 /// How long a server may take to respond on a loaded machine.
@@ -55,6 +55,16 @@ pub(crate) fn request(node: &Node, method: &str, path: &str, headers: &[&str]) -
 
 pub(crate) fn get(node: &Node, path: &str) -> io::Result<Response> {
     request(node, "GET", path, &[])
+}
+
+/// Returns the state that a member sends to its live page now.
+pub(crate) fn page_state(node: &Node) -> Value {
+    let mut stream = node.connect_http().unwrap();
+    stream.set_read_timeout(Some(RESPONSE_WITHIN)).unwrap();
+    stream.write_all(b"GET /ui/events HTTP/1.0\r\n\r\n").unwrap();
+    let mut lines =
+        io::BufReader::new(stream).lines().map(Result::unwrap).skip_while(|it| it != "event: state");
+    serde_json::from_str(lines.nth(1).unwrap().trim_start_matches("data: ")).unwrap()
 }
 
 /// Waits until a GET of `path` has the status code `status`, and returns that response.

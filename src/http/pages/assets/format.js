@@ -71,6 +71,7 @@
  * @property {Status} [status]
  * @property {Assessment} [assessment]
  * @property {Object<string, string>} [upstreams] The server that each standby streams from.
+ * @property {?{address: string, holder: ?string}} [vip] The virtual address, if the cluster has one.
  * @property {number} [lease_ms] The duration of a full lease.
  * @property {string} [error] Why the daemon did not answer.
  * @property {{title: string, caption: string, reports: Array<{title: string}>}} [demo]

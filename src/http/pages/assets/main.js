@@ -82,9 +82,9 @@ function staleness() {
   }
   if (Math.abs(Date.now() - times.received) > SILENT_MS) return stale(`The updates from ${server} have stopped.`);
   if (latest.error) return stale(`${latest.error} Open the page of another member.`);
-  if (latest.status && latest.status.out_of_touch) {
-    const isStuck = latest.status.faults.some((fault) => fault.kind === 'daemon-trouble');
-    const why = isStuck ? `The daemon of ${latest.member} is not working` : `${latest.member} cannot reach a quorum`;
+  // A member without a quorum is not stale: it knows that the others are unreachable, and the verdict says so.
+  if (latest.status && latest.status.out_of_touch && latest.status.faults.every((fault) => fault.kind === 'daemon-trouble')) {
+    const why = `The daemon of ${latest.member} is not working`;
     return stale(`${why}, so the cluster may have changed without its knowledge. Open the page of another member.`);
   }
   return null;

@@ -21,6 +21,13 @@ export function verdict({ status, assessment }) {
     if (kinds.includes('pause')) return { tone: 'hint', title: 'Paused', detail: `${primary}, and automatic failover is off.` };
     return { tone: 'hint', title: 'Planned work', detail: `${primary}. In progress: ${kinds.join(', ')}.` };
   }
+  if (status.out_of_touch) {
+    return {
+      tone: 'bad',
+      title: status.primary === null ? 'No primary reachable' : 'No quorum',
+      detail: `${status.member} cannot reach a quorum. Either the cluster is down, or this member is cut off: check the other members.`,
+    };
+  }
   if (status.primary === null) {
     const before = status.announced === null ? 'No member has been elected yet' : `The last primary was ${status.announced}`;
     return { tone: 'bad', title: 'No primary', detail: `${primary}. ${before}.` };
@@ -128,6 +135,17 @@ function commits({ status: { replication, primary } }) {
 
 /**
  * @param {State} state A state with a status.
+ * @returns {Tree} The tile of the virtual address, or nothing if the cluster has none.
+ */
+function address({ status, vip }) {
+  if (!vip) return null;
+  if (vip.holder !== null) return fact('Virtual address', vip.address, `held by ${vip.holder}`);
+  const detail = status.primary === null ? 'no member is known to hold it' : `${status.primary} is not known to serve it`;
+  return fact('Virtual address', vip.address, detail, { tone: 'bad' });
+}
+
+/**
+ * @param {State} state A state with a status.
  * @returns {Tree} The key figures.
  */
 export function facts(state) {
@@ -137,6 +155,7 @@ export function facts(state) {
     status.primary === null
       ? fact('Primary', 'None', `the last term is ${status.term}`, { tone: 'bad' })
       : fact('Primary', status.primary, `elected in term ${status.term}`),
+    address(state),
     lease(state),
     readiness(state),
     commits(state),

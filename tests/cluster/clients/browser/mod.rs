@@ -8,7 +8,7 @@ use crate::support::http;
 use chromium::Chromium;
 use pgfo_lab::testbed::{Cluster, Node};
 use proxy::{Mode, Proxy};
-use serde_json::json;
+use serde_json::{Value, json};
 
 const HOSTILE: &str = "<img src=x onerror=alert(1)></p><script>alert(2)</script>";
 
@@ -91,11 +91,20 @@ fn check_stale(browser: &mut Chromium, proxy: &Proxy, viewed: &Node) {
     status["out_of_touch"] = json!(true);
     status["hints"] = json!([format!("{HOSTILE}; `{HOSTILE}` {}", "w".repeat(200))]);
     let assessment = json!({ "failover": {}, "problems": [], "planned": [], "expected": [] });
-    let isolated = json!({ "member": "node2", "status": status, "assessment": assessment, "upstreams": {}, "lease_ms": 4000 });
+    let mut state = json!({ "member": "node2", "status": status, "assessment": assessment, "upstreams": {}, "lease_ms": 4000 });
+    state["vip"] = json!({ "address": "192.0.2.9", "holder": "node3" });
+    state["status"]["faults"] = json!([{ "kind": "out-of-touch" }]);
+    proxy.set(Mode::Showing(state.clone()));
+    browser.wait_for(".facts", "192.0.2.9held by node3");
+    (state["status"]["primary"], state["vip"]["holder"]) = (Value::Null, Value::Null);
+    proxy.set(Mode::Showing(state.clone()));
+    browser.wait_for(".verdict.bad h2", "No primary reachable");
+    browser.wait_for(".cluster:not(.outdated) .facts", "192.0.2.9no member is known to hold it");
+    state["status"]["faults"] = json!([{ "kind": "daemon-trouble" }]);
     for (mode, reason) in [
         (Mode::Silent, "The updates from the HTTP server of node2 have stopped"),
         (Mode::Showing(json!({ "member": "node2", "error": HOSTILE })), HOSTILE),
-        (Mode::Showing(isolated), "node2 cannot reach a quorum"),
+        (Mode::Showing(state), "The daemon of node2 is not working"),
         (Mode::Failing, "The connection to the HTTP server of node2 is lost"),
     ] {
         proxy.set(mode);
