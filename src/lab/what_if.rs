@@ -2,6 +2,7 @@
 //! recorded and which is modelled, and must never mix the two.
 
 mod changes;
+mod copies;
 mod happened;
 mod modelled;
 mod outcome;

@@ -7,14 +7,14 @@ use super::scenario::Scenario;
 use super::time::SimNanos;
 use super::world::World;
 use pgfo_core::Nanos;
-use pgfo_events::MemberId;
+use pgfo_events::{Lsn, MemberId};
 
 /// The result of a trial.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trial {
     /// The first member that took over after `moment`, and the time from `moment` to its promotion.
     pub promoted: Option<(MemberId, Nanos)>,
-    /// The bytes of WAL that the initial primary had and the new primary lacks.
+    /// The bytes of WAL that the initial primary had and the new primary lacks. With quorum commit, only acknowledged commits count.
     pub lost_bytes: Option<u64>,
     /// The total number of promotions that took effect.
     pub promotions: u64,
@@ -31,7 +31,7 @@ pub fn trial(scenario: &Scenario, moment: SimNanos, first_only: bool) -> Trial {
     let mut world = World::new(scenario.clone(), &mut Vec::new());
     world.has_mishaps = false;
     let end = SimNanos::from_millis(scenario.end_at_ms);
-    let mut trial = Trial::default();
+    let (mut trial, mut acknowledged) = (Trial::default(), Lsn(0));
     while world.step(end) {
         for fact in std::mem::take(&mut world.facts) {
             match fact {
@@ -40,8 +40,12 @@ pub fn trial(scenario: &Scenario, moment: SimNanos, first_only: bool) -> Trial {
                     if trial.promoted.is_none() && world.now() >= moment {
                         trial.promoted = Some((member, world.now().since(moment)));
                         let old = world.node(scenario.primary).postgres.as_ref();
-                        trial.lost_bytes = old.map(|p| p.lsn.bytes_since(at));
+                        let end = old.map(|p| if world.tracks_commits { acknowledged } else { p.lsn });
+                        trial.lost_bytes = end.map(|end| end.bytes_since(at));
                     }
+                }
+                Fact::Acknowledged { commit, .. } if commit.member == scenario.primary => {
+                    acknowledged = commit.lsn
                 }
                 Fact::FenceBegan { by_guard, was_writable: true, .. } => {
                     trial.fences += 1;

@@ -68,3 +68,4 @@ mod support;
 mod switchover;
 mod vip;
 mod wal_store;
+mod what_if;

@@ -328,6 +328,66 @@ fn a_model_that_is_not_like_the_record_lets_nothing_pass() {
     assert!(out.ends_with("0 of 1 outcomes worse, 1 unknown\n"), "{out}");
 }
 
+/// Two data members and a witness that keeps WAL, in quorum mode. The faults are listed with their times.
+fn with_wal_store(faults: &[(u64, Value)], dir: &Path) -> [PathBuf; 1] {
+    let faults: Vec<Value> =
+        faults.iter().map(|(at_ms, fault)| json!({ "at_ms": at_ms, "fault": fault })).collect();
+    let scenario = json!({ "members": [{}, {}, { "witness": true, "wal_store_bytes": 1 << 30 }],
+        "replication": { "standbys": 1 }, "live": false, "rebuild_ms": null, "started_by_pgfo": true,
+        "heal_at_ms": 90_000, "end_at_ms": 90_000, "faults": faults });
+    [simulated(&scenario, dir)]
+}
+
+fn host_lost(member: u8, for_ms: u64) -> Value {
+    json!({ "KillHost": { "member": member, "for_ms": for_ms } })
+}
+
+#[test]
+fn incidents_under_quorum_commit_are_reproduced() {
+    let split = json!({ "Split": { "one": [0], "other": [1, 2], "for_ms": 99_000 } });
+    let lag = json!({ "LagStandby": { "member": 1, "for_ms": 9_000 } });
+    let full = json!({ "WalStoreFull": { "member": 2, "for_ms": 99_000 } });
+    let lost = || (30_000, host_lost(0, 99_000));
+    for (faults, winner) in [
+        (vec![lost()], Some("node2")),
+        (vec![(30_000, split)], Some("node2")),
+        (vec![(30_000, json!({ "KillPostgres": { "member": 0 } }))], Some("node2")),
+        (vec![(27_000, lag), lost()], Some("node2")),
+        (vec![(15_000, host_lost(1, 40_000)), lost()], Some("node2")),
+        (vec![(24_000, host_lost(1, 5_000)), lost()], Some("node2")),
+        (vec![lost(), (30_000, host_lost(2, 20_000))], Some("node2")),
+        // The primary was the only copy, so the election waits for it.
+        (vec![(12_000, full.clone()), (15_000, host_lost(1, 20_000)), lost()], None),
+        (vec![(12_000, full), (15_000, host_lost(1, 20_000)), (30_000, host_lost(0, 25_000))], Some("node1")),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let (exit, case) = answer(&with_wal_store(&faults, dir.path()), &["lease.duration=5s"]);
+        let modelled = &case["modelled_as_recorded"];
+        assert_eq!((exit, modelled["who"].as_str()), (Exit::Ok, winner), "{faults:?}: {case:#}");
+        assert_eq!(modelled["lost_most_bytes"], json!(winner.map(|_| 0)), "{faults:?}: {case:#}");
+    }
+}
+
+#[test]
+fn the_replication_settings_can_be_changed() {
+    let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+    let logs =
+        with_wal_store(&[(15_000, host_lost(1, 20_000)), (30_000, host_lost(0, 99_000))], dirs[0].path());
+    let (exit, case) = answer(&logs, &["replication.mode=asynchronous"]);
+    assert_eq!((exit, &case["worse"]), (Exit::Degraded, &json!(["more-lost"])), "{case:#}");
+    assert!(case["not_replayed"].is_string() && case["recorded"] == json!([]), "{case:#}");
+    let (_, case) = answer(&logs, &["remove=witness3"]);
+    assert_eq!(case["worse"], json!(["no-take-over"]), "{case:#}");
+
+    let logs =
+        [struck(json!({ "Split": { "one": [0], "other": [1, 2], "for_ms": 10_000 } }), dirs[1].path())];
+    let (_, case) = answer(&logs, &["replication.mode=quorum", "replication.policy=strict"]);
+    assert!(case["modelled_as_recorded"]["lost_median_bytes"].as_u64() > Some(0), "{case:#}");
+    assert_eq!(case["modelled_what_if"]["lost_most_bytes"], 0, "{case:#}");
+    let (exit, _, err) = replay(&what_if(&logs, &["replication.standbys=2"]));
+    assert!(exit == Exit::Usage && err.contains("add replication.mode=quorum"), "{err}");
+}
+
 #[test]
 fn recorded_and_modelled_count_from_the_fault() {
     let dir = tempfile::tempdir().unwrap();

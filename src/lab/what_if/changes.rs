@@ -1,9 +1,12 @@
 //! The requested changes: configuration keys under their usual names, and members that are silent, slow or removed. This module
 //! must never accept a change and then ignore it.
 
-use pgfo_config::{ATTEMPTS_MAX, Config, FailoverMode, MemberRole, PRIORITY_MAX, read_duration, read_size};
+use pgfo_config::{
+    ATTEMPTS_MAX, Config, FailoverMode, MemberRole, PRIORITY_MAX, ReplicationPolicy, STANDBYS_MAX,
+    read_duration, read_size,
+};
 use pgfo_core::Nanos;
-use pgfo_events::{MemberId, Settings};
+use pgfo_events::{MemberId, Settings, SyncPolicy};
 use pgfo_simulator::ScenarioMember;
 use pgfo_system::text::closest;
 
@@ -24,7 +27,7 @@ pub(super) enum Value {
     Number(u32),
     /// A size, or `None` for no limit.
     Bytes(Option<u64>),
-    /// A boolean: automatic mode, or whether the member votes.
+    /// A boolean: automatic mode, quorum mode, the strict policy, or whether the member votes.
     Flag(bool),
 }
 
@@ -54,10 +57,13 @@ pub(super) enum Form {
     Bytes,
     Mode,
     Votes,
+    Quorum,
+    Standbys,
+    Strict,
 }
 
 /// Every key that affects decisions, or the probes on which decisions are based.
-pub(super) const KEYS: [(&str, Form); 18] = [
+pub(super) const KEYS: [(&str, Form); 21] = [
     ("heartbeat.interval", Form::Length(|s| &mut s.heartbeat_interval, |c| c.heartbeat.interval)),
     ("heartbeat.timeout", Form::Timeout(|c| c.heartbeat.timeout)),
     ("escalation.attempts", Form::Attempts),
@@ -82,6 +88,9 @@ pub(super) const KEYS: [(&str, Form); 18] = [
     ("failover.promote_timeout", Form::Length(|s| &mut s.promote_timeout, |c| c.failover.promote_timeout)),
     ("failover.follow_timeout", Form::Length(|s| &mut s.follow_timeout, |c| c.failover.follow_timeout)),
     ("member.votes", Form::Votes),
+    ("replication.mode", Form::Quorum),
+    ("replication.standbys", Form::Standbys),
+    ("replication.policy", Form::Strict),
 ];
 
 impl Changes {
@@ -155,6 +164,10 @@ impl Changes {
                 Form::Priority => Value::Number(config.failover.priority),
                 Form::Bytes => Value::Bytes(config.failover.lag_max.map(|b| b.0)),
                 Form::Mode => Value::Flag(config.failover.mode == FailoverMode::Automatic),
+                Form::Quorum => Value::Flag(config.replication.is_quorum()),
+                Form::Standbys | Form::Strict if !config.replication.is_quorum() => continue,
+                Form::Standbys => Value::Number(config.replication.standbys.into()),
+                Form::Strict => Value::Flag(config.replication.policy == ReplicationPolicy::Strict),
                 Form::Votes => continue,
             };
             // Priorities differ from member to member. All other keys are the same in every member's file.
@@ -201,6 +214,28 @@ impl Changes {
         }
     }
 
+    /// Returns the replication policy that replaces the recorded one.
+    pub(super) fn policy(&self, recorded: SyncPolicy) -> Result<SyncPolicy, String> {
+        let value = |key| self.keys.iter().rfind(|change| change.key == key).map(|change| change.value);
+        let (standbys, strict) = (value("replication.standbys"), value("replication.policy"));
+        if !value("replication.mode").map_or(recorded.is_quorum(), |mode| mode == Value::Flag(true)) {
+            return match standbys.or(strict) {
+                None => Ok(SyncPolicy::default()),
+                Some(_) => Err(
+                    "replication.standbys and replication.policy have no effect in asynchronous mode; add \
+                                replication.mode=quorum"
+                        .to_owned(),
+                ),
+            };
+        }
+        let standbys = match standbys {
+            Some(Value::Number(count)) => u8::try_from(count).unwrap_or(STANDBYS_MAX),
+            _ => recorded.standbys.max(1),
+        };
+        let strict = strict.map_or(recorded.strict, |strict| strict == Value::Flag(true));
+        Ok(SyncPolicy { standbys, strict, ..recorded })
+    }
+
     /// Returns the new probe timeout, if it is changed.
     pub(super) fn probe_timeout(&self) -> Option<Nanos> {
         self.keys.iter().rev().find_map(|change| match change.value {
@@ -237,9 +272,9 @@ fn known(name: &str, members: &[&str]) -> Result<String, String> {
     Err(format!("{name:?} is not a member of this cluster; the members are {}{meant}", members.join(", ")))
 }
 
-/// Returns whether `text` names the key, either in full or by its last component.
+/// Returns whether `text` names the key, either in full or by its last component. `mode` alone is `failover.mode`.
 fn is_named(key: &str, text: &str) -> bool {
-    key == text || key.rsplit('.').next() == Some(text)
+    key == text || key != "replication.mode" && key.rsplit('.').next() == Some(text)
 }
 
 fn one(key: &str, text: &str, members: &[&str]) -> Result<Change, String> {
@@ -280,25 +315,27 @@ fn one(key: &str, text: &str, members: &[&str]) -> Result<Change, String> {
         Ok(n) if n <= max => Ok(Value::Number(n)),
         _ => Err(format!("{key}={text}: the value must be an integer of at most {max}")),
     };
+    let either = |yes: &str, no: &str| match text == yes || text == no {
+        true => Ok(Value::Flag(text == yes)),
+        false => Err(format!("{key}={text}: the value must be {yes} or {no}")),
+    };
+    let positive = |max: u32| match number(max)? {
+        Value::Number(0) => Err(format!("{key}=0: the value must be at least 1")),
+        value => Ok(value),
+    };
     let value = match form {
         Form::Length(..) | Form::Timeout(_) => {
             Value::Length(read_duration(text).map_err(|why| format!("{key}={text}: {why}"))?)
         }
-        Form::Attempts => match number(ATTEMPTS_MAX)? {
-            Value::Number(0) => return Err(format!("{key}=0: the value must be at least 1")),
-            value => value,
-        },
+        Form::Attempts => positive(ATTEMPTS_MAX)?,
+        Form::Standbys => positive(STANDBYS_MAX.into())?,
         Form::Priority => number(PRIORITY_MAX)?,
         Form::Bytes if text == "none" => Value::Bytes(None),
         Form::Bytes => Value::Bytes(Some(read_size(text).map_err(|why| format!("{key}={text}: {why}"))?.0)),
-        Form::Mode => match text {
-            "automatic" => Value::Flag(true),
-            "manual" => Value::Flag(false),
-            _ => return Err(format!("{key}={text}: the value must be automatic or manual")),
-        },
-        Form::Votes => {
-            Value::Flag(text.parse().map_err(|_| format!("{key}={text}: the value must be true or false"))?)
-        }
+        Form::Mode => either("automatic", "manual")?,
+        Form::Votes => either("true", "false")?,
+        Form::Quorum => either("quorum", "asynchronous")?,
+        Form::Strict => either("strict", "available")?,
     };
     Ok(Change { member, key, value })
 }

@@ -2,13 +2,16 @@
 //! both the recorded and the changed configuration. This module must report what it could not infer.
 
 use super::changes::Changes;
+use super::copies::Copies;
 use super::struck::{Struck, log_of};
 use crate::ordered_parallel::all_in_order;
 use pgfo_core::Nanos;
-use pgfo_events::{Decision, Event, MemberId, Settings};
+use pgfo_events::{Decision, Event, MemberId, Settings, SyncPolicy};
 use pgfo_log::analysis::incidents::{Gathered, Incident, Pause, kept};
 use pgfo_log::detection::What;
-use pgfo_simulator::{Fault, Scenario, ScenarioMember, SimNanos, TimedFault, Timings, Trial, trial};
+use pgfo_simulator::{
+    Fault, Replication, Scenario, ScenarioMember, SimNanos, TimedFault, Timings, Trial, trial,
+};
 use serde::Serialize;
 
 /// The time of the fault. Every simulated cluster has a primary by then.
@@ -22,6 +25,8 @@ const PAUSED_BEFORE_MS: u64 = 3_000;
 /// The longest time before the fault during which a standby receives no WAL. The cluster needs the time before that to elect
 /// its primary.
 const LAG_MS_MAX: u64 = 15_000;
+/// The longest time before the fault during which another member is down. The cluster needs the time before that to reach its copies.
+const DOWN_MS_MAX: i64 = 10_000;
 /// The average size of a simulated write, in bytes.
 const WRITE_BYTES: u64 = 8_224;
 
@@ -32,6 +37,7 @@ pub(super) struct Model {
     names: Vec<String>,
     /// The settings that all members have in common.
     settings: Settings,
+    pub(super) policy: SyncPolicy,
     pub(super) struck: Struck,
 }
 
@@ -75,50 +81,66 @@ impl Model {
         if !missing.is_empty() {
             return Err(format!("the event log of {} is missing", missing.join(", ")));
         }
-        let struck = Struck::of(logs, incident, settings, pause)?;
+        let mut struck = Struck::of(logs, incident, settings, pause)?;
+        let copies = Copies::of(logs, incident, settings, &struck);
         let members = settings
             .ids()
             .zip(&settings.members)
             .map(|(id, m)| {
                 let own = log_of(logs, &m.name, incident.began).and_then(Gathered::settings);
-                ScenarioMember {
+                let mut member = ScenarioMember {
                     witness: m.witness,
                     votes: m.votes,
                     automatic: own.is_none_or(|s| s.automatic),
                     priority: own.map_or(100, |s| s.priority),
                     location: settings.location(id).map(str::to_owned),
                     ..ScenarioMember::default()
-                }
+                };
+                copies.configure(id, &mut member);
+                member
             })
             .collect();
         let timings =
             timings_of(settings, probe_ms(logs).min(settings.heartbeat_interval.as_millis().max(1)));
-        let end_at_ms = end_at_ms(&struck, &timings);
+        let (mut postgres_restart_ms, mut started_by_pgfo) = (None, false);
+        if let Some(back_ms) = copies.primary_back_ms().filter(|_| copies.policy.is_quorum()) {
+            match &mut struck.fault {
+                Fault::KillHost { for_ms, .. } => (*for_ms, started_by_pgfo) = (back_ms, true),
+                _ => postgres_restart_ms = Some(back_ms),
+            }
+        }
         let mut faults = vec![TimedFault { at_ms: FAULT_AT_MS, fault: struck.fault.clone() }];
+        for outage in settings.ids().filter_map(|member| copies.outage(member, DOWN_MS_MAX)) {
+            let at_ms = FAULT_AT_MS.saturating_add_signed(outage.after_ms);
+            faults.extend(outage.faults.into_iter().map(|fault| TimedFault { at_ms, fault }));
+            struck.description = format!("{}; {}", struck.description, outage.description);
+        }
         if struck.paused_ms > 0 {
             let fault = Fault::Pause { at: incident.about.0, for_ms: PAUSED_BEFORE_MS + struck.paused_ms };
             faults.push(TimedFault { at_ms: FAULT_AT_MS - PAUSED_BEFORE_MS, fault });
         }
         let write_every_ms = write_every_ms(logs, incident);
         faults.extend(lagging(logs, incident, settings, write_every_ms));
+        faults.extend(copies.fetched().into_iter().map(|(member, bytes)| lag(member, bytes, write_every_ms)));
         faults.sort_by_key(|f| f.at_ms);
-        let scenario = Scenario {
+        let mut scenario = Scenario {
             name: "after the logs".to_owned(),
             members,
             primary: incident.about.0,
             timings,
+            replication: replication(copies.policy),
             locations: settings.extensions.preferred_locations.clone(),
             delay_us_max: delay.map_or(1_000, |d| (d.0 / 1_000).clamp(50, 1_000_000)),
-            postgres_restart_ms: None,
+            postgres_restart_ms,
+            started_by_pgfo,
             rebuild_ms: None,
             write_every_ms,
             faults,
-            heal_at_ms: end_at_ms,
-            end_at_ms,
             live: false,
             ..Scenario::default()
         };
-        Ok(Self { scenario, names, settings: settings.clone(), struck })
+        set_end(&mut scenario, &struck);
+        Ok(Self { scenario, names, settings: settings.clone(), policy: copies.policy, struck })
     }
 
     /// Returns the model with the changed configuration.
@@ -128,6 +150,8 @@ impl Model {
         changes.apply(&mut model.settings);
         let probe_ms = changes.probe_timeout().map_or(scenario.timings.probe_ms, |l| l.as_millis().max(1));
         scenario.timings = timings_of(&model.settings, probe_ms);
+        model.policy = changes.policy(self.policy)?;
+        scenario.replication = replication(model.policy);
         for (name, member) in self.names.iter().zip(&mut scenario.members) {
             changes.apply_to_member(name, member);
         }
@@ -147,8 +171,7 @@ impl Model {
                 scenario.faults.push(TimedFault { at_ms, fault });
             }
         }
-        let end_at_ms = end_at_ms(&model.struck, &scenario.timings);
-        (scenario.heal_at_ms, scenario.end_at_ms) = (end_at_ms, end_at_ms);
+        set_end(scenario, &model.struck);
         for name in &changes.removed {
             model.remove(name)?;
         }
@@ -188,6 +211,8 @@ impl Model {
             | Fault::StopPostgres { member, .. }
             | Fault::FreezePostgres { member, .. }
             | Fault::KillHost { member, .. }
+            | Fault::KillDaemon { member, .. }
+            | Fault::WalStoreFull { member, .. }
             | Fault::LagStandby { member, .. }
             | Fault::SlowMember { member, .. } => {
                 let stays = *member != gone;
@@ -233,8 +258,12 @@ impl Model {
     }
 }
 
-/// Returns an end time late enough to show what happens to the primary after the fault is over.
-fn end_at_ms(struck: &Struck, timings: &Timings) -> u64 {
+const fn replication(policy: SyncPolicy) -> Replication {
+    Replication { standbys: policy.standbys, strict: policy.strict }
+}
+
+/// Sets an end time late enough to show what happens after the fault is over and the members that return are back.
+fn set_end(scenario: &mut Scenario, struck: &Struck) {
     let lasts_ms = match struck.fault {
         Fault::Split { for_ms, .. }
         | Fault::FreezePostgres { for_ms, .. }
@@ -242,8 +271,16 @@ fn end_at_ms(struck: &Struck, timings: &Timings) -> u64 {
         | Fault::SwitchOver { drain_ms: for_ms, .. } => for_ms,
         _ => 0,
     };
-    let lasts_ms = [lasts_ms, struck.paused_ms].into_iter().filter(|ms| *ms <= LASTS_MS_MAX).max();
-    FAULT_AT_MS + lasts_ms.unwrap_or(0) + 3 * timings.lease_ms + AFTER_MS
+    let returns = scenario.faults.iter().filter_map(|timed| match timed.fault {
+        Fault::KillHost { for_ms, .. }
+        | Fault::KillDaemon { for_ms, .. }
+        | Fault::StopPostgres { for_ms, .. } => Some((timed.at_ms + for_ms).saturating_sub(FAULT_AT_MS)),
+        _ => None,
+    });
+    let all = returns.chain(scenario.postgres_restart_ms).chain([lasts_ms, struck.paused_ms]);
+    let lasts_ms = all.filter(|ms| *ms <= LASTS_MS_MAX).max().unwrap_or(0);
+    scenario.end_at_ms = FAULT_AT_MS + lasts_ms + 3 * scenario.timings.lease_ms + AFTER_MS;
+    scenario.heal_at_ms = scenario.end_at_ms;
 }
 
 /// The probe timeout is not among the recorded settings, so infer it from the longest unanswered probe.
@@ -284,8 +321,7 @@ fn write_every_ms(logs: &[Gathered], incident: &Incident) -> u64 {
     (ms * WRITE_BYTES).checked_div(bytes).unwrap_or(10_000).clamp(10, 10_000)
 }
 
-/// Returns faults that reproduce the replication lag. A standby that was behind the winner at the freeze receives no WAL for a
-/// period before the fault. That period is the time that the primary needed to write the missing WAL.
+/// Returns faults that reproduce the lag of each standby that was behind the winner at the freeze.
 fn lagging(
     logs: &[Gathered],
     incident: &Incident,
@@ -305,13 +341,15 @@ fn lagging(
     let all: Vec<_> = settings.ids().filter_map(|m| Some((m, frozen(m)?))).collect();
     let Some(best) = all.iter().map(|(_, at)| *at).max() else { return Vec::new() };
     let behind = all.iter().filter(|(_, at)| *at < best);
-    behind
-        .map(|(member, at)| {
-            // Writes occur at intervals, and two intervals always contain at least one write.
-            let writes = best.lsn.bytes_since(at.lsn) / WRITE_BYTES + 2;
-            let before_ms = writes.saturating_mul(write_every_ms).min(LAG_MS_MAX);
-            let fault = Fault::LagStandby { member: *member, for_ms: before_ms + AFTER_MS };
-            TimedFault { at_ms: FAULT_AT_MS - before_ms, fault }
-        })
-        .collect()
+    behind.map(|(member, at)| lag(*member, best.lsn.bytes_since(at.lsn), write_every_ms)).collect()
+}
+
+/// Returns a fault by which a standby receives no WAL for as long as the primary needs to write `bytes`.
+fn lag(member: MemberId, bytes: u64, write_every_ms: u64) -> TimedFault {
+    // Writes occur at intervals, and two intervals always contain at least one write.
+    let before_ms = (bytes / WRITE_BYTES + 2).saturating_mul(write_every_ms).min(LAG_MS_MAX);
+    TimedFault {
+        at_ms: FAULT_AT_MS - before_ms,
+        fault: Fault::LagStandby { member, for_ms: before_ms + AFTER_MS },
+    }
 }

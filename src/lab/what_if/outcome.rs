@@ -50,6 +50,8 @@ pub(super) struct Asked {
     pub(super) happened: Happened,
     /// The recorded part, with one entry per member.
     pub(super) recorded: Vec<Recorded>,
+    /// Why the recorded part is missing.
+    pub(super) not_replayed: Option<&'static str>,
     /// A description of the fault in the modelled part.
     pub(super) fault: Option<String>,
     /// The model's results with the recorded configuration. They show how far the model can be trusted.
@@ -81,6 +83,23 @@ pub(super) fn ask(
     changes: &Changes,
     runs: u64,
 ) -> Result<Asked, String> {
+    let model = match page.kind {
+        Kind::FormerPrimaryRefused => Err("the incident only concerns a former primary".to_owned()),
+        Kind::LogsEnd => Err("these logs end before the outcome of the incident".to_owned()),
+        Kind::FailedOver if incident.taken_over_at(logs).is_none() => {
+            Err("these logs do not show when another member took over".to_owned())
+        }
+        _ if page.quorum_commit.as_ref().is_some_and(|guarantee| guarantee.overridden) => {
+            Err("the operator chose the new primary, and accepted the loss of commits".to_owned())
+        }
+        _ => Model::of(logs, incident, page.pause.as_ref(), delay),
+    };
+    let policies = model.as_ref().ok().map(|model| (model.policy, changes.policy(model.policy)));
+    let changes_mode =
+        policies.as_ref().is_some_and(|(old, new)| new.as_ref().is_ok_and(|new| !new.agrees_with(*old)));
+    let is_quorum = policies.is_some_and(|(old, _)| old.is_quorum());
+    let not_replayed =
+        changes_mode.then_some("the recorded observations do not hold for other replication settings");
     let mut parts = Vec::new();
     // If a member has several logs, use the one that covers this incident.
     let reports = |log: &&Gathered| {
@@ -89,21 +108,9 @@ pub(super) fn ask(
             !changes.removed.iter().any(|r| r == member) && own.is_some_and(|own| std::ptr::eq(own, *log))
         })
     };
-    for log in logs.iter().filter(reports).filter(|log| window.touches(log)) {
+    for log in logs.iter().filter(reports).filter(|log| window.touches(log) && not_replayed.is_none()) {
         parts.push(recorded(log, changes, window).map_err(|error| error.to_string())?);
     }
-    let model = match page.kind {
-        Kind::FormerPrimaryRefused => Err("the incident only concerns a former primary".to_owned()),
-        Kind::LogsEnd => Err("these logs end before the outcome of the incident".to_owned()),
-        Kind::FailedOver if incident.taken_over_at(logs).is_none() => {
-            Err("these logs do not show when another member took over".to_owned())
-        }
-        _ if page.quorum_commit.is_some() => {
-            Err("the cluster used quorum commit, and the model is built only for asynchronous replication"
-                .to_owned())
-        }
-        _ => Model::of(logs, incident, page.pause.as_ref(), delay),
-    };
     let struck = model.as_ref().ok().map(|model| &model.struck);
     let happened = Happened::of(logs, incident, window, page, struck);
     let (fault, old, new, not_modelled) = match model {
@@ -116,13 +123,14 @@ pub(super) fn ask(
     };
     let not_reproduced = old.as_ref().and_then(|old| differs_from_record(page.kind, &happened, old));
     let comparable = old.as_ref().zip(new.as_ref()).filter(|_| not_reproduced.is_none());
-    let worse = comparable.map_or_else(Vec::new, |(old, new)| worse(page.kind, old, new));
+    let worse = comparable.map_or_else(Vec::new, |(old, new)| worse(page.kind, is_quorum, old, new));
     Ok(Asked {
         number: page.number,
         began_ns: page.began_ns,
         headline: page.headline.clone(),
         happened,
         recorded: parts,
+        not_replayed,
         fault,
         modelled_as_recorded: old,
         modelled_what_if: new,
@@ -176,7 +184,7 @@ pub(super) fn length(nanos: u64) -> String {
 }
 
 /// Compares like with like: two models with the same number of runs.
-fn worse(kind: Kind, old: &Outcomes, new: &Outcomes) -> Vec<Worse> {
+fn worse(kind: Kind, was_quorum: bool, old: &Outcomes, new: &Outcomes) -> Vec<Worse> {
     let mut worse = Vec::new();
     let stayed = kind == Kind::PrimaryStayed;
     if stayed && new.promoted > old.promoted {
@@ -199,7 +207,11 @@ fn worse(kind: Kind, old: &Outcomes, new: &Outcomes) -> Vec<Worse> {
         worse.push(Worse::Later);
     }
     let more = |old: u64, new: u64| new > old + MORE_BYTES;
-    if old.lost_median_bytes.zip(new.lost_median_bytes).is_some_and(|(old, new)| more(old, new)) {
+    // Quorum commit promises that nothing is lost, so no loss is small enough to be noise.
+    let loses_at_all = was_quorum && new.lost_most_bytes.unwrap_or(0) > old.lost_most_bytes.unwrap_or(0);
+    if loses_at_all
+        || old.lost_median_bytes.zip(new.lost_median_bytes).is_some_and(|(old, new)| more(old, new))
+    {
         worse.push(Worse::MoreLost);
     }
     worse
@@ -244,7 +256,7 @@ mod tests {
             (Kind::NoNewPrimary, of(0, 20, 1), vec![]),
             (Kind::NoNewPrimary, of(0, 2, 20), vec![Worse::NoPrimary]),
         ] {
-            assert_eq!(worse(kind, &of(0, 2, 1), &new), says, "{kind:?}: {new:?}");
+            assert_eq!(worse(kind, false, &of(0, 2, 1), &new), says, "{kind:?}: {new:?}");
         }
         assert!(differs_from_record(Kind::PrimaryStayed, &happened(None, 0, 0), &of(0, 11, 11)).is_some());
     }

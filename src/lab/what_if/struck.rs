@@ -8,7 +8,7 @@ use pgfo_replay::Seq;
 use pgfo_simulator::Fault;
 
 /// Longer than any simulation.
-const FOR_GOOD_MS: u64 = 3_600_000;
+pub(super) const FOR_GOOD_MS: u64 = 3_600_000;
 /// The approximate time in the simulator from the switchover request until PostgreSQL has stopped, without open transactions.
 const SWITCHOVER_MS: u64 = 400;
 const SECOND: i64 = 1_000_000_000;
@@ -37,7 +37,8 @@ impl Struck {
     ) -> Result<Self, String> {
         let name = settings.name(incident.about.0);
         let until = incident.taken_over_at(logs).unwrap_or(incident.ended);
-        let scene = Scene { logs, incident, settings, name, own: log_of(logs, name, incident.began), until };
+        let (own, began) = (log_of(logs, name, incident.began), first_symptom(logs, incident));
+        let scene = Scene { logs, incident, settings, name, own, began, until };
         let found =
             scene.switchover_fault().or_else(|| scene.postmaster_ended()).or_else(|| scene.host_lost());
         let found = found.or_else(|| scene.hung()).or_else(|| scene.cut_off());
@@ -50,7 +51,7 @@ impl Struck {
     }
 }
 
-fn millis(nanos: i64) -> u64 {
+pub(super) fn millis(nanos: i64) -> u64 {
     u64::try_from(nanos / 1_000_000).unwrap_or(0)
 }
 
@@ -62,12 +63,33 @@ pub(super) fn log_of<'a>(logs: &'a [Gathered], name: &str, at: i64) -> Option<&'
     own.rfind(|log| log.begin().is_some_and(|begin| begin <= at)).or(Some(first))
 }
 
+/// Returns the time of the first symptom of the primary's own fault. An incident also begins when the primary loses a member shortly
+/// before. If a third member lost it too, that member had failed instead.
+fn first_symptom(logs: &[Gathered], incident: &Incident) -> i64 {
+    let primary = incident.about.0;
+    let has_failed = |peer: MemberId, lost: i64| {
+        let mut records = logs.iter().filter(|log| log.me() != Some(primary)).flat_map(|log| {
+            log.kept.iter().filter(move |k| k.action.what == What::Lost(peer)).map(|k| log.happened(k))
+        });
+        peer != primary && records.any(|at| (at - lost).abs() < SECOND)
+    };
+    let mut records = incident.records(logs).filter(|(at, _)| *at >= incident.began);
+    let symptom = records.find(|(at, k)| match k.action.what {
+        What::Lost(peer) => peer == primary || k.action.who == primary && !has_failed(peer, *at),
+        // A former primary that returns reports its own fence.
+        what if what.is_of_fence() || what == What::Expired => k.action.who == primary && what.is_sign(),
+        what => what.is_sign(),
+    });
+    symptom.map_or(incident.began, |(at, _)| at)
+}
+
 struct Scene<'a> {
     logs: &'a [Gathered],
     incident: &'a Incident,
     settings: &'a Settings,
     name: &'a str,
     own: Option<&'a Gathered>,
+    began: i64,
     /// Events after another member took over are not part of the fault. This applies above all to the return of the old
     /// primary.
     until: i64,
@@ -75,20 +97,20 @@ struct Scene<'a> {
 
 impl<'a> Scene<'a> {
     fn marks(&self) -> impl Iterator<Item = (i64, &'a pgfo_log::analysis::incidents::Kept)> {
-        let (logs, during) = (self.logs, self.incident.began..=self.until);
+        let (logs, during) = (self.logs, self.began..=self.until);
         let is_during = move |m: &&Mark| during.contains(&m.at);
         self.incident.marks.iter().filter(is_during).map(move |m| (m.at, kept(logs, *m)))
     }
 
     fn struck(&self, fault: Fault, description: String, last_well: Option<i64>) -> Struck {
-        let latest = self.incident.began;
+        let latest = self.began;
         Struck { fault, description, earliest: last_well.unwrap_or(latest).min(latest), latest, paused_ms: 0 }
     }
 
     /// Detects a switchover. Open transactions and the checkpoint take as long as they did in the record.
     fn switchover_fault(&self) -> Option<Struck> {
         let (at, to) = switchover_ordered(self.logs, self.incident)?;
-        let drain_ms = millis(self.incident.began - at).saturating_sub(SWITCHOVER_MS).max(1);
+        let drain_ms = millis(self.began - at).saturating_sub(SWITCHOVER_MS).max(1);
         let fault = Fault::SwitchOver { at: self.incident.about.0, to: Some(to), drain_ms };
         let description =
             format!("a switchover from {} to {} was requested", self.name, self.settings.name(to));
@@ -142,7 +164,7 @@ impl<'a> Scene<'a> {
 
     fn host_lost(&self) -> Option<Struck> {
         let member = self.incident.about.0;
-        let began = self.incident.began;
+        let began = self.began;
         let end = self.logs.iter().filter_map(Gathered::end).max().unwrap_or(i64::MAX);
         // It does not matter whether the host came back.
         let seen_until =
@@ -178,7 +200,7 @@ impl<'a> Scene<'a> {
     fn booted(&self) -> Option<Seq> {
         let log = self.own?;
         let starts = log.audit().processes.windows(2).filter(|two| two[0].1.boot_id != two[1].1.boot_id);
-        let during = self.incident.began - 3 * SECOND..=self.until;
+        let during = self.began - 3 * SECOND..=self.until;
         let mut starts = starts.map(|two| two[1].0);
         starts.find(|seq| during.contains(&log.at(*seq)))
     }
@@ -186,7 +208,7 @@ impl<'a> Scene<'a> {
     fn hung(&self) -> Option<Struck> {
         let member = self.incident.about.0;
         let log = self.own?;
-        let (from, to) = (self.incident.began - 2 * SECOND, self.until + 2 * SECOND);
+        let (from, to) = (self.began - 2 * SECOND, self.until + 2 * SECOND);
         let is_hung = log.glances.iter().any(|g| {
             let is_near = (from..=to).contains(&log.at(g.seq));
             g.target == member && is_near && !g.answered && g.took.0 >= 100_000_000
@@ -229,7 +251,7 @@ impl<'a> Scene<'a> {
     /// primary's last sign of life and the next one that was due, at most one heartbeat later. Its first symptom may have been
     /// delayed by timeouts.
     fn for_ms(&self, last_well: Option<i64>) -> u64 {
-        let began = self.incident.began;
+        let began = self.began;
         let heartbeat = i64::try_from(self.settings.heartbeat_interval.0).unwrap_or(i64::MAX);
         let struck = last_well.map_or(began, |last| last + (began - last).clamp(0, heartbeat) / 2);
         let again = self.marks().find(|(_, k)| k.action.what == What::SeenAgain);
@@ -239,14 +261,14 @@ impl<'a> Scene<'a> {
 
     /// Returns when the primary's PostgreSQL last responded to any member.
     fn last_answer(&self) -> Option<i64> {
-        let (primary, began) = (self.incident.about.0, self.incident.began);
+        let (primary, began) = (self.incident.about.0, self.began);
         self.logs.iter().filter_map(|log| answered(log, primary, began)).max()
     }
 
     /// Returns when the last message passed between the primary and any of `others`, in either direction, or when the primary's
     /// PostgreSQL last responded to one of them.
     fn last_message(&self, others: &[MemberId]) -> Option<i64> {
-        let (primary, began) = (self.incident.about.0, self.incident.began);
+        let (primary, began) = (self.incident.about.0, self.began);
         let last = |log: &Gathered| {
             let me = log.me()?;
             let passed = |from: MemberId| match me == primary {

@@ -38,6 +38,9 @@ fn one(case: &Case, out: &mut impl Write) -> io::Result<()> {
         out,
         "\n{BOLD}Recorded{BOLD:#}: the same observations, up to the first decision that differs; times since the first symptom"
     )?;
+    if let Some(why) = asked.not_replayed {
+        writeln!(out, "  not replayed: {why}")?;
+    }
     for part in &asked.recorded {
         recorded(part, out)?;
     }

@@ -17,6 +17,7 @@ use pgfo_lab::testbed::{
 };
 use serde_json::Value;
 use std::io::Write;
+use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 /// The maximum number of concurrent clusters on one machine, across all test processes. More clusters cause timeouts in each
@@ -253,6 +254,15 @@ pub(crate) fn restart_with_target(cluster: &Cluster, primary: &Node, standby: &N
     replayed.unwrap();
     leave_target(standby, "");
     standby.restart_postgres().unwrap();
+}
+
+/// Starts a node that was killed. PostgreSQL starts read-only, as it does after the check in the packaged units.
+pub(crate) fn boot(node: &Node) {
+    let data = node.data_directory().unwrap();
+    let owner = std::fs::metadata(data).map(|it| (it.uid(), it.gid())).unwrap();
+    pgfo_system::os::write_whole_for(Some(owner), &data.join("standby.signal"), b"", 0o600).unwrap();
+    node.start_postgres().unwrap();
+    node.start_daemon().unwrap();
 }
 
 /// Rebuilds `node` as a standby of `primary` from a new base backup. Does nothing if `node` is that primary: a killed primary

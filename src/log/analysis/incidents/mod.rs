@@ -36,7 +36,7 @@ pub use choice::Choice;
 pub use clock_segments::Stretch;
 pub use collect::gather;
 pub use delays::{Still, stills, usual_delay};
-pub use gathered::{Gathered, Glance, HeartbeatSummary, Kept};
+pub use gathered::{Gathered, Glance, HeartbeatSummary, Kept, SyncFact};
 pub use guarantee::{Guarantee, Wait};
 pub use incident::{Incident, Mark, kept};
 pub use loss::Loss;
