@@ -54,6 +54,9 @@ kinds! {
     Hook = "hook",
     /// The operator tries a hook that has no event of its own.
     Test = "test",
+    /// An incident has begun or become worse. One member reports it for the whole cluster, and only to the hook `incident`.
+    IncidentBegin = "incident-begin",
+    IncidentEnd = "incident-end",
 }
 
 /// One event, as one member saw it.

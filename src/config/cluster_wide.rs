@@ -78,7 +78,9 @@ impl Config {
         let hooks = self.hooks.commands.keys().filter_map(|hook| match hook {
             Hook::Promote | Hook::Repmgr => Some(Property::new(Kind::Pgfo, hook.path(), Value::plain("set"))),
             Hook::Health | Hook::All => None,
-            Hook::Follow | Hook::Fence | Hook::Switchover | Hook::Rejoin => Some(hint(hook.path(), "set")),
+            Hook::Follow | Hook::Fence | Hook::Switchover | Hook::Rejoin | Hook::Incident => {
+                Some(hint(hook.path(), "set"))
+            }
         });
         present.map(|(name, _)| hint(name, "set")).chain(mode).chain(hooks).collect()
     }

@@ -37,10 +37,12 @@ pub enum Hook {
     All,
     /// A command that was written for repmgr's `event_notification_command`.
     Repmgr,
+    /// Runs on one member for the whole cluster.
+    Incident,
 }
 
 impl Hook {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Promote,
         Self::Follow,
         Self::Fence,
@@ -49,6 +51,7 @@ impl Hook {
         Self::Health,
         Self::All,
         Self::Repmgr,
+        Self::Incident,
     ];
 
     /// Returns the dotted path of the key.
@@ -62,6 +65,7 @@ impl Hook {
             Self::Health => "hooks.health",
             Self::All => "hooks.all",
             Self::Repmgr => "hooks.repmgr",
+            Self::Incident => "hooks.incident",
         }
     }
 
@@ -71,7 +75,7 @@ impl Hook {
 
     /// Returns whether the hook's events occur only on a member with PostgreSQL.
     pub const fn needs_postgres(self) -> bool {
-        !matches!(self, Self::Health | Self::All | Self::Repmgr)
+        !matches!(self, Self::Health | Self::All | Self::Repmgr | Self::Incident)
     }
 }
 

@@ -357,18 +357,19 @@ table! {
 }
 
 /// The keys of `[hooks]` that hold a command. They share one field, and `hooks.shell` selects their parser.
-const HOOK_COMMANDS: [Key; 8] = [
+const HOOK_COMMANDS: [Key; 9] = [
     hook(Hook::Promote, "Runs when this member has become the primary."),
     hook(Hook::Follow, "Runs when this member follows a new primary."),
     hook(Hook::Fence, "Runs when this member loses the primary role."),
     hook(Hook::Switchover, "Runs when a switchover to this member is complete."),
     hook(Hook::Rejoin, "Runs when this member has rejoined as a standby."),
     hook(Hook::Health, "Runs when the health of the cluster has changed."),
-    hook(Hook::All, "Runs for every event."),
+    hook(Hook::All, "Runs for every event of this member."),
     hook(
         Hook::Repmgr,
         "Runs a command that was [written for repmgr](migration.md#scripts), always with `sh -c`.",
     ),
+    hook(Hook::Incident, "Runs on one member when an incident begins, and when it is over."),
 ];
 
 const fn hook(hook: Hook, description: &'static str) -> Key {

@@ -27,6 +27,7 @@ mod histories;
 mod hooks;
 mod http_server;
 mod identity;
+mod incident_hook;
 mod log_lost;
 mod logical_consumers;
 mod logical_slots;

@@ -15,6 +15,9 @@ use pgfo_story::StoryMemory;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The reason of an unplanned change of the primary.
+pub const FAILOVER: &str = "failover";
+
 /// Returns an event with the keys that all events have. `winner` is the newest known primary.
 pub fn new_event(
     kind: EventKind,
@@ -256,7 +259,7 @@ impl Deriver {
         }
         let reason = match winner.forked {
             _ if self.successor(record) == Some(winner.primary) => "switchover",
-            Some(_) => "failover",
+            Some(_) => FAILOVER,
             None => "adoption",
         };
         self.successor = None;

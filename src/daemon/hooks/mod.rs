@@ -1,6 +1,7 @@
 //! Runs the commands in `[hooks]` after events. No decision waits for a hook, and a daemon without hooks does no work for them.
 
 mod health;
+mod incident;
 mod invocation;
 mod process;
 mod repmgr;
@@ -10,8 +11,10 @@ mod state;
 use super::calls::Calls;
 use super::event_feed::feed::{Feed, on_thread};
 use super::handle::Daemon;
+use super::reports::Reports;
 use health::{Reported, Settling};
 use pgfo_actors::Observer;
+use pgfo_api::cluster_events::derive::FAILOVER;
 use pgfo_api::cluster_events::history::Found;
 use pgfo_api::events::{ClusterEvent, EventKind};
 use pgfo_api::status::Health;
@@ -36,7 +39,7 @@ use tokio::sync::{Notify, watch};
 
 /// How many of the previous process's last records are searched for events that it did not queue.
 const CATCH_UP_RECORDS: u64 = 4_000;
-/// How often the health is evaluated, if a hook receives it.
+/// How often the health is evaluated, if a hook depends on it.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before the events are read again after an error.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,6 +48,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct HookParts {
     pub(crate) api: Daemon,
     pub(crate) calls: Calls,
+    pub(crate) reports: Reports,
     pub(crate) log: Arc<EventLog<Event>>,
     /// The first record of this process.
     pub(crate) first_record: Seq,
@@ -72,6 +76,7 @@ impl HookParts {
         tokio::join!(
             self.follow_events(&runner),
             self.watch_health(&runner),
+            self.watch_incidents(&runner),
             self.watch_reloads(&runner),
             self.save(&runner)
         );
@@ -99,6 +104,8 @@ impl HookParts {
         state.seen = if state.log == log {
             state.seen.clamp(last.saturating_sub(CATCH_UP_RECORDS), last)
         } else {
+            // The terms start again if all members have lost their logs.
+            (state.incident.term, state.change) = (0, None);
             last
         };
         state.log = log;
@@ -225,6 +232,59 @@ impl HookParts {
                 reason,
                 ..event
             });
+        }
+    }
+
+    async fn watch_incidents(&self, runner: &Rc<Runner>) {
+        let mut config = self.config.clone();
+        let is_set = |config: &Config| config.hooks.commands.contains_key(&Hook::Incident);
+        let is_member = |view: &MemberView| !view.has_left(view.me());
+        loop {
+            // The other members still have the report of this member's previous process.
+            self.reports.publish(|own| &mut own.incident, None);
+            if config.wait_for(is_set).await.is_err() {
+                return;
+            }
+            let mut watch = incident::Watch::default();
+            while is_set(&config.borrow()) {
+                // The others learn of a message one check later, so the loss of this host rather repeats it than drops it.
+                let report = watch.report(runner.state.borrow().incident);
+                self.reports.publish(|own| &mut own.incident, Some(report));
+                tokio::time::sleep(HEALTH_INTERVAL).await;
+                if is_member(&self.view.borrow()) {
+                    self.check_for_incident(runner, &mut watch);
+                }
+            }
+        }
+    }
+
+    fn check_for_incident(&self, runner: &Rc<Runner>, watch: &mut incident::Watch) {
+        let (status, assessment) = self.api.assessed_status();
+        let others = {
+            let view = self.view.borrow();
+            let reached =
+                view.settings.others().filter(|it| !view.has_left(*it) && view.heartbeat(*it).is_some());
+            let report =
+                |it| Some((view.settings.name(it).to_owned(), (**self.reports.of(it).incident.get()?)?));
+            reached.filter_map(report).collect()
+        };
+        let (before, change) = (runner.state.borrow().incident, runner.state.borrow().change.clone());
+        let check = incident::Check {
+            me: &status.member,
+            primary: status.primary.as_deref(),
+            term: status.term,
+            severity: incident::severity(&status, &assessment),
+            change: change.as_ref().map(|it| (it.term, it.reason.as_deref() == Some(FAILOVER))),
+            others: &others,
+        };
+        let mut reported = before;
+        let news = watch.step(&check, &mut reported);
+        if reported != before {
+            runner.update(|state| state.incident = reported);
+        }
+        if let Some(news) = news {
+            let now = runner.event_now(EventKind::IncidentBegin, String::new());
+            runner.dispatch(&news.event(&status, change.as_ref(), now));
         }
     }
 }

@@ -71,6 +71,11 @@ impl Runner {
             self.update(|state| state.promotion = Some(event.clone()));
         }
         let hooks = self.config.borrow().hooks.clone();
+        if matches!(event.event, EventKind::Promote | EventKind::NewPrimary)
+            && hooks.commands.contains_key(&Hook::Incident)
+        {
+            self.update(|state| state.change = Some(event.clone()));
+        }
         for hook in hooks.commands.keys() {
             for job in Job::all_of(*hook, event, &hooks) {
                 self.enqueue(*hook, job);

@@ -3,6 +3,7 @@
 use super::health::Reported;
 use super::process::Leader;
 use super::repmgr;
+use crate::reports::incident;
 use pgfo_api::events::{ClusterEvent, EventKind, RunSeen};
 use pgfo_config::{Hook, Hooks};
 use pgfo_events::Incarnation;
@@ -37,6 +38,9 @@ impl Job {
     pub(super) fn all_of(hook: Hook, event: &ClusterEvent, hooks: &Hooks) -> Vec<Self> {
         let word = event.event.word();
         let is_listed = |name: &str| hooks.repmgr_events.iter().any(|listed| listed == name);
+        if matches!(event.event, EventKind::IncidentBegin | EventKind::IncidentEnd) {
+            return Vec::from_iter((hook == Hook::Incident).then(|| Self::new(event, word)));
+        }
         match hook {
             Hook::Repmgr => repmgr::events_of(event)
                 .iter()
@@ -120,6 +124,11 @@ pub(super) struct State {
     pub(super) health: Reported,
     /// This member's last promotion.
     pub(super) promotion: Option<ClusterEvent>,
+    #[serde(skip_serializing_if = "incident::Reported::is_default")]
+    pub(super) incident: incident::Reported,
+    /// The last change of the primary while the hook `incident` was set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) change: Option<ClusterEvent>,
 }
 
 impl State {

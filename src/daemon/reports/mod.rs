@@ -2,11 +2,13 @@
 //! changes, or all sections on a new connection. A report contains no secret, is not recorded, and no decision depends on it.
 
 pub(crate) mod host;
+pub(crate) mod incident;
 pub(crate) mod older;
 pub(crate) mod refresh;
 
 use crate::calls::Calls;
 use host::Description;
+use incident::IncidentReport;
 use pgfo_actors::CommitsWaiting;
 use pgfo_api::call::{Call, CallError};
 use pgfo_api::details::Details;
@@ -98,6 +100,8 @@ sections! {
     obstacle: Option<Obstacle>,
     /// The last description of the host that succeeded.
     host: Description,
+    /// `None` if the member lacks the hook `incident`.
+    incident: Option<IncidentReport>,
 }
 
 /// Gives a member the changed sections of the caller's report.

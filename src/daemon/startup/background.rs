@@ -294,6 +294,7 @@ pub(super) fn run_hooks(parts: &Parts, config: &Config, api: Daemon) {
     let hooks = HookParts {
         api,
         calls: parts.calls.clone(),
+        reports: parts.reports.clone(),
         log: parts.log.clone(),
         first_record: parts.first_record,
         config: parts.configured.subscribe(),
