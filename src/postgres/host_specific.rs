@@ -25,6 +25,7 @@ pub const UNSHARED_SETTINGS: [(SettingScope, &[&str]); 11] = [
             "config_file",
             "hba_file",
             "ident_file",
+            "hosts_file",
             "external_pid_file",
             "stats_temp_directory",
         ],

@@ -90,6 +90,8 @@ pub struct Snapshot {
     pub sections: Option<String>,
     /// The locations of `postgresql.conf`, `pg_hba.conf` and `pg_ident.conf`.
     pub files: [PathBuf; 3],
+    /// PostgreSQL's `server_version_num`, or 0 from a member that does not send it.
+    pub version: u32,
 }
 
 /// Omits the values, which can be secrets.
@@ -202,6 +204,9 @@ impl Snapshot {
 
     fn add_running(&mut self, row: [String; 7], not_applied: &BTreeSet<String>) {
         let [name, source, vartype, unit, context, reset_value, shown] = row;
+        if name == "server_version_num" {
+            self.version = shown.parse().unwrap_or_default();
+        }
         if !SettingScope::of(&name).is_copied() {
             return;
         }
@@ -253,8 +258,9 @@ impl Snapshot {
     pub fn lowered_limits(&self) -> Vec<&'static str> {
         let is_lowered = |name: &&str| {
             let Some(running) = self.unloaded.get(*name) else { return false };
-            let number =
-                |value: Option<&str>| value.map_or(Some(default_limit(name)), |v| v.trim().parse().ok());
+            let number = |value: Option<&str>| {
+                value.map_or(Some(default_limit(name, self.version)), |v| v.trim().parse().ok())
+            };
             number(running.as_deref()) > number(self.settings.get(*name).and_then(Value::effective))
         };
         ALIKE.into_iter().filter(is_lowered).collect()
@@ -269,11 +275,12 @@ pub(super) fn restore_originals(settings: &mut BTreeMap<String, Value>, marker: 
 }
 
 /// Returns the built-in default of a setting in [`ALIKE`].
-fn default_limit(name: &str) -> u64 {
+fn default_limit(name: &str, version: u32) -> u64 {
     match name {
         "max_connections" => 100,
         "max_worker_processes" => 8,
         "max_wal_senders" => 10,
+        "max_locks_per_transaction" if version >= 190_000 => 128,
         "max_locks_per_transaction" => 64,
         _ => 0,
     }
