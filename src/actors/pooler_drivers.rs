@@ -11,7 +11,8 @@ use lookout::Lookout;
 use pgfo_core::{BootNanos, MemberView, Nanos};
 use pgfo_events::{Observation, PoolerAction, PoolerReport};
 use pgfo_postgres::pooler::{
-    Console, Mandate, Mark, Paused, Pooler, Sight, Trouble, left_behind, pause, point_here, settle, try_file,
+    Console, Mandate, Mark, Paused, Pooler, Sight, Trouble, abort_left_behind, left_behind, pause,
+    point_here, settle, try_file,
 };
 use pgfo_system::finding::Findings;
 use slog::{Logger, error, warn};
@@ -235,6 +236,13 @@ impl Driver {
                 Ok(_) | Err(Trouble::Declined(_) | Trouble::Elsewhere(_) | Trouble::LacksDatabase { .. })
             ) {
                 self.moved = Some((Instant::now(), sight.login_retry.0));
+            }
+            let was_members = self.pooler.others.values().any(|(file, there)| {
+                *file == sight.file || sight.databases.iter().any(|it| there.has_server(&it.host, it.port))
+            });
+            // After a switchover, and on a server outside the cluster, the transactions end by themselves.
+            if led == Ok(false) && was_members {
+                abort_left_behind(console, &self.pooler, mandate).await?;
             }
             return led.map(Some);
         }

@@ -130,9 +130,12 @@ fn after_a_failover_no_member_stays_behind_or_waits_for_a_login_retry() {
     let old = cluster.node("node1");
     let mut pooler = PgBouncer::start(&cluster, "pooler", old);
     configure_members(&cluster, &pooler);
+    let mut idle = pooler.session();
+    idle.query("SELECT 1", QUERY_MAX).unwrap();
     let clients = Clients::start(pooler.port, CLIENTS);
     let killed = Instant::now();
-    old.kill_node().unwrap();
+    // Like a lost host, a frozen one closes no connection, and it even answers keepalives.
+    old.freeze_node().unwrap();
     let new = cluster.wait_primary(Some("node1"), within(60)).unwrap();
     let writable = Instant::now();
     await_states(&cluster, new, &["leads here", "refused"]);
@@ -147,6 +150,8 @@ fn after_a_failover_no_member_stays_behind_or_waits_for_a_login_retry() {
     let latest = steps.iter().map(back).max().unwrap();
     println!("a new primary after {:?}; the last of {CLIENTS} clients {latest:?} later", writable - killed);
     assert!(latest < Duration::from_secs(10), "{latest:?}");
+    idle.query("SELECT pg_sleep(2)", QUERY_MAX).unwrap();
+    old.kill_node().unwrap();
 
     let logs = ["node2", "node3"].map(|name| cluster.node(name).event_log().to_string_lossy().into_owned());
     // Non-binding records are written to the event log with the next heartbeat.

@@ -17,6 +17,11 @@ const LOGINS_MAX: Duration = Duration::from_millis(300);
 /// The polling interval. PgBouncer reports neither the end of the logins nor the end of all transactions on its own.
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
+/// PgBouncer applies its timeouts three times per second, so this is enough for several attempts.
+const ABORT_MAX: Duration = Duration::from_millis(1500);
+/// The interval at which `query_timeout` grows with the time since the redirection.
+const ABORT_STEP: Duration = Duration::from_millis(25);
+
 /// Most transactions end within this time. A longer transaction in one database must not delay the pause of the next database.
 const PAUSE_ANSWER_MAX: Duration = Duration::from_millis(100);
 
@@ -180,9 +185,38 @@ pub async fn settle(
     mandate: &Mandate,
 ) -> Result<(), Trouble> {
     console.set("server_login_retry", &sight.login_retry.1, mandate).await?;
+    // The member that was ending the former primary's transactions may have been cut off.
+    console.set("query_timeout", "0", mandate).await?;
     // A value in the file takes precedence.
     console.send_command("RELOAD", mandate).await?;
     console.set("conffile", &pooler.file, mandate).await
+}
+
+/// Ends the transactions that still wait for the former primary, just after a redirection. A lost host never ends them itself.
+///
+/// `KILL` would also disconnect the idle clients. Instead, `query_timeout` is kept at the time since the redirection, which only an
+/// earlier request exceeds. That setting applies to all databases, so it stays unchanged if one of them points at another server.
+pub async fn abort_left_behind(console: &Console, pooler: &Pooler, mandate: &Mandate) -> Result<(), Trouble> {
+    let redirected = Instant::now();
+    if left_behind(console, pooler).await? == 0 {
+        return Ok(());
+    }
+    let all = Pooler { databases: Vec::new(), ..pooler.clone() };
+    let sight = Sight::of(console, &all).await?;
+    if !sight.databases.iter().all(|database| pooler.here.has_server(&database.host, database.port)) {
+        return Ok(());
+    }
+    let aborting = async {
+        while redirected.elapsed() < ABORT_MAX && left_behind(console, pooler).await? > 0 {
+            let age = redirected.elapsed().max(2 * ABORT_STEP);
+            console.set("query_timeout", &format!("{:.3}", age.as_secs_f64()), mandate).await?;
+            sleep(ABORT_STEP).await;
+        }
+        Ok(())
+    };
+    let aborted = aborting.await;
+    // Even a member whose lease has just ended must take its timeout back.
+    console.restore("query_timeout", &sight.query_timeout).await.and(aborted)
 }
 
 /// Returns how many clients are still active on a connection to a server that the pooler no longer points at.

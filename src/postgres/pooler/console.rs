@@ -82,6 +82,11 @@ impl Console {
         reported.map(drop).map_err(|error| Trouble::of_command(&error, true))
     }
 
+    /// Gives a setting its former value, which needs no mandate.
+    pub(super) async fn restore(&self, key: &'static str, value: &str) -> Result<(), Trouble> {
+        self.probe(&format!("SET {key} = {}", text(value))).await
+    }
+
     pub(super) async fn set(&self, key: &'static str, value: &str, mandate: &Mandate) -> Result<(), Trouble> {
         self.send_command(&format!("SET {key} = {}", text(value)), mandate).await
     }

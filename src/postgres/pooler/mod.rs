@@ -10,7 +10,7 @@ mod error;
 mod proof;
 mod state;
 
-pub use actions::{Paused, left_behind, pause, point_here, release, settle};
+pub use actions::{Paused, abort_left_behind, left_behind, pause, point_here, release, settle};
 pub use console::{Console, Mandate};
 pub use error::Trouble;
 pub use proof::{Activity, is_paused_as_a_whole, prove, try_file};

@@ -61,6 +61,8 @@ pub struct Sight {
     pub databases: Vec<Database>,
     /// How long the pooler remembers a failed login, as configured, and the default value as PgBouncer prints it.
     pub login_retry: (Duration, String),
+    /// The value of `query_timeout`, as PgBouncer prints it.
+    pub query_timeout: String,
 }
 
 impl Sight {
@@ -77,7 +79,7 @@ impl Sight {
         // Limits the wait to one day.
         let login_retry = (Duration::from_secs_f64(seconds.clamp(0.0, 86_400.0)), default);
         let databases = databases(console, pooler, value("conffile", "value")).await?;
-        Ok(Self { mark, file, databases, login_retry })
+        Ok(Self { mark, file, databases, login_retry, query_timeout: value("query_timeout", "value") })
     }
 
     /// Returns whether any database of the cluster is paused.
