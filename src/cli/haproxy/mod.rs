@@ -63,7 +63,12 @@ pub fn run(args: &HaproxyArgs) -> anyhow::Result<Exit> {
         }
     }
     if exit == Exit::Ok {
-        write!(pipe::stdout(), "{}", text::configuration(&config.cluster.name, &members, &args.options))?;
+        let stall_ms = config.tolerated_stall().as_millis();
+        write!(
+            pipe::stdout(),
+            "{}",
+            text::configuration(&config.cluster.name, &members, stall_ms, &args.options)
+        )?;
     }
     Ok(exit)
 }

@@ -37,6 +37,28 @@ pub(super) struct Options {
     /// Makes HAProxy look up host names in DNS while it runs. It then ignores /etc/hosts and search domains.
     #[arg(long)]
     dns: bool,
+    /// Omits the change to the user haproxy, so that HAProxy can be started without root.
+    #[arg(long)]
+    unprivileged: bool,
+}
+
+/// The timing of the health checks. HAProxy closes the sessions of a server after `fall` failed checks.
+#[derive(Debug, PartialEq, Eq)]
+struct Checks {
+    /// The interval of the checks, and their timeout.
+    inter_ms: u64,
+    /// The pause after a failed check.
+    fastinter_ms: u64,
+    fall: u64,
+}
+
+impl Checks {
+    /// The last check begins only after the longest stall that the primary survives.
+    fn tolerating(stall_ms: u64) -> Self {
+        let inter_ms = (stall_ms / 600 * 100).clamp(200, 1000);
+        let fastinter_ms = inter_ms / 4;
+        Self { inter_ms, fastinter_ms, fall: 1 + stall_ms.div_ceil(inter_ms + fastinter_ms).max(1) }
+    }
 }
 
 fn milliseconds(text: &str) -> Result<u64, String> {
@@ -89,8 +111,10 @@ impl Checked {
     }
 }
 
-/// Returns the whole file.
-pub(super) fn configuration(cluster: &str, members: &[Checked], options: &Options) -> String {
+/// Returns the whole file. The cluster's timing tolerates a stall of `stall_ms`.
+pub(super) fn configuration(cluster: &str, members: &[Checked], stall_ms: u64, options: &Options) -> String {
+    let Checks { inter_ms, fastinter_ms, fall } = Checks::tolerating(stall_ms);
+    let user = if options.unprivileged { "" } else { "    user haproxy\n    group haproxy\n" };
     let has_ipv6 = members.iter().any(|member| member.server.address.host().contains(':'));
     let bind = |port: u16| match options.bind {
         Some(ip) => SocketAddr::new(ip, port).to_string(),
@@ -118,12 +142,10 @@ pub(super) fn configuration(cluster: &str, members: &[Checked], options: &Option
     }
     format!(
         "\
-# HAProxy for the PostgreSQL cluster {cluster}. Run `pgfo haproxy` again after you change a member.
+# HAProxy for the PostgreSQL cluster {cluster}. Run `pgfo haproxy` again after you change a member or the timing.
 
 global
-    user haproxy
-    group haproxy
-    # HAProxy considers every server up until its first check, so it checks them all at once.
+{user}    # HAProxy considers every server up until its first check, so it checks them all at once.
     max-spread-checks 10ms
 {resolvers}
 defaults
@@ -135,8 +157,8 @@ defaults
     timeout server-fin 30s
     option tcpka
     option redispatch 1
-    # Without `timeout check`, a check may take as long as `inter`.
-    default-server inter 1s fastinter 200ms rise 1 fall 2 on-marked-down shutdown-sessions init-addr libc,none{resolve}
+    # Without `timeout check`, a check may take as long as `inter`. Sessions survive a stall of {stall_ms} ms, as the primary does.
+    default-server inter {inter_ms}ms fastinter {fastinter_ms}ms rise 1 fall {fall} on-marked-down shutdown-sessions init-addr libc,none{resolve}
 
 listen {cluster}-read-write
     bind {read_write}
@@ -168,6 +190,18 @@ listen {cluster}-read-only
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sessions_survive_the_stall_that_each_preset_tolerates_and_end_with_its_lease() {
+        for (stall_ms, lease_ms) in [(436, 700), (2420, 4000), (7800, 10_000)] {
+            let Checks { inter_ms, fastinter_ms, fall } = Checks::tolerating(stall_ms);
+            let last_check_ms = (fall - 1) * (inter_ms + fastinter_ms);
+            assert!(
+                last_check_ms >= stall_ms && last_check_ms + inter_ms * 3 / 2 <= lease_ms + 500,
+                "{stall_ms}"
+            );
+        }
+    }
 
     #[test]
     fn a_check_has_its_own_address_only_if_it_needs_one() {

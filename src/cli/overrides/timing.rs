@@ -95,6 +95,11 @@ fn change(
     let is_complete = offer(config, overrides, report)?;
     report.lines.push(format!("The members {} {what}:", if is_new { "now use" } else { "already use" }));
     let shown = show(&Replies::collect(config, None)?, report);
+    if is_new && config.http.is_some() {
+        report.lines.push(
+            "If you use HAProxy, run `pgfo haproxy` again, because its checks follow the timing.".to_owned(),
+        );
+    }
     Ok(if is_complete { shown } else { Exit::Degraded })
 }
 
