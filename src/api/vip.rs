@@ -4,6 +4,9 @@ use pgfo_config::Config;
 use pgfo_set_up::network::server_of;
 use serde::{Deserialize, Serialize};
 
+/// The file in the run directory that lists the clients of the former holder, with one address and port on each line.
+pub const CLIENTS_FILE: &str = "vip-clients";
+
 /// The settings that a daemon has loaded. `pgfo vip` reads the configuration file again when they differ from its own. It never
 /// takes an address from the daemon, because the daemon's user has no right to configure the network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! Builds and parses the Ethernet frames for the virtual address: ARP (RFC 826, RFC 5227), neighbor discovery (RFC 4861) and TCP
-//! resets (RFC 9293).
+//! resets and acknowledgements (RFC 9293).
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 pub(super) type Mac = [u8; 6];
 
@@ -104,6 +104,19 @@ pub(super) fn reset(frame: &[u8], mac: Mac, ip: IpAddr) -> Option<Vec<u8>> {
     Some(packet((mac, ip), (field(frame, 6)?, client), TCP, header.concat()))
 }
 
+/// Returns a TCP segment, without the lower headers, that acknowledges nothing.
+pub(super) fn tickle(server: SocketAddr, client: SocketAddr) -> Vec<u8> {
+    // The window is not zero, because a live connection must not be slowed down.
+    let parts: [&[u8]; 5] = [
+        &server.port().to_be_bytes(),
+        &client.port().to_be_bytes(),
+        &[0; 8],
+        &[5 << 4, ACK, 0xff, 0xff],
+        &[0; 4],
+    ];
+    with_checksum(&addresses(server.ip(), client.ip()), TCP, parts.concat())
+}
+
 fn field<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..)?.first_chunk().copied()
 }
@@ -132,16 +145,26 @@ fn discovery(kind: u8, (mac, from): (Mac, Ipv6Addr), to: Ipv6Addr, target: Ipv6A
     packet((mac, from.into()), ([0x33, 0x33, a, b, c, d], to.into()), ICMPV6, message.concat())
 }
 
-/// Fills in the checksum of a short TCP segment or ICMPv6 message, and adds the IP and Ethernet headers.
-fn packet(from: (Mac, IpAddr), to: (Mac, IpAddr), protocol: u8, mut payload: Vec<u8>) -> Vec<u8> {
+fn addresses(from: IpAddr, to: IpAddr) -> Vec<u8> {
     let octets = |ip| match ip {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
     };
-    let (addresses, length) = ([octets(from.1), octets(to.1)].concat(), payload.len() as u8);
-    let sum = checksum(&[&addresses[..], &[0, protocol, 0, length], &payload].concat());
+    [octets(from), octets(to)].concat()
+}
+
+/// Fills in the checksum of a short TCP segment or ICMPv6 message.
+fn with_checksum(addresses: &[u8], protocol: u8, mut payload: Vec<u8>) -> Vec<u8> {
+    let sum = checksum(&[addresses, &[0, protocol, 0, payload.len() as u8], &payload].concat());
     let at = if protocol == TCP { 16 } else { 2 };
     payload[at..at + 2].copy_from_slice(&sum);
+    payload
+}
+
+/// Completes a short TCP segment or ICMPv6 message, and adds the IP and Ethernet headers.
+fn packet(from: (Mac, IpAddr), to: (Mac, IpAddr), protocol: u8, payload: Vec<u8>) -> Vec<u8> {
+    let (addresses, length) = (addresses(from.1, to.1), payload.len() as u8);
+    let payload = with_checksum(&addresses, protocol, payload);
     // Neighbor discovery requires a hop limit of 255.
     let (kind, header) = if from.1.is_ipv4() {
         let mut header =

@@ -5,7 +5,7 @@ use super::interfaces::{Interface, Interfaces};
 use super::iproute;
 use super::link::{self, Link};
 use super::monitor::Observed;
-use super::readable;
+use super::{readable, tickle};
 use pgfo_config::Vip;
 use pgfo_core::routing::LeaseEnd;
 use pgfo_core::{BootNanos, Nanos};
@@ -14,6 +14,8 @@ use pgfo_system::control::SubscriberProblem;
 use pgfo_system::journal::{self, Priority};
 use pgfo_system::os::boot_now;
 use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -23,6 +25,9 @@ use tokio::time::{sleep, timeout};
 const ANNOUNCEMENT_DELAYS: [u64; 8] = [20, 80, 200, 700, 1000, 1000, 1000, 1000];
 /// The delay between the later announcements, which correct a neighbor that was unreachable during the failover.
 const ANNOUNCEMENT_INTERVAL: u64 = 10_000;
+/// The announcements after which the former holder's clients are tickled. Linux answers a tickle at most twice per second, and the
+/// answer is lost unless the client has learned the new holder.
+const TICKLES: [usize; 5] = [1, 3, 4, 5, 7];
 /// How long a former holder refuses connections. The next holder has announced the address by then, or clients must wait anyway.
 const REFUSAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Nanos = Nanos::from_millis(1000);
@@ -37,6 +42,8 @@ struct Held {
 
 pub(super) struct Holder<'a> {
     vip: &'a Vip,
+    /// PostgreSQL's port, and the file that lists the clients of the former holder.
+    clients: Option<(u16, PathBuf)>,
     /// The age at which a published role counts as outdated.
     role_age_max: Nanos,
     role: watch::Receiver<LocalRole>,
@@ -57,6 +64,7 @@ pub(super) struct Holder<'a> {
 impl<'a> Holder<'a> {
     pub(super) fn new(
         vip: &'a Vip,
+        clients: Option<(u16, PathBuf)>,
         role_age_max: Nanos,
         role: watch::Receiver<LocalRole>,
         observed: watch::Receiver<Observed>,
@@ -66,6 +74,7 @@ impl<'a> Holder<'a> {
         let (held, is_contested, refusing) = (None, false, JoinSet::new());
         Self {
             vip,
+            clients,
             role_age_max,
             role,
             observed,
@@ -158,12 +167,24 @@ impl<'a> Holder<'a> {
         if held.announce_at <= now {
             let delay = ANNOUNCEMENT_DELAYS.get(held.announcements).unwrap_or(&ANNOUNCEMENT_INTERVAL);
             held.announce_at = BootNanos(now.0 + Nanos::from_millis(*delay).0);
+            let tickled = self.clients.clone().filter(|_| TICKLES.contains(&held.announcements));
             held.announcements += 1;
             // The announcements begin again when the link comes up.
             if held.interface.is_up()
                 && let Err(why) = link::announce(&held.interface, ip)
             {
                 log(Priority::Warning, &format!("could not announce {ip}: {why:#}"));
+            }
+            if let Some((port, file)) = tickled {
+                // Thousands of clients must not delay the next renewal.
+                tokio::task::spawn_blocking(move || {
+                    if let Err(why) = tickle::send(SocketAddr::new(ip, port), &file) {
+                        log(
+                            Priority::Warning,
+                            &format!("could not end the former connections to {ip}: {why:#}"),
+                        );
+                    }
+                });
             }
         }
         held.renew_at.min(held.announce_at)

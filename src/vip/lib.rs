@@ -13,12 +13,13 @@ mod iproute;
 mod link;
 mod monitor;
 mod readable;
+mod tickle;
 
 use anyhow::Context as _;
 use checks::Checks;
 use holder::{Holder, log};
 use monitor::Monitor;
-use pgfo_api::vip::VipSettings;
+use pgfo_api::vip::{CLIENTS_FILE, VipSettings};
 use pgfo_config::{Config, Vip};
 use pgfo_events::ClientAccess;
 use pgfo_host::subscription::{self, LocalRole};
@@ -84,7 +85,9 @@ async fn serve(
         // The daemon publishes its role with each heartbeat, and its timing preset may change while this process runs.
         let role_age_max =
             config.lease.duration.max(pgfo_core::Nanos(2 * config.longest_heartbeat_interval().0));
-        let mut holder = Holder::new(&vip, role_age_max, role.subscribe(), observed.subscribe(), &failure);
+        let clients = settings.port.map(|port| (port, config.node.run_directory.join(CLIENTS_FILE)));
+        let mut holder =
+            Holder::new(&vip, clients, role_age_max, role.subscribe(), observed.subscribe(), &failure);
         let checks = Checks {
             vip: &vip,
             settings: &settings,

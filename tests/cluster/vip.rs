@@ -4,7 +4,7 @@ use crate::support::http;
 use pgfo_lab::testbed::vip::{CLIENT, VIP_V4, VIP_V6, VipNetwork};
 use pgfo_lab::testbed::{Cluster, Deadline, SHARED_PORT, Session, application, networks_possible, takeover};
 use pgfo_log::analysis::incidents::{Page, Why, gather, incidents};
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -93,6 +93,40 @@ fn an_ipv6_address_moves_at_once_and_its_former_holder_refuses_clients() {
     let attempt =
         network.on_client(|| Ok(TcpStream::connect_timeout(&server, Duration::from_secs(3)))).unwrap();
     assert_eq!(attempt.unwrap_err().kind(), ErrorKind::ConnectionRefused);
+}
+
+#[test]
+fn the_next_holder_resets_the_idle_connections_to_a_lost_host() {
+    if !has_networks() {
+        return;
+    }
+    for vip in [VIP_V4, VIP_V6] {
+        let address = vip.split_once('/').unwrap().0;
+        let builder = crate::support::cluster_with_daemons().data(2).witness(1).vip(vip);
+        let cluster = builder.build().unwrap();
+        let network = VipNetwork::start(&cluster).unwrap();
+        let (old, new) = (cluster.node("node1"), cluster.node("node2"));
+        cluster.wait_healthy(Deadline::secs(60)).unwrap();
+        network.wait_held(old.name(), address, Deadline::secs(60)).unwrap();
+        // These clients send nothing, and have no keepalives.
+        let server = SocketAddr::new(address.parse().unwrap(), SHARED_PORT);
+        let clients =
+            network.on_client(|| Ok([(); 10].map(|()| TcpStream::connect(server).unwrap()))).unwrap();
+        let is_listed = || {
+            let listed = std::fs::read_to_string(new.dir().join("run/vip-clients")).unwrap_or_default();
+            let has = |client: &TcpStream| listed.contains(&format!("{}\n", client.local_addr().unwrap()));
+            if clients.iter().all(has) { Ok(()) } else { Err(listed) }
+        };
+        cluster.wait_until("the standby to know the clients", Deadline::secs(30), is_listed).unwrap();
+
+        network.ip(CLIENT, "link set node1 nomaster").unwrap();
+        cluster.cut_power(old).unwrap();
+        for mut client in &clients {
+            client.set_read_timeout(Some(Duration::from_secs(40))).unwrap();
+            let ended = client.read(&mut [0]).map_err(|why| why.kind());
+            assert_eq!(ended, Err(ErrorKind::ConnectionReset), "{}", network.output());
+        }
+    }
 }
 
 /// G6. The members' own network works throughout.

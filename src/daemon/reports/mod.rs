@@ -94,6 +94,8 @@ sections! {
     excluded: Vec<MemberId>,
     /// The member from which this candidate is fetching WAL.
     fetching: Option<MemberId>,
+    /// The clients that were connected to the virtual address when this member last served it.
+    vip_clients: Vec<std::net::SocketAddr>,
     /// The commits that waited on the primary at the last refresh.
     commits: Option<CommitsWaiting>,
     /// What prevented the promotion of this standby at the last refresh.

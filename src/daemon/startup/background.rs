@@ -20,7 +20,7 @@ use crate::tasks::rejoin::Rejoining;
 use crate::tasks::shadow::{suppose_a_guard, watch_others};
 use crate::tasks::slot_sync::SlotSyncTask;
 use crate::tasks::standby_settings;
-use crate::tasks::vip;
+use crate::tasks::{vip, vip_clients};
 use crate::wal_store::{self, LoginChecks, SharedFiles, StoreParts, StoreTask};
 use pgfo_actors::{
     PoolerDrivers, StorageWatch, Watchdog, beat, listen_to_peers, run_readiness_checks, sleep_about,
@@ -170,6 +170,9 @@ pub(super) fn watch_vip(parts: &Parts) {
     let (findings, observer) = (parts.findings.clone(), parts.observer(Actor::Daemon));
     let watching = vip::watch(parts.publisher.clone(), findings, observer, parts.logger.clone());
     spawn_vital("virtual address monitor", &parts.logger, watching);
+    let (config, reports) = (parts.configured.subscribe(), parts.reports.clone());
+    let sharing = vip_clients::share(config, parts.view.clone(), reports, parts.logger.clone());
+    spawn_vital("clients of the virtual address", &parts.logger, sharing);
 }
 
 /// Runs the readiness checks, and the checks of pgfo's own parts.

@@ -16,3 +16,4 @@ pub(super) mod slot_sync;
 pub(super) mod standby_settings;
 pub(super) mod start_checks;
 pub(super) mod vip;
+pub(super) mod vip_clients;

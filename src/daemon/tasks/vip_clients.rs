@@ -1,0 +1,127 @@
+//! Passes the list of the connections to the virtual address from the primary to its possible successors. A host that is lost cannot
+//! end its connections, so the next holder of the address does that.
+
+use super::history::in_thread;
+use crate::reports::Reports;
+use pgfo_api::vip::{CLIENTS_FILE, VipSettings};
+use pgfo_config::Config;
+use pgfo_core::MemberView;
+use pgfo_events::{ClientAccess, MemberId};
+use slog::{Logger, warn};
+use std::io::{self, BufRead as _, BufReader};
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// A connection that is younger than this may be missing from the list.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// A longer list would not fit into a report.
+const CLIENTS_MAX: usize = 15_000;
+/// The kernel's codes for `ESTABLISHED`, `FIN_WAIT1` and `LAST_ACK`. In each of these states, the client may still be waiting.
+const OPEN_STATES: [&str; 3] = ["01", "04", "09"];
+
+type Clients = Rc<Vec<SocketAddr>>;
+
+/// Runs for as long as the daemon does.
+pub(crate) async fn share(
+    mut config: watch::Receiver<Config>,
+    view: watch::Receiver<MemberView>,
+    reports: Reports,
+    logger: Logger,
+) {
+    let (mut former, mut written, mut failure) = (None::<MemberId>, None::<Clients>, None);
+    loop {
+        let (server, file) = {
+            let config = config.borrow_and_update();
+            let port = VipSettings::of(&config).and_then(|settings| settings.port);
+            let server =
+                config.active_vip().zip(port).map(|(vip, port)| SocketAddr::new(vip.address.ip, port));
+            (server, config.node.run_directory.join(CLIENTS_FILE))
+        };
+        let Some(server) = server else {
+            if config.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+            continue;
+        };
+        let round = async {
+            former = view.borrow().primary().filter(|primary| *primary != view.borrow().me()).or(former);
+            let theirs = former.and_then(|member| reports.of(member).vip_clients.get().cloned());
+            if let Some(clients) =
+                theirs.filter(|new| written.as_ref().is_none_or(|old| !Rc::ptr_eq(old, new)))
+            {
+                let text: String = clients.iter().map(|client| format!("{client}\n")).collect();
+                // The file is useless after a reboot, so it is not flushed.
+                let new = file.with_extension("new");
+                in_thread(move || std::fs::write(&new, text).and_then(|()| std::fs::rename(new, file)))
+                    .await?;
+                written = Some(clients);
+            }
+            if is_serving(&view.borrow()) {
+                let clients = in_thread(move || clients_of(server)).await?;
+                // A member that has stopped serving has closed connections whose clients may not have heard of that.
+                if is_serving(&view.borrow()) {
+                    reports.publish(|own| &mut own.vip_clients, clients);
+                }
+            }
+            Ok::<(), String>(())
+        };
+        if let Err(why) = round.await
+            && failure.as_ref() != Some(&why)
+        {
+            warn!(logger, "could not pass on the connections to the virtual address"; "why" => &*failure.insert(why));
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+fn is_serving(view: &MemberView) -> bool {
+    let is_cut_off = view.reach_of(view.me()).is_some_and(|it| it.clients == ClientAccess::InterfaceDown);
+    view.primary() == Some(view.me()) && view.is_writable() && !is_cut_off
+}
+
+/// Returns the clients that are connected to `server`, sorted.
+fn clients_of(server: SocketAddr) -> io::Result<Vec<SocketAddr>> {
+    let table = if server.is_ipv4() { "/proc/self/net/tcp" } else { "/proc/self/net/tcp6" };
+    let mut clients = Vec::new();
+    for line in BufReader::new(std::fs::File::open(table)?).lines() {
+        let line = line?;
+        if let [_, local, remote, state] = line.split_whitespace().take(4).collect::<Vec<_>>()[..]
+            && OPEN_STATES.contains(&state)
+            && endpoint(local) == Some(server)
+        {
+            clients.extend(endpoint(remote));
+        }
+    }
+    clients.sort_unstable();
+    clients.truncate(CLIENTS_MAX);
+    Ok(clients)
+}
+
+/// Parses an address of the kernel's table, which consists of 32-bit words in the byte order of this host.
+fn endpoint(text: &str) -> Option<SocketAddr> {
+    let (address, port) = text.split_once(':')?;
+    let word = |at| Some(u32::from_str_radix(address.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    let bytes = (0..address.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
+    let ip = match <[u8; 4]>::try_from(&bytes[..]) {
+        Ok(octets) => IpAddr::from(octets),
+        Err(_) => IpAddr::from(<[u8; 16]>::try_from(&bytes[..]).ok()?),
+    };
+    Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::{TcpListener, TcpStream};
+
+    #[test]
+    fn only_the_clients_of_the_address_and_the_port_are_listed() {
+        let [server, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let [client, _stranger] =
+            [&server, &other].map(|it| TcpStream::connect(it.local_addr().unwrap()).unwrap());
+        let _accepted = server.accept().unwrap();
+        assert_eq!(clients_of(server.local_addr().unwrap()).unwrap(), [client.local_addr().unwrap()]);
+    }
+}
