@@ -147,6 +147,11 @@ enum Command {
     /// The command asks the daemon of each data member for its HTTP server, so use --http-url for a member that is down. With
     /// --ca-file, HAProxy compares a host name with the certificate, but not an IP address.
     Haproxy(pgfo_cli::haproxy::HaproxyArgs),
+    /// Prepares PgBouncer's configuration files, so that pgfo can point it at each data member.
+    ///
+    /// The command moves the settings to common.ini, writes one file with the databases for each data member, and adds pgfo's
+    /// login. Run it again after you add or move a member.
+    Pgbouncer(pgfo_cli::pgbouncer::PgbouncerArgs),
     /// Demonstrates failovers on temporary clusters on this machine.
     ///
     /// Five clusters run one after the other. For each, the command reports which members detected the failure, how they voted,
@@ -226,6 +231,7 @@ fn main() -> ExitCode {
         Command::Import(args) => pgfo_cli::import::run(args),
         Command::Cert(args) => pgfo_cli::cert::run(args).map(|()| Exit::Ok),
         Command::Haproxy(args) => pgfo_cli::haproxy::run(args),
+        Command::Pgbouncer(args) => pgfo_cli::pgbouncer::run(args),
         Command::Demo(args) => commands::demo::run(args),
         Command::Bench(args) => commands::bench::run(args),
         Command::Generate(args) => pgfo_cli::generate::run(args, Cli::command()),

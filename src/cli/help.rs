@@ -5,7 +5,7 @@ use clap::Command;
 
 /// The tasks and their commands. docs/commands.md is generated in this order.
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Set up a cluster", &["init", "invite", "join", "clone", "import", "cert", "haproxy"]),
+    ("Set up a cluster", &["init", "invite", "join", "clone", "import", "cert", "haproxy", "pgbouncer"]),
     (
         "Monitor and maintain a cluster",
         &[

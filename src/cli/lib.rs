@@ -33,6 +33,7 @@ mod member_trial;
 pub mod overrides;
 pub(crate) mod owner;
 pub mod pause;
+pub mod pgbouncer;
 pub mod pipe;
 pub mod postgres;
 pub mod rejoin;

@@ -389,3 +389,47 @@ fn each_kind_of_trouble_is_distinguished() {
     assert_eq!(kind(&good), "timed out");
     pooler.signal(Signal::CONT);
 }
+
+#[test]
+fn the_command_writes_files_with_which_a_switchover_works() {
+    let cluster = cluster(support::quick_cluster().data(2).witness(1));
+    let (first, second) = (cluster.node("node1"), cluster.node("node2"));
+    let mut pooler = PgBouncer::start(&cluster, "pooler", first);
+    pooler.kill();
+    // These are the files of an operator who has never used pgfo.
+    let (main, read) =
+        (pooler.path("pgbouncer.ini"), |name| std::fs::read_to_string(pooler.path(name)).unwrap());
+    let own = format!(
+        "[databases]\npostgres = port=1 pool_size=7\n{}",
+        read("common.ini").replace("= pgfo", "= app")
+    );
+    std::fs::write(&main, own.replace('\n', "\r\n")).unwrap();
+    std::fs::write(pooler.path("users"), read("users").lines().last().unwrap()).unwrap();
+    ["common.ini", "node1.ini", "node2.ini"]
+        .iter()
+        .for_each(|name| std::fs::remove_file(pooler.path(name)).unwrap());
+    let config = first.config_file();
+    let run = |more: &str| {
+        let arguments =
+            ["pgbouncer", "--ini", main.to_str().unwrap(), "--config", config.to_str().unwrap(), more];
+        support::pgfo(first, &arguments)
+    };
+    assert_eq!(run("--dry-run").0, 5);
+    for node in cluster.nodes() {
+        let text = std::fs::read_to_string(node.config_file()).unwrap();
+        std::fs::write(node.config_file(), format!("{text}\n{}", pooler.section())).unwrap();
+    }
+    let (code, text) = run("--dry-run");
+    assert!(code == 0 && text.contains("node2.ini") && !pooler.path("node2.ini").exists(), "{text}");
+    assert!(run("--json").1.contains("\"changed\":true"));
+    assert!(run("--json").1.contains("\"changed\":false"));
+    assert!(read("node2.ini").contains("pool_size=7"));
+
+    pooler.run(&cluster);
+    cluster.nodes().iter().for_each(|node| support::signal(node.daemon_pid().unwrap(), Signal::HUP));
+    await_states(&cluster, first, &["leads here"]);
+    switch_over(first, "node2");
+    await_states(&cluster, second, &["leads here"]);
+    pooler.session().query("INSERT INTO pooled VALUES (1)", QUERY_MAX).unwrap();
+    support::finish(cluster);
+}
