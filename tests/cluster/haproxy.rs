@@ -209,3 +209,24 @@ fn a_connection_string_lists_every_data_member_and_no_credentials() {
         "{text}{errors}"
     );
 }
+
+#[test]
+fn the_strings_of_the_preset_fast_keep_a_long_query_and_a_blocked_bulk_load() {
+    let cluster = crate::support::cluster().data(1).build().unwrap();
+    let (sandbox, node) = (cluster.sandbox(), cluster.node("node1"));
+    let server = format!("host=127.0.0.1 port={}", node.postgres_port().unwrap());
+    let config = configure(sandbox, &[server.clone(), server], "[timing]\npreset = \"fast\"");
+    let psql = |format: &str, command: &str| {
+        let (code, string, errors) = pgfo(&config, &format!("status --connection-string {format}"));
+        assert_eq!(code, 0, "{errors}");
+        let string = format!("{} user=pgfo dbname=postgres", string.trim());
+        sandbox.run(None, "psql", |psql| _ = psql.args(["-X", &string, "-c", command]))
+    };
+    psql("libpq", "SELECT pg_sleep(3)").unwrap();
+
+    // The server reads nothing for 4 s after the first row, as if it waited for a lock.
+    node.query("CREATE TABLE loaded (n int CHECK (n > 1 OR pg_sleep(4) IS NOT NULL), filler text)").unwrap();
+    let copy = format!("\\copy loaded FROM PROGRAM 'seq -f %g,{} 100000' csv", "x".repeat(300));
+    psql("bulk", &copy).unwrap();
+    assert!(psql("libpq", &copy).is_err(), "docs/connecting.md describes a limit that no longer exists");
+}

@@ -95,11 +95,8 @@ fn change(
     let is_complete = offer(config, overrides, report)?;
     report.lines.push(format!("The members {} {what}:", if is_new { "now use" } else { "already use" }));
     let shown = show(&Replies::collect(config, None)?, report);
-    if is_new && config.http.is_some() {
-        report.lines.push(
-            "If you use HAProxy, run `pgfo haproxy` again, because its checks follow the timing.".to_owned(),
-        );
-    }
+    let outdated = "The clients' timeouts follow the timing: run `pgfo status --connection-string` and `pgfo haproxy` again.";
+    report.lines.extend(is_new.then(|| outdated.to_owned()));
     Ok(if is_complete { shown } else { Exit::Degraded })
 }
 
