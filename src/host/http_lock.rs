@@ -6,6 +6,9 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+/// The file in the run directory that the HTTP server writes when it gets health checks.
+pub const CHECKED_FILE: &str = "http.checked";
+
 /// A held lock. The kernel releases it when the process exits or executes another program.
 pub struct HttpLock(File);
 

@@ -2,6 +2,7 @@
 //! keeps the primary while the daemon is stopped or upgraded.
 
 mod authentication;
+mod checked;
 mod connection;
 mod handover;
 mod listener;

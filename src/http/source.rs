@@ -1,5 +1,6 @@
 //! The data that the responses are built from.
 
+use super::checked::LastCheck;
 use super::timeline_history::LastHistory;
 use pgfo_api::monitoring::Monitoring;
 use pgfo_config::Config;
@@ -24,6 +25,7 @@ pub(super) struct Source {
     /// This member's role. Health checks read nothing else.
     pub(super) role: watch::Sender<LocalRole>,
     pub(super) history: LastHistory,
+    pub(super) last_check: LastCheck,
     last_answer: Mutex<Option<(Instant, Answer)>>,
 }
 
@@ -33,6 +35,7 @@ impl Source {
             config,
             role: watch::Sender::default(),
             history: LastHistory::default(),
+            last_check: LastCheck::default(),
             last_answer: Mutex::default(),
         }
     }

@@ -134,3 +134,22 @@ fn no_two_members_pass_the_check_for_the_primary_at_once() {
     assert!(tenures.len() >= 3, "{tenures:?}");
     assert!(tenures.windows(2).all(|pair| pair[0].1 < pair[1].0), "{tenures:?}");
 }
+
+#[test]
+fn a_member_that_the_load_balancer_does_not_check_is_a_fault() {
+    let cluster = healthy(support::quick_cluster().data(2).witness(1).http());
+    let (known, unknown) = (cluster.node("node1"), cluster.node("node2"));
+    let await_fault = |checked: &[&Node], is_expected: bool| {
+        let seen = cluster.wait_until("the checks to be compared", within(60), || {
+            checked.iter().for_each(|node| drop(http::request(node, "OPTIONS", "/primary", &[]).unwrap()));
+            let faults = known.status().map_err(|why| why.to_string())?.raw["faults"].to_string();
+            let is_reported = faults.contains("node2: this member gets no health checks while node1 does");
+            if is_reported == is_expected { Ok(()) } else { Err(faults) }
+        });
+        seen.unwrap();
+    };
+    [known, unknown].iter().for_each(|node| drop(http::wait_status(&cluster, node, "/health", 200)));
+    await_fault(&[known], true);
+    await_fault(&[known, unknown], false);
+    support::finish(&cluster);
+}

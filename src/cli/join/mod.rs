@@ -458,6 +458,14 @@ fn become_member(
         let directory = store.directory.display();
         say(&format!("In quorum mode, {me} keeps WAL in {directory}: see `pgfo replication`."));
     }
+    if config.postgres.is_some() && config.http.is_some() {
+        say(
+            "If you use a load balancer, add this member to it: `pgfo haproxy` prints the new configuration.",
+        );
+    }
+    if config.postgres.is_some() && !config.poolers.is_empty() {
+        say("Each PgBouncer needs a file for this member: run `pgfo pgbouncer` on its host.");
+    }
     if voters == 2 {
         say(
             "With two voters, no standby can take over when a host fails: invite a third member or a witness.",

@@ -96,6 +96,8 @@ sections! {
     fetching: Option<MemberId>,
     /// The clients that were connected to the virtual address when this member last served it.
     vip_clients: Vec<std::net::SocketAddr>,
+    /// Whether this member gets health checks regularly.
+    is_checked: bool,
     /// The commits that waited on the primary at the last refresh.
     commits: Option<CommitsWaiting>,
     /// What prevented the promotion of this standby at the last refresh.

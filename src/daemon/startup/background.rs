@@ -11,6 +11,7 @@ use crate::reports::Reports;
 use crate::tasks::archive_gap::ArchiveGapWatch;
 use crate::tasks::disk::watch_the_disk;
 use crate::tasks::guard::keep_guard;
+use crate::tasks::health_checks;
 use crate::tasks::history::HistoryWatch;
 use crate::tasks::http::HttpKeeper;
 use crate::tasks::member_slots::MemberSlots;
@@ -163,6 +164,9 @@ pub(super) fn keep_http_server(parts: &Parts) {
         logger: parts.logger.clone(),
     };
     spawn_vital("HTTP server monitor", &parts.logger, keeper.run());
+    let (config, view) = (parts.configured.subscribe(), parts.view.clone());
+    let comparing = health_checks::compare(config, view, parts.reports.clone(), parts.findings.clone());
+    spawn_vital("health check monitor", &parts.logger, comparing);
 }
 
 /// Reports the problems of the process that holds the virtual address.

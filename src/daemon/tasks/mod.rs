@@ -5,6 +5,7 @@ pub(super) mod archive_gap;
 mod archive_proof;
 pub(super) mod disk;
 pub(super) mod guard;
+pub(super) mod health_checks;
 pub(super) mod history;
 pub(super) mod http;
 pub(super) mod member_slots;

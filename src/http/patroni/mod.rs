@@ -29,6 +29,7 @@ pub(super) fn metrics(source: &Source) -> String {
 pub(super) async fn respond(source: &Source, request: &Parts) -> Option<Response> {
     let path = request.uri.path();
     if let Some(check) = Check::of(path) {
+        source.last_check.note(&source.config.node.run_directory);
         let member = member(source);
         let passes = check.passes(&member, &Query::parse(request.uri.query().unwrap_or_default()));
         let code = if passes { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };

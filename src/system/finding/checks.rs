@@ -161,6 +161,7 @@ checks! {
 
     // The routing of clients.
     Http = "http", Fault, HttpFails, NoSwitchover;
+    Unchecked = "unchecked", Fault, HttpFails, Noted;
     Vip = "vip", Fault, VipFails, NoSwitchover;
     /// The primary does not answer for the address. If two members are on different segments, either can be the wrong one.
     VipUnanswered = "vip", Fault, VipFails, Noted;
