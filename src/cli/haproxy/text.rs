@@ -55,9 +55,10 @@ struct Checks {
 impl Checks {
     /// The last check begins only after the longest stall that the primary survives.
     fn tolerating(stall_ms: u64) -> Self {
-        let inter_ms = (stall_ms / 600 * 100).clamp(200, 1000);
-        let fastinter_ms = inter_ms / 4;
-        Self { inter_ms, fastinter_ms, fall: 1 + stall_ms.div_ceil(inter_ms + fastinter_ms).max(1) }
+        let inter_ms = (stall_ms / 800 * 100).clamp(200, 1000);
+        let pauses = (stall_ms * 4 / (inter_ms * 5)).max(2);
+        let fastinter_ms = stall_ms.div_ceil(pauses).saturating_sub(inter_ms).max(50);
+        Self { inter_ms, fastinter_ms, fall: pauses + 1 }
     }
 }
 
