@@ -94,6 +94,12 @@ impl Network {
         now < self.link(one, other).clogged.max(self.link(other, one).clogged)
     }
 
+    /// Returns whether any fault loses or delays messages between two members.
+    pub fn is_disturbed(&self, now: SimNanos, one: MemberId, other: MemberId) -> bool {
+        let until = self.loss.1.max(self.delay.1).max(self.slow[index(one)].1).max(self.slow[index(other)].1);
+        now < until || !self.both_ways(one, other) || self.is_clogged(now, one, other)
+    }
+
     /// Returns the next message number for one direction.
     pub fn number(&mut self, from: MemberId, to: MemberId) -> u64 {
         let n = &mut self.link_mut(from, to).sent;
