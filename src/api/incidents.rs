@@ -77,7 +77,7 @@ pub struct IncidentSummary {
     pub new_term: Option<u64>,
     /// The phases in the order in which they began. They may overlap, and a name may occur more than once.
     pub phases: Vec<PhaseSummary>,
-    /// The bounds of the write outage.
+    /// The bounds of the write outage. An outage that is not over has no upper bound.
     pub outage_min_ns: Option<u64>,
     pub outage_max_ns: Option<u64>,
     /// The bounds of the WAL that was lost.
@@ -131,7 +131,7 @@ impl IncidentSummary {
             new_term: page.won_term,
             phases: phases.collect(),
             outage_min_ns: unsigned(outage.and_then(|outage| outage.at_least_ns)),
-            outage_max_ns: unsigned(outage.and_then(|outage| outage.at_most_ns)),
+            outage_max_ns: unsigned(outage.and_then(|outage| outage.ended_ns.and(outage.at_most_ns))),
             lost_bytes_min: loss.and_then(|loss| loss.bytes_min),
             lost_bytes_max: loss.and_then(|loss| loss.bytes_max),
             lost_transactions: page.lost_transactions,

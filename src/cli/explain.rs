@@ -1,23 +1,28 @@
 //! `pgfo explain`: prints a report about a failover, or about a failover that did not happen, from the log of one member or of
 //! all members. It audits the logs first, and must always warn before it uses a damaged or diverged log.
 
+pub(super) mod excerpts;
 pub(super) mod html;
 mod text;
 
+pub(super) use text::Origin;
 pub use text::reservations;
 
 use crate::pipe;
 use crate::replay::worst;
 use clap::Args;
+use excerpts::Excerpts;
+use pgfo_api::incidents::ReadIncident;
 use pgfo_events::Settings;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_log::analysis::Moment;
 use pgfo_log::analysis::incidents::{
-    Both, Choice, Gathered, Page, Stretch, both_wrote, gather, incidents, no_primary,
+    Both, Choice, Gathered, Incident, Page, Stretch, both_wrote, gather, incidents, no_primary,
 };
+use pgfo_system::control::CONTROL_SOCKET;
 use serde::Serialize;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Arguments of `pgfo explain`.
 ///
@@ -31,7 +36,8 @@ use std::path::PathBuf;
 )]
 pub struct ExplainArgs {
     /// Event logs to read, from one or more members of the same cluster. Each is a log directory, its events.db, an exported
-    /// file, or a directory that contains such logs. The default is this host's event log.
+    /// file, or a directory that contains such logs. The default is this host's event log. The report on a single
+    /// incident then also uses the records that the other members send.
     #[arg(value_name = "LOG")]
     pub logs: Vec<PathBuf>,
     /// Configuration file of the member whose event log to read if no LOG is given. The default is /etc/pgfo/pgfo.toml.
@@ -84,6 +90,9 @@ struct ExplainReport<'a> {
     /// The PostgreSQL instances that accepted writes at the same time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     both_wrote: Vec<Both>,
+    /// Why the records of other members could not be used.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    not_fetched: &'a [String],
 }
 
 #[derive(Serialize)]
@@ -109,13 +118,58 @@ fn clock_set(stretch: &Stretch) -> Option<ClockSet> {
     Some(ClockSet { record: stretch.from.0, by_ns: stretch.set_by_nanos? })
 }
 
+/// The reports that the arguments select from some logs.
+struct Explanation {
+    logs: Vec<Gathered>,
+    incidents: Vec<Incident>,
+    pages: Vec<Page>,
+    /// The number of incidents, including those that were not selected.
+    count: usize,
+}
+
+impl Explanation {
+    fn of(logs: Vec<Gathered>, args: &ExplainArgs) -> Self {
+        let incidents = incidents(&logs);
+        let choice = Choice { at: args.at, term: args.term };
+        let orphaned = no_primary(&logs, incidents.len() + 1);
+        let count = incidents.len() + usize::from(orphaned.is_some());
+        let page = |at: usize| Page::of(&logs, &incidents[at], at + 1);
+        let pages = if args.all || args.list {
+            (0..incidents.len()).map(page).chain(orphaned).collect()
+        } else {
+            let chosen = orphaned.filter(|page| choice.means(page));
+            chosen.or_else(|| choice.pick(&incidents).map(page)).into_iter().collect()
+        };
+        Self { logs, incidents, pages, count }
+    }
+
+    /// Adds the other members' records of the selected incident. Also returns why records are missing.
+    fn with_excerpts(self, args: &ExplainArgs, socket: &Path) -> anyhow::Result<(Self, Vec<String>)> {
+        let (Some(page), Some(settings)) =
+            (self.pages.first(), self.logs.iter().find_map(Gathered::settings))
+        else {
+            return Ok((self, Vec::new()));
+        };
+        let others: Vec<&str> =
+            settings.ids().filter(|m| *m != settings.me).map(|m| settings.name(m)).collect();
+        let asked = ReadIncident { began_ms: page.began_ns / 1_000_000, new_term: page.won_term };
+        let mut excerpts = Excerpts::fetch(socket, &others, asked);
+        let Choice { at, term } = excerpts.choice;
+        let combined =
+            excerpts.combine(self.logs).map(|logs| Self::of(logs, &ExplainArgs { at, term, ..args.clone() }));
+        let Some(mut combined) = combined.filter(|combined| !combined.pages.is_empty()) else {
+            excerpts.notes.push("This report uses only the event log of this host.".to_owned());
+            return Ok((Self::of(gather(&args.logs).map_err(anyhow::Error::msg)?, args), excerpts.notes));
+        };
+        // The numbers are those that `--list` shows.
+        (combined.pages[0].number, combined.count) = (page.number, self.count);
+        Ok((combined, excerpts.notes))
+    }
+}
+
 /// Runs `pgfo explain`, writing to standard output.
 pub fn run(args: &ExplainArgs) -> anyhow::Result<Exit> {
-    let mut args = args.clone();
-    if args.logs.is_empty() {
-        args.logs.push(super::own_log(args.config.as_deref())?);
-    }
-    run_to(&args, &mut pipe::buffered(), &mut anstream::stderr())
+    run_to(args, &mut pipe::buffered(), &mut anstream::stderr())
 }
 
 /// Runs `pgfo explain`, writing the report to `out` and usage errors to `err`.
@@ -123,43 +177,42 @@ pub fn run(args: &ExplainArgs) -> anyhow::Result<Exit> {
 /// # Errors
 /// Returns an error if `out` cannot be written. A closed pipe is not an error, because the reader needs no more output.
 pub fn run_to(args: &ExplainArgs, out: &mut impl Write, err: &mut impl Write) -> anyhow::Result<Exit> {
-    let logs = match gather(&args.logs) {
-        Ok(gathered) => gathered,
+    let own = args.logs.is_empty().then(|| super::own_config(args.config.as_deref())).transpose()?;
+    let logs = own.as_ref().map_or_else(|| args.logs.clone(), |config| vec![config.log.directory.clone()]);
+    let args = &ExplainArgs { logs, ..args.clone() };
+    let mut found = match gather(&args.logs) {
+        Ok(logs) => Explanation::of(logs, args),
         Err(error) => {
             writeln!(err, "error: {error}")?;
             return Ok(Exit::Usage);
         }
     };
-    let found = incidents(&logs);
-    let choice = Choice { at: args.at, term: args.term };
-    let orphaned = no_primary(&logs, found.len() + 1);
-    let count = found.len() + usize::from(orphaned.is_some());
-    let page = |at: usize| Page::of(&logs, &found[at], at + 1);
-    let pages: Vec<Page> = if args.all || args.list {
-        (0..found.len()).map(page).chain(orphaned).collect()
-    } else {
-        orphaned
-            .filter(|page| choice.means(page))
-            .or_else(|| choice.pick(&found).map(page))
-            .into_iter()
-            .collect()
-    };
-    if pages.is_empty() && choice != Choice::default() {
-        writeln!(err, "error: no such incident in these logs; --list shows all incidents ({count})")?;
+    if found.pages.is_empty() && (args.at.is_some() || args.term.is_some()) {
+        writeln!(err, "error: no such incident in these logs; --list shows all incidents ({})", found.count)?;
         return Ok(Exit::Usage);
     }
-    let exit = worst_of(&logs);
+    // Another member's release or damaged log is reported, but does not change the exit code on this host.
+    let exit = worst_of(&found.logs);
+    let notes;
+    let mut origin = Origin::Named;
+    if let Some(config) = own.filter(|_| !args.all && !args.list) {
+        (found, notes) = found.with_excerpts(args, &config.node.run_directory.join(CONTROL_SOCKET))?;
+        origin = Origin::Excerpts { notes: &notes };
+    }
+    let Explanation { logs, incidents, pages, .. } = &found;
     let written = match &args.html {
         Some(path) if path.as_os_str() == "-" => {
-            out.write_all(html::document(&logs, &found, &pages, html::Origin::Named)?.as_bytes())
+            out.write_all(html::document(logs, incidents, pages, origin)?.as_bytes())
         }
         Some(path) => {
-            html::write(path, &html::document(&logs, &found, &pages, html::Origin::Named)?)?;
-            text::reservations(&logs, err)?;
+            html::write(path, &html::document(logs, incidents, pages, origin)?)?;
+            if origin.needs_reservations(logs) {
+                text::reservations(logs, err)?;
+            }
             writeln!(err, "wrote {}", path.display())
         }
-        None if args.json => json(&logs, &pages, exit, out),
-        None => print(args, &logs, &pages, count, out),
+        None if args.json => json(logs, pages, origin, exit, out),
+        None => print(args, &found, origin, out),
     };
     match written.and_then(|()| out.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
@@ -169,12 +222,14 @@ pub fn run_to(args: &ExplainArgs, out: &mut impl Write, err: &mut impl Write) ->
 
 fn print(
     args: &ExplainArgs,
-    logs: &[Gathered],
-    pages: &[Page],
-    count: usize,
+    found: &Explanation,
+    origin: Origin<'_>,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    text::reservations(logs, out)?;
+    let Explanation { logs, pages, count, .. } = found;
+    if origin.needs_reservations(logs) {
+        text::reservations(logs, out)?;
+    }
     text::both_wrote(&both_wrote(logs), out)?;
     if args.list || pages.is_empty() {
         return text::list(logs, pages, out);
@@ -183,12 +238,18 @@ fn print(
         if at > 0 {
             writeln!(out)?;
         }
-        text::page(page, count - pages.len(), out)?;
+        text::page(page, count - pages.len(), origin, out)?;
     }
     Ok(())
 }
 
-fn json(logs: &[Gathered], pages: &[Page], exit: Exit, out: &mut impl Write) -> io::Result<()> {
+fn json(
+    logs: &[Gathered],
+    pages: &[Page],
+    origin: Origin<'_>,
+    exit: Exit,
+    out: &mut impl Write,
+) -> io::Result<()> {
     let reports = logs
         .iter()
         .flat_map(|log| log.files().map(move |file| (log, file)))
@@ -201,8 +262,13 @@ fn json(logs: &[Gathered], pages: &[Page], exit: Exit, out: &mut impl Write) -> 
             clock_set: log.stretches.iter().filter_map(clock_set).collect(),
         })
         .collect();
-    let report =
-        ExplainReport { exit: exit.code(), logs: reports, incidents: pages, both_wrote: both_wrote(logs) };
+    let report = ExplainReport {
+        exit: exit.code(),
+        logs: reports,
+        incidents: pages,
+        both_wrote: both_wrote(logs),
+        not_fetched: origin.notes(),
+    };
     serde_json::to_writer_pretty(&mut *out, &report).map_err(io::Error::from)?;
     writeln!(out)
 }

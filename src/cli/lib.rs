@@ -72,12 +72,11 @@ pub fn load(path: &Path) -> anyhow::Result<Config> {
     Config::load(path).map(|(config, _)| config).map_err(|errors| anyhow::anyhow!("{errors}"))
 }
 
-/// Returns the event log directory of the member that `config` selects, for a command that was given no log.
-fn own_log(config: Option<&Path>) -> anyhow::Result<PathBuf> {
-    let config = load(config.unwrap_or(Path::new(DEFAULT_CONFIG)));
+/// Loads the configuration that names the event log, for a command that was given no log.
+fn own_config(config: Option<&Path>) -> anyhow::Result<Config> {
     let context =
         "no event log was specified, and the configuration that names this host's log could not be loaded";
-    Ok(config.context(context)?.log.directory)
+    load(config.unwrap_or(Path::new(DEFAULT_CONFIG))).context(context)
 }
 
 /// Connects to the configured daemon.

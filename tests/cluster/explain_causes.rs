@@ -4,6 +4,7 @@ use crate::support;
 
 use pgfo_lab::testbed::{Cluster, Outage, StopMode};
 use pgfo_log::analysis::incidents::{Choice, Page, Why, gather, incidents};
+use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use support::{finish, healthy, wait_member, within, writing};
@@ -41,6 +42,46 @@ fn an_orderly_stop_is_distinguished_from_a_kill() {
     client.wait_acks(50, within(15)).unwrap();
     assert_reports(&page(&cluster), Why::Stopped, client.outage(fault));
     finish(&cluster);
+}
+
+/// Only the former primary's log shows that PostgreSQL was killed, and a standby fetches that log by itself.
+#[test]
+fn the_other_members_send_their_part_and_a_silent_one_is_named() {
+    let cluster = healthy(support::quick_cluster().data(3));
+    let old = cluster.node("node1");
+    old.kill_postmaster().unwrap();
+    let new = cluster.wait_primary(Some("node1"), within(20)).unwrap();
+    let config = new.config_file().display().to_string();
+    let explain = |option: &str| {
+        let (exit, text) = support::pgfo(new, &["explain", option, "--config", &config]);
+        assert_eq!(exit, 0, "{text}");
+        text
+    };
+    let report = || serde_json::from_str::<Value>(&explain("--json")).unwrap();
+    let is_complete = || {
+        let report = report();
+        if report["incidents"][0]["cause"]["kind"] == "killed" { Ok(report) } else { Err(report.to_string()) }
+    };
+    let complete = cluster.wait_until("the cause from the log of node1", within(20), is_complete).unwrap();
+    assert_eq!(
+        (&complete["incidents"][0]["missing_logs"], &complete["not_fetched"]),
+        (&json!([]), &Value::Null)
+    );
+    println!("{}", explain("--term=2"));
+
+    old.freeze_daemon().unwrap();
+    let asked = Instant::now();
+    let partial = report();
+    assert!(asked.elapsed() < Duration::from_secs(15), "{:?}", asked.elapsed());
+    assert_eq!(partial["incidents"][0]["missing_logs"], json!(["node1"]), "{partial:#}");
+    assert_eq!(partial["incidents"][0]["cause"]["kind"], "ended", "{partial:#}");
+    assert_eq!(partial["not_fetched"].as_array().map(Vec::len), Some(1), "{partial:#}");
+    assert!(explain("--html=-").contains("node1 did not send its event log"));
+    old.thaw_daemon().unwrap();
+
+    // Without the local daemon, the report still has this host's log.
+    new.kill_daemon().unwrap();
+    assert_eq!(report()["incidents"][0]["missing_logs"].as_array().map(Vec::len), Some(2));
 }
 
 #[test]

@@ -101,6 +101,8 @@ fn a_password_shows_nowhere() {
         for arguments in [
             vec!["status", "--config", &config],
             vec!["status", "--json", "--config", &config],
+            vec!["explain", "--config", &config],
+            vec!["explain", "--json", "--config", &config],
             vec!["daemon", "--check", "--config", &config],
         ] {
             let (_, text) = pgfo(node, &arguments);

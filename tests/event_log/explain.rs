@@ -89,7 +89,8 @@ fn a_failover_that_did_not_happen() {
     let (exit, page, _) = explain(&page_args(&logs));
     assert_eq!(exit, Exit::Ok, "{page}");
     assert!(
-        page.contains("no failover: node1 remained the primary of term 1; it was reported as down, and then became reachable again"),
+        page.contains("\nno failover: node1 remained the primary of term 1\n")
+            && page.contains("node1 was reported as down, and then became reachable again"),
         "{page}"
     );
     let why = "node2 did not run for election: only 1 of 3 voters reports node1 as down (node2); node1 and node3 can still \
@@ -105,8 +106,8 @@ fn one_members_log_reports_no_outage_that_there_was_not() {
     let logs = one_sided(dir.path());
     for log in [&logs[0], &logs[2]] {
         let (_, page, _) = explain(&page_args(std::slice::from_ref(log)));
-        let says = "no failover: node1 remained the primary of term 1; other members only asked whether it was down\n";
-        assert!(page.contains(says), "{page}");
+        let says = "\nno failover: node1 remained the primary of term 1\n";
+        assert!(page.contains(says) && page.contains("only asked whether node1 was down\n"), "{page}");
         assert!(page.contains("node2 asked node"), "{page}");
     }
 }
@@ -130,12 +131,7 @@ fn a_failover_is_reported_before_what_led_to_nothing() {
     assert!(page.starts_with("Incident 1 of cluster main, "), "{page}");
     assert!(page.contains("\nthese logs contain 1 more incident; use --list to see it\n"), "{page}");
     let (_, list, _) = explain(&ExplainArgs { list: true, ..page_args(&logs) });
-    assert!(
-        list.contains(
-            "no failover: node3 remained the primary of term 2; a failure was suspected but not confirmed"
-        ),
-        "{list}"
-    );
+    assert!(list.contains("no failover: node3 remained the primary of term 2\n"), "{list}");
 }
 
 #[test]
@@ -156,16 +152,8 @@ fn several_incidents_are_distinguished() {
     let (_, list, _) = explain(&ExplainArgs { list: true, ..args.clone() });
     let lines: Vec<&str> = list.lines().collect();
     assert_eq!(lines.len(), 2, "{list}");
-    assert!(
-        lines[0].contains("node3 took over from node1, primary of term 1, by winning the election in term 2"),
-        "{list}"
-    );
-    assert!(
-        lines[1].contains(
-            "no member took over from node3, primary of term 2: at the end of these logs, node2 reported it as down"
-        ),
-        "{list}"
-    );
+    assert!(lines[0].contains("node3 took over from node1 in term 2 "), "{list}");
+    assert!(lines[1].contains("no member took over from node3"), "{list}");
     let (_, latest, _) = explain(&args);
     assert!(latest.starts_with("Incident 2 of cluster main, "), "{latest}");
     for choice in [
@@ -356,13 +344,13 @@ fn the_time_without_writes_is_reported_beside_the_first_sign() {
     let (_, json) = explain_json(&page_args(&logs));
     let page = &json["incidents"][0];
     let outage = &page["write_outage"];
-    // From the postmaster's end, which its daemon saw, to the end of the promotion.
-    assert_eq!(outage["at_least_ns"], outage["at_most_ns"], "{outage:#}");
-    assert_eq!(outage["at_least_ns"], 512_000_000, "{outage:#}");
-    assert!(
-        page["headline"].as_str().unwrap().ends_with("; writes were unavailable for 512.0 ms"),
-        "{page:#}"
+    // No standby recorded the postmaster's exit, so the upper bound begins with the last probe.
+    assert_eq!(outage["at_least_ns"], 12_000_000, "{outage:#}");
+    assert_eq!(
+        page["headline"],
+        "node3 took over from node1 in term 2 after a write outage of 12.0 ms to 1.749 s"
     );
+    assert!(outcome(page).ends_with(", 512.0 ms after the first sign of failure"), "{page:#}");
 
     // Of a host that was lost nobody saw the end.
     let other = tempfile::tempdir().unwrap();
@@ -423,10 +411,7 @@ fn who_learns_late_of_a_failover_makes_no_second_one() {
     let logs = write_all(&mut cluster, dir.path());
     let (_, list, _) = explain(&ExplainArgs { list: true, ..page_args(&logs) });
     assert_eq!(list.lines().count(), 1, "{list}");
-    assert!(
-        list.contains("node3 took over from node1, primary of term 1, by winning the election in term 2"),
-        "{list}"
-    );
+    assert!(list.contains("node3 took over from node1 in term 2 "), "{list}");
 }
 
 #[test]
@@ -441,8 +426,9 @@ fn logs_that_end_too_early_report_no_outcome() {
     let page = &json["incidents"][0];
     assert_eq!(page["kind"], "logs-end", "{page:#}");
     assert_eq!(
-        page["headline"],
-        "outcome not known: at the end of these logs, node1, primary of term 1, was suspected to be down by node2"
+        outcome(page),
+        "these logs end before the outcome is known; node1 was the primary of term 1; at the end of these logs, node2 \
+         suspected that node1 was down"
     );
     // Alone, a log tells only that it holds no take-over.
     for massage in 1..=3 {
@@ -452,11 +438,7 @@ fn logs_that_end_too_early_report_no_outcome() {
     let other = tempfile::tempdir().unwrap();
     let log = write(&mut cluster, NODE2, other.path());
     let (_, json) = explain_json(&page_args(&[log]));
-    let headline = json["incidents"][0]["headline"].as_str().unwrap();
-    assert!(
-        headline.starts_with("no member took over from node1, primary of term 1, as far as these logs show"),
-        "{headline}"
-    );
+    assert_eq!(json["incidents"][0]["headline"], "no member took over from node1, as far as these logs show");
 }
 
 #[test]

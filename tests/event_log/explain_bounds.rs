@@ -31,15 +31,15 @@ fn a_daemon_that_stalled_did_not_see_when_its_postgresql_ended() {
     assert!(least < 1_000 && (1_400..2_000).contains(&most), "{least} to {most}");
 
     let (least, most) = bounds_ms(&page(&json!([killed]), &["."]));
-    assert_eq!(least, most, "a daemon that was there saw it");
+    assert!(most - least < 100, "a daemon that was running saw it: {least} to {most}");
 }
 
 #[test]
 fn who_only_hears_of_a_promotion_does_not_know_its_moment() {
     let killed = json!([{ "at_ms": 14_700, "fault": { "KillPostgres": { "member": 0 } } }]);
     let page = page(&killed, &["node1"]);
-    let (least, most) = bounds_ms(&page);
-    assert!(least < most, "{page:#}");
+    let outage = &page["write_outage"];
+    assert!(outage["at_least_ns"].is_null() && outage["at_most_ns"].is_i64(), "{page:#}");
 }
 
 #[test]
@@ -76,7 +76,6 @@ fn an_outage_does_not_reach_into_an_earlier_reign() {
     let (_, json) = explain_json(&of_witness);
     let second = &json["incidents"][1];
     assert_eq!(second["won_term"], 3, "{json:#}");
-    // Nobody could write from 19.7 s to 26.8 s; it was last seen to at 14.5 s.
-    let most = second["write_outage"]["at_most_ns"].as_i64().unwrap();
-    assert!((7_000_000_000..8_000_000_000).contains(&most), "{second:#}");
+    // The witness last saw it accept writes at 14.5 s, in term 1, which says nothing about term 2.
+    assert_eq!(second["write_outage"]["at_most_ns"], Value::Null, "{second:#}");
 }

@@ -77,18 +77,14 @@ fn each_log_alone_reports_on_a_failover_what_its_member_can_know() {
 
     // node1 only heard that it was over.
     let own = page(&logs.join("node1"));
-    let headline = own["headline"].as_str().unwrap();
-    let says = "node2 took over from node1, primary of term 1, by winning the election in term 2, while node1 was out of \
-         contact, so the time is not recorded in this log; writes were unavailable for ";
-    assert!(headline.starts_with(says) && headline.ends_with(" s at most"), "{headline}");
+    let says = " s at most; node1 was the primary of term 1; node2 won the election in term 2 while node1 was out of \
+         contact, so the time is not recorded in this log";
+    assert!(outcome(&own).ends_with(says), "{own:#}");
     assert_eq!((&own["write_outage"]["at_least_ns"], &own["phases"]), (&Value::Null, &json!([])), "{own:#}");
 
     // node2 heard node1 come back, and follow.
     let others = page(&logs.join("node2"));
-    assert!(
-        others["headline"].as_str().unwrap().contains(" s after the first sign of failure; "),
-        "{others:#}"
-    );
+    assert!(outcome(&others).ends_with(" s after the first sign of failure"), "{others:#}");
     let became = others["old_primary"].as_str().unwrap();
     let says =
         "PostgreSQL on node1, the former primary, is running again and has followed the new primary since +";

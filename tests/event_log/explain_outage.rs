@@ -38,24 +38,20 @@ fn incidents(cluster: &mut Cluster) -> Vec<Value> {
     json["incidents"].as_array().unwrap().clone()
 }
 
-fn headline(page: &Value) -> &str {
-    page["headline"].as_str().unwrap()
-}
-
 #[test]
 fn who_took_writes_without_a_word_took_over() {
     let mut cluster = promoted_silently();
     let pages = incidents(&mut cluster);
     assert_eq!(pages.len(), 1, "{pages:#?}");
-    let says = "node3 took over from node1, primary of term 1, by winning the election in term 2 (never announced), ";
-    assert!(headline(&pages[0]).starts_with(says), "{}", headline(&pages[0]));
+    let says = "; node3 won the election in term 2 (never announced), ";
+    assert!(outcome(&pages[0]).contains(says), "{}", outcome(&pages[0]));
 
     lose_postgres(&mut cluster, NODE3);
     cluster.advance_millis(100);
     let pages = incidents(&mut cluster);
     assert_eq!(pages.len(), 2, "{pages:#?}");
-    let says = "no member took over from node3, primary of term 2 (never announced); writes have been unavailable since 12:00:";
-    assert!(headline(&pages[1]).starts_with(says), "{}", headline(&pages[1]));
+    let says = "no member took over from node3; node3 was the primary of term 2 (never announced); ";
+    assert!(outcome(&pages[1]).contains(says), "{}", outcome(&pages[1]));
     let why = pages[1]["why_not"].as_array().unwrap();
     let warns =
         |w: &Value| w.as_str().unwrap().starts_with("before you run `pgfo adopt`: node3 accepted writes");
@@ -69,14 +65,13 @@ fn what_was_written_on_a_line_that_was_left_is_lost() {
     for _ in 0..12 {
         cluster.heartbeat(NODE1);
     }
-    let outcome =
+    let promoted =
         PromotionOutcome::Promoted { timeline: Timeline(2), switched_at: Lsn(0x300_01A8), system_id: SYSTEM };
-    assert_eq!(cluster.promote(outcome), NODE2);
+    assert_eq!(cluster.promote(promoted), NODE2);
     let pages = incidents(&mut cluster);
     let page = pages.last().unwrap();
-    let says =
-        "node2 took over from node3, primary of term 2 (never announced), by winning the election in term ";
-    assert!(headline(page).starts_with(says), "{}", headline(page));
+    let says = "; node3 was the primary of term 2 (never announced); node2 won the election in term ";
+    assert!(outcome(page).contains(says), "{}", outcome(page));
     // From where node2 goes on to where node3 was last seen.
     let loss = &page["loss"];
     assert_eq!((&loss["bytes_min"], &loss["bytes_max"]), (&(0x78 + 5_000).into(), &Value::Null), "{loss:#}");
@@ -94,5 +89,5 @@ fn what_a_daemon_found_at_its_start_may_have_been_long_before() {
     cluster.observe(NODE1, Actor::PostgresController, Observation::PostmasterGone { sealed: false });
     let pages = incidents(&mut cluster);
     let says = "; no member has been seen to accept writes since 12:00:01.999 (21.000 s until the end of these logs)";
-    assert!(headline(&pages[0]).ends_with(says), "{}", headline(&pages[0]));
+    assert!(outcome(&pages[0]).ends_with(says), "{}", outcome(&pages[0]));
 }

@@ -58,7 +58,7 @@ fn a_suspicion_that_was_cleared_starts_no_count() {
     assert!(seen[0].0 < -7_000_000_000 && seen[0].1.starts_with("node2 suspects that node1, "), "{seen:#?}");
     let first = seen.iter().find(|(after, _)| *after == 0).unwrap_or_else(|| panic!("{seen:#?}"));
     assert_eq!(first.1, "the postmaster on node1 is not running");
-    assert!(page["headline"].as_str().unwrap().contains(", 512.0 ms after the first sign"), "{page:#}");
+    assert!(outcome(&page).contains(", 512.0 ms after the first sign"), "{page:#}");
     assert!(detection_ns(&page).1 < 100_000_000, "{page:#}");
     assert!(page["phases"].as_array().unwrap().iter().all(|p| p["begins_ns"].as_i64().unwrap() >= 0));
 }

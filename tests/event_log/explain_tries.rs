@@ -29,7 +29,7 @@ fn a_failover_whose_first_promotion_fails_is_one_incident() {
         }));
         let [page] = pages.as_slice() else { panic!("{fault}: {pages:#?}") };
         let headline = page["headline"].as_str().unwrap();
-        let says = "node3 took over from node1, primary of term 1, by winning the election in term 3, ";
+        let says = "node3 took over from node1 in term 3 ";
         assert!(headline.starts_with(says), "{fault}: {headline}");
         let lines = |part: &str| page[part].as_array().unwrap().clone();
         let struck = |line: &Value| line["text"] == "the postmaster on node1 is not running";
@@ -61,7 +61,7 @@ fn a_fetch_of_wal_is_no_failed_election() {
 
 /// The witness loses its log, so no standby takes over, and the failure lasts until the primary's host has rebooted.
 #[test]
-fn each_log_alone_shows_that_a_host_which_returned_had_gone_down() {
+fn only_its_own_log_proves_that_a_host_went_down() {
     let dir = tempfile::tempdir().unwrap();
     let scenario = json!({
         "members": [{}, {}, { "witness": true, "wal_store_bytes": 100_000_000 }],
@@ -76,10 +76,15 @@ fn each_log_alone_shows_that_a_host_which_returned_had_gone_down() {
         "end_at_ms": 200_000,
     });
     let logs = simulated(&scenario, dir.path());
-    for member in ["node1", "node2"] {
+    for (member, kind, says) in
+        [("node1", "host-lost", "went down"), ("node2", "unreachable", "had been restarted")]
+    {
         let (_, json) = explain_json(&ExplainArgs { all: true, ..page_args(&[logs.join(member)]) });
-        let cause = json["incidents"][0]["cause"].to_string();
-        assert!(cause.contains("the host of node1 went down"), "{member}: {cause}");
+        let cause = &json["incidents"][0]["cause"];
+        assert!(
+            cause["kind"] == kind && cause["words"].as_str().unwrap().contains(says),
+            "{member}: {cause}"
+        );
     }
 }
 

@@ -77,10 +77,9 @@ fn what_kept_a_former_primary_from_writing_is_reported() {
     let (_, json) = explain_json(&page_args(&logs));
     assert_eq!(json["incidents"][0]["kind"], "former-primary-refused", "{json:#}");
     assert_eq!(
-        json["incidents"][0]["headline"],
-        "node1, primary of term 1, was prevented from writing: it runs read-only because its fence created \
-         standby.signal; no member had taken over; writes have been unavailable since 12:00:03.000 (0.0 ms until the \
-         end of these logs)"
+        outcome(&json["incidents"][0]),
+        "node1, the primary, was prevented from writing; node1 runs read-only because its fence created \
+         standby.signal; node1 was the primary of term 1, and no member had taken over"
     );
 }
 
@@ -100,9 +99,9 @@ fn a_cluster_in_which_no_member_knows_of_a_primary_has_a_page() {
     let (_, json) = explain_json(&page_args(&logs));
     let page = &json["incidents"][0];
     assert_eq!(page["kind"], "no-primary", "{json:#}");
-    let says = "no primary: at the end of these logs the cluster has no primary, and no member knows of a former one; no member \
+    let says = "no primary: the cluster has no primary at the end of these logs; no member knows of a former primary; no member \
          has been seen to accept writes since 12:00:00.000 (";
-    assert!(page["headline"].as_str().unwrap().starts_with(says), "{page:#}");
+    assert!(outcome(page).starts_with(says), "{page:#}");
     let why = page["why_not"].as_array().unwrap();
     assert!(
         why.len() == 4

@@ -1,5 +1,6 @@
 //! Simulated clusters, and the model checker.
 
+mod explain_truth;
 mod membership;
 mod model;
 mod model_support;

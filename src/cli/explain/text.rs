@@ -7,6 +7,31 @@ use pgfo_log::analysis::{Audit, Verdict, missing as missing_senders, span, time}
 use pgfo_replay::WallNanos;
 use std::io::{self, Write};
 
+/// Where the logs come from.
+#[derive(Clone, Copy)]
+pub(crate) enum Origin<'a> {
+    /// The operator named them.
+    Named,
+    /// The members sent excerpts, which may cover different periods. The notes say why logs are missing.
+    Excerpts { notes: &'a [String] },
+}
+
+impl<'a> Origin<'a> {
+    pub(super) const fn notes(self) -> &'a [String] {
+        match self {
+            Self::Named => &[],
+            Self::Excerpts { notes } => notes,
+        }
+    }
+
+    /// Returns whether the [`reservations`] apply. It is no fault that one excerpt has messages from a time that the sender's
+    /// excerpt does not cover.
+    pub(super) fn needs_reservations(self, logs: &[Gathered]) -> bool {
+        let mut files = logs.iter().flat_map(Gathered::files);
+        matches!(self, Self::Named) || files.any(|file| file.audit.verdict() != Verdict::Identical)
+    }
+}
+
 /// Prints the problems with the logs. They precede the report.
 pub fn reservations(logs: &[Gathered], out: &mut impl Write) -> io::Result<()> {
     let files = logs.iter().flat_map(Gathered::files);
@@ -53,7 +78,7 @@ pub(super) fn list(logs: &[Gathered], pages: &[Page], out: &mut impl Write) -> i
 }
 
 /// Prints a report, and mentions the number of `more` incidents in the logs.
-pub(super) fn page(page: &Page, more: usize, out: &mut impl Write) -> io::Result<()> {
+pub(super) fn page(page: &Page, more: usize, origin: Origin<'_>, out: &mut impl Write) -> io::Result<()> {
     let style = match page.kind {
         Kind::FailedOver | Kind::PrimaryStayed => GOOD,
         Kind::NoNewPrimary | Kind::NoPrimary => BAD,
@@ -66,8 +91,7 @@ pub(super) fn page(page: &Page, more: usize, out: &mut impl Write) -> io::Result
         writeln!(out, "{WARNING}{}{WARNING:#}", printable(supposed))?;
     }
     if let Some(cause) = &page.cause {
-        let how = if cause.certain { "Cause" } else { "Probable cause" };
-        writeln!(out, "{how}: {}", printable(&cause.words))?;
+        writeln!(out, "{}: {}", cause.heading(), printable(&cause.words))?;
     }
     if let Some(pause) = &page.pause {
         writeln!(out, "Pause: {}", printable(&pause.words))?;
@@ -84,12 +108,13 @@ pub(super) fn page(page: &Page, more: usize, out: &mut impl Write) -> io::Result
         let missing = printable(&page.missing_logs.join(", "));
         writeln!(
             out,
-            "{DIM}no event log of {missing} was given: the report uses only the messages that the other members received{DIM:#}"
+            "{DIM}no event log of {missing} is available: the report uses only the messages that the other members received{DIM:#}"
         )?;
     }
-    for clock in &page.clocks {
-        writeln!(out, "{WARNING}{}{WARNING:#}", printable(clock))?;
+    for remark in origin.notes().iter().chain(&page.clocks) {
+        writeln!(out, "{WARNING}{}{WARNING:#}", printable(remark))?;
     }
+    words("Details", &page.details, out)?;
     words("Problems known before the incident", &page.known_before, out)?;
     lines("Detection", &page.seen, out)?;
     lines("Candidates", &page.candidacies, out)?;

@@ -1,6 +1,6 @@
 //! The command line of `pgfo replay`.
 
-use crate::own_log;
+use crate::own_config;
 use clap::Args;
 use pgfo_log::analysis::{Bound, Moment, time};
 use pgfo_replay::{Seq, WallNanos};
@@ -108,7 +108,7 @@ impl ReplayArgs {
         let mut args = self.clone();
         let has_changes = !args.what_if.changes.is_empty();
         if args.logs.iter().all(|argument| has_changes && Self::is_change(argument)) {
-            args.logs.push(own_log(args.what_if.config.take().as_deref())?);
+            args.logs.push(own_config(args.what_if.config.take().as_deref())?.log.directory);
         }
         Ok(args)
     }

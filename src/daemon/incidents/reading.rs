@@ -72,7 +72,7 @@ pub(super) fn read(
     })
 }
 
-/// Serves this member's part of the report that the live page links to.
+/// Serves this member's part of an incident, for `pgfo explain` and for the report that the live page links to.
 pub(crate) fn serve(calls: &Calls, log: Arc<EventLog<Event>>) {
     calls.serve(move |_, incident: ReadIncident| {
         let log = Arc::clone(&log);
@@ -92,21 +92,23 @@ fn parts(log: &EventLog<Event>, incident: ReadIncident) -> anyhow::Result<Vec<St
         export_tail(log, checkpoint.as_ref(), &mut tail)?;
         anyhow::Ok((tail.len() <= SENT_BYTES_MAX).then(|| BASE64_STANDARD.encode(tail)))
     };
+    let began_ms = |file: &IncidentFile| Some(file.name.time.parse::<Moment>().ok()?.first.0 / 1_000_000);
+    let is_of_term = |file: &IncidentFile| incident.new_term == Some(file.name.term.0);
+    let mut files = files(log)?;
+    // A member that was offline asks with the time at which it learned of the incident.
+    let began =
+        files.iter().filter(|file| is_of_term(file)).filter_map(began_ms).fold(incident.began_ms, i64::min);
     // The tail also shows what happened after the file was written, such as the count of the lost commits.
     let tail_begins_ms = checkpoint.as_ref().map_or(i64::MIN, |checkpoint| checkpoint.wall.0 / 1_000_000);
-    if tail_begins_ms < incident.began_ms
+    if tail_begins_ms < began
         && let Some(tail) = export()?
     {
         return Ok(vec![tail]);
     }
-    let is_of_incident = |file: &IncidentFile| {
-        let began = file.name.time.parse::<Moment>();
-        incident.new_term == Some(file.name.term.0)
-            || began.is_ok_and(|at| (at.first.0 / 1_000_000).abs_diff(incident.began_ms) <= APART_MS)
-    };
-    let mut files = files(log)?;
-    files.retain(is_of_incident);
-    files.sort_by_key(|file| incident.new_term != Some(file.name.term.0));
+    files.retain(|file| {
+        is_of_term(file) || began_ms(file).is_some_and(|at| at.abs_diff(incident.began_ms) <= APART_MS)
+    });
+    files.sort_by_key(|file| !is_of_term(file));
     let (mut parts, mut room) = (Vec::new(), SENT_BYTES_MAX as u64);
     for file in files {
         let Some(left) = room.checked_sub(file.bytes) else { continue };

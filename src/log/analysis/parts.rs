@@ -78,7 +78,7 @@ fn overlap(one: &Log, other: &Log) -> Option<Overlap> {
     let (a, b) = (&one.audit, &other.audit);
     let is_of_one_log = a.member() == b.member() && a.incarnations.iter().any(|i| b.incarnations.contains(i));
     // A log directory always contains a whole log.
-    let are_parts = one.path.is_file() && other.path.is_file();
+    let are_parts = !one.path.is_dir() && !other.path.is_dir();
     let ((a_first, _), (a_last, _)) = a.first.zip(a.last)?;
     let ((b_first, _), (b_last, _)) = b.first.zip(b.last)?;
     let are_copies = (a_first, a_last) == (b_first, b_last);

@@ -59,9 +59,9 @@ impl Unsaid {
                 let writes = h.postgres.is_some_and(|p| p.in_recovery == Some(false));
                 let announced = h.announced.map_or(Term(0), |a| a.term);
                 let was_primary = h.announced.is_some_and(|a| a.primary == *from);
-                let (who, term) = self
-                    .elected
-                    .take_if(|(who, term)| writes && !was_primary && who == from && announced < *term)?;
+                let (who, term) = self.elected.take_if(|(who, term)| {
+                    writes && !was_primary && who == from && announced < *term && h.term_seen == *term
+                })?;
                 return Some((promoted(who, term, true), None));
             }
             Event::Observed(Observation::PostmasterGone { sealed: true }) => {

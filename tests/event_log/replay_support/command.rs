@@ -83,3 +83,9 @@ pub fn write(cluster: &mut Cluster, member: MemberId, dir: &Path) -> PathBuf {
 pub fn write_all(cluster: &mut Cluster, dir: &Path) -> Vec<PathBuf> {
     [NODE1, NODE2, NODE3].map(|member| write(cluster, member, dir)).into()
 }
+
+/// Returns the headline of a report and its details, separated by semicolons.
+pub fn outcome(page: &serde_json::Value) -> String {
+    let sentences = [&page["headline"]].into_iter().chain(page["details"].as_array().unwrap());
+    sentences.map(|sentence| sentence.as_str().unwrap()).collect::<Vec<_>>().join("; ")
+}

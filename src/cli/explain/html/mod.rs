@@ -3,7 +3,7 @@
 mod markup;
 mod timeline;
 
-use super::text::{reservations, since};
+use super::text::{Origin, reservations, since};
 use anyhow::Context as _;
 use markup::{Markup, prose, tag};
 use pgfo_api::status::bytes;
@@ -26,15 +26,6 @@ const HEAD: &str = concat!(
     "</style>"
 );
 
-/// Where the logs come from.
-#[derive(Clone, Copy)]
-pub(crate) enum Origin<'a> {
-    /// The operator named them.
-    Named,
-    /// The members sent excerpts, which may cover different periods. The notes say why logs are missing.
-    Excerpts { notes: &'a [String] },
-}
-
 /// Returns the document for some of the `incidents`.
 pub(crate) fn document(
     logs: &[Gathered],
@@ -42,20 +33,15 @@ pub(crate) fn document(
     pages: &[Page],
     origin: Origin<'_>,
 ) -> io::Result<String> {
-    let is_sound =
-        logs.iter().flat_map(Gathered::files).all(|file| file.audit.verdict() == Verdict::Identical);
-    let (notes, doubts) = match origin {
-        Origin::Named => (&[][..], doubts(logs)?),
-        // It is no fault that one excerpt has messages from a time that the sender's excerpt does not cover.
-        Origin::Excerpts { notes } if is_sound => (notes, Markup::default()),
-        Origin::Excerpts { notes } => (notes, doubts(logs)?),
-    };
+    let (notes, doubts) =
+        (origin.notes(), if origin.needs_reservations(logs) { doubts(logs)? } else { Markup::default() });
     let both = both_wrote(logs).into_iter().map(|both| {
         tag("div").class("alert").with(tag("strong").with("Two primaries: ").and(prose(&both.words)))
     });
     let warnings = both.collect::<Markup>().and(doubts);
     let reports = pages.iter().map(|page| {
-        let incident = page.number.checked_sub(1).and_then(|at| incidents.get(at));
+        let incident =
+            incidents.iter().find(|it| (it.began, Some(it.about.1.0)) == (page.began_ns, page.term));
         report(logs, incident, page, notes)
     });
     let (name, body) = match pages {
@@ -147,6 +133,7 @@ fn report(logs: &[Gathered], incident: Option<&Incident>, page: &Page, notes: &[
     let afterwards =
         lines(&page.afterwards).and(page.old_primary.as_ref().map(|old| tag("p").with(prose(old))));
     let sections = [
+        ("Details", sentences(&page.details)),
         ("Why no member took over", sentences(&page.why_not)),
         ("Timeline", timeline::timeline(logs, incident, page)),
         ("Data loss", sentences(&page.loss_words())),
@@ -179,17 +166,9 @@ fn facts(page: &Page) -> Markup {
         let value = tag("strong").with(value).and(tag("span").with(prose(detail)));
         tag("div").with(tag("dt").with(name).and(tag("dd").with(value)))
     };
-    let cause = page.cause.as_ref().map(|cause| {
-        fact(if cause.certain { "Cause" } else { "Probable cause" }, cause_label(cause.kind), &cause.words)
-    });
+    let cause = page.cause.as_ref().map(|cause| fact("Cause", cause_label(cause.kind), &cause.words));
     let outage = page.write_outage.as_ref().map(|outage| {
-        let length = match (outage.at_least_ns, outage.at_most_ns) {
-            (Some(least), Some(most)) if least == most => span(least),
-            (Some(least), Some(most)) => format!("{} to {}", span(least), span(most)),
-            (Some(least), None) => format!("At least {}", span(least)),
-            (None, Some(most)) => format!("At most {}", span(most)),
-            (None, None) => "Not known".to_owned(),
-        };
+        let length = outage.length().unwrap_or_else(|| "Not known".to_owned());
         match outage.ended_ns {
             Some(_) => fact("Write outage", &length, "until a primary accepted writes again"),
             None => fact(
@@ -243,14 +222,14 @@ const fn cause_label(why: Why) -> &'static str {
         Why::Killed => "PostgreSQL crashed or was killed",
         Why::Stopped => "PostgreSQL was shut down",
         Why::Ended => "PostgreSQL exited",
-        Why::Stalled => "Host stalled",
+        Why::Stalled => "Host or daemon stalled",
         Why::HostLost => "Host lost",
         Why::DaemonGone => "Daemon down",
-        Why::CutOff => "Network partition",
+        Why::CutOff => "Cut off from the quorum",
         Why::Hung => "PostgreSQL hung",
         Why::NotServing => "Connections rejected",
         Why::CouldNotCommit => "Commits stalled",
-        Why::Unreachable => "Primary unreachable",
+        Why::Unreachable | Why::Unknown => "Not known",
     }
 }
 

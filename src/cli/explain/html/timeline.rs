@@ -34,13 +34,14 @@ impl Axis {
     /// Returns the period from the last write to the end of the last phase. Without an outcome, it ends with the incident.
     fn of(page: &Page, incident: Option<&Incident>) -> Self {
         let outage = page.write_outage.as_ref();
-        let from = outage.and_then(|outage| outage.stopped_ns.or(outage.seen_writing_ns)).unwrap_or(0).min(0);
+        let from =
+            outage.and_then(|outage| outage.served_until_ns().or(outage.stopped_ns)).unwrap_or(0).min(0);
         let phases = page.phases.iter().map(|phase| phase.begins_ns + phase.took_ns);
         let ended = outage.and_then(|outage| outage.ended_ns);
         let open_end = incident.filter(|_| ended.is_none()).map(|incident| incident.ended - incident.began);
         let ongoing = outage
             .filter(|_| ended.is_none())
-            .and_then(|outage| Some(from + outage.at_least_ns.or(outage.at_most_ns)?));
+            .and_then(|outage| Some(from + outage.at_most_ns.or(outage.at_least_ns)?));
         let to =
             phases.chain(ended).chain(open_end).chain(ongoing).max().unwrap_or(0).max(from + LENGTH_MIN_NS);
         let margin = (to - from) / 14;
@@ -125,8 +126,7 @@ fn row(class: &'static str, name: impl Into<Markup>, track: Markup) -> Markup {
 fn outage(page: &Page, axis: Axis) -> Markup {
     let Some(outage) = &page.write_outage else { return Markup::default() };
     let from = outage.stopped_ns.or(outage.seen_writing_ns).unwrap_or(0);
-    let is_exact = outage.at_least_ns == outage.at_most_ns;
-    let possible = outage.seen_writing_ns.filter(|seen| !is_exact && *seen < from);
+    let possible = outage.served_until_ns().filter(|served| *served < from);
     let label =
         if outage.ended_ns.is_some() { "write outage" } else { "write outage, until the end of the logs" };
     Markup::from(possible.map(|seen| axis.bar("outage possible", seen, from, ""))).and(axis.bar(
@@ -169,10 +169,8 @@ fn lane(
         tag("strong").with(name).and(tag("span").with(role)).and(note.map(|note| tag("em").with(note)));
 
     let outage = page.write_outage.as_ref();
-    let seen = outage.and_then(|outage| outage.seen_writing_ns.or(outage.stopped_ns));
     let before = outage.filter(|_| was_primary).and_then(|outage| {
-        let is_exact = outage.at_least_ns.is_some() && outage.at_least_ns == outage.at_most_ns;
-        let until = outage.stopped_ns.filter(|_| is_exact).or(seen)?;
+        let until = outage.served_until_ns().or(outage.stopped_ns)?;
         // A partitioned primary kept accepting the writes of the clients on its side.
         let isolated = outage.within_reach.as_ref().zip(outage.ended_ns);
         let isolated =
@@ -286,13 +284,8 @@ fn legend(page: &Page) -> Markup {
         .as_ref()
         .map(|_| key("key-outage", "write outage").and(key("key-writes", "accepts writes")));
     let is_isolated = page.write_outage.as_ref().is_some_and(|outage| outage.within_reach.is_some());
-    let isolated = if page.is_lossless() {
-        "accepts writes, but acknowledges none that is lost"
-    } else {
-        "accepts writes that are lost"
-    };
     Markup::from(outage)
-        .and(is_isolated.then(|| key("key-writes isolated", isolated)))
+        .and(is_isolated.then(|| key("key-writes isolated", "accepts writes while it is isolated")))
         .and(key("bad", "failure"))
         .and(key("step", "step"))
         .and(key("good", "recovery"))

@@ -71,7 +71,7 @@ function entry(incident) {
   const longest = Math.max(1, ...phases.map((phase) => phase.took_ns));
   const figure = (name, value) => h('div', {}, value && [h('dt', {}, name), h('dd', {}, value)]);
   const href = `report?began=${began}${known(term) ? `&term=${term}` : ''}`;
-  const cause = incident.cause_words && `${incident.cause_is_certain ? 'Cause' : 'Probable cause'}: ${incident.cause_words}`;
+  const cause = incident.cause_words && `${incident.cause_is_certain ? 'Cause' : 'Cause not known'}: ${incident.cause_words}`;
   return h('li', { key: number },
     h('div', { class: 'title' }, h('h3', {}, title(incident)), h('p', { class: 'note' }, `Incident ${number} · ${moment(began)}`)),
     h('dl', {}, figure('Write outage', outage(incident)), figure('Data loss', loss(incident))),

@@ -1,17 +1,18 @@
-//! Determines why a primary failed, as far as the logs show it. From the outside, a lost host, a stalled host and a network
-//! partition look the same. Only the host's own log, or the process that returns, distinguishes them. Without such evidence,
-//! this module must never report one of these causes as certain.
+//! Determines why a primary failed, as far as the logs prove it. From the outside, a lost host, a stalled host and a network
+//! partition look the same, and only the host's own log distinguishes them. A cause that the logs do not prove must be reported
+//! as unknown, and an event that followed the failure must never be reported as its cause.
 
 use super::clocks::tied;
 use super::gathered::{Gathered, Kept, heartbeats};
 use super::incident::Incident;
 use super::planned::{is_restart, switchover_ordered};
+use super::tenure::Tenure;
 use crate::analysis::span;
 use crate::detection::What;
 use pgfo_core::Quorum;
 use pgfo_events::{
-    Decision, Event, FenceReason, MemberId, Observation, ProbeFailure, ProbeReport, ProcessIdentity, Service,
-    Settings, SignOfLife,
+    Event, FenceReason, LogFound, MemberId, Observation, ProbeFailure, ProcessIdentity, Service, Settings,
+    SignOfLife,
 };
 use pgfo_replay::Seq;
 use serde::Serialize;
@@ -21,7 +22,7 @@ use serde::Serialize;
 const STILL_HEARTBEATS: u64 = 3;
 
 /// Why the primary failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Why {
     /// The primary did not fail: an operator chose another primary.
@@ -53,6 +54,8 @@ pub enum Why {
     CouldNotCommit,
     /// The primary was unreachable. The logs do not show whether its host was lost, stalled or partitioned.
     Unreachable,
+    /// The logs do not show why the primary failed.
+    Unknown,
 }
 
 /// The cause of a failure, and whether it is certain.
@@ -60,7 +63,7 @@ pub enum Why {
 pub struct Cause {
     /// The machine-readable cause.
     pub kind: Why,
-    /// True if the logs prove the cause, false if it is only the best fit.
+    /// Whether the logs prove the cause. Otherwise the words say only what was observed.
     pub certain: bool,
     pub words: String,
 }
@@ -70,34 +73,40 @@ pub(super) fn cause(logs: &[Gathered], incident: &Incident, settings: &Settings)
     if !incident.grave && !incident.interrupted {
         return None;
     }
-    let case =
-        Case { logs, incident, settings, until: incident.announced_at(logs).unwrap_or(incident.ended) };
+    let until = incident.announced_at(logs).unwrap_or(incident.ended);
+    let tenure = Tenure::of(logs, incident);
+    let written = tenure.last_written(tied(logs, incident.tied), until);
+    let case = Case { logs, incident, settings, tenure, written, until };
     let found = case
         .switchover_cause()
         .or_else(|| case.named())
         .or_else(|| case.by_own_log())
-        .or_else(|| case.by_others())?;
-    Some(case.with_cut(found))
+        .or_else(|| case.by_others());
+    let unknown =
+        || Cause::new(Why::Unknown, format!("these logs do not show what happened to {}", case.name()));
+    found.or_else(|| incident.interrupted.then(unknown)).map(|found| case.with_cut(found))
+}
+
+impl Cause {
+    fn new(kind: Why, words: String) -> Self {
+        Self { kind, certain: !matches!(kind, Why::Unreachable | Why::Unknown), words }
+    }
+
+    /// Returns the heading under which the words are shown.
+    pub const fn heading(&self) -> &'static str {
+        if self.certain { "Cause" } else { "Cause not known" }
+    }
 }
 
 impl Why {
-    /// Returns whether the former primary kept accepting writes after the other members had lost contact. Those writes are
-    /// lost.
+    /// Returns whether the former primary kept accepting writes after the other members had lost contact.
     pub(super) fn is_cut_off(self) -> bool {
         self == Self::CutOff
     }
 
-    /// Returns whether the primary had been rejecting clients for some time before it exited.
-    pub(super) const fn is_gradual(self) -> bool {
-        matches!(
-            self,
-            Self::Switchover
-                | Self::InterfaceDown
-                | Self::Stopped
-                | Self::Hung
-                | Self::NotServing
-                | Self::CouldNotCommit
-        )
+    /// Returns whether the primary served its clients right up to its exit.
+    pub(super) const fn is_sudden(self) -> bool {
+        matches!(self, Self::Killed | Self::Ended)
     }
 }
 
@@ -105,6 +114,9 @@ struct Case<'a> {
     logs: &'a [Gathered],
     incident: &'a Incident,
     settings: &'a Settings,
+    tenure: Tenure,
+    /// When any member last saw the primary accept writes.
+    written: Option<i64>,
     /// The time at which another member had taken over.
     until: i64,
 }
@@ -132,119 +144,164 @@ impl<'a> Case<'a> {
         heartbeats(self.settings, count)
     }
 
-    fn new_cause(&self, kind: Why, certain: bool, words: String) -> Cause {
-        Cause { kind, certain, words }
-    }
-
     /// Detects a switchover. A switchover stops PostgreSQL, which would otherwise look like a failure.
     fn switchover_cause(&self) -> Option<Cause> {
         let (_, to) = switchover_ordered(self.logs, self.incident)?;
-        let to = self.settings.name(to);
+        let is_done = self.incident.winner.is_some_and(|(winner, _)| winner == to);
+        let is_stopped =
+            self.own().any(|(_, k)| k.action.what == What::Fence(Some(FenceReason::SwitchedOver)));
+        let (name, to) = (self.name(), self.settings.name(to));
+        let what = match (is_done, is_stopped) {
+            (true, _) => format!("{name} switched over to {to}"),
+            (false, true) => format!("{name} was shut down for a switchover to {to}"),
+            (false, false) => return None,
+        };
         if tied(self.logs, self.incident.tied)
             .any(|log| log.unreachable_terms.contains(&self.incident.about.1))
         {
             let words = format!(
-                "{} switched over to {to}, because the interface of its virtual address was down and clients could not reach it",
-                self.name()
+                "{what}, because the interface of its virtual address was down and clients could not reach it"
             );
-            return Some(self.new_cause(Why::InterfaceDown, true, words));
+            return Some(Cause::new(Why::InterfaceDown, words));
         }
-        let words = format!("{} switched over to {to} at the operator's request", self.name());
-        Some(self.new_cause(Why::Switchover, true, words))
+        Some(Cause::new(Why::Switchover, format!("{what} at the operator's request")))
     }
 
     /// Detects that an operator chose a new primary while the former primary was healthy.
     fn named(&self) -> Option<Cause> {
         let is_wrong = |k: &Kept| matches!(k.action.what, What::HeldDown(_) | What::Expired | What::Fence(_));
-        let first =
-            self.marks().find(|(_, k)| is_wrong(k) || matches!(k.action.what, What::RanForElection(_)))?.1;
+        let (at, first) =
+            self.marks().find(|(_, k)| is_wrong(k) || matches!(k.action.what, What::RanForElection(_)))?;
         let What::RanForElection(kind) = first.action.what else { return None };
         let by = self.settings.name(first.action.who);
         let words = format!("an operator chose {by} as the primary; {} had not failed", self.name());
-        kind.is_by_name().then(|| self.new_cause(Why::Operator, true, words))
+        let was_healthy = self.written.is_some_and(|seen| at - seen <= self.heartbeats(2));
+        (kind.is_by_name() && was_healthy).then(|| Cause::new(Why::Operator, words))
     }
 
+    /// Determines the cause from the first record that ended the primary's last run, and from the records before it.
     fn by_own_log(&self) -> Option<Cause> {
         // A member that was rebuilt has one log from before the rebuild and one from after it.
         let own = tied(self.logs, self.incident.tied).filter(|log| log.me() == Some(self.old()));
-        let log = own.max_by_key(|log| {
-            let begins = log.begin();
-            (begins.is_some_and(|at| at <= self.incident.began), begins)
-        })?;
-        self.stalled(log).or_else(|| self.unserved()).or_else(|| self.ended()).or_else(|| self.lived_on(log))
+        let (log, run, served) =
+            own.filter_map(|log| self.last_run(log)).max_by_key(|(log, _, served)| log.at(*served))?;
+        let stops = |k: &&Kept| is_end(k) || matches!(k.action.what, What::Expired | What::Fence(_));
+        let end = log.kept.iter().filter(|k| k.record.seq > run && !k.action.heard).find(stops);
+        let is_replaced = self.incident.winner.is_some_and(|(winner, _)| winner != self.old());
+        // A later failure of a primary that kept its role is another incident.
+        let end = end.filter(|k| is_replaced || log.at(k.record.seq) <= self.until);
+        let ended = end.map(|k| k.record.seq);
+        // A log that lost more than its unflushed end may have lost the failure itself.
+        let is_incomplete = |k: &Kept| match &k.record.event {
+            Event::Observed(Observation::ProcessStarted(start)) => start.log != LogFound::Intact,
+            _ => false,
+        };
+        let mut between =
+            log.kept.iter().filter(|k| k.record.seq > served && ended.is_none_or(|end| k.record.seq < end));
+        if between.any(is_incomplete) {
+            return None;
+        }
+        // A postmaster that exits without a seal was not fenced.
+        let has_exited = end.is_some_and(|k| {
+            k.record.event == Event::Observed(Observation::PostmasterGone { sealed: false })
+        });
+        if let Some(found) = self.interrupted(log, served, ended, has_exited) {
+            return Some(found);
+        }
+        let lived_on = || {
+            let before = ended.and_then(|end| self.tenure.last_probe(log, log.at(end)));
+            let served = before.map_or(served, |(_, g)| g.seq.min(served));
+            self.hung(log, served).or_else(|| self.cut_off(log, served))
+        };
+        let Some(end) = end else { return lived_on() };
+        match end.action.what {
+            _ if has_exited && log.at(end.record.seq) <= self.until => Some(self.exited(log, end)),
+            What::Fence(Some(FenceReason::NotServing)) => self.unserved(log, end),
+            What::Fence(Some(FenceReason::ReplicationStalled)) => {
+                Some(Cause::new(Why::CouldNotCommit, end.text.clone()))
+            }
+            _ => lived_on().or_else(|| {
+                let words = format!("these logs show only the fence, but not what led to it: {}", end.text);
+                Some(Cause::new(Why::Unknown, words))
+            }),
+        }
     }
 
-    /// Detects that the former primary's daemon recorded nothing for some time.
-    fn stalled(&self, log: &Gathered) -> Option<Cause> {
-        let starts = &log.audit().processes;
-        let starts_at = |seq: Seq| starts.iter().any(|(at, _)| *at == seq);
-        let longest = self.heartbeats(STILL_HEARTBEATS);
-        let begins = self.incident.began - self.heartbeats(STILL_HEARTBEATS + 1);
-        // After a power failure of all hosts, the first sign of failure comes from the first member that returns.
-        // If that is the former primary, the sign follows the start of its daemon.
-        let is_of_it = |last: i64, next: i64, seq| {
-            last >= begins || next > self.incident.began - if starts_at(seq) { self.heartbeats(1) } else { 0 }
+    /// Returns the record at which the primary's last run as a primary began in its own log, and the last record that shows it
+    /// accepting writes.
+    fn last_run(&self, log: &'a Gathered) -> Option<(&'a Gathered, Seq, Seq)> {
+        let is_promotion = |k: &Kept| {
+            let is_meant = matches!(k.action.what, What::Promoted { done: true } | What::Announced);
+            is_meant && !k.action.heard && k.action.term == Some(self.incident.about.1)
         };
-        // A crash loses the last records of a log, so the other members may have received later heartbeats.
-        let silent_since = |last: i64, next: i64, seq| {
-            let heard = starts_at(seq).then(|| self.last_heard(next)).flatten();
-            heard.map_or(last, |heard| heard.max(last))
+        // A new log may repeat the announcement of a term that ended before the log began.
+        let is_won = |k: &&Kept| {
+            matches!(k.action.what, What::Won { .. }) && k.action.term == Some(self.incident.about.1)
         };
-        // A gap that begins after the daemon reacted to the failure cannot be the cause of the failure.
-        let acted = self.own().find(|(_, k)| k.action.what.is_of_fence() || is_end(k)).map(|(at, _)| at);
-        let acted = acted.unwrap_or(self.until);
-        let (mut last, mut times) = (None, log.times());
-        let silence = loop {
-            match (last, times.next()) {
-                (Some(last), None) => break Some((last, None)),
-                (Some(last), Some((seq, next)))
-                    if next - last > longest
-                        && is_of_it(last, next, seq)
-                        && next - silent_since(last, next, seq) > longest =>
-                {
-                    break Some((silent_since(last, next, seq), Some((next, seq))));
-                }
-                (Some(_), Some((seq, next))) if next > self.incident.began + longest && starts_at(seq) => {
-                    break Some((self.last_heard(next).unwrap_or(self.incident.began), Some((next, seq))));
-                }
-                (None, None) => break None,
-                (_, Some((_, next))) if next > self.until.max(acted) => break None,
-                (_, Some((_, next))) => last = Some(next),
-            }
-        };
-        let (since, until) = silence.filter(|(since, _)| *since <= acted)?;
-        let name = self.name();
-        let Some((again, seq)) = until else {
-            let end = tied(self.logs, self.incident.tied).filter_map(Gathered::end).max()?;
-            let words = format!(
-                "the host of {name} was lost or is stalled: its event log ends {} before the other logs",
-                span(end - since)
-            );
-            return (since < self.until && end - since > longest)
-                .then(|| self.new_cause(Why::HostLost, false, words));
-        };
-        let length = span(again - since);
-        let Some(start) = starts.iter().position(|(at, _)| *at == seq) else {
-            let words =
-                format!("the host of {name}, or at least every pgfo process on it, was stalled for {length}");
-            return Some(self.new_cause(Why::Stalled, true, words));
-        };
-        let before = start.checked_sub(1).map(|before| starts[before].1.boot_id);
-        Some(if before.is_some_and(|boot| boot != starts[start].1.boot_id) {
-            let words = format!(
-                "the host of {name} went down; its daemon started again {length} later, after a reboot"
-            );
-            self.new_cause(Why::HostLost, true, words)
-        } else if self.ended_before_its_lease(since) {
-            let words = format!(
-                "PostgreSQL on {name} exited, and its daemon was also down for {length}; no daemon could confirm \
-                 that all PostgreSQL processes had exited, so the other members waited for the lease to expire"
-            );
-            self.new_cause(Why::Ended, true, words)
-        } else {
-            let words = format!("the daemon of {name} was down for {length}, so the lease was not renewed");
-            self.new_cause(Why::DaemonGone, true, words)
-        })
+        let promoted =
+            log.kept.iter().skip_while(|k| !is_won(k)).find(|k| is_promotion(k)).map(|k| k.record.seq);
+        // Without a takeover, the primary may have recovered within the incident.
+        let failed = self.marks().find(|(at, k)| {
+            self.incident.began <= *at && matches!(k.action.what, What::HeldDown(_) | What::Fence(_))
+        });
+        let before = failed.filter(|_| self.incident.winner.is_none()).map_or(self.until, |(at, _)| at);
+        let served = self.tenure.last_probe(log, before).map(|(_, g)| g.seq).max(promoted)?;
+        let starts =
+            |k: &&Kept| k.record.seq <= served && k.action.what == What::PostmasterSeen { sealed: false };
+        let run = log.kept.iter().rfind(starts).map(|k| k.record.seq).max(promoted);
+        Some((log, run.unwrap_or(Seq(0)), served))
+    }
+
+    /// Detects that the daemon recorded nothing for some time, between the primary's last write and the record `ended`.
+    fn interrupted(
+        &self,
+        log: &Gathered,
+        served: Seq,
+        ended: Option<Seq>,
+        has_exited: bool,
+    ) -> Option<Cause> {
+        let (name, starts) = (self.name(), &log.audit().processes);
+        // After a stall, a probe may succeed before the fence is recorded.
+        let from = log.at(served.min(ended.unwrap_or(served))) - self.heartbeats(1);
+        let gaps = log.times().zip(log.times().skip(1)).filter(|((_, last), (seq, next))| {
+            (from <= *next || served < *seq) && ended.map_or(*last <= self.until, |end| *seq <= end)
+        });
+        let causes = gaps.filter_map(|((_, last), (seq, next))| {
+            let start = starts.iter().position(|(at, _)| *at == seq).filter(|at| *at > 0);
+            // A crash loses the last records of a log, so the other members may have received later heartbeats.
+            let since = start.and_then(|_| self.last_heard(next)).map_or(last, |heard| heard.max(last));
+            // The primary has survived a gap that ended more than a lease before the fence.
+            let is_recent = ended.is_none_or(|end| {
+                log.at(end) <= next.saturating_add_unsigned(self.settings.lease_duration.0)
+            });
+            let (length, is_long) =
+                (span(next - since), is_recent && next - since > self.heartbeats(STILL_HEARTBEATS));
+            let has_rebooted = start.is_some_and(|at| starts[at - 1].1.boot_id != starts[at].1.boot_id);
+            let (kind, words) = match start {
+                Some(_) if has_rebooted && seq > served => (
+                    Why::HostLost,
+                    format!(
+                        "the host of {name} went down: its event log breaks off, and continues after a reboot"
+                    ),
+                ),
+                Some(_) if is_long && (has_exited || self.ended_before_its_lease(since)) => (
+                    Why::Ended,
+                    format!("PostgreSQL on {name} exited, and its daemon was also down for {length}"),
+                ),
+                _ if !is_long || has_exited => return None,
+                Some(_) => (
+                    Why::DaemonGone,
+                    format!("the daemon of {name} was down for {length}, so the lease was not renewed"),
+                ),
+                None => (
+                    Why::Stalled,
+                    format!("the host of {name}, or at least its daemon, was stalled for {length}"),
+                ),
+            };
+            Some(Cause::new(kind, words))
+        });
+        // After a reboot, PostgreSQL is gone whatever preceded it.
+        causes.min_by_key(|cause| cause.kind != Why::HostLost)
     }
 
     /// Returns when another member last received a heartbeat from the former primary's daemon before the common time `before`.
@@ -257,8 +314,9 @@ impl<'a> Case<'a> {
     /// stops PostgreSQL only at the end of the lease, so PostgreSQL exited for another reason.
     fn ended_before_its_lease(&self, since: i64) -> bool {
         let lease = self.settings.lease_duration.0.saturating_sub(self.settings.fence_reserve.0);
-        let fenced = since.saturating_add_unsigned(lease) - self.heartbeats(2);
-        self.marks().any(|(at, k)| at < fenced && k.action.who != self.old() && shows_end(&k.record.event))
+        let valid = self.written.unwrap_or(since)..since.saturating_add_unsigned(lease) - self.heartbeats(2);
+        let mut probes = tied(self.logs, self.incident.tied).flat_map(|log| log.probes(self.old()));
+        probes.any(|(at, g)| valid.contains(&at) && g.failure == Some(ProbeFailure::Refused))
     }
 
     /// Adds to another cause that the former primary was also partitioned, which explains why the failover took longer.
@@ -286,52 +344,38 @@ impl<'a> Case<'a> {
         found
     }
 
-    /// Detects that PostgreSQL was fenced because it was not serving clients.
-    fn unserved(&self) -> Option<Cause> {
-        let (fenced, fence) = self.own().find(|(_, k)| k.action.what.is_of_fence())?;
-        match fence.action.what {
-            What::Fence(Some(FenceReason::NotServing)) => {}
-            What::Fence(Some(FenceReason::ReplicationStalled)) => {
-                return Some(self.new_cause(Why::CouldNotCommit, true, fence.text.clone()));
-            }
-            _ => return None,
-        }
-        let seen = self.own().filter(|(at, _)| *at <= fenced).filter_map(|(_, k)| match k.action.what {
-            What::Serves(service) => Some((service, k.text.clone())),
-            _ => None,
-        });
-        Some(match seen.last() {
-            Some((Service::Stopped | Service::Refused(SignOfLife::ShuttingDown), words)) => {
-                self.new_cause(Why::Stopped, true, words)
-            }
-            Some((Service::NoCommit, words)) => self.new_cause(Why::CouldNotCommit, true, words),
-            Some((Service::Refused(_), words)) => self.new_cause(Why::NotServing, true, words),
-            Some((Service::Given, _)) | None => {
-                let words = format!("PostgreSQL on {} was running but not serving clients", self.name());
-                self.new_cause(Why::NotServing, false, words)
-            }
+    /// Describes why PostgreSQL was not serving clients before this fence.
+    fn unserved(&self, log: &Gathered, fence: &Kept) -> Option<Cause> {
+        let mut before = log.kept.iter().rev().filter(|k| k.record.seq < fence.record.seq);
+        before.find_map(|k| {
+            let What::Serves(service) = k.action.what else { return None };
+            let kind = match service {
+                Service::Stopped | Service::Refused(SignOfLife::ShuttingDown) => Why::Stopped,
+                Service::NoCommit => Why::CouldNotCommit,
+                Service::Refused(_) => Why::NotServing,
+                Service::Given => return None,
+            };
+            Some(Cause::new(kind, k.text.clone()))
         })
     }
 
-    /// Detects that PostgreSQL exited before pgfo fenced it.
-    fn ended(&self) -> Option<Cause> {
-        let (_, first) = self.own().find(|(_, k)| k.action.what.is_of_fence() || is_end(k))?;
-        if !is_end(first) {
-            return None;
-        }
-        // The kind of exit is recorded shortly afterwards, when the next primary may already have been elected.
-        let mut of_old = self.incident.records(self.logs).filter(|(_, k)| k.action.who == self.old());
-        let how = of_old.find_map(|(_, k)| match k.action.what {
-            What::Ended { clean_shutdown } if k.record.seq > first.record.seq => Some(clean_shutdown),
+    /// Describes how PostgreSQL exited before pgfo fenced it.
+    fn exited(&self, log: &Gathered, end: &Kept) -> Cause {
+        // The kind of exit is recorded shortly afterwards. After another start, such a record is about a later exit.
+        let later = log.kept.iter().filter(|k| k.record.seq > end.record.seq);
+        let mut later =
+            later.take_while(|k| !matches!(k.action.what, What::PostmasterSeen { .. } | What::Started));
+        let how = later.find_map(|k| match k.action.what {
+            What::Ended { clean_shutdown } => Some(clean_shutdown),
             _ => None,
         });
         let name = self.name();
-        Some(match how {
+        match how {
             Some(true) => self.stopped(),
             Some(false) => {
                 let words =
                     format!("PostgreSQL on {name} was killed or crashed: it wrote no shutdown checkpoint");
-                self.new_cause(Why::Killed, true, words)
+                Cause::new(Why::Killed, words)
             }
             None if self.shut_down() || is_restart(self.logs, self.incident) => self.stopped(),
             None => {
@@ -339,122 +383,119 @@ impl<'a> Case<'a> {
                     "PostgreSQL on {name} exited; check the PostgreSQL log on that host to see whether it was shut \
                      down, was killed or crashed"
                 );
-                self.new_cause(Why::Ended, true, words)
+                Cause::new(Why::Ended, words)
             }
-        })
+        }
     }
 
     fn stopped(&self) -> Cause {
-        let by =
-            if is_restart(self.logs, self.incident) { "`pgfo restart`" } else { "a command outside pgfo" };
-        let words = format!("PostgreSQL on {} was shut down cleanly by {by}", self.name());
-        self.new_cause(Why::Stopped, true, words)
+        // Only the member's own log shows every shutdown that pgfo ordered.
+        let is_foreign =
+            self.own().next().is_some() && switchover_ordered(self.logs, self.incident).is_none();
+        let by = match is_restart(self.logs, self.incident) {
+            true => " by `pgfo restart`",
+            false if is_foreign => " by a command outside pgfo",
+            false => "",
+        };
+        let words = format!("PostgreSQL on {} was shut down cleanly{by}", self.name());
+        Cause::new(Why::Stopped, words)
     }
 
-    /// Returns whether any probe received the error that PostgreSQL is shutting down.
+    /// Returns whether a probe received the error that PostgreSQL is shutting down, right after the primary's last write.
     fn shut_down(&self) -> bool {
-        let from = self.incident.began - self.heartbeats(STILL_HEARTBEATS);
+        let Some(from) = self.written else { return false };
+        let until = self.until.min(from + self.heartbeats(STILL_HEARTBEATS));
         let mut probes = tied(self.logs, self.incident.tied).flat_map(|log| log.probes(self.old()));
-        probes.any(|(at, g)| g.shuts_down && (from..=self.until).contains(&at))
+        probes.any(|(at, g)| g.shuts_down && (from..=until).contains(&at))
     }
 
-    /// Detects that PostgreSQL kept running, either until it was fenced or beyond that.
-    fn lived_on(&self, log: &Gathered) -> Option<Cause> {
-        let old = self.old();
+    /// Detects that the local daemon's probes timed out after the record `served`.
+    fn hung(&self, log: &Gathered, served: Seq) -> Option<Cause> {
+        let later = log.probes(self.old()).filter(|(at, g)| g.seq > served && *at <= self.until);
+        let timeouts = later.take_while(|(_, g)| g.failure == Some(ProbeFailure::TimedOut)).count();
         let name = self.name();
-        let hung =
-            self.own().any(|(_, k)| k.action.what == What::Fence(Some(FenceReason::HungAndQuorumAgrees)));
-        let others =
-            self.marks().find(|(_, k)| k.action.who != old && k.action.what.is_doubt()).map(|(at, _)| at);
-        let answered =
-            |at: i64| log.probes(old).any(|(seen, g)| g.writes() && at < seen && seen <= self.until);
-        let expired = self.own().any(|(_, k)| k.action.what == What::Expired);
-        let lost = self.own().find(|(_, k)| matches!(k.action.what, What::Lost(_))).map(|(at, _)| at);
-        if !hung && (expired || lost.is_some()) && others.or(lost).is_some_and(answered) {
-            let words = format!(
-                "{name} was cut off from the other members: PostgreSQL still responded to the local daemon, but too \
-                 few members were reachable"
-            );
-            return Some(self.new_cause(Why::CutOff, true, words));
-        }
-        let is_mute = self.own().any(|(_, k)| matches!(k.action.what, What::Sign | What::HeldDown(_)));
         let words = format!(
             "PostgreSQL on {name} hung: it was running but did not respond, even to the local daemon"
         );
-        (hung || is_mute).then(|| self.new_cause(Why::Hung, hung, words))
+        (timeouts > 1).then(|| Cause::new(Why::Hung, words))
     }
 
-    /// Determines the cause without the former primary's own log.
+    /// Detects that PostgreSQL still responded to the local daemon after the contact with other members was lost.
+    fn cut_off(&self, log: &Gathered, served: Seq) -> Option<Cause> {
+        let since_began = || self.marks().filter(|(at, _)| self.incident.began <= *at);
+        let doubted = since_began().find(|(_, k)| k.action.who != self.old() && k.action.what.is_doubt());
+        let served = log.at(served);
+        let recently = served - self.heartbeats(2)..=served;
+        let is_silent = |voter: &MemberId| !log.heartbeats(*voter).any(|(at, _)| recently.contains(&at));
+        let has_listened = !log.audit().processes.iter().any(|(seq, _)| recently.contains(&log.at(*seq)));
+        let voters = self.settings.ids().filter(|m| *m != self.old() && self.settings.votes(*m));
+        let has_no_quorum =
+            has_listened && voters.filter(is_silent).count() >= Quorum::of(self.settings).needed();
+        let was_apart = self.own().any(|(_, k)| {
+            matches!(
+                k.action.what,
+                What::Lost(_) | What::Expired | What::Fence(Some(FenceReason::LeaseExpired))
+            )
+        });
+        let words = format!(
+            "{} was cut off from the other members: PostgreSQL still responded to the local daemon, but too few \
+             members were reachable",
+            self.name()
+        );
+        (was_apart && (has_no_quorum || doubted.is_some_and(|(at, _)| at < served)))
+            .then(|| Cause::new(Why::CutOff, words))
+    }
+
+    /// Determines the cause from the observations of the other members.
     fn by_others(&self) -> Option<Cause> {
         let (old, name) = (self.old(), self.name());
         if self.shut_down() {
             return Some(self.stopped());
         }
-        let failed = self.marks().find_map(|(_, k)| match &k.record.event {
-            Event::Decided(Decision::SuspicionRaised { evidence: ProbeReport::Failed(why), .. }) => {
-                Some(*why)
-            }
-            _ => None,
+        let since = self.written.unwrap_or(i64::MIN);
+        let probes = tied(self.logs, self.incident.tied).flat_map(|log| log.probes(old));
+        let failures = probes.filter(|(at, _)| since < *at).filter_map(|(at, g)| Some((at, g.failure?)));
+        let silence =
+            failures.filter(|(_, why)| matches!(why, ProbeFailure::TimedOut | ProbeFailure::Unreachable));
+        let silent_at = silence.map(|(at, _)| at).min().filter(|at| *at <= self.until);
+        let confirmed = self.marks().find(|(at, k)| {
+            since < *at && k.action.heard && k.action.who == old && k.action.what == What::Confirmed
         });
-        let confirmed = self.marks().any(|(_, k)| k.action.who == old && k.action.what == What::Confirmed);
-        let (before, after) = self.processes();
-        // A host that was silent at first and has rebooted since refuses connections only because it is starting.
-        let has_rebooted = before.zip(after).is_some_and(|(before, after)| before.boot_id != after.boot_id);
-        let was_lost =
-            has_rebooted && matches!(failed, Some(ProbeFailure::TimedOut | ProbeFailure::Unreachable));
-        if !was_lost && (confirmed || self.marks().any(|(_, k)| shows_end(&k.record.event))) {
+        let processes = self.processes(since);
+        let reboot = processes.windows(2).position(|two| two[0].1.boot_id != two[1].1.boot_id);
+        let rebooted = reboot.map(|at| processes[at + 1].0);
+        // A daemon also confirms the exit if it fenced an unreachable PostgreSQL, or found none after a reboot.
+        let is_first = |at: i64| silent_at.into_iter().chain(rebooted).all(|other| at < other);
+        if self.written.is_some() && confirmed.is_some_and(|(at, _)| is_first(at)) {
             let words = format!(
                 "PostgreSQL on {name} exited while its host was up; the log of that member shows whether it was shut \
-                 down or killed"
+                 down, killed or fenced"
             );
-            return Some(self.new_cause(Why::Ended, confirmed, words));
+            return Some(Cause::new(Why::Ended, words));
         }
-        failed.or_else(|| (!self.incident.down.is_empty()).then_some(ProbeFailure::TimedOut))?;
-        Some(match before.zip(after) {
-            Some((before, after)) if before.boot_id != after.boot_id => {
-                let words = format!("the host of {name} went down: it had rebooted when it returned");
-                self.new_cause(Why::HostLost, true, words)
-            }
-            Some((before, after)) if before.nonce == after.nonce => {
-                let words = format!(
-                    "{name} was stalled or cut off from the network: the same daemon process reconnected later; the \
-                     event log of that member shows which of the two happened"
-                );
-                self.new_cause(Why::Unreachable, true, words)
-            }
-            _ => {
-                let words = format!(
-                    "{name} was unreachable: its host was lost, stalled or cut off from the network, and the other \
-                     members cannot distinguish these cases"
-                );
-                self.new_cause(Why::Unreachable, false, words)
-            }
-        })
+        if silent_at.is_none() && self.incident.down.is_empty() && reboot != Some(0) {
+            return None;
+        }
+        let words = match reboot {
+            Some(0) => format!("{name} became unavailable, and its host had been restarted when it returned"),
+            _ => format!(
+                "{name} became unavailable, and the other members cannot distinguish a failure of PostgreSQL, the host or the network"
+            ),
+        };
+        Some(Cause::new(Why::Unreachable, words))
     }
 
-    /// Returns the former primary's daemon process as other members last saw it before the incident, and first saw it after the
-    /// incident.
-    fn processes(&self) -> (Option<ProcessIdentity>, Option<ProcessIdentity>) {
+    /// Returns the former primary's daemon process at the common time `since`, and the processes that other members met later.
+    fn processes(&self, since: i64) -> Vec<(i64, ProcessIdentity)> {
         let met = tied(self.logs, self.incident.tied).flat_map(|log| {
             let met = log.met.iter().filter(|met| met.peer == self.old());
             met.filter_map(|met| Some((log.at(met.seq), met.process?)))
         });
         let mut met: Vec<(i64, ProcessIdentity)> = met.collect();
         met.sort_by_key(|(at, _)| *at);
-        let before = met.iter().rfind(|(at, _)| *at <= self.incident.began);
-        let after = met.iter().find(|(at, _)| *at > self.incident.began);
-        (before.map(|(_, process)| *process), after.map(|(_, process)| *process))
+        let later = met.partition_point(|(at, _)| *at <= since);
+        met.split_off(later.saturating_sub(1))
     }
-}
-
-/// Returns whether the event shows that the primary's host is up but PostgreSQL's port is closed.
-const fn shows_end(event: &Event) -> bool {
-    let (Event::Decided(Decision::SuspicionRaised { evidence: ProbeReport::Failed(why), .. })
-    | Event::Decided(Decision::VerdictChanged { evidence: Some(ProbeReport::Failed(why)), .. })) = event
-    else {
-        return false;
-    };
-    matches!(why, ProbeFailure::Refused | ProbeFailure::Reset)
 }
 
 /// Returns whether the record shows that a postmaster is gone.

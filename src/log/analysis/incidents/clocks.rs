@@ -19,6 +19,9 @@ pub(super) struct Passed {
 /// Two clocks that differ by less than this agree closely enough for a human reader.
 const AGREE_NANOS: i64 = 1_000_000_000;
 
+/// The size of a step is known only within the drift of the boot-time clock between two records.
+const DRIFT_NANOS: i64 = 20_000_000;
+
 /// A clock offset below this is not mentioned in a report.
 const REPORTED_OFFSET_MIN_NANOS: i64 = 1_000_000_000;
 
@@ -28,14 +31,14 @@ pub(super) fn align(logs: &mut [Gathered]) {
         let clock = (log, stretch_of(&logs[log].stretches, seq)?);
         Some((clock, logs[log].wall_of(seq)?.0))
     };
-    let mut least: BTreeMap<(Clock, Clock), i64> = BTreeMap::new();
+    let mut delays: BTreeMap<(Clock, Clock), Vec<i64>> = BTreeMap::new();
     for message in messages(logs) {
         let Some(((from, sent), (to, received))) = end(message.sent).zip(end(message.received)) else {
             continue;
         };
-        let shortest = least.entry((from, to)).or_insert(received - sent);
-        *shortest = (received - sent).min(*shortest);
+        delays.entry((from, to)).or_default().push(received - sent);
     }
+    let least = shortest(delays);
     tie(logs, least.keys().map(|(from, to)| (from.0, to.0)));
     let mut ahead = Distances::found(logs, &least);
     let off = of_most(logs, &ahead);
@@ -45,6 +48,18 @@ pub(super) fn align(logs: &mut [Gathered]) {
             stretch.ahead_nanos = ahead.get(&(log, at)).copied().unwrap_or(0);
         }
     }
+}
+
+/// Returns the shortest apparent delay in each direction. A round trip cannot take less than no time, so a message that
+/// contradicts the usual delay in the opposite direction was attributed to the wrong record, and does not count.
+fn shortest(mut delays: BTreeMap<(Clock, Clock), Vec<i64>>) -> BTreeMap<(Clock, Clock), i64> {
+    delays.values_mut().for_each(|delays| delays.sort_unstable());
+    let least = delays.iter().filter_map(|((from, to), there)| {
+        let back = delays.get(&(*to, *from)).map(|back| back[back.len() / 2]);
+        let is_possible = |delay: &&i64| back.is_none_or(|back| **delay + back >= -DRIFT_NANOS);
+        Some(((*from, *to), *there.iter().find(is_possible).or(there.last())?))
+    });
+    least.collect()
 }
 
 /// Assigns one group number to the logs that exchanged messages, directly or through other logs.
@@ -95,8 +110,15 @@ impl<'a> Distances<'a> {
         // Breadth first: derive every clock from a clock that is already known, with the most reliable method available.
         while let Some(unknown) = clocks.iter().find(|clock| !distances.known.contains_key(*clock)) {
             let open = || clocks.iter().copied().filter(|clock| !distances.known.contains_key(clock));
+            let measured = open().filter_map(|clock| Some((distances.measured(clock)?, clock)));
             let next = open()
-                .find_map(|clock| Some((clock, distances.both_ways(clock)?)))
+                .find_map(|clock| {
+                    Some((
+                        clock,
+                        distances.offset_after_step(clock).filter(|ahead| distances.allows(clock, *ahead))?,
+                    ))
+                })
+                .or_else(|| measured.min().map(|((_, ahead), clock)| (clock, ahead)))
                 .or_else(|| open().find_map(|clock| Some((clock, distances.offset_after_step(clock)?))))
                 .or_else(|| open().find_map(|clock| Some((clock, distances.one_way(clock)?))))
                 .or_else(|| open().find_map(|clock| Some((clock, distances.booted(clock)?))));
@@ -106,14 +128,28 @@ impl<'a> Distances<'a> {
         distances.known
     }
 
-    fn both_ways(&self, clock: Clock) -> Option<i64> {
-        self.known.iter().find_map(|(base, ahead)| {
-            let there = *self.least.get(&(*base, clock))?;
-            let back = *self.least.get(&(clock, *base))?;
-            // Both clocks are consistent with the causal order, so no correction is needed.
-            let agree = there >= 0 && back >= 0;
-            Some(ahead + if agree { 0 } else { (there - back) / 2 })
-        })
+    /// Returns the least and the greatest offset with which every message between this clock and a known one arrives after it
+    /// was sent.
+    fn limits(&self, clock: Clock) -> (Option<i64>, Option<i64>) {
+        let least =
+            self.known.iter().filter_map(|(base, ahead)| Some(ahead - self.least.get(&(clock, *base))?));
+        let most =
+            self.known.iter().filter_map(|(base, ahead)| Some(ahead + self.least.get(&(*base, clock))?));
+        (least.max(), most.min())
+    }
+
+    fn allows(&self, clock: Clock, ahead: i64) -> bool {
+        let (least, most) = self.limits(clock);
+        least.is_none_or(|least| least - DRIFT_NANOS <= ahead)
+            && most.is_none_or(|most| ahead <= most + DRIFT_NANOS)
+    }
+
+    /// Returns the uncertainty and the offset, if messages passed in both directions. A clock that is consistent with the causal
+    /// order needs no correction.
+    fn measured(&self, clock: Clock) -> Option<(i64, i64)> {
+        let (Some(least), Some(most)) = self.limits(clock) else { return None };
+        let agreeing = self.known.values().copied().filter(|ahead| (least..=most).contains(ahead));
+        Some((most - least, agreeing.min_by_key(|ahead| ahead.abs()).unwrap_or(least.midpoint(most))))
     }
 
     /// Derives the offset from the previous or next segment, and the step between the two segments.
@@ -128,7 +164,11 @@ impl<'a> Distances<'a> {
     }
 
     fn one_way(&self, clock: Clock) -> Option<i64> {
-        self.known.iter().find_map(|(base, ahead)| Some(ahead + self.least.get(&(*base, clock))?.min(&0)))
+        let guess = self.booted(clock).unwrap_or(0);
+        match self.limits(clock) {
+            (Some(least), _) => Some(guess.max(least)),
+            (None, most) => Some(guess.min(most?)),
+        }
     }
 
     /// Keeps the previous offset for a host that was rebooted and has exchanged no message since.

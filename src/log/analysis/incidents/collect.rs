@@ -7,7 +7,7 @@ use super::gathered::{
     Foretold, Gathered, Glance, HeartbeatSummary, Kept, Met, Paused, ReportedEligibility, SyncFact, SyncNote,
 };
 use crate::ReadError;
-use crate::analysis::{AuditOptions, Log, Seen, audit_path, key, part, same_past, sets};
+use crate::analysis::{AuditOptions, Log, Seen, audit_path, audit_reader, key, part, same_past, sets};
 use crate::detection::{Reading, Shown};
 use pgfo_events::{
     Answer, Decision, Event, Heartbeat, MemberId, Message, Observation, ProbeReport, Record, SignOfLife, Term,
@@ -17,6 +17,8 @@ use pgfo_story::{StoryMemory, describe, describe_record};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+const OPTIONS: AuditOptions = AuditOptions { all: false, story: false, receipts: true };
+
 /// Reads and audits the logs of one cluster, and aligns their clocks.
 ///
 /// # Errors
@@ -24,8 +26,16 @@ use std::sync::Arc;
 pub fn gather(paths: &[PathBuf]) -> Result<Vec<Gathered>, String> {
     let mut logs = Vec::new();
     for path in sets::paths(paths)? {
-        logs.push(read(&path).map_err(|error| error.to_string())?);
+        logs.push(Gathered::read(&path).map_err(|error| error.to_string())?);
     }
+    combine(logs)
+}
+
+/// Aligns the clocks of logs that were read separately.
+///
+/// # Errors
+/// Returns a usage error if the logs do not belong together.
+pub fn combine(mut logs: Vec<Gathered>) -> Result<Vec<Gathered>, String> {
     logs.sort_by(|a, b| key(&a.log).cmp(&key(&b.log)));
     part(&mut logs);
     let plain: Vec<&Log> = logs.iter().map(|log| &log.log).collect();
@@ -34,14 +44,21 @@ pub fn gather(paths: &[PathBuf]) -> Result<Vec<Gathered>, String> {
     Ok(logs)
 }
 
-/// Reads and audits the log at `path`.
-fn read(path: &Path) -> Result<Gathered, ReadError> {
-    let mut gathering = Gathering::default();
-    let options = AuditOptions { all: false, story: false, receipts: true };
-    let audit = audit_path(path, options, |seen| gathering.take(seen))?;
-    let Gathering { reading, clock, found, .. } = gathering;
-    let log = Log { path: path.to_owned(), audit };
-    Ok(Gathered { log, known: reading.known(), stretches: clock.stretches, ..found })
+impl Gathered {
+    /// Reads and audits the log at `path`.
+    pub fn read(path: &Path) -> Result<Self, ReadError> {
+        let mut gathering = Gathering::default();
+        let audit = audit_path(path, OPTIONS, |seen| gathering.take(seen))?;
+        Ok(gathering.finish(Log { path: path.to_owned(), audit }))
+    }
+
+    /// Audits a whole log that is in memory.
+    pub fn of_records(records: &[Record]) -> Self {
+        let mut gathering = Gathering::default();
+        let records = records.iter().inspect(|record| gathering.see(record));
+        let audit = audit_reader(records.cloned().map(Ok), OPTIONS);
+        gathering.finish(Log { path: PathBuf::new(), audit })
+    }
 }
 
 #[derive(Default)]
@@ -53,6 +70,10 @@ struct Gathering {
 }
 
 impl Gathering {
+    fn finish(self, log: Log) -> Gathered {
+        Gathered { log, known: self.reading.known(), stretches: self.clock.stretches, ..self.found }
+    }
+
     fn take(&mut self, seen: Seen<'_>) {
         match seen {
             Seen::Beginning(states) => {
@@ -67,6 +88,8 @@ impl Gathering {
                     .sync
                     .extend(state.map(|state| SyncNote { seq: Seq(0), fact: SyncFact::State(state) }));
                 for who in view.settings.ids() {
+                    let process = view.peers.get(usize::from(who.0)).and_then(|peer| peer.process);
+                    self.found.met.extend(process.map(|_| Met { seq: Seq(0), peer: who, process }));
                     let found = view.readiness_of(who).map(|found| Arc::new(found.clone()));
                     let foretold = |found| Foretold { seq: Seq(0), who, found };
                     self.found.foretold.extend(found.map(foretold));
@@ -105,6 +128,8 @@ impl Gathering {
                     took: *took,
                     answered: answer.is_some(),
                     lsn: answer.and_then(Answer::lsn),
+                    timeline: answer.and_then(|a| a.timeline),
+                    failure: if let ProbeReport::Failed(why) = report { Some(*why) } else { None },
                     shuts_down: *report == ProbeReport::Alive(SignOfLife::ShuttingDown),
                     in_recovery: answer.is_some_and(|a| a.in_recovery),
                     waits_for_wal: answer.is_some_and(|a| a.waits_for_wal),
@@ -121,6 +146,7 @@ impl Gathering {
                     seq,
                     from: *from,
                     lsn,
+                    timeline: writes.and_then(|p| p.timeline),
                     knows: h.announced.map_or(Term(0), |a| a.term),
                     standby: standby.is_some(),
                     streams: standby.is_some_and(|p| p.streaming),

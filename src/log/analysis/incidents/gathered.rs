@@ -7,8 +7,8 @@ use crate::detection::MemberAction;
 use pgfo_core::Nanos;
 use pgfo_events::loss::Count;
 use pgfo_events::{
-    Ability, Announcement, Event, Lsn, MemberId, Observation, PlannedPause, ProcessIdentity, Readiness,
-    Record, Settings, SyncProof, SyncState, Term, Unelectable,
+    Ability, Announcement, Event, Lsn, MemberId, Observation, PlannedPause, ProbeFailure, ProcessIdentity,
+    Readiness, Record, Settings, SyncProof, SyncState, Term, Timeline, Unelectable,
 };
 use pgfo_replay::{Seq, WallNanos};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +34,9 @@ pub struct Glance {
     pub answered: bool,
     /// The end of the WAL, if the response contained it.
     pub lsn: Option<Lsn>,
+    pub timeline: Option<Timeline>,
+    /// Why the probe failed, if there was neither a response nor a sign of life.
+    pub failure: Option<ProbeFailure>,
     /// Whether PostgreSQL responded that it was shutting down.
     pub shuts_down: bool,
     pub in_recovery: bool,
@@ -55,6 +58,7 @@ pub struct HeartbeatSummary {
     pub from: MemberId,
     /// The end of the WAL, if the sender's PostgreSQL is not a standby.
     pub lsn: Option<Lsn>,
+    pub timeline: Option<Timeline>,
     /// The latest term whose winner the sender knew.
     pub knows: Term,
     /// Whether the sender's PostgreSQL ran as a standby.
@@ -121,7 +125,7 @@ pub struct SyncNote {
 }
 
 /// One log, audited and summarized.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Gathered {
     /// The log, with its audit.
     pub log: Log,

@@ -8,7 +8,7 @@ use crate::analysis::span;
 use pgfo_events::loss::Count;
 use pgfo_events::{
     Decision, Event, Fencing, MemberId, Message, NoElection, Observation, Record, Settings, SyncDecision,
-    SyncProof, SyncState, Term,
+    SyncProof, SyncRule, SyncState, Term,
 };
 use pgfo_story::{grouped, listed, lost_transactions, sync_proof, sync_state};
 use serde::Serialize;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 const WAIT_MIN_NANOS: i64 = 1_000_000_000;
 
 const EXCEPTIONS: &str = "the exceptions are commits whose wait was cancelled, commits with a lowered synchronous_commit, \
-                          and rows that were only read on a standby";
+                          rows that were only read on a standby, and commits that the restore of a backup removed";
 const UNFENCED: &str =
     "fencing was off, so the proof does not cover commits that the former primary acknowledged later";
 
@@ -157,7 +157,14 @@ pub(super) fn guarantee(
 ) -> Option<Guarantee> {
     let facts = logs.iter().flat_map(|log| &log.sync).map(|note| &note.fact);
     let (old, tenure) = incident.about;
-    let evidence = Evidence::of(facts, tenure, incident.winner)?;
+    let mut evidence = Evidence::of(facts, tenure, incident.winner)?;
+    // A primary that waited for no standby acknowledged all of its WAL, so no proof covers WAL that it no longer has.
+    let was_alone =
+        evidence.before.is_some_and(|state| state.primary == old && state.rule == SyncRule::ALONE);
+    let is_reelected = incident.winner.is_some_and(|(winner, _)| winner == old);
+    if was_alone && is_reelected && loss.as_ref().is_some_and(|loss| loss.bytes_min > Some(0)) {
+        (evidence.proof, evidence.is_attested) = (None, false);
+    }
     let lossless = evidence.is_lossless();
     let overridden = evidence.is_overridden && !lossless;
     let mut found = Guarantee {
@@ -242,7 +249,7 @@ fn wait(logs: &[Gathered], incident: &Incident, settings: &Settings, is_overridd
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pgfo_events::{Lineage, Lsn, Position, SyncPolicy, SyncRule, SyncVersion};
+    use pgfo_events::{Lineage, Lsn, Position, SyncPolicy, SyncVersion};
 
     const A: MemberId = MemberId(0);
     const B: MemberId = MemberId(1);

@@ -6,10 +6,11 @@ use super::clocks::tied;
 use super::counted::at_fork;
 use super::gathered::{Gathered, HeartbeatSummary, Kept};
 use super::incident::Incident;
+use super::tenure::{Tenure, is_succeeded_directly, lineage};
 use crate::analysis::span;
 use crate::detection::What;
 use pgfo_events::loss::Count;
-use pgfo_events::{Decision, Event, Lsn, MemberId, Observation, PromotionOutcome, Term};
+use pgfo_events::{Decision, Event, Lsn, MemberId, Observation, PromotionOutcome, Settings, Term};
 use pgfo_story::{grouped, lost_transactions};
 use serde::Serialize;
 
@@ -49,15 +50,27 @@ struct Heard {
 }
 
 /// Estimates the data that may be lost. `stopped` is the common time at which the former primary stopped writing.
-pub(super) fn loss(logs: &[Gathered], incident: &Incident, stopped: Option<i64>) -> Option<Loss> {
+pub(super) fn loss(
+    logs: &[Gathered],
+    incident: &Incident,
+    settings: &Settings,
+    stopped: Option<i64>,
+) -> Option<Loss> {
     let (winner, won) = incident.winner?;
     let (old, tenure) = incident.about;
     let marks = || incident.records(logs);
-    let fork = fork_of(logs, won);
+    let of_old = Tenure::of(logs, incident);
+    // If the winner continues the timeline of a primary that came in between, its fork says nothing about this primary's WAL.
+    let is_direct = |fork: &Fork| fork.opened.is_none_or(|opened| opened <= tenure);
+    // A primary that was elected again while it ran has started no timeline.
+    let has_continued = winner == old && lineage(logs, won).is_some_and(|line| line.opened <= tenure);
+    let fork = fork_of(logs, won).filter(|_| !has_continued);
+    let (fork, is_direct) = (fork.filter(is_direct), fork.as_ref().is_none_or(is_direct));
     // A winner that continues a timeline from before the former primary's own has none of the WAL that the former primary
     // wrote.
-    let own_line = fork.zip(fork_of(logs, tenure)).and_then(|(new, own)| {
-        let is_left = new.opened.is_some_and(|opened| opened < tenure);
+    let created = of_old.lineage.map_or(tenure, |line| line.opened);
+    let own_line = fork.zip(fork_of(logs, created)).and_then(|(new, own)| {
+        let is_left = new.opened.is_some_and(|opened| opened < created);
         is_left.then_some(own.at.min(new.at))
     });
     let reckoned = marks().find_map(|(_, k)| match k.action.what {
@@ -70,27 +83,33 @@ pub(super) fn loss(logs: &[Gathered], incident: &Incident, stopped: Option<i64>)
     });
     let conceded = conceded.max().filter(|bytes| *bytes > 0);
     // In that case the voters computed the loss against the primary that they knew, which is a different one.
-    let reckoned = reckoned.max(conceded).filter(|_| own_line.is_none());
+    let reckoned = reckoned.max(conceded).filter(|_| own_line.is_none() && is_direct);
     let forked = own_line.or(fork.map(|fork| fork.at));
     let end = incident.announced_at(logs).unwrap_or(incident.ended);
     let found = marks().find_map(|(_, k)| match k.action.what {
-        What::FollowRefused { past_fork_bytes } if k.action.who == old => past_fork_bytes,
+        What::FollowRefused { past_fork_bytes } if k.action.who == old && is_direct => past_fork_bytes,
         _ => None,
     });
-    let heard = last_heard(logs, incident, end);
+    let heard = last_heard(logs, incident, of_old, end);
     let own = log_of(logs, incident, old);
-    let past_fork = forked.and_then(|fork| Some(own?.last_answer(old, end)?.lsn?.bytes_since(fork)));
+    let past_fork = forked.and_then(|fork| Some(of_old.last_probe(own?, end)?.1.lsn?.bytes_since(fork)));
     let heard_past = heard.zip(forked).map(|(heard, fork)| heard.lsn.bytes_since(fork));
-    let rejoined_without_loss =
-        own_line.is_none() && (winner == old || forked.is_some_and(|fork| ended_by(logs, incident, fork)));
+    // The data of a former primary may have been replaced with a backup.
+    let rejoined_without_loss = heard_past.max(past_fork).unwrap_or(0) == 0
+        && own_line.is_none()
+        && is_direct
+        && (winner == old || forked.is_some_and(|fork| ended_by(logs, incident, fork)));
     // The former primary does not know where its WAL ends until it has replayed all of it.
     let exact = found
         .filter(|_| settled(logs, incident).next().is_some())
         .or_else(|| rejoined_without_loss.then_some(0));
     let bytes_min = exact.or(reckoned.max(heard_past).max(past_fork).max(found));
+    let count = forked.and_then(|fork| at_fork(logs, old, fork));
+    // A standby may have counted commits that the former primary no longer has.
+    let is_refuted = exact == Some(0) && count.and_then(Count::transactions) > Some(0);
     Some(Loss {
         bytes_min,
-        bytes_max: exact,
+        bytes_max: exact.filter(|_| !is_refuted && is_succeeded_directly(logs, incident, settings)),
         heard_at: heard.map(|h| h.lsn.to_string()),
         heard_by: heard.and_then(|h| logs[h.by].audit().member().map(str::to_owned)),
         heard_after_ns: heard.map(|h| h.at - incident.began),
@@ -99,7 +118,7 @@ pub(super) fn loss(logs: &[Gathered], incident: &Incident, stopped: Option<i64>)
         found_bytes: found,
         forked_at: forked.map(|at| at.to_string()),
         came_back: is_back(logs, incident, end),
-        count: forked.and_then(|fork| at_fork(logs, old, fork)),
+        count,
     })
 }
 
@@ -144,12 +163,14 @@ fn log_of<'a>(logs: &'a [Gathered], incident: &Incident, member: MemberId) -> Op
 }
 
 /// Returns the former primary's last known WAL position in any available log, from a probe or a heartbeat.
-fn last_heard(logs: &[Gathered], incident: &Incident, end: i64) -> Option<Heard> {
-    let old = incident.about.0;
+fn last_heard(logs: &[Gathered], incident: &Incident, tenure: Tenure, end: i64) -> Option<Heard> {
     let of = |(by, log): (usize, &Gathered)| {
-        let probe = log.last_answer(old, end).and_then(|g| Some((log.at(g.seq), g.lsn?)));
+        let probe = tenure.last_probe(log, end).and_then(|(_, g)| Some((log.at(g.seq), g.lsn?)));
         let is_before = |heartbeat: &&HeartbeatSummary| {
-            heartbeat.from == old && heartbeat.lsn.is_some() && log.at(heartbeat.seq) <= end
+            heartbeat.from == tenure.primary
+                && heartbeat.lsn.is_some()
+                && tenure.is_on(heartbeat.timeline)
+                && log.at(heartbeat.seq) <= end
         };
         let heartbeat = log.heartbeats.iter().rev().find(is_before);
         let heartbeat = heartbeat.and_then(|heartbeat| Some((log.at(heartbeat.seq), heartbeat.lsn?)));

@@ -5,8 +5,10 @@
 use super::clocks::clock_words;
 use super::clocks::{tied, tied_most};
 use super::gathered::{Gathered, heartbeats};
-use super::outage::{Outage, last_writing, since_words};
-use super::page::{Kind, Page};
+use super::headline::Kind;
+use super::outage::{Outage, since_words};
+use super::page::Page;
+use super::tenure::last_writing;
 use super::why_not::last_member_states;
 
 /// A missing primary is reported only after this many heartbeats, because a cluster that is starting has no primary yet.
@@ -19,9 +21,10 @@ pub fn no_primary(logs: &[Gathered], number: usize) -> Option<Page> {
         return None;
     }
     let all: Vec<usize> = (0..logs.len()).collect();
-    let tied = tied(logs, tied_most(logs, &all));
+    let group = tied_most(logs, &all);
+    let tied = tied(logs, group);
     let end = tied.clone().filter_map(Gathered::end).max()?;
-    let writing = last_writing(tied.clone(), None, end);
+    let writing = last_writing(logs, group);
     let since = writing.or_else(|| tied.filter_map(Gathered::begin).min())?;
     if end - since < heartbeats(settings, STARTING_HEARTBEATS) {
         return None;
@@ -36,9 +39,8 @@ pub fn no_primary(logs: &[Gathered], number: usize) -> Option<Page> {
     };
     let words = since_words("no member has been seen to accept writes", since, end - since);
     Some(Page {
-        headline: format!(
-            "no primary: at the end of these logs the cluster has no primary, and no member knows of a former one; {words}"
-        ),
+        headline: "no primary: the cluster has no primary at the end of these logs".to_owned(),
+        details: vec!["no member knows of a former primary".to_owned(), words],
         why_not: last_member_states(logs, settings),
         write_outage: Some(outage),
         clocks: clock_words(logs, since, end, &[]),

@@ -130,7 +130,7 @@ fn ran_on(logs: &[Gathered], before: Mark, found: Mark) -> bool {
         log.stretches.iter().any(|s| s.set_by_nanos.is_none() && first < s.from && s.from <= last);
     !is_booted
         && pid_before == pid(&log.kept[found.kept])
-        && !log.kept[before.kept..found.kept].iter().any(ended)
+        && log.kept.get(before.kept..found.kept).is_some_and(|between| !between.iter().any(ended))
 }
 
 /// Returns whether the action shows the state of the former primary's PostgreSQL.

@@ -7,42 +7,23 @@ use super::clocks::clock_words;
 use super::counted::of_fenced;
 use super::gathered::{Gathered, Kept};
 use super::guarantee::{Guarantee, guarantee};
-use super::incident::{Incident, Mark, kept, silent_terms};
-use super::late_log::back_too_late;
+use super::headline::{Headline, Kind, missing_logs};
+use super::incident::{Incident, Mark, kept};
 use super::loss::{Loss, loss, loss_words};
 use super::old_primary::became;
-use super::outage::{Outage, outage, outage_words};
+use super::outage::{Outage, outage};
 use super::phases::{Phase, phases};
 use super::planned::{Pause, pause};
 use super::readiness::foretold;
 use super::shadow::supposed;
 use super::why_not::why_not;
-use crate::analysis::{span, time};
+use crate::analysis::time;
 use crate::detection::What;
 use pgfo_events::loss::Count;
-use pgfo_events::{FenceReason, MemberId, Settings, Term};
+use pgfo_events::{MemberId, Settings};
 use pgfo_replay::WallNanos;
-use pgfo_story::{fence_reason, listed, lost_transactions};
+use pgfo_story::lost_transactions;
 use serde::Serialize;
-
-/// The machine-readable kind of a report.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Kind {
-    FailedOver,
-    /// The primary kept its role, or came back.
-    PrimaryStayed,
-    /// The cluster has no primary at the end of these logs.
-    #[serde(rename = "nobody-took-over")]
-    NoNewPrimary,
-    /// These logs end before the outcome was decided.
-    LogsEnd,
-    /// A former primary was prevented from writing.
-    FormerPrimaryRefused,
-    /// The cluster has no primary at the end of these logs, and no member knows of a former one.
-    #[default]
-    NoPrimary,
-}
 
 /// A record that the report shows.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -72,7 +53,10 @@ pub struct Page {
     pub term: Option<u64>,
     pub winner: Option<String>,
     pub won_term: Option<u64>,
+    /// The outcome in one short sentence.
     pub headline: String,
+    /// The facts behind the headline, one in each sentence.
+    pub details: Vec<String>,
     /// What pgfo would have done, and how much sooner. Only for logs that were written in shadow mode.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shadow: Option<String>,
@@ -125,31 +109,32 @@ impl Page {
         let settings = incident.marks.iter().find_map(|m| logs[m.log].settings()).cloned();
         let settings =
             settings.unwrap_or_else(|| unreachable!("a record is kept only after settings were read"));
-        let write_outage = outage(logs, incident, &settings);
         let why = cause(logs, incident, &settings);
+        let mut write_outage = outage(logs, incident, &settings, why.as_ref().map(|why| why.kind));
         let stopped = write_outage.as_ref().and_then(|o| Some(o.stopped_ns? + incident.began));
-        // A partitioned primary kept writing on its own.
-        let stopped = stopped.filter(|_| !why.as_ref().is_some_and(|why| why.kind.is_cut_off()));
         let view = View { logs, incident, settings: &settings };
-        let kind = view.kind(write_outage.as_ref());
         let undated: Vec<usize> = incident.undated.iter().map(|m| m.log).collect();
-        let mut loss = loss(logs, incident, stopped);
+        let mut loss = loss(logs, incident, &settings, stopped);
         let quorum_commit = guarantee(logs, incident, &settings, loss.as_mut());
         let count = loss.as_ref().map_or_else(|| of_fenced(logs, incident), |loss| loss.count);
-        let lost = match count {
-            _ if quorum_commit.as_ref().is_some_and(|it| it.lossless) => {
-                "; no acknowledged commit was lost".to_owned()
+        let lost = match (&quorum_commit, count) {
+            (Some(Guarantee { lossless: true, .. }), _) | (None, None) | (_, Some(Count::Exactly(0))) => None,
+            (Some(guarantee), None) => {
+                guarantee.overridden.then(|| "acknowledged commits may be lost".to_owned())
             }
-            None if quorum_commit.as_ref().is_some_and(|it| it.overridden) => {
-                "; acknowledged commits may be lost".to_owned()
-            }
-            None | Some(Count::Exactly(0)) => String::new(),
-            Some(count) => format!("; {} lost", lost_transactions(count)),
+            (_, Some(count)) => Some(format!("{} lost", lost_transactions(count))),
         };
+        // With quorum commit, an isolated primary acknowledges no commit, so its own clients cannot write either.
+        if let Some(outage) = write_outage.as_mut().filter(|_| quorum_commit.is_some()) {
+            outage.within_reach = None;
+        }
+        let Headline { kind, sentence, details } =
+            Headline::of(logs, incident, &settings, write_outage.as_ref());
         Self {
             primary: Some(settings.name(incident.about.0).to_owned()),
             term: Some(incident.about.1.0),
-            headline: view.headline(kind, write_outage.as_ref()) + &lost,
+            headline: lost.map_or(sentence.clone(), |lost| format!("{sentence}; {lost}")),
+            details,
             shadow: supposed(logs, incident, &settings),
             cause: why.filter(|_| kind != Kind::FormerPrimaryRefused),
             pause: pause(logs, incident),
@@ -236,106 +221,6 @@ struct View<'a> {
 }
 
 impl View<'_> {
-    fn kind(&self, outage: Option<&Outage>) -> Kind {
-        let is_without_primary = outage.is_some() || !self.incident.down.is_empty();
-        if self.incident.winner.is_some() {
-            Kind::FailedOver
-        } else if self.is_of_former_primary() {
-            Kind::FormerPrimaryRefused
-        } else if is_without_primary {
-            Kind::NoNewPrimary
-        } else if !self.incident.suspects(self.logs).is_empty() {
-            Kind::LogsEnd
-        } else {
-            Kind::PrimaryStayed
-        }
-    }
-
-    /// Returns whether the incident only concerns a former primary that was prevented from writing.
-    fn is_of_former_primary(&self) -> bool {
-        let fails = |k: &Kept| matches!(k.action.what, What::HeldDown(_) | What::Sign | What::Expired);
-        !self.marks().any(fails) && self.marks().any(|k| kept_from_writing(&k.action.what).is_some())
-    }
-
-    fn headline(&self, kind: Kind, outage: Option<&Outage>) -> String {
-        let (primary, term) = self.incident.about;
-        let old = self.settings.name(primary);
-        let silent = if self.is_silent(term) { " (never announced)" } else { "" };
-        let of_term = format!("primary of term {term}{silent}");
-        let outage = outage.and_then(|outage| outage_words(outage, self.incident.began));
-        let outage = outage.map_or(String::new(), |words| format!("; {words}"));
-        match (kind, self.incident.winner) {
-            (Kind::FailedOver, Some((winner, won))) => {
-                let by = self.settings.name(winner);
-                let silent = if self.is_silent(won) { " (never announced)" } else { "" };
-                let after = match back_too_late(self.logs, self.incident) {
-                    Some(log) => format!(
-                        ", while {} was out of contact, so the time is not recorded in {}",
-                        log.audit().member().unwrap_or("this member"),
-                        if self.logs.len() == 1 { "this log" } else { "these logs" }
-                    ),
-                    None => self.incident.announced_at(self.logs).map_or(String::new(), |at| {
-                        format!(", {} after the first sign of failure", span(at - self.incident.began))
-                    }),
-                };
-                if winner == primary {
-                    return format!(
-                        "{by} remained the primary and was re-elected in term {won}{after}{outage}"
-                    );
-                }
-                format!(
-                    "{by} took over from {old}, {of_term}, by winning the election in term {won}{silent}{after}{outage}"
-                )
-            }
-            (Kind::NoNewPrimary, _) => {
-                let known = if missing_logs(self.logs, self.settings).next().is_some() {
-                    ", as far as these logs show"
-                } else {
-                    ""
-                };
-                let down = names(self.settings, self.incident.down.iter().copied());
-                let down = match (self.incident.down.is_empty(), known) {
-                    (true, _) => String::new(),
-                    (_, "") => format!(": at the end of these logs, {down} reported it as down"),
-                    _ => format!(": at their end, {down} reported it as down"),
-                };
-                let promoting = self.incident.promoting(self.logs).map_or(String::new(), |(winner, won)| {
-                    let by = self.settings.name(winner);
-                    format!(
-                        "; these logs end during the promotion of {by}, which won the election in term {won}"
-                    )
-                });
-                format!("no member took over from {old}, {of_term}{known}{down}{outage}{promoting}")
-            }
-            (Kind::LogsEnd, _) => format!(
-                "outcome not known: at the end of these logs, {old}, {of_term}, was suspected to be down by {}",
-                names(self.settings, self.incident.suspects(self.logs).into_iter())
-            ),
-            (Kind::FormerPrimaryRefused, _) => {
-                let kept = self.marks().find(|k| kept_from_writing(&k.action.what).is_some());
-                let who = kept.map_or(primary, |k| k.action.who);
-                let why = kept.and_then(|k| kept_from_writing(&k.action.what));
-                let why = why.map_or(String::new(), |why| format!(": {why}"));
-                let name = self.settings.name(who);
-                if who == primary {
-                    return format!(
-                        "{name}, {of_term}, was prevented from writing{why}; no member had taken over{outage}"
-                    );
-                }
-                format!("{name}, a former primary, was prevented from writing{why}")
-            }
-            _ => {
-                let is_suspected = self.marks().any(|k| k.action.what == What::Sign);
-                let why = match (self.incident.grave, is_suspected) {
-                    (true, _) => "it was reported as down, and then became reachable again",
-                    (false, true) => "a failure was suspected but not confirmed",
-                    (false, false) => "other members only asked whether it was down",
-                };
-                format!("no failover: {old} remained the {of_term}; {why}")
-            }
-        }
-    }
-
     fn voters(&self) -> Vec<String> {
         let mut voters: Vec<MemberId> = Vec::new();
         for action in self.marks().map(|k| k.action) {
@@ -347,11 +232,6 @@ impl View<'_> {
             }
         }
         voters.into_iter().map(|voter| self.settings.name(voter).to_owned()).collect()
-    }
-
-    /// Returns whether the winner of a term was never announced.
-    fn is_silent(&self, term: Term) -> bool {
-        silent_terms(self.logs).contains(&term)
     }
 
     fn marks(&self) -> impl Iterator<Item = &Kept> {
@@ -439,35 +319,4 @@ impl View<'_> {
         }
         lines
     }
-}
-
-/// Returns the members whose logs are not available.
-fn missing_logs<'a>(logs: &'a [Gathered], settings: &'a Settings) -> impl Iterator<Item = &'a str> {
-    let names = settings.ids().map(|m| settings.name(m));
-    names.filter(|name| !logs.iter().any(|log| log.audit().member() == Some(name)))
-}
-
-/// Returns what prevented a former primary from writing, and why.
-fn kept_from_writing(what: &What) -> Option<String> {
-    match what {
-        What::Fence(Some(why)) => Some(format!("it was fenced because {}", because(why))),
-        What::Fence(None) => Some("its guard fenced it".to_owned()),
-        What::FollowRefused { .. } => {
-            Some("it has WAL after the fork point and needs a rewind or a new base backup".to_owned())
-        }
-        What::PostmasterSeen { sealed: true } => {
-            Some("it runs read-only because its fence created standby.signal".to_owned())
-        }
-        _ => None,
-    }
-}
-
-/// Returns the reason for a fence, without the clause about its consequence.
-fn because(why: &FenceReason) -> String {
-    let words = fence_reason(why);
-    words.split_once("; ").map_or(words.clone(), |(reason, _)| reason.to_owned())
-}
-
-fn names(settings: &Settings, members: impl Iterator<Item = MemberId>) -> String {
-    listed(&members.map(|m| settings.name(m)).collect::<Vec<_>>())
 }

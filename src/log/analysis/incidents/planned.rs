@@ -7,6 +7,7 @@ use super::incident::Incident;
 use crate::analysis::span;
 use crate::detection::What;
 use pgfo_events::MemberId;
+use pgfo_replay::Seq;
 use pgfo_story::planned;
 use serde::Serialize;
 
@@ -47,9 +48,14 @@ pub(super) fn pause(logs: &[Gathered], incident: &Incident) -> Option<Pause> {
 
 /// Returns whether the primary's PostgreSQL was stopped by `pgfo restart`.
 pub(super) fn is_restart(logs: &[Gathered], incident: &Incident) -> bool {
-    let own = tied(logs, incident.tied).filter(|log| log.me() == Some(incident.about.0));
-    let mut ordered = own.flat_map(|log| log.restarts.iter().map(|seq| log.at(*seq)));
-    ordered.any(|at| (0..=RESTART_NANOS).contains(&(incident.began - at)))
+    let mut own = tied(logs, incident.tied).filter(|log| log.me() == Some(incident.about.0));
+    let is_pending = |log: &Gathered, seq: Seq| {
+        let mut later =
+            log.kept.iter().filter(|k| k.record.seq > seq && log.at(k.record.seq) < incident.began);
+        let has_started = later.any(|k| matches!(k.action.what, What::PostmasterSeen { .. }));
+        !has_started && (0..=RESTART_NANOS).contains(&(incident.began - log.at(seq)))
+    };
+    own.any(|log| log.restarts.iter().any(|seq| is_pending(log, *seq)))
 }
 
 /// Returns when the switchover was ordered and its target, if the incident is a switchover.

@@ -4,7 +4,7 @@
 use super::first_sign::{BEFORE_NANOS, first_sign};
 use super::gathered::{Gathered, Kept};
 use super::incident::{Incident, Mark, kept};
-use super::outage::outage;
+use super::outage::ongoing;
 use crate::analysis::{Audit, Senders, Sent};
 use crate::detection::{Detector, What, is_drawn_on};
 use pgfo_events::{MemberId, Term};
@@ -35,7 +35,7 @@ pub fn incidents(logs: &[Gathered]) -> Vec<Incident> {
         let settings = logs.iter().find_map(Gathered::settings);
         incident.interrupted = incident.winner.is_some()
             || !incident.down.is_empty()
-            || settings.is_some_and(|s| outage(logs, incident, s).is_some());
+            || settings.is_some_and(|s| ongoing(logs, incident, s).is_some());
     }
     all.sort_by_key(|incident| incident.began);
     all
