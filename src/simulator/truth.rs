@@ -36,6 +36,8 @@ pub enum Condition {
     CannotCommit,
     /// Messages between this member and another one are lost or delayed, or the other daemon does not run.
     Partitioned,
+    /// A switchover was ordered on this primary, and was not cancelled.
+    SwitchesOver,
 }
 
 /// The primary of one term.
@@ -69,6 +71,7 @@ struct Host {
     promotes: Option<Term>,
     /// Whether a fence began while the latest postmaster was running.
     is_fenced: bool,
+    switches_over: bool,
 }
 
 impl Truth {
@@ -129,11 +132,18 @@ impl Truth {
                 self.acknowledged.insert(commit.branch, commit.lsn);
                 return;
             }
+            Fact::Decided { member, decision: Decision::SwitchoverOrdered { .. } } => {
+                return self.hosts[usize::from(member.0)].switches_over = true;
+            }
+            Fact::Decided { member, decision: Decision::SwitchoverGivenUp { .. } } => {
+                return self.hosts[usize::from(member.0)].switches_over = false;
+            }
             Fact::EveryLogLost => return self.tenures.clear(),
             Fact::Promoted { member, .. } => (*member, self.hosts[usize::from(member.0)].promotes.take()),
             Fact::Decided { member, decision: Decision::ElectionWon { term, .. } } => (*member, Some(*term)),
             _ => return,
         };
+        self.hosts[usize::from(member.0)].switches_over = false;
         let postgres = self.world.node(member).postgres.as_ref().filter(|p| !p.in_recovery);
         if let Some((term, p)) = term.zip(postgres) {
             self.tenures.insert(term, Tenure { primary: member, branch: p.branch, began: self.world.now() });
@@ -153,7 +163,7 @@ impl Truth {
                     *end = p.lsn.max(*end);
                 }
             }
-            let set = conditions(world, node, host.is_fenced);
+            let set = conditions(world, node, host);
             if host.changes.last().is_none_or(|(_, before)| *before != set) {
                 host.changes.push((now, set));
             }
@@ -161,7 +171,7 @@ impl Truth {
     }
 }
 
-fn conditions(world: &World, node: &Node, is_fenced: bool) -> u16 {
+fn conditions(world: &World, node: &Node, &Host { is_fenced, switches_over, .. }: &Host) -> u16 {
     let Some(p) = &node.postgres else { return u16::from(!node.powered) << Condition::PowerOff as u16 };
     let now = world.now();
     let is_down = node.powered && !p.lives();
@@ -174,6 +184,7 @@ fn conditions(world: &World, node: &Node, is_fenced: bool) -> u16 {
     let is_firewalled = node.rejects.is_some_and(|(_, until)| now < until);
     let all = [
         (Condition::Serves, node.runs(now) && now >= p.frozen.until && p.is_writable()),
+        (Condition::SwitchesOver, switches_over),
         (Condition::PowerOff, !node.powered),
         (Condition::Suspended, now < node.daemon_frozen_until()),
         (Condition::DaemonDown, node.powered && node.daemon.is_none()),

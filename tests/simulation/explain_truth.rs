@@ -104,7 +104,7 @@ impl Comparison<'_> {
             Why::InterfaceDown if !has_fault(|it| matches!(it, Fault::ClientLinkDown { .. })) => {
                 return false;
             }
-            Why::Switchover | Why::InterfaceDown => &[ShutDown],
+            Why::Switchover | Why::InterfaceDown => &[SwitchesOver],
             Why::Killed => &[Crashed],
             Why::Stopped => &[ShutDown],
             Why::Ended => &[Crashed, ShutDown, Fenced],
