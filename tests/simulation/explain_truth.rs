@@ -203,7 +203,7 @@ impl Comparison<'_> {
         faults.any(|timed| match (&timed.fault, wrong) {
             (Fault::RestoreSnapshot { .. }, Wrong::Cause(_))
             | (
-                Fault::RestoreSnapshot { .. } | Fault::RestorePrimary { .. },
+                Fault::RestoreSnapshot { .. } | Fault::RestorePrimary { .. } | Fault::RestoreBackup { .. },
                 Wrong::LossAtMost | Wrong::Lossless,
             ) => true,
             (
@@ -331,6 +331,8 @@ fn reports_agree_with_what_happened() {
 fn reports_agree_with_what_happened_in_thousands_of_seeds() {
     let mut tally = Tally::default();
     (0..5_000).for_each(|seed| tally.compare(&shortened(seed)));
+    // These seeds found rare errors.
+    [10_205, 11_921].into_iter().for_each(|seed| tally.compare(&shortened(seed)));
     (5_000..5_300).for_each(|seed| tally.compare(&swarm(seed)));
     tally.assert_true();
 }

@@ -3,8 +3,9 @@
 
 use super::clocks::tied;
 use super::first_write::beginning;
-use super::gathered::{Gathered, Glance};
+use super::gathered::{Gathered, Glance, Kept};
 use super::incident::Incident;
+use crate::detection::What;
 use pgfo_events::{
     Decision, Event, Lineage, MemberId, Observation, PromotionOutcome, Settings, Term, Timeline,
 };
@@ -98,6 +99,21 @@ pub(super) fn covered_until(
 pub(super) fn is_succeeded_directly(logs: &[Gathered], incident: &Incident, settings: &Settings) -> bool {
     let Some((_, won)) = incident.winner else { return false };
     let ordered = beginning(logs, incident.tied, won).and_then(|begun| begun.earliest);
+    let between = || {
+        let kept = logs.iter().flat_map(|log| &log.kept);
+        kept.filter(|k| k.action.term.is_some_and(|term| incident.about.1 < term && term < won))
+    };
+    let has_failed = |order: &Kept| {
+        between().any(|k| match &k.record.event {
+            Event::Observed(Observation::PromotionCompleted { term, outcome, .. }) => {
+                let is_undone =
+                    matches!(outcome, PromotionOutcome::Failed { .. } | PromotionOutcome::Vetoed { .. });
+                is_undone && Some(*term) == order.action.term
+            }
+            _ => false,
+        })
+    };
+    let is_covered = ordered.is_some() && covered_until(logs, incident, settings, incident.began) >= ordered;
     won.0 == incident.about.1.0 + 1
-        || ordered.is_some() && covered_until(logs, incident, settings, incident.began) >= ordered
+        || is_covered && between().filter(|k| k.action.what == What::PromotionOrdered).all(has_failed)
 }
