@@ -1,4 +1,4 @@
-//! Ends the report of an incomplete WAL archive, when a newer base backup covers the missing segments or the operator acknowledges
+//! Ends the report of an incomplete WAL archive (A1), when a newer base backup covers the missing segments or the operator acknowledges
 //! them.
 
 use super::archive_gap::{ArchiveGapWatch, rows};

@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn only_the_clients_of_the_address_and_the_port_are_listed() {
         let [server, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [client, _stranger] =
+        let [client, _unrelated] =
             [&server, &other].map(|it| TcpStream::connect(it.local_addr().unwrap()).unwrap());
         let _accepted = server.accept().unwrap();
         assert_eq!(clients_of(server.local_addr().unwrap()).unwrap(), [client.local_addr().unwrap()]);
