@@ -32,7 +32,7 @@ fn libpq_parameters(lease_ms: u64, stall_ms: u64, format: Format) -> Vec<String>
     // After a stall, the connection must last until the answer to the next retransmission.
     let retransmitted_ms =
         (stall_ms / RETRANSMISSION_MS + 2).next_power_of_two() * RETRANSMISSION_MS - RETRANSMISSION_MS;
-    let timeout_ms = (lease_ms + RETRANSMISSION_MS).max(retransmitted_ms + 2 * RETRANSMISSION_MS);
+    let timeout_ms = (lease_ms + 100).max(retransmitted_ms + 2 * RETRANSMISSION_MS);
     let fixed = [
         "target_session_attrs=read-write",
         "connect_timeout=2",
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn the_timeout_follows_the_preset() {
-        for (lease_ms, stall_ms, timeout_ms) in [(700, 436, 1000), (4000, 2420, 4200), (10_000, 7800, 13_000)]
+        for (lease_ms, stall_ms, timeout_ms) in [(700, 436, 1000), (4000, 2420, 4100), (10_000, 7800, 13_000)]
         {
             let parameters = libpq_parameters(lease_ms, stall_ms, Format::Libpq);
             assert_eq!(parameters.last(), Some(&format!("tcp_user_timeout={timeout_ms}")));

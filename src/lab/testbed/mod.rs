@@ -44,6 +44,7 @@ mod template;
 mod user;
 pub mod vip;
 mod wait;
+pub mod watcher;
 mod web;
 
 pub use audience::{Audience, Screen};

@@ -1,4 +1,5 @@
-//! Starts a real HAProxy or PgBouncer in front of a cluster on the loopback interface.
+//! Starts a real HAProxy or PgBouncer in front of a cluster, on the loopback interface or on the client host of a
+//! [`super::vip::VipNetwork`].
 
 use super::application::conninfo;
 use super::cluster::Cluster;
@@ -21,7 +22,7 @@ const STEP_WITHIN: Duration = Duration::from_secs(30);
 /// A running proxy.
 #[derive(Debug)]
 pub struct Proxy {
-    /// The loopback port that leads to the primary.
+    /// The port that leads to the primary.
     pub port: u16,
     pub service: Service,
 }
@@ -30,13 +31,15 @@ pub struct Proxy {
 pub fn pgbouncer(cluster: &Cluster, primary: &Node) -> Result<Proxy> {
     let sandbox = cluster.sandbox();
     let (dir, port) = (sandbox.directory("pgbouncer")?, sandbox.port()?);
-    let at = dir.display();
+    let (at, host) =
+        (dir.display(), if cluster.has_networks() { super::vip::CLIENT_ADDRESS } else { "127.0.0.1" });
     sandbox.write(&dir.join("users"), "\"pgfo\" \"\"\n\"postgres\" \"\"\n")?;
     for member in cluster.data_nodes() {
         let text = format!(
-            "[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = trust\n\
+            "[pgbouncer]\nlisten_addr = {host}\nlisten_port = {port}\nunix_socket_dir =\nauth_type = trust\n\
              auth_file = {at}/users\nadmin_users = pgfo\npool_mode = transaction\n\
-             [databases]\npostgres = host=127.0.0.1 port={}\n",
+             [databases]\npostgres = host={} port={}\n",
+            member.place.address,
             member.postgres_port()?
         );
         sandbox.write(&dir.join(format!("{}.ini", member.name())), &text)?;
@@ -44,7 +47,7 @@ pub fn pgbouncer(cluster: &Cluster, primary: &Node) -> Result<Proxy> {
     let mut command = sandbox.command(None, &find_program("pgbouncer")?);
     let service = Service::start(command.arg(dir.join(format!("{}.ini", primary.name()))), &dir)?;
     let section = format!(
-        "\n[[pooler]]\naddress = \"127.0.0.1:{port}\"\nconninfo = \"user=pgfo\"\nconfig_file = \"{at}/%a.ini\"\n"
+        "\n[[pooler]]\naddress = \"{host}:{port}\"\nconninfo = \"user=pgfo\"\nconfig_file = \"{at}/%a.ini\"\n"
     );
     for node in cluster.nodes() {
         let path = node.config_file();

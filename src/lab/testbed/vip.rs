@@ -20,6 +20,7 @@ pub const VIP_V4: &str = "10.77.0.200/25";
 pub const VIP_V6: &str = "fd77::200/64";
 /// The name of the client host, and of the interface that connects a host to the network.
 pub const CLIENT: &str = "client";
+pub const CLIENT_ADDRESS: &str = "10.77.0.250";
 const CAPABILITIES: &str = "+net_admin,+net_raw";
 
 /// The network, and `pgfo vip` on each data member. Dropping it removes both.
@@ -38,11 +39,13 @@ impl VipNetwork {
         ip(&format!("netns add {client}"))?;
         ip(&format!("-n {client} link add {CLIENT} address 02:77:00:00:00:01 type bridge"))?;
         network.connect(CLIENT, 250)?;
+        network.ip(CLIENT, "link set lo up")?;
         for (number, node) in (130..).zip(cluster.data_nodes()) {
             let (name, namespace) = (node.name(), network.namespace(node.name()));
             ip(&format!("link add {CLIENT} netns {namespace} type veth peer name {name} netns {client}"))?;
             ip(&format!("-n {client} link set {name} master {CLIENT} up"))?;
             network.connect(name, number)?;
+            network.ip(CLIENT, &format!("route add {} via 10.77.0.{number}", node.place.address))?;
             network.holders.push(network.start_holder(node)?);
         }
         Ok(network)

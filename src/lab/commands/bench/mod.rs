@@ -8,6 +8,7 @@ mod durability;
 mod endurance;
 mod idle;
 mod log;
+mod lost_host;
 mod machine;
 mod members;
 mod noise;
@@ -88,6 +89,9 @@ pub struct BenchArgs {
     /// In the outage benchmark, compares a client that connects in these ways with one that connects directly.
     #[arg(long, value_enum, value_name = "WAY", value_delimiter = ',')]
     through: Vec<through::Through>,
+    /// With --through, cuts the power of the primary's host instead of killing its postmaster, and uses libpq; requires root.
+    #[arg(long, requires = "through", conflicts_with = "clients")]
+    lose_host: bool,
     /// Size of the database in the rejoin benchmark, in megabytes.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     megabytes: u64,
@@ -295,7 +299,10 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
         .then(|| outage::measure(&bench, args.runs, args.clients, &kinds, &modes))
         .transpose()?;
     let through = (!args.through.is_empty())
-        .then(|| through::measure(&bench, args.runs, args.clients, &args.through))
+        .then(|| match args.lose_host {
+            true => lost_host::measure(&bench, args.runs, &args.through),
+            false => through::measure(&bench, args.runs, args.clients, &args.through),
+        })
         .transpose()?;
     // Each rejoin takes minutes, so one is enough when all benchmarks run.
     let rejoins = if args.what == What::Rejoin { args.runs } else { 1 };

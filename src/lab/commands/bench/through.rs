@@ -20,6 +20,8 @@ pub(super) enum Through {
     Pgbouncer,
     /// A virtual address. The members and the client get network namespaces, which requires root.
     Vip,
+    /// The connection string that `pgfo status` prints. This way requires --lose-host.
+    ConnectionString,
 }
 
 impl Through {
@@ -30,6 +32,20 @@ impl Through {
             Self::Haproxy => ("haproxy", "through HAProxy", 150.0),
             Self::Pgbouncer => ("pgbouncer", "through PgBouncer", 50.0),
             Self::Vip => ("vip", "through the virtual address", 50.0),
+            Self::ConnectionString => ("connection_string", "through the connection string", 50.0),
+        }
+    }
+
+    pub(super) const fn key(self) -> &'static str {
+        self.facts().0
+    }
+
+    /// Returns the target after the loss of a host: the maximum excess over the lease in milliseconds.
+    pub(super) const fn over_lease_ms(self) -> f64 {
+        match self {
+            Self::Vip => 500.0,
+            Self::Haproxy | Self::Pgbouncer => 700.0,
+            Self::ConnectionString => 2500.0,
         }
     }
 
@@ -49,6 +65,7 @@ impl Through {
                 fail_over(&cluster, &primary, &[application::conninfo("127.0.0.1", proxy.port)], clients)
             }
             Self::Vip => through_vip(bench, clients),
+            Self::ConnectionString => anyhow::bail!("--through connection-string needs --lose-host"),
         }
     }
 }
