@@ -2,7 +2,7 @@
 
 CARGO ?= cargo
 
-.PHONY: help setup demo deb rpm check lint doc test test-long upgrade-test compare-patroni model campaign coverage mutants disturbances verify
+.PHONY: help setup demo deb rpm check lint doc test test-long test-drivers upgrade-test compare-patroni model campaign coverage mutants disturbances verify
 
 help: ## Lists the targets.
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
@@ -30,7 +30,8 @@ lint: ## Checks the formatting, and runs shellcheck, eslint, flake8 and clippy.
 	$(CARGO) fmt --all --check
 	grep -rlE --exclude='*.rs' '^#!.*[/ ](ba)?sh$$' .ci contrib dist scripts tests | xargs shellcheck
 	NODE_PATH=/usr/share/nodejs eslint --format unix --max-warnings 0 src/http/pages/assets
-	flake8 --max-line-length 140 scripts/compare-patroni
+	flake8 --max-line-length 140 scripts/compare-patroni tests/drivers
+	NODE_PATH=/usr/share/nodejs eslint --format unix --max-warnings 0 --no-eslintrc --env node,es2020 --rule '{no-undef: 2, no-unused-vars: 2}' tests/drivers
 	$(CARGO) clippy --workspace --all-targets --all-features --locked --profile $(LINT_PROFILE) -- -D warnings
 
 doc: ## Builds the documentation of the source code, and fails on a warning.
@@ -41,6 +42,9 @@ test: ## Runs the test suite. The tests that use PostgreSQL need `make setup` fi
 
 test-long: ## Runs the long tests that `make test` omits.
 	@CARGO="$(CARGO)" scripts/test --long
+
+test-drivers: ## Installs four database drivers, and tests their documented settings. This needs root.
+	@CARGO="$(CARGO)" scripts/test-drivers
 
 # To test another release: make upgrade-test OLD=COMMIT, or set PGFO_OLD_BINARY to its executable.
 OLD ?= 40734d8

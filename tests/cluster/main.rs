@@ -14,6 +14,7 @@ mod daemon_killed;
 mod daemon_restart;
 mod demo_acts;
 mod demo_cluster;
+mod drivers;
 mod durability;
 mod endurance;
 mod explain_causes;
