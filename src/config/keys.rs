@@ -174,7 +174,7 @@ table! {
         mode: RejoinMode = default("manual"), values::word, Live, DataMembers;
         /// Sets a command that [restores a backup](backups.md#rebuild-a-member-from-the-backup) for each rebuild of this member,
         /// instead of `pg_basebackup`. `%d` is the directory to fill. A member with tablespaces ignores it.
-        copy_command: Option<CommandLine> = none, values::command, Live, Own;
+        copy_command: Option<CommandLine> = none, values::copy_command, Live, Own;
         /// Selects what is saved before a rewind. `"wal"` saves the WAL after the fork point. `"copy"` also saves a copy of all
         /// data, if there is enough disk space. With such a copy, an automatic rejoin may exceed `rejoin.loss_max` and
         /// `rejoin.loss_span_max`.

@@ -187,6 +187,12 @@ pub(super) fn command(value: &DeValue<'_>) -> Result<CommandLine, ConfigFault> {
     Ok(CommandLine::new(command))
 }
 
+pub(super) fn copy_command(value: &DeValue<'_>) -> Result<CommandLine, ConfigFault> {
+    let fault =
+        || ConfigFault::new("the command lacks %d", "write %d where the command takes the directory to fill");
+    Some(command(value)?).filter(|line| line.expose().contains("%d")).ok_or_else(fault)
+}
+
 pub(super) fn conninfo(value: &DeValue<'_>) -> Result<Conninfo, ConfigFault> {
     let remedy =
         "write a libpq connection string, such as \"host=10.0.0.1 port=5432 dbname=postgres user=pgfo\"";

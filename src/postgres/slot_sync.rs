@@ -12,6 +12,7 @@ use super::session::{Session, alter_reset, alter_set};
 use super::standby_name::receiver_name;
 use pgfo_events::Lsn;
 use rustix::process::Signal;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use tokio::time::Instant;
@@ -35,10 +36,14 @@ const STATE: &str = "SELECT pg_is_in_recovery(), CASE WHEN NOT pg_is_in_recovery
  EXISTS (SELECT FROM pg_replication_slots WHERE failover AND NOT temporary), \
  EXISTS (SELECT FROM pg_replication_slots WHERE synced AND temporary), \
  (SELECT w.pid FROM pg_stat_activity w, pg_stat_activity r WHERE w.backend_type = 'slotsync worker' \
-  AND w.wait_event_type = 'Client' AND r.backend_type = 'walreceiver' AND w.backend_start < r.backend_start); \
+  AND w.wait_event_type = 'Client' AND r.backend_type = 'walreceiver' AND w.backend_start < r.backend_start), \
+ (SELECT pid FROM pg_stat_activity WHERE backend_type = 'slotsync worker'); \
  SELECT r.application_name, s.slot_name, s.restart_lsn - '0/0', r.sync_state <> 'async' \
  FROM pg_stat_replication r LEFT JOIN pg_replication_slots s ON s.active_pid = r.pid \
  WHERE r.state = 'streaming' AND s.slot_type IS DISTINCT FROM 'logical'";
+
+const POSITIONS: &str = "SELECT slot_name, confirmed_flush_lsn - '0/0' FROM pg_replication_slots \
+ WHERE failover AND NOT temporary AND invalidation_reason IS NULL AND synced >= pg_is_in_recovery()";
 
 /// A consumer moves its slot only to a record of the running transactions, and an idle primary writes none.
 const ADVANCE_ORIGINALS: &str = "SELECT pg_log_standby_snapshot() WHERE NOT pg_is_in_recovery() \
@@ -70,8 +75,10 @@ pub struct SlotSync {
     pub has_failover_slots: bool,
     /// Whether the copy of a slot waits for its original to advance.
     pub awaits_original: bool,
-    /// The slot synchronization worker, if it may be waiting for a former primary.
-    pub stuck_worker: Option<i32>,
+    /// The slot synchronization worker.
+    pub worker: Option<i32>,
+    /// Whether that worker may be waiting for a former primary.
+    pub is_worker_stuck: bool,
     pub receivers: Vec<SlotReceiver>,
 }
 
@@ -107,7 +114,8 @@ impl SlotSync {
             has_dbname: parameters.get("dbname").is_some_and(|name| !name.is_empty()),
             has_failover_slots: text(server, 7) == "t",
             awaits_original: text(server, 8) == "t",
-            stuck_worker: text(server, 9).parse().ok(),
+            worker: text(server, 10).parse().ok(),
+            is_worker_stuck: !text(server, 9).is_empty(),
             receivers: rows.iter().skip(1).map(receiver).collect(),
         })
     }
@@ -144,6 +152,14 @@ impl SlotSync {
         alter(link, &[alter_reset(AWAITED_SLOTS)], deadline).await
     }
 
+    /// Returns how far the consumer of each failover slot has confirmed, according to a primary or to a standby's usable copies.
+    pub async fn positions(link: &Link, deadline: Instant) -> Result<BTreeMap<String, Lsn>, LinkError> {
+        let position = |row: Vec<Option<String>>| {
+            Some((row.first()?.clone()?, Lsn(row.get(1)?.as_ref()?.parse().ok()?)))
+        };
+        Ok(link.rows(POSITIONS, deadline).await?.into_iter().filter_map(position).collect())
+    }
+
     /// Lets the consumers of a primary advance their slots, which a standby's new copies wait for.
     pub async fn advance_originals(primary: &Link, deadline: Instant) -> Result<(), LinkError> {
         primary.rows(ADVANCE_ORIGINALS, deadline).await.map(drop)
@@ -163,6 +179,11 @@ impl SlotSync {
     /// only between two queries, and a query to a lost host does not end until TCP gives up.
     pub fn restart_worker(data_dir: &Path, pid: i32) -> io::Result<bool> {
         signal_member(data_dir, pid, Signal::TERM)
+    }
+
+    /// Makes the worker copy the slots now. It sleeps for up to 30 s after it has found no change.
+    pub fn wake_worker(data_dir: &Path, pid: i32) -> io::Result<bool> {
+        signal_member(data_dir, pid, Signal::HUP)
     }
 }
 

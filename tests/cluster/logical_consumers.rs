@@ -291,3 +291,23 @@ fn consumers_follow_a_crash_and_a_lost_host_of_an_asynchronous_cluster() {
         consumed.await_true(standby, "current_setting('synchronized_standby_slots') = ''", 10);
     });
 }
+
+#[test]
+fn the_copy_of_a_slot_follows_at_once_on_an_idle_cluster() {
+    let cluster = healthy(with_version(support::quick_cluster().data(2).witness(1), 17).toml(SYNCHRONIZE));
+    let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
+    let await_standby = |sql: &str, seconds| {
+        let seen =
+            || if standby.query_one(sql).unwrap() == "t" { Ok(()) } else { Err(standby.postgres_log_tail()) };
+        cluster.wait_until(sql, pgfo_lab::testbed::Deadline::secs(seconds), seen).unwrap();
+    };
+    // The worker doubles its sleep each time. After 26 s, it sleeps for longer than this test waits.
+    let has_slept =
+        "SELECT now() - backend_start > '27 s' FROM pg_stat_activity WHERE backend_type = 'slotsync worker'";
+    await_standby(has_slept, 120);
+    primary
+        .query("SELECT pg_create_logical_replication_slot('late', 'test_decoding', failover => true)")
+        .unwrap();
+    await_standby("SELECT count(*) = 1 FROM pg_replication_slots WHERE slot_name = 'late'", 15);
+    finish(&cluster);
+}

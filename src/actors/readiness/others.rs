@@ -94,6 +94,8 @@ pub(super) struct Others {
     members: BTreeMap<MemberId, Other>,
     tried: BTreeMap<MemberId, Tried>,
     started: Instant,
+    /// The local logical slots in the last round.
+    logical_slots: String,
 }
 
 /// The result of one check.
@@ -132,7 +134,12 @@ impl Others {
             )
         };
         let members = config.targets.connectors.iter().filter(|(m, _)| **m != config.targets.me);
-        Self { members: members.map(other).collect(), tried: BTreeMap::new(), started: Instant::now() }
+        Self {
+            members: members.map(other).collect(),
+            tried: BTreeMap::new(),
+            started: Instant::now(),
+            logical_slots: String::new(),
+        }
     }
 
     /// Whether the checks started recently and some member has not been checked yet.
@@ -157,11 +164,15 @@ impl Others {
         // Nothing is known about an instance that is not running, and the status already reports it.
         self.tried.retain(|m, _| runs(m));
         let loaded = |m: &MemberId| view.readiness_of(*m).map_or(0, |f| f.loaded);
+        // The copy of a new failover slot appears at once, and is unusable at first.
+        let slots = own.map(|own| own.logical_slots.clone()).unwrap_or_default();
+        let has_new_slots = std::mem::replace(&mut self.logical_slots, slots) != self.logical_slots;
+        let is_outdated = |m: &MemberId| has_new_slots && view.primary() == Some(*m);
         let due = self
             .members
             .iter()
             .filter(|(m, _)| runs(m))
-            .filter(|(m, _)| self.tried.get(m).is_none_or(|t| t.is_due(loaded(m))));
+            .filter(|(m, _)| self.tried.get(m).is_none_or(|t| t.is_due(loaded(m)) || is_outdated(m)));
         // The checks run concurrently, so that a hung instance does not use up the time of the others.
         let asked = due.map(|(member, other)| {
             let (other, own) =
@@ -323,8 +334,8 @@ fn no_copy(slot: &str) -> Finding {
     let what = format!(
         "this member has no usable copy of the failover slot {slot}, so a failover to it would lose that slot"
     );
-    let remedy = "set failover.synchronize_slots = true on every data member, let this member stream directly from the primary, \
-         and let the consumer read; PostgreSQL's log says why a slot is not synchronized";
+    let remedy = "a copy needs failover.synchronize_slots = true on every data member, room in max_replication_slots, a standby \
+         that streams directly from the primary, and a consumer that reads; PostgreSQL's log says which one is missing";
     Finding::new(Check::LogicalSlotCopy, what, remedy)
 }
 

@@ -196,7 +196,7 @@ impl Seen<'_> {
         let lost: Vec<&str> = lost.map(String::as_str).collect();
         if !lost.is_empty() {
             let text = format!(
-                "{to} has no copy of the failover slots {}: set failover.synchronize_slots = true on every data member, or drop them",
+                "{to} has no copy of the failover slots {}: follow the advice of `pgfo status`, or drop them",
                 lost.join(", ")
             );
             return Check::forbids("slots", text);

@@ -17,14 +17,14 @@ use pgfo_postgres::{AWAITS_STANDBY, Link, LinkError, SlotReceiver, SlotSync};
 use pgfo_system::finding::{Check, Finding, Findings};
 use pgfo_system::os;
 use slog::{Logger, info};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The interval of the steps that involve another server.
+/// The interval of the steps that disturb a server.
 const SLOW_INTERVAL: Duration = Duration::from_secs(5);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// A problem is reported once it has lasted this long. A restart or a failover causes shorter ones.
@@ -52,6 +52,10 @@ struct Run {
     /// The witnesses that were made to connect again.
     reconnected: BTreeSet<String>,
     slow_steps_at: Instant,
+    /// A standby's connection to the primary.
+    primary: Option<(MemberId, Link)>,
+    /// The positions of the primary's slots when the worker was last woken.
+    woken_for: BTreeMap<String, Lsn>,
 }
 
 impl SlotSyncTask {
@@ -109,8 +113,9 @@ impl SlotSyncTask {
         }
         let link = self.connect(me).await?;
         let is_supported = SlotSync::is_supported(&link, deadline()).await.map_err(failure)?;
-        let (reconnected, slow_steps_at) = (BTreeSet::new(), Instant::now());
-        Ok(run.insert(Run { link, is_supported, awaited: None, reconnected, slow_steps_at }))
+        let (awaited, reconnected, primary, woken_for) = Default::default();
+        let slow_steps_at = Instant::now();
+        Ok(run.insert(Run { link, is_supported, awaited, reconnected, slow_steps_at, primary, woken_for }))
     }
 
     async fn round(&self, config: &Config, view: &MemberView, run: &mut Run) -> anyhow::Result<Vec<Finding>> {
@@ -134,16 +139,13 @@ impl SlotSyncTask {
             info!(self.logger, "changed synchronized_standby_slots"; "slots" => next.join(", "));
         }
         if state.flushed.is_none() {
-            if Instant::now() >= run.slow_steps_at {
-                run.slow_steps_at = Instant::now() + SLOW_INTERVAL;
-                self.keep_copying(config, view, &state, own_slot).await?;
-            }
-            return Ok(Vec::new());
+            return self.keep_copying(config, view, &state, run).await;
         }
         let mut found = Vec::new();
         for receiver in receivers {
             let name = &receiver.name;
             let is_witness = config.membership.iter().any(|(_, m)| m.name == *name && m.conninfo.is_none());
+            let is_reachable = config.membership.id_of(name).is_none_or(|id| view.heartbeat(id).is_some());
             match &receiver.slot {
                 // A witness takes a slot when it connects, if `sync_replication_slots` is on by then.
                 None if is_witness && state.is_switched_on && run.reconnected.insert(name.clone()) => {
@@ -151,7 +153,7 @@ impl SlotSyncTask {
                 }
                 None if is_witness => found.push(witness_without_slot(name)),
                 // With quorum commit, a member that lags fetches the missing WAL before it takes over.
-                Some(slot) if !next.contains(slot) && view.sync_state().is_none() => {
+                Some(slot) if !next.contains(slot) && view.sync_state().is_none() && is_reachable => {
                     found.push(lagging(name))
                 }
                 _ => {}
@@ -183,30 +185,48 @@ impl SlotSyncTask {
         state.receivers.iter().filter(is_member).collect()
     }
 
-    /// Removes what keeps a standby from copying the failover slots. The readiness checks report a copy that stays missing.
+    /// Keeps a standby's copies of the failover slots current. The readiness checks report a copy that stays missing.
     async fn keep_copying(
         &self,
         config: &Config,
         view: &MemberView,
         state: &SlotSync,
-        slot: String,
-    ) -> anyhow::Result<()> {
+        run: &mut Run,
+    ) -> anyhow::Result<Vec<Finding>> {
         let streams = view.answer().is_some_and(|answer| answer.streaming) && view.voting.freeze.is_none();
         // PostgreSQL copies slots only from a primary.
         let is_direct = config.this_member().upstream.is_none();
-        let Some(winner) = leading(view).filter(|_| streams && is_direct) else { return Ok(()) };
-        if !state.has_slot_name || !state.has_dbname {
-            self.controller.send(StreamThroughSlot { primary: winner.primary, slot }).await?;
+        let Some(winner) = leading(view).filter(|_| streams && is_direct) else { return Ok(Vec::new()) };
+        let link = match run.primary.take().filter(|(to, link)| *to == winner.primary && !link.is_closed()) {
+            Some((_, link)) => link,
+            None => self.connect(winner.primary).await?,
+        };
+        if Instant::now() >= run.slow_steps_at {
+            run.slow_steps_at = Instant::now() + SLOW_INTERVAL;
+            if !state.has_slot_name || !state.has_dbname {
+                let slot = default_name(&config.node.name);
+                self.controller.send(StreamThroughSlot { primary: winner.primary, slot }).await?;
+            }
+            if let Some(pid) = state.worker.filter(|_| state.is_worker_stuck) {
+                SlotSync::restart_worker(&self.data_dir, pid)
+                    .context("could not restart the slot synchronization worker")?;
+            }
+            if state.awaits_original {
+                SlotSync::advance_originals(&link, deadline()).await.map_err(failure)?;
+            }
         }
-        if let Some(pid) = state.stuck_worker {
-            SlotSync::restart_worker(&self.data_dir, pid)
-                .context("could not restart the slot synchronization worker")?;
+        let copies = SlotSync::positions(&run.link, deadline()).await.map_err(failure)?;
+        let originals = SlotSync::positions(&link, deadline()).await.map_err(failure)?;
+        run.primary = Some((winner.primary, link));
+        // An outdated copy may even be that of an earlier slot with the same name.
+        if let Some(pid) = state.worker.filter(|_| copies != originals && run.woken_for != originals) {
+            SlotSync::wake_worker(&self.data_dir, pid)
+                .context("could not wake the slot synchronization worker")?;
+            run.woken_for.clone_from(&originals);
         }
-        if state.awaits_original {
-            let primary = self.connect(winner.primary).await?;
-            SlotSync::advance_originals(&primary, deadline()).await.map_err(failure)?;
-        }
-        Ok(())
+        let is_ahead =
+            |(slot, at): &(&String, &Lsn)| originals.get(*slot).is_some_and(|original| original < *at);
+        Ok(copies.iter().filter(is_ahead).map(|(slot, _)| copy_ahead(slot)).collect())
     }
 
     async fn connect(&self, member: MemberId) -> anyhow::Result<Link> {
@@ -254,6 +274,17 @@ fn lagging(name: &str) -> Finding {
          commits that it lacks"
     );
     Finding::new(Check::LogicalSlotAhead, what, "let that member catch up, or use quorum commit")
+}
+
+fn copy_ahead(slot: &str) -> Finding {
+    let what = format!(
+        "this member's copy of the failover slot {slot} is ahead of the primary's slot, so PostgreSQL synchronizes no slot here"
+    );
+    Finding::new(
+        Check::LogicalSlotCopy,
+        what,
+        "let the consumer of that slot read, or drop the slot on the primary",
+    )
 }
 
 fn failure(why: LinkError) -> anyhow::Error {

@@ -46,10 +46,10 @@ pub(super) const QUERIES: &[Query] = &[
         Check::LogicalSlotAhead,
         "SELECT format('%sthe consumer of the failover slot %s can receive commits that no standby has, and would keep them \
          after a failover', CASE WHEN pg_is_in_recovery() THEN 'if this member became the primary, ' END, slot_name), \
-         'set failover.synchronize_slots = true on every data member, so that pgfo lists the running standbys in \
-         synchronized_standby_slots, or accept that by listing the slot in failover.expendable_slots' \
+         'with failover.synchronize_slots = true on every data member, pgfo lists the standbys that keep up in \
+         synchronized_standby_slots; set that key unless it is set, or accept that by listing the slot in failover.expendable_slots' \
          FROM pg_replication_slots WHERE failover AND NOT temporary AND {followers} > 0 AND slot_name::text !~ '{expendable}' \
-         AND synced >= pg_is_in_recovery() AND btrim(current_setting('synchronized_standby_slots')) = '' ORDER BY slot_name",
+         AND (pg_is_in_recovery() OR {streaming} > 0) AND synced >= pg_is_in_recovery() AND btrim(current_setting('synchronized_standby_slots')) = '' ORDER BY slot_name",
     )
     .since(170_000),
     Query::new(
@@ -67,7 +67,7 @@ pub(super) const QUERIES: &[Query] = &[
     Query::new(
         Check::LogicalSlotCopy,
         "SELECT 'the copies of the failover slots on this standby no longer advance, because its slot synchronization worker \
-         fails', 'see the log of PostgreSQL on this member; the worker logs in to the dbname of primary_conninfo' \
+         fails', 'see the log of PostgreSQL on this member; the worker needs room in max_replication_slots, and logs in to the dbname of primary_conninfo' \
          FROM pg_stat_wal_receiver WHERE status = 'streaming' AND current_setting('sync_replication_slots')::bool \
          AND EXISTS (SELECT FROM pg_replication_slots WHERE synced AND slot_name::text !~ '{expendable}') \
          AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'slotsync worker')",
@@ -78,7 +78,7 @@ pub(super) const QUERIES: &[Query] = &[
     Query::new(
         Check::LogicalSlotCopy,
         "SELECT format('as a standby, this member cannot copy the failover slots, because it lacks %s', string_agg(name, ', ')), \
-         'set failover.synchronize_slots = true on every data member' FROM pg_settings WHERE name IN ('primary_slot_name', \
+         'pgfo sets that with failover.synchronize_slots = true, and reports a fault if it cannot' FROM pg_settings WHERE name IN ('primary_slot_name', \
          'sync_replication_slots', 'hot_standby_feedback') AND setting IN ('', 'off') AND {followers} > 0 AND EXISTS (SELECT FROM \
          pg_replication_slots WHERE failover AND NOT temporary AND slot_name::text !~ '{expendable}') HAVING count(*) > 0",
     )

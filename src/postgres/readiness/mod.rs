@@ -124,7 +124,7 @@ pub struct InstanceReadiness {
     pub slots: Vec<String>,
     /// The failover slots that a consumer could use here, now or after a promotion, except for the expendable ones.
     pub failover_slots: Vec<String>,
-    /// The names of all logical slots, each with whether it is in use.
+    /// The names of all logical slots, each with whether it is in use or an unfinished copy.
     pub logical_slots: String,
     /// The replication slot that the server requests from its primary.
     pub primary_slot_name: String,
@@ -145,7 +145,9 @@ const IDENTITY: &str = "SELECT coalesce((extract(epoch FROM pg_conf_load_time())
  (SELECT concat_ws(' ', pid, sender_port, sender_host) FROM pg_stat_wal_receiver WHERE status = 'streaming'), \
  (SELECT string_agg(slot_name, ' ') FROM pg_replication_slots s, to_jsonb(s) j WHERE j ->> 'failover' = 'true' AND NOT temporary \
   AND j ->> 'invalidation_reason' IS NULL AND (j ->> 'synced' = 'true' OR NOT pg_is_in_recovery()) AND slot_name::text !~ '{expendable}'), \
- (SELECT string_agg(slot_name || active::text, ' ') FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary)";
+ (SELECT string_agg(concat(slot_name, temporary, active AND NOT is_copy), ' ') FROM pg_replication_slots s, \
+  coalesce(pg_is_in_recovery() AND (to_jsonb(s) ->> 'synced')::bool, false) is_copy \
+  WHERE slot_type = 'logical' AND (is_copy OR NOT temporary))";
 
 /// The single session that checks a PostgreSQL instance. The session is kept open, so that it appears in the server's log only
 /// once.
