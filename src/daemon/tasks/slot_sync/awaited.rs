@@ -77,12 +77,14 @@ impl Awaited {
 mod tests {
     use super::*;
 
-    /// Runs one round per second with a patience of 3 s. A round has the primary's position, the confirmations, and the receivers
-    /// with their positions; an upper-case receiver is synchronous. Returns the list after each round.
-    fn lists(first: &str, rounds: &[(u64, usize, &[(&str, u64)])]) -> Vec<String> {
+    /// The primary's position, the confirmations, and the receivers with their positions. An upper-case receiver is synchronous.
+    type Round<'a> = (u64, usize, &'a [(&'a str, u64)]);
+
+    /// Runs one round per second with a patience of 3 s, and returns the list after each round.
+    fn lists(first: &str, rounds: &[Round<'_>]) -> Vec<String> {
         let start = Instant::now();
         let (mut awaited, mut listed) = (Awaited::new(start), vec![first.to_owned()]);
-        let round = |(second, (flushed, confirmations, receivers)): (u64, &(u64, usize, &[(&str, u64)]))| {
+        let round = |(second, (flushed, confirmations, receivers)): (u64, &Round<'_>)| {
             let receiver = |(name, at): &(&str, u64)| SlotReceiver {
                 slot: Some(name.to_lowercase()),
                 flushed: Some(Lsn(*at)),
