@@ -24,6 +24,10 @@ pub(super) fn included(line: &str) -> Option<&str> {
     line.trim().strip_prefix("%include").map(str::trim)
 }
 
+pub(super) fn has_settings(text: &str) -> bool {
+    sections(text).any(|(section, _)| section == "pgbouncer")
+}
+
 /// Returns the value of a setting in `[pgbouncer]`.
 pub(super) fn setting<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     let own = sections(text)
@@ -88,5 +92,6 @@ mod tests {
         assert_eq!((setting(&once, "admin_users"), databases(&once)), (Some("root, pgfo"), Vec::new()));
         assert!(once.contains(";old = host=x"));
         assert_eq!(common(&once, "pgfo"), once);
+        assert!(has_settings(text) && !has_settings("\"app\" \"secret\"\n"));
     }
 }

@@ -112,6 +112,11 @@ fn wanted_files(
         Some(file) => (args.require(&common)?, args.require(Path::new(file))?),
         None => (text.clone(), text),
     };
+    anyhow::ensure!(
+        ini::has_settings(&settings),
+        "{} has no section [pgbouncer]: name PgBouncer's main configuration file with --ini",
+        args.place(&main).display()
+    );
     let login = console_login(config, pooler)?;
     let mut databases = ini::databases(&with_databases);
     databases.extend(databases.is_empty().then_some(("*", "")));
