@@ -1,7 +1,9 @@
 //! The output of `pgfo haproxy` in a real HAProxy, and the connection strings. The members are stand-ins, so that the test decides
 //! when each health check passes. `clients` has the test with a real cluster.
 
-use crate::support::{tools, within};
+use crate::support::{self, tools, within};
+use pgfo_lab::testbed::vip::{CLIENT, VIP_V4, VipNetwork};
+use pgfo_lab::testbed::watcher::Watcher;
 use pgfo_lab::testbed::{Sandbox, SandboxOptions, Service, proxies};
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -212,7 +214,7 @@ fn a_connection_string_lists_every_data_member_and_no_credentials() {
 
 #[test]
 fn the_strings_of_the_preset_fast_keep_a_long_query_and_a_blocked_bulk_load() {
-    let cluster = crate::support::cluster().data(1).build().unwrap();
+    let cluster = support::cluster().data(1).build().unwrap();
     let (sandbox, node) = (cluster.sandbox(), cluster.node("node1"));
     let server = format!("host=127.0.0.1 port={}", node.postgres_port().unwrap());
     let config = configure(sandbox, &[server.clone(), server], "[timing]\npreset = \"fast\"");
@@ -229,4 +231,52 @@ fn the_strings_of_the_preset_fast_keep_a_long_query_and_a_blocked_bulk_load() {
     let copy = format!("\\copy loaded FROM PROGRAM 'seq -f %g,{} 100000' csv", "x".repeat(300));
     psql("bulk", &copy).unwrap();
     assert!(psql("libpq", &copy).is_err(), "docs/connecting.md describes a limit that no longer exists");
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn sessions_survive_a_stall_that_the_preset_tolerates() {
+    let cluster = support::cluster_with_daemons().data(2).witness(1).vip(VIP_V4).http().build().unwrap();
+    let network = VipNetwork::start(&cluster).unwrap();
+    let primary = cluster.node("node1");
+    cluster.wait_healthy(within(60)).unwrap();
+    primary.query(Watcher::TABLE).unwrap();
+    let string = pgfo(&primary.config_file(), "status --connection-string").1;
+    let start = || {
+        let (proxy, _) = proxies::haproxy(&cluster, primary)?;
+        let ways =
+            [("string", string.trim().to_owned()), ("proxy", format!("host=127.0.0.1 port={}", proxy.port))];
+        let mut watchers = Vec::new();
+        for ((way, conninfo), sleep_ms) in ways.iter().flat_map(|way| [(way, 0), (way, 1500)]) {
+            let conninfo = format!("{conninfo} user=postgres dbname=postgres");
+            watchers.push(Watcher::start(
+                &cluster,
+                &format!("{way}{sleep_ms}"),
+                &conninfo,
+                Duration::from_millis(sleep_ms),
+            )?);
+        }
+        Ok((proxy, watchers))
+    };
+    let (_proxy, watchers) = network.on_client(start).unwrap();
+    watchers.iter().for_each(|watcher| _ = watcher.await_commit(|_| true, within(30)).unwrap());
+    let sessions = "FROM pg_stat_activity WHERE application_name = 'psql'";
+    let pids = || primary.query_one(&format!("SELECT array_agg(pid ORDER BY pid) {sessions}")).unwrap();
+    let before = pids();
+    for _ in 0..5 {
+        // The default preset tolerates 2.4 s. The two commands take some of that time.
+        network.ip(CLIENT, "link set node1 nomaster").unwrap();
+        std::thread::sleep(Duration::from_millis(2300));
+        network.ip(CLIENT, &format!("link set node1 master {CLIENT}")).unwrap();
+        let now = primary.query_one("SELECT now()").unwrap();
+        let resumed = format!("SELECT count(*) {sessions} AND query_start > '{now}'::timestamptz + '2 s'");
+        let seen = || {
+            primary
+                .query_one(&resumed)
+                .map_err(|why| why.to_string())
+                .and_then(|n| if n == "4" { Ok(()) } else { Err(n) })
+        };
+        cluster.wait_until("the clients to resume", within(10), seen).unwrap();
+        assert_eq!(pids(), before);
+    }
 }
