@@ -192,6 +192,7 @@ fn a_gap_outlasts_the_next_failover_and_ends_with_a_backup_or_an_acknowledgement
 
 /// Barman gets the WAL of the server `main` from `archive_command`, and streams that of the server `streamed`.
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn barman_gets_all_wal_in_both_of_its_modes_and_rebuilds_a_member() {
     let home = archive();
     let dir = home.path().display();
