@@ -424,6 +424,17 @@ fn the_command_writes_files_with_which_a_switchover_works() {
     assert!(run("--json").1.contains("\"changed\":true"));
     assert!(run("--json").1.contains("\"changed\":false"));
     assert!(read("node2.ini").contains("pool_size=7"));
+    // An entry in a file that the command overwrites has to be moved first.
+    let added = "[databases]\nadded = pool_size=3\n";
+    for name in ["pgbouncer.ini", "node2.ini"] {
+        let before = read(name);
+        std::fs::write(pooler.path(name), format!("{before}{added}")).unwrap();
+        let (code, text) = run("--json");
+        assert!(code != 0 && text.contains("would be lost") && read(name).ends_with(added), "{text}");
+        std::fs::write(pooler.path(name), before).unwrap();
+    }
+    std::fs::write(pooler.path("node1.ini"), read("node1.ini") + "added = pool_size=3\n").unwrap();
+    assert!(run("--json").0 == 0 && read("node2.ini").contains("added = pool_size=3"));
 
     pooler.run(&cluster);
     cluster.nodes().iter().for_each(|node| support::signal(node.daemon_pid().unwrap(), Signal::HUP));

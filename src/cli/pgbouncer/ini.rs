@@ -24,6 +24,13 @@ pub(super) fn included(line: &str) -> Option<&str> {
     line.trim().strip_prefix("%include").map(str::trim)
 }
 
+/// Returns the number of the first line that is neither a comment nor the `%include` of `file`.
+pub(super) fn line_besides_include(text: &str, file: &str) -> Option<usize> {
+    let is_other =
+        |line: &str| !line.is_empty() && !line.starts_with([';', '#']) && included(line) != Some(file);
+    text.lines().map(str::trim).position(is_other).map(|index| index + 1)
+}
+
 pub(super) fn has_settings(text: &str) -> bool {
     sections(text).any(|(section, _)| section == "pgbouncer")
 }

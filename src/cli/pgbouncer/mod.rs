@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 pub struct PgbouncerArgs {
     #[command(flatten)]
     target: Target,
-    /// PgBouncer's main configuration file.
+    /// PgBouncer's main configuration file. `pooler.config_file` says where the other files go.
     #[arg(long, value_name = "FILE", default_value = "/etc/pgbouncer/pgbouncer.ini")]
     ini: PathBuf,
     /// Reads and writes every file of PgBouncer below this directory, which holds a copy from a host that is not a member.
@@ -47,9 +47,8 @@ impl PgbouncerArgs {
         decoded.map_err(|why| anyhow::anyhow!("{}: {why}", failed()))
     }
 
-    fn require(&self, path: &Path) -> anyhow::Result<String> {
-        let missing =
-            || format!("{} does not exist: name PgBouncer's file with --ini", self.place(path).display());
+    fn require(&self, path: &Path, remedy: &str) -> anyhow::Result<String> {
+        let missing = || format!("{} does not exist: {remedy}", self.place(path).display());
         self.read(path)?.with_context(missing)
     }
 }
@@ -104,12 +103,22 @@ fn wanted_files(
     let (servers, main) = (servers::of(config)?, std::path::absolute(&args.ini)?);
     let first =
         PathBuf::from(pooler.file_of(&servers.first().context("the cluster has no data member")?.member));
-    let (common, text) = (first.with_file_name("common.ini"), args.require(&main)?);
+    let text = args.require(&main, "name PgBouncer's file with --ini, which is relative to --root")?;
+    let (common, restore) = (first.with_file_name("common.ini"), "PgBouncer includes it, so restore it");
     // After the first run, the main file only includes the file of one member, which has the databases.
     let is_members =
         |file: &&str| config.membership.members().iter().any(|it| pooler.file_of(&it.name) == *file);
     let (settings, with_databases) = match text.lines().filter_map(ini::included).find(is_members) {
-        Some(file) => (args.require(&common)?, args.require(Path::new(file))?),
+        Some(file) => {
+            if let Some(line) = ini::line_besides_include(&text, file) {
+                anyhow::bail!(
+                    "{}, line {line}, would be lost: move settings to {} and databases to {file}",
+                    args.place(&main).display(),
+                    common.display()
+                );
+            }
+            (args.require(&common, restore)?, args.require(Path::new(file), restore)?)
+        }
         None => (text.clone(), text),
     };
     anyhow::ensure!(
@@ -122,6 +131,16 @@ fn wanted_files(
     databases.extend(databases.is_empty().then_some(("*", "")));
     let mut wanted = vec![(common.clone(), ini::common(&settings, login.user()))];
     for server in &servers {
+        let file = PathBuf::from(pooler.file_of(&server.member));
+        let before = args.read(&file)?.unwrap_or_default();
+        let is_lost = |name: &&str| *name != "*" && databases.iter().all(|(kept, _)| kept != name);
+        if let Some(name) = ini::databases(&before).into_iter().map(|(name, _)| name).find(is_lost) {
+            anyhow::bail!(
+                "the database {name} in {} would be lost: add it to the file that {} includes, or delete its line",
+                args.place(&file).display(),
+                args.place(&main).display()
+            );
+        }
         let entry = |(name, parameters): &(&str, &str)| match pooler.databases.is_empty()
             || *name == "*"
             || pooler.databases.iter().any(|it| it == name)
@@ -131,7 +150,7 @@ fn wanted_files(
         };
         let entries: String = databases.iter().map(entry).collect();
         let text = format!("%include {}\n[databases]\n{entries}", common.display());
-        wanted.push((pooler.file_of(&server.member).into(), text));
+        wanted.push((file, text));
     }
     wanted.extend(with_login(args, &settings, &login, report)?);
     wanted.push((main, format!("%include {}\n", first.display())));
