@@ -20,8 +20,9 @@ const GRACE: Duration = Duration::from_secs(65);
 /// The file in the log directory that names the newest segment that this member could not fetch.
 const UNFETCHED: &str = "unfetched-segment";
 /// A standby with `archive_cleanup_command` may have deleted the segment itself. A segment from the primary's earlier timelines may
-/// have expired.
-const LAST_ARCHIVED: &str = "SELECT last_archived_wal FROM pg_stat_archiver WHERE last_archived_wal ~ '^[0-9A-F]{24}$' \
+/// have expired. After a base backup, the last archived file is the backup history file, which is named after a segment.
+const LAST_ARCHIVED: &str = "SELECT left(last_archived_wal, 24) FROM pg_stat_archiver \
+    WHERE last_archived_wal ~ '^[0-9A-F]{24}([.][0-9A-F]{8}[.]backup)?$' \
     AND current_setting('archive_cleanup_command') = '' AND left(last_archived_wal, 8) = left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
 /// The term, and when the local PostgreSQL was started and last loaded its configuration.
