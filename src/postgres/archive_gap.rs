@@ -166,7 +166,9 @@ impl ArchiveGap {
                 Ok(()) => {
                     self.note_archived(&name);
                     if !std::mem::replace(&mut accepted, true) && commands.restore.is_empty() {
-                        // The archive works. If it keeps refusing an earlier segment, it already has that segment.
+                        // The archive works. If it keeps refusing an earlier segment, it already has that segment. This
+                        // says nothing about an earlier timeline, whose gap a former primary could not fill either.
+                        refused.retain(|older| older.get(..8) == name.get(..8));
                         for older in refused.drain(..) {
                             for _ in 0..REFUSALS_OF_A_DUPLICATE {
                                 if attempt(data_dir, commands, &older).await.is_ok() {
