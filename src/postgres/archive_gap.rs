@@ -287,3 +287,23 @@ fn keep_copy(data_dir: &Path, name: &str) -> io::Result<bool> {
 fn status_file(data_dir: &Path, name: &str, status: &str) -> PathBuf {
     data_dir.join(format!("pg_wal/archive_status/{name}.{status}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_refused_segment_counts_as_a_duplicate_only_on_the_timeline_of_an_accepted_one() {
+        let names = ["000000010000000000000004", "000000020000000000000005", "000000020000000000000006"];
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("pg_wal")).unwrap();
+        for name in names {
+            fs::write(dir.path().join("pg_wal").join(name), "WAL").unwrap();
+        }
+        let mut gap = ArchiveGap { missing: names.map(str::to_owned).into(), ..ArchiveGap::default() };
+        let commands = ArchiveCommands { archive: format!("test %f = {}", names[2]), restore: String::new() };
+        gap.fill(dir.path(), &commands).await;
+        assert_eq!(gap.missing, names[..1]);
+        assert!(gap.failure.is_some());
+    }
+}
