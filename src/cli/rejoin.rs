@@ -10,6 +10,7 @@ use super::exclusion::{self, Absence, Exclusion};
 use super::request::submit;
 use super::standby_configuration::restore_if_emptied;
 use super::{Target, connect, load, owner};
+use crate::wait::{Progress, poll};
 use anyhow::Context as _;
 use output::ProgressPrinter;
 use pgfo_api::rejoin::SILENCE_MAX;
@@ -35,6 +36,8 @@ use tokio::signal::unix::{SignalKind, signal};
 const START_MAX: Duration = Duration::from_secs(600);
 /// A service manager restarts a stopped service within seconds.
 const UNIT_MAX: Duration = Duration::from_secs(20);
+/// How long a rejoin waits for another process to leave the data directory.
+const UNUSED_WITHIN: Duration = Duration::from_secs(15);
 /// The exit code that a shell reports for a process that SIGINT terminated.
 const INTERRUPTED: i32 = 130;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -388,18 +391,17 @@ fn primary_in(report: StatusReport) -> Result<String, Refusal> {
 }
 
 /// Refuses if another process, such as a shell or a backup, uses the data directory. The rejoin would move the data away under
-/// that process.
+/// that process. Some end by themselves: the daemon's test of `restore_command`, and pgBackRest's asynchronous workers.
 fn require_unused_data_dir(job: &Job) -> Result<(), Refusal> {
-    let others = scan(&job.data_dir).context("could not list the processes that use the data directory")?;
-    match others.iter().find(|process| !process.belongs_to_postgres(&others)) {
-        None => Ok(()),
-        Some(other) => refused(format!(
-            "{} (process {}) is using {}: stop that process first",
-            other.name,
-            other.pid,
-            job.data_dir.display()
-        )),
-    }
+    let (data_dir, failed) = (&job.data_dir, "could not list the processes that use the data directory");
+    let unused = poll(UNUSED_WITHIN, || {
+        let others = scan(data_dir).context(failed)?;
+        Ok(others.iter().find(|it| !it.belongs_to_postgres(&others)).map_or(Progress::Done(()), |other| {
+            let (name, pid, dir) = (&other.name, other.pid, data_dir.display());
+            Progress::Pending(format!("{name} (process {pid}) is using {dir}: stop that process first"))
+        }))
+    });
+    unused.map_err(|it| if it.exit == Exit::Unknown { Refusal::refused(it.why) } else { it })
 }
 
 /// Returns the service manager's unit that runs PostgreSQL.

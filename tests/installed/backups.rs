@@ -44,6 +44,7 @@ fn backups(hosts: &Hosts, host: &str) -> String {
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn the_guide_leads_from_the_first_backup_to_a_point_in_time_restore() {
     if !hosts::possible() {
         return;
@@ -89,6 +90,8 @@ fn the_guide_leads_from_the_first_backup_to_a_point_in_time_restore() {
     hosts.run(old, "systemctl start pgbackrest-backup");
     assert_eq!(backups(&hosts, new), "2");
 
+    // The daemon's test of the archive runs in the data directory for a moment, as this process does.
+    hosts.run(old, "systemd-run --uid postgres --working-directory /var/lib/postgresql/15/main sleep 5");
     follow(&hosts, "Rebuild a member", "");
     await_healthy(&hosts, "the rebuild");
 
