@@ -5,6 +5,8 @@ finish_installation() {
   config=/etc/pgfo/pgfo.toml
   # The daemon runs as postgres, and no other user may read its private key.
   install -d -o postgres -g postgres -m 0700 /etc/pgfo/tls
+  getent passwd pgfo-http >/dev/null ||
+    useradd --system --user-group --no-create-home --home-dir / --shell /usr/sbin/nologin --comment 'pgfo HTTP server' pgfo-http
 
   [ -d /run/systemd/system ] || return 0
   systemctl --system daemon-reload
@@ -17,7 +19,11 @@ finish_installation() {
   if systemctl --quiet is-active pgfo-shadow.service; then
     invoke restart pgfo-shadow.service || echo "pgfo: the shadow daemon did not start; see journalctl -u pgfo-shadow" >&2
   fi
-  systemctl --quiet is-active pgfo.service || systemctl --quiet is-active pgfo-guard.service || [ "$1" = abort-remove ] || return 0
+  if ! systemctl --quiet is-active pgfo.service && ! systemctl --quiet is-active pgfo-guard.service && [ "$1" != abort-remove ]; then
+    systemctl --quiet is-active pgfo-shadow.service ||
+      echo "pgfo: this host is set up as a member, but its daemon is stopped, so it takes no part in a failover. To start it, run: systemctl start pgfo" >&2
+    return 0
+  fi
 
   if ! pgfo daemon --check --config "$config" >/dev/null; then
     echo "pgfo: $config is not valid for this release, so the previous release keeps running. Correct the file, then run: systemctl restart pgfo && systemctl reload pgfo-guard" >&2

@@ -2,6 +2,13 @@
 # Runs before the package is removed. It leaves PostgreSQL running, and restores its unit to the state before pgfo was set up. If
 # that is not safe, it exits with 1, which cancels the removal. The package's script defines `invoke`, which starts and stops units.
 prepare_removal() {
+  if [ -e /etc/pgfo/pgfo.toml ] && systemctl --quiet is-enabled pgfo.service 2>/dev/null; then
+    cat >&2 <<'END'
+pgfo: warning: this host is still set up as a member. PostgreSQL keeps pgfo's settings and replication slots, which no daemon maintains
+any more: commits may wait for ever for a standby that fails, and its slot keeps WAL. Unless you are about to install pgfo again, do so
+now, and run `pgfo leave` for the whole cluster, or `pgfo member remove` and `pgfo init --undo` for this host.
+END
+  fi
   if [ -d /run/systemd/system ]; then
     invoke stop pgfo-shadow.service
     was=$(systemctl is-active pgfo.service || true)
@@ -41,5 +48,5 @@ prepare_removal() {
     fi
     systemctl stop pgfo-http.service
   fi
-  rm -rf /run/pgfo /run/pgfo-check
+  rm -rf /run/pgfo /run/pgfo-check /run/pgfo-http
 }

@@ -21,7 +21,7 @@ Packager: @MAINTAINER@
 Requires: iproute util-linux
 Requires(pre): /usr/sbin/groupadd /usr/sbin/useradd
 Requires(preun): coreutils grep
-Requires(posttrans): coreutils
+Requires(posttrans): coreutils /usr/sbin/useradd
 
 %description
 # @description@

@@ -17,6 +17,7 @@ mod injected;
 #[cfg(not(feature = "fault-injection"))]
 mod not_injected;
 mod observer;
+mod orders;
 mod peers;
 mod periodic;
 mod pooler_drivers;
@@ -50,6 +51,7 @@ pub use dispatcher::{DaemonOrder, EffectDispatcher};
 pub use emergency::{end_at_once, spawn_vital};
 pub use held::Held;
 pub use observer::{Observe, Observer};
+pub use orders::is_allowed_on_witness;
 pub use peers::{Envelope, listen_to_peers};
 pub use periodic::sleep_about;
 pub use pgfo_core::instances::postgres_of;

@@ -1,7 +1,7 @@
 //! The PeerLink actor, which converts the link's events into observations.
 
 use super::observer::Observer;
-use super::removed;
+use super::{orders, removed};
 use pgfo_core::MemberView;
 use pgfo_events::{BootId, Incarnation, MemberId, Message, Observation, ProcessIdentity};
 use pgfo_peer::{CallFrame, DisconnectReason, Hello, PeerEvent, Refusal, RefusedReason};
@@ -62,7 +62,9 @@ pub async fn listen_to_peers(
             PeerEvent::Received { member, message } => {
                 let Envelope { sent_by, message } = message;
                 let admitted = removed::admitted(&view.borrow(), member, message);
-                if let Some(message) = admitted {
+                if let Some(message) =
+                    admitted.filter(|it| orders::admits(&view.borrow(), member, it, &logger))
+                {
                     if let Message::ReadinessChecked(new) = &message
                         && new.loaded != 0
                         && view.borrow().readiness_of(member).is_none_or(|old| old.loaded != new.loaded)

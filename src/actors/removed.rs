@@ -1,6 +1,7 @@
 //! Filters what a removed member sends (K4). It may learn of its removal and of the primaries since then, but nothing that it
 //! says has an effect on this member.
 
+use super::orders::is_order;
 use pgfo_core::MemberView;
 use pgfo_events::{Heartbeat, MemberId, Message, Term, Verdict};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ pub(super) fn admitted(view: &MemberView, from: MemberId, message: Message) -> O
     }
     // M6: its vote counts until the second step of its removal.
     if view.votes(from) {
-        return Some(message).filter(|message| !is_order(message));
+        return Some(message).filter(|message| !is_order(view, from, message));
     }
     match message {
         // Only the numbers by which the sender is behind remain. The roles answer them with the member list and the history.
@@ -33,25 +34,6 @@ pub(super) fn admitted(view: &MemberView, from: MemberId, message: Message) -> O
         Message::MembersCommitted(_) if view.has_left(view.me()) => Some(message),
         _ => None,
     }
-}
-
-/// Returns whether a message carries an operator's command, in the form of any release.
-const fn is_order(message: &Message) -> bool {
-    matches!(
-        message,
-        Message::Request(_)
-            | Message::AdoptionRequested
-            | Message::AdoptionConfirmed
-            | Message::SwitchoverRequested { .. }
-            | Message::PauseRequestRelayed { .. }
-            | Message::ResumeRequestRelayed(_)
-            | Message::PauseDeclaredOver(_)
-            | Message::RestartRequestRelayed { .. }
-            | Message::RestartNotice(_)
-            | Message::MembersRequestRelayed(_)
-            | Message::RejoinRequestRelayed(_)
-            | Message::Losses(_)
-    )
 }
 
 #[cfg(test)]

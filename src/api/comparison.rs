@@ -72,6 +72,24 @@ pub struct NotCompared {
     pub why: String,
 }
 
+impl Comparison {
+    /// Returns the comparison without the values of settings and without rules.
+    #[must_use]
+    pub fn concealed(&self) -> Self {
+        let mut concealed = self.clone();
+        for difference in concealed.differences.iter_mut().filter(|it| it.kind.is_configured()) {
+            if matches!(difference.kind, Kind::Hba | Kind::Ident) {
+                "a rule".clone_into(&mut difference.name);
+            }
+            for it in &mut difference.values {
+                it.value = it.value.as_ref().map(|_| format!("(hidden) #{}", it.variant));
+                it.pending = it.pending.as_ref().map(|_| format!("(hidden) #{}", it.eventual_variant));
+            }
+        }
+        concealed
+    }
+}
+
 impl Difference {
     /// Returns whether all members agree, on the value in effect and on the pending one.
     pub fn is_only_pending(&self) -> bool {

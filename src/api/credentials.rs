@@ -22,6 +22,8 @@ calls! {
     TrustAuthority = "trust-authority" -> ();
     ChangePassword = "change-password" -> u64;
     FetchPassword = "fetch-password" -> Password;
+    UpdateAccess = "update-access" -> AccessState;
+    RestrictRole = "restrict-role" -> Vec<String>;
 }
 
 /// What two members tell each other when they connect, and after each change.
@@ -59,6 +61,9 @@ pub struct CredentialState {
     pub password_generation: u64,
     /// Why the last change of the password is not complete on this member.
     pub password_unfinished: Option<String>,
+    /// The key of the new authority that the member's administrator has accepted. An earlier release accepts any, and sends `None`.
+    #[serde(default)]
+    pub accepted_authorities: Option<Vec<Fingerprint>>,
 }
 
 /// Creates a private key, which never leaves its host, and returns the public key in PEM format.
@@ -76,6 +81,9 @@ pub struct InstallCertificate {
 pub struct TrustAuthority {
     pub certificate: String,
     pub alone: bool,
+    /// The certificate with which a trusted authority names this one as its successor.
+    #[serde(default)]
+    pub endorsement: Option<String>,
 }
 
 /// Asks the primary to give the role a new random password, and returns its generation.
@@ -89,9 +97,37 @@ pub struct ChangePassword {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FetchPassword {}
 
+/// Makes a data member update pgfo's rules in `pg_hba.conf` now, and the primary also the roles of the witnesses.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct UpdateAccess {}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct AccessState {
+    /// The members that are admitted. The list is empty without `[access]`.
+    pub admitted: Vec<String>,
+    /// The networks in pgfo's rules, or `None` if `pg_hba.conf` has no such rules.
+    pub networks: Option<Vec<String>>,
+    /// The subnets of the member's own address.
+    pub subnets: Vec<String>,
+    /// The addresses of the current sessions of the members' role that belong to no member.
+    pub other_clients: Vec<std::net::IpAddr>,
+    /// Whether the daemon logs in to its local instance as a superuser other than the members' role.
+    pub has_own_superuser: bool,
+}
+
+/// Makes the primary withdraw the privileges that the members' role does not need. Returns the statements, or none if there is
+/// nothing to withdraw.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RestrictRole {
+    pub dry_run: bool,
+}
+
 /// It has no `Debug`, so that it cannot be logged.
 #[derive(Serialize, Deserialize)]
 pub struct Password {
     pub generation: u64,
     pub password: String,
+    /// Whether the password is that of the caller's own role as a witness.
+    #[serde(default)]
+    pub is_of_witness: bool,
 }

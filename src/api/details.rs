@@ -113,3 +113,21 @@ pub struct PendingValue {
     pub old_value: String,
     pub new_value: String,
 }
+
+impl PendingValue {
+    /// Returns the entry for a setting whose values must not be shown.
+    pub fn hidden() -> Self {
+        Self { old_value: pgfo_config::MASK.to_owned(), new_value: pgfo_config::MASK.to_owned() }
+    }
+}
+
+impl Details {
+    /// Returns the details without the values of settings.
+    #[must_use]
+    pub fn concealed(mut self) -> Self {
+        let pending =
+            self.server.iter_mut().flat_map(|server| Arc::make_mut(server).pending_restart.values_mut());
+        pending.for_each(|value| *value = PendingValue::hidden());
+        self
+    }
+}

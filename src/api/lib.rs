@@ -14,6 +14,7 @@ pub mod exclusion;
 pub mod hooks;
 pub mod http_endpoint;
 pub mod incidents;
+pub mod leave;
 pub mod matrix;
 pub mod member_state;
 pub mod membership;

@@ -1,8 +1,9 @@
-//! The calls with which `pgfo replication` and `pgfo timing` change the whole cluster.
+//! The calls with which `pgfo replication`, `pgfo timing` and `pgfo set` change the whole cluster.
 
 use super::call::Call;
 use pgfo_config::{Overrides, Preset, Replication};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Asks a member for its replication mode and its timing. It changes nothing.
 #[derive(Debug, Serialize, Deserialize)]
@@ -37,6 +38,22 @@ pub struct Inspected {
     pub in_force: Option<InForce>,
     /// Why the member could not apply the proposed overrides.
     pub obstacle: Option<String>,
+    /// `None` from a release without `pgfo set`.
+    #[serde(default)]
+    pub settings: Option<MemberSettings>,
+}
+
+/// The keys of `pgfo set` on one member.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct MemberSettings {
+    /// The value in effect of each key that a command has ever set, with its secrets masked.
+    pub values: BTreeMap<String, Option<String>>,
+    /// Why the member does not apply some of the keys.
+    pub unapplied: Vec<String>,
+    /// The paths in the proposed hooks, each with whether the member has such a file.
+    pub files: BTreeMap<String, bool>,
+    /// Whether the member is a witness that keeps WAL.
+    pub keeps_wal: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

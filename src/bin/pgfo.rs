@@ -96,6 +96,22 @@ enum Command {
     /// A majority of the voters must be reachable, and the other members receive the preset when they connect. `reset` requires
     /// that the members' files agree.
     Timing(pgfo_cli::overrides::timing::TimingArgs),
+    /// Sets the virtual address, the HTTP server, hooks, poolers and other keys of pgfo.toml for the whole cluster.
+    ///
+    /// The keys are those of the sections vip, http, hooks, failover, rejoin and access, `config.may_differ`, and `pooler` with a list
+    /// of addresses. They take precedence over the files. A majority of the voters must be reachable, and the other members receive
+    /// the keys when they connect. A key that names a command needs `config.accept_changes` on every data member.
+    Set(pgfo_cli::overrides::set::SetArgs),
+    /// Reduces the privileges of a cluster that an earlier release has set up, while it runs.
+    ///
+    /// All members must be reachable. The command restricts pgfo's rules in pg_hba.conf, gives each witness a role of its own, changes
+    /// the password, and withdraws the privileges that the members' role does not need.
+    Harden(pgfo_cli::harden::HardenArgs),
+    /// Takes pgfo off all members. The primary stays the same, and its standbys keep streaming.
+    ///
+    /// The command must run as root on a data member, and all members must be reachable. It ends quorum commit, and drops pgfo's
+    /// replication slots.
+    Leave(pgfo_cli::leave::LeaveArgs),
     /// Lists, adds, removes and changes members while the cluster runs.
     Member(pgfo_cli::member::MemberArgs),
     /// Replaces the role's password, a certificate or the certificate authority while the cluster runs.
@@ -217,6 +233,9 @@ fn main() -> ExitCode {
         Command::Reload(args) => pgfo_cli::reload::run(args),
         Command::Replication(args) => pgfo_cli::overrides::replication::run(args),
         Command::Timing(args) => pgfo_cli::overrides::timing::run(args),
+        Command::Set(args) => pgfo_cli::overrides::set::run(args),
+        Command::Harden(args) => pgfo_cli::harden::run(args),
+        Command::Leave(args) => pgfo_cli::leave::run(args),
         Command::Member(args) => pgfo_cli::member::run(args),
         Command::Rotate(args) => pgfo_cli::rotate::run(args),
         Command::Guard(args) => pgfo_cli::guard::run(args),

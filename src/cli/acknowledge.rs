@@ -56,7 +56,11 @@ pub fn run(args: &AcknowledgeArgs) -> anyhow::Result<Exit> {
     };
     let mut out = pipe::stdout();
     if args.json {
-        writeln!(out, "{}", json!({ "acknowledged": !args.dry_run, "lost_commits": losses }))?;
+        writeln!(
+            out,
+            "{}",
+            json!({ "acknowledged": !args.dry_run, "changed": !args.dry_run && !losses.is_empty(), "lost_commits": losses })
+        )?;
         return Ok(Exit::Ok);
     }
     if losses.is_empty() {
@@ -92,9 +96,11 @@ fn acknowledge_archive(args: &AcknowledgeArgs, config: &Config) -> anyhow::Resul
     let mut out = pipe::stdout();
     let done = if args.dry_run { "not acknowledged yet" } else { "acknowledged" };
     match segments.first().zip(segments.last()) {
-        _ if args.json => {
-            writeln!(out, "{}", json!({ "acknowledged": !args.dry_run, "missing_segments": segments }))?
-        }
+        _ if args.json => writeln!(
+            out,
+            "{}",
+            json!({ "acknowledged": !args.dry_run, "changed": !args.dry_run && !segments.is_empty(), "missing_segments": segments })
+        )?,
         Some((first, last)) => {
             let what = format!("the WAL archive may lack segments from {first} to {last}");
             writeln!(out, "{done}: {}; point-in-time recovery cannot pass them", printable(what))?;

@@ -98,11 +98,15 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
     let Answer { term, plan, .. } = serde_json::from_value(answer)
         .context("the daemon runs a different pgfo version than this command")?;
     if let Some(term) = term {
-        return done(args, term, None);
+        return done(args, term, None, false);
     }
     if args.dry_run {
         if args.json {
-            writeln!(pipe::stdout(), "{}", json!({ "member": args.name, "dry_run": true, "plan": plan }))?;
+            writeln!(
+                pipe::stdout(),
+                "{}",
+                json!({ "changed": false, "member": args.name, "dry_run": true, "plan": plan })
+            )?;
         } else {
             writeln!(pipe::stdout(), "{} would become the primary.", args.name)?;
             for warning in plan.iter().flat_map(|plan| &plan.warnings) {
@@ -175,7 +179,7 @@ fn adopt(args: &AdoptArgs, config: &Config, mut plan: Option<Plan>) -> anyhow::R
         Err(refusal) => return Ok(refusal.report()),
     };
     if let Some(term) = answer.term {
-        return done(args, term, plan.as_ref());
+        return done(args, term, plan.as_ref(), false);
     }
     let mut show = |reported: Plan| {
         if plan.is_none() {
@@ -190,7 +194,7 @@ fn adopt(args: &AdoptArgs, config: &Config, mut plan: Option<Plan>) -> anyhow::R
         "asked {name} to run for election in the next term; waiting for it to become the primary"
     );
     match submission.outcome_with(show) {
-        Ok(Primary { term, .. }) => done(args, term, plan.as_ref()),
+        Ok(Primary { term, .. }) => done(args, term, plan.as_ref(), true),
         Err(Refusal { exit: Exit::Unknown, why }) => {
             anstream::eprintln!(
                 "pgfo: {name} is not the primary after {}, but may still be promoted:",
@@ -208,10 +212,14 @@ fn adopt(args: &AdoptArgs, config: &Config, mut plan: Option<Plan>) -> anyhow::R
     }
 }
 
-fn done(args: &AdoptArgs, term: u64, plan: Option<&Plan>) -> anyhow::Result<Exit> {
+fn done(args: &AdoptArgs, term: u64, plan: Option<&Plan>, changed: bool) -> anyhow::Result<Exit> {
     let name = &args.name;
     if args.json {
-        writeln!(pipe::stdout(), "{}", json!({ "primary": name, "term": term, "plan": plan }))?;
+        writeln!(
+            pipe::stdout(),
+            "{}",
+            json!({ "changed": changed, "primary": name, "term": term, "plan": plan })
+        )?;
     } else {
         writeln!(pipe::stdout(), "{name} is the primary of term {term}")?;
     }

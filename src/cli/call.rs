@@ -44,11 +44,11 @@ pub(super) fn call_all<'a, C: Call<Reply: Send> + Sync>(
 }
 
 /// Runs `ask` for each member, and returns the results in the same order. A slow member does not delay the others.
-pub(super) fn concurrently<'a, T: Send>(members: &[&'a str], ask: impl Fn(&'a str) -> T + Sync) -> Vec<T> {
+pub(super) fn concurrently<M: Copy + Sync, T: Send>(members: &[M], ask: impl Fn(M) -> T + Sync) -> Vec<T> {
     let next = AtomicUsize::new(0);
     let ask_next = || {
         let at = next.fetch_add(1, Ordering::Relaxed);
-        members.get(at).map(|name| (at, ask(name)))
+        members.get(at).map(|name| (at, ask(*name)))
     };
     let mut results: Vec<_> = std::thread::scope(|scope| {
         let work = || std::iter::from_fn(ask_next).collect::<Vec<_>>();

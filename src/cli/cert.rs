@@ -290,7 +290,9 @@ pub fn show(file: &Path) -> anyhow::Result<Shown> {
 
 fn made_text(made: &Made, json: bool) -> anyhow::Result<String> {
     if json {
-        return Ok(serde_json::to_string(made)?);
+        let mut document = serde_json::to_value(made)?;
+        document["changed"] = true.into();
+        return Ok(document.to_string());
     }
     let mut lines = vec![
         format!("created {} (valid until {})", made.certificate.display(), made.expires),

@@ -3,7 +3,7 @@
 
 use super::rejoin::output::ProgressPrinter;
 use super::standby_configuration as configuration;
-use super::{Target, load, owner, pipe, rejoin};
+use super::{Target, load_to_act, owner, pipe, rejoin};
 use anyhow::Context as _;
 use pgfo_config::{Config, Conninfo, Postgres, read_duration};
 use pgfo_core::Nanos;
@@ -80,7 +80,7 @@ impl CopyArgs {
 
 /// Runs the command.
 pub fn run(args: &CloneArgs) -> anyhow::Result<Exit> {
-    let config = load(&args.target.config)?;
+    let config = load_to_act(&args.target.config)?;
     let Some(postgres) = &config.postgres else {
         anyhow::bail!("{}: this member is a witness; it has no PostgreSQL", args.target.config.display());
     };

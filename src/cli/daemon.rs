@@ -41,7 +41,9 @@ pub struct Service {
 /// # Errors
 /// Returns an error if the daemon cannot start. Later failures are reported in the logs.
 pub fn run(args: &DaemonArgs, service: &Service) -> anyhow::Result<Exit> {
-    let (config, mut warnings) = match Config::load(&args.config) {
+    let is_strict = args.check || rustix::process::geteuid().is_root();
+    let load = if is_strict { Config::load } else { Config::load_or_last_valid };
+    let (config, mut warnings) = match load(&args.config) {
         Ok((config, warnings)) if args.shadow => (config.into_shadow(), warnings),
         Ok(loaded) => loaded,
         Err(errors) => {

@@ -1,7 +1,7 @@
 //! `pgfo guard`: decides whether the local PostgreSQL may start unsealed (L9), for use in `ExecStartPre=`. With `--serve`, it
 //! runs the guard process itself (L6).
 
-use super::{Target, load, pipe};
+use super::{Target, load, load_file, load_to_act, owner, pipe};
 use anyhow::Context as _;
 use pgfo_config::Config;
 use pgfo_host::exit::Exit;
@@ -66,7 +66,7 @@ pub fn run(args: &GuardArgs) -> anyhow::Result<Exit> {
         unit::remove(&config)?;
         return Ok(Exit::Ok);
     }
-    let config = load(&args.target.config)?;
+    let config = load_to_act(&args.target.config)?;
     if args.check_units {
         let Some(postgres) = &config.postgres else { return Ok(Exit::Ok) };
         let path = std::path::absolute(&args.target.config)
@@ -98,6 +98,12 @@ pub fn run(args: &GuardArgs) -> anyhow::Result<Exit> {
             }
         };
     }
+    owner::continue_as_owner(
+        &postgres.data_directory,
+        &args.target.config,
+        "guard",
+        args.dry_run.then_some("--dry-run"),
+    )?;
     if !args.dry_run {
         await_rejoin(&config)?;
     }
@@ -124,6 +130,10 @@ fn install(path: &Path) -> anyhow::Result<Exit> {
         writeln!(pipe::stdout(), "this member is a witness; there is no PostgreSQL to guard").ok();
         return Ok(Exit::Degraded);
     };
+    // The drop-ins exist if the daemon has run before, and the guard has to start.
+    if load_file(path).is_err() {
+        return Ok(Exit::Ok);
+    }
     let units = Units::of(
         postgres,
         &std::path::absolute(path).context("could not resolve the path of the configuration file")?,

@@ -5,7 +5,10 @@ use clap::Command;
 
 /// The tasks and their commands. docs/commands.md is generated in this order.
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Set up a cluster", &["init", "invite", "join", "clone", "import", "cert", "haproxy", "pgbouncer"]),
+    (
+        "Set up a cluster",
+        &["init", "invite", "join", "clone", "import", "cert", "haproxy", "pgbouncer", "leave"],
+    ),
     (
         "Monitor and maintain a cluster",
         &[
@@ -17,11 +20,13 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "pause",
             "resume",
             "config",
+            "set",
             "reload",
             "replication",
             "timing",
             "member",
             "rotate",
+            "harden",
             "hook",
             "postgres",
         ],

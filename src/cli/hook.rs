@@ -76,7 +76,11 @@ pub fn run(args: &HookArgs) -> anyhow::Result<Exit> {
     };
     let (mut out, path) = (pipe::stdout(), common.hook.path());
     match &run {
-        _ if common.json => writeln!(out, "{}", json!({ "member": member, "run": run }))?,
+        _ if common.json => writeln!(
+            out,
+            "{}",
+            json!({ "changed": action != HookAction::Test, "member": member, "run": run })
+        )?,
         None => writeln!(out, "{path} on {member} is no longer reported as failed")?,
         Some(run) => {
             writeln!(out, "{path} on {member} {} ({} ms)", printable(run.outcome.clone()), run.took_ms)?;

@@ -1,22 +1,18 @@
 //! The steps that `pgfo init` and `pgfo join` share: writing pgfo's files on this host and starting pgfo.
 
 use super::wait::{Progress, poll};
-use super::{ask, load};
+use super::{ask, load_file};
 use pgfo_api::status::StatusReport;
 use pgfo_config::{Config, ConfigWriter, Http, PeerAddress, VipAddress};
 use pgfo_events::ListedMember;
 use pgfo_host::exit::Refusal;
-use pgfo_set_up::files::{self, CONFIG, Owner, PASSWORDS, TLS_DIR, USER};
+use pgfo_set_up::files::{self, CONFIG, FIRST_LINE, Owner, PASSWORDS, TLS_DIR, USER};
 use pgfo_set_up::{role, systemd};
 use pgfo_system::control::Request;
 use serde::Deserialize as _;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// The first line of a generated configuration. It shows readers who wrote the file, and shows `--undo` that the file may be
-/// removed.
-const FIRST_LINE: &str = "Written by pgfo. `pgfo init --undo` removes it.";
 
 /// Refuses unless this process runs as root.
 pub(super) fn only_root(command: &str) -> Result<(), Refusal> {
@@ -76,11 +72,11 @@ pub(super) fn conninfo(host: &str, port: u16) -> String {
 /// Returns an error if the configuration was not written by pgfo or is invalid.
 pub(super) fn configured() -> Result<Option<Config>, Refusal> {
     let Ok(text) = pgfo_system::limited::read_to_string(CONFIG) else { return Ok(None) };
-    if text.lines().next().and_then(|line| line.strip_prefix("# ")) != Some(FIRST_LINE) {
+    if !files::is_generated(&text) {
         let why = format!("{CONFIG} exists and was not written by pgfo, so this host is already set up");
         return Err(Refusal::refused(format!("{why}; to start over, move that file away")));
     }
-    Ok(Some(load(Path::new(CONFIG))?))
+    Ok(Some(load_file(Path::new(CONFIG))?))
 }
 
 /// The configuration values for the member's PostgreSQL.
@@ -92,6 +88,8 @@ pub(super) struct Beside {
     pub(super) delayed: bool,
     pub(super) accept_changes: bool,
     pub(super) vip: Option<VipAddress>,
+    /// The networks of `[access]`. A member that joins copies that section from the primary.
+    pub(super) networks: Option<Vec<String>>,
 }
 
 const LAG_MAX_COMMENT: &str = "\
@@ -122,6 +120,9 @@ pub(super) fn config_text(
         }
         if let Some(address) = beside.vip {
             file.section("[vip]").key("address", address.to_string());
+        }
+        if let Some(networks) = &beside.networks {
+            file.section("[access]").key("networks", networks.clone());
         }
         if beside.accept_changes {
             file.section("[config]").key("accept_changes", true);
@@ -165,21 +166,13 @@ pub(super) fn write_certificates(member: &str, ca: &str, certificate: &str, key:
     files::write(&dir.join(format!("{member}.crt")), certificate, 0o644, owner)
 }
 
-/// Writes the password of the database role, for daemons and WAL receivers.
-pub(super) fn write_password(password: &str) -> anyhow::Result<()> {
+/// Writes the password of this member's database role, and that for local logins if there is one.
+pub(super) fn write_passwords(role: &str, password: &str, local: Option<&str>) -> anyhow::Result<()> {
+    let local = local.map(|password| format!("*:*:*:{}:{password}\n", role::LOCAL_ROLE)).unwrap_or_default();
     let text = format!(
-        "# Written by pgfo: the password of the database role {}.\n*:*:*:{}:{password}\n",
-        role::ROLE,
-        role::ROLE
+        "# Written by pgfo: the password of the database role {role}.\n*:*:*:{role}:{password}\n{local}"
     );
     files::write(Path::new(PASSWORDS), &text, 0o600, Owner::named(USER)?)
-}
-
-/// Returns the password that an earlier run or a rotation wrote. A pooler's console may have another one.
-pub(super) fn password() -> Option<String> {
-    let text = pgfo_system::limited::read_to_string(PASSWORDS).ok()?;
-    let line = text.lines().find(|line| !line.starts_with('#') && !line.contains(":pgbouncer:"))?;
-    line.rsplit(':').next().map(str::to_owned)
 }
 
 /// Starts the daemon and the guard, and enables them at boot.

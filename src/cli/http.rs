@@ -1,7 +1,8 @@
 //! `pgfo http`: runs the HTTP server.
 
-use super::{Target, load, pipe};
+use super::{Target, pipe};
 use pgfo_host::exit::Exit;
+use pgfo_http::Origin;
 use std::io::Write as _;
 
 /// Arguments of `pgfo http`.
@@ -13,6 +14,9 @@ use std::io::Write as _;
 pub struct HttpArgs {
     #[command(flatten)]
     target: Target,
+    /// Takes the settings from the directory that the daemon shares with the packaged unit, instead of the configuration file.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "detach"])]
+    directory: Option<std::path::PathBuf>,
     /// Prints the server's URL and exits. Exits with 1 if http.listen is not set, which makes systemd skip the unit.
     #[arg(long)]
     check: bool,
@@ -24,11 +28,15 @@ pub struct HttpArgs {
 
 /// Runs the server until it is stopped.
 pub fn run(args: &HttpArgs) -> anyhow::Result<Exit> {
-    let config = load(&args.target.config)?;
+    let origin = match &args.directory {
+        Some(directory) => Origin::Daemon(std::path::absolute(directory)?),
+        None => Origin::File(std::path::absolute(&args.target.config)?),
+    };
+    let settings = origin.load()?;
     if !args.check {
-        return pgfo_http::run(config, &args.target.config, args.detach);
+        return pgfo_http::run(settings, origin, args.detach);
     }
-    let url = config.http_url();
+    let url = settings.url;
     writeln!(
         pipe::stdout(),
         "{}",

@@ -52,12 +52,12 @@ impl HttpOption {
     /// Refuses a value that contradicts the member's existing file, which a repeated command does not write again.
     pub(super) fn require_same(&self, existing: Option<&Config>) -> Result<(), Refusal> {
         let Some((wanted, config)) = self.http.zip(existing) else { return Ok(()) };
-        let change = match wanted.listen(&config.this_member().address) {
+        let value = match wanted.listen(&config.this_member().address) {
             listen if listen == config.http.as_ref().map(|http| http.listen) => return Ok(()),
-            Some(listen) => format!("set `listen = \"{listen}\"` in its section [http]"),
-            None => "remove its section [http]".to_owned(),
+            Some(listen) => listen.to_string(),
+            None => String::new(),
         };
-        Err(Refusal::refused(format!("{CONFIG} already exists: {change}, and run `systemctl reload pgfo`")))
+        Err(Refusal::refused(format!("{CONFIG} already exists: run `pgfo set http.listen={value}` instead")))
     }
 
     /// Returns the settings for the member `name` at `own`. `primary` is the primary's name and section, which the option overrides.

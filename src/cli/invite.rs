@@ -3,18 +3,19 @@
 use super::call::call;
 use super::init::CERTIFICATE_DAYS;
 use super::member::{self, with_port};
+use super::overrides::set;
 use super::report::{Key, Report};
 use super::wait::{Progress, poll};
-use super::{Target, cert, host, keys, load, pipe};
+use super::{Target, cert, harden, host, keys, load_to_act, pipe, require_data_member};
 use anyhow::Context as _;
 use pgfo_api::credentials::InspectCredentials;
-use pgfo_config::{Config, PeerAddress, read_duration, read_members};
+use pgfo_config::{Config, PeerAddress, TomlText, read_duration, read_members};
 use pgfo_core::Nanos;
 use pgfo_events::{ListedMember, MemberList};
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_peer::Fingerprint;
 use pgfo_set_up::access::Access;
-use pgfo_set_up::files::AUTHORITY;
+use pgfo_set_up::files::{AUTHORITY, stored_password};
 use pgfo_set_up::invitation::{ADD_WAL_STORE, Invitation};
 use pgfo_set_up::network::{self, Reach};
 use pgfo_set_up::{instance, marked, role, settings};
@@ -94,12 +95,13 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
     if !args.dry_run {
         keep_for_owner(&args.name)?;
     }
-    let config = load(&args.target.config)?;
+    let config = load_to_act(&args.target.config)?;
+    require_data_member(&config)?;
     let name = &args.name;
     let address = with_port(&args.address);
     let address = PeerAddress::parse(&address).map_err(|why| format!("the address {address:?} {why}"))?;
     require_key(&args.authority)?;
-    let password = host::password().ok_or_else(|| {
+    let password = stored_password(role::ROLE).ok_or_else(|| {
         let why =
             "this cluster was not set up by `pgfo init`, so the password of its database role is not known";
         let page = "/usr/share/doc/pgfo/members.md";
@@ -117,6 +119,10 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         if args.keep_wal {
             anstream::eprintln!("If {name} keeps no WAL yet, {ADD_WAL_STORE}.");
         }
+        // Only a new invitation takes the privilege away, so that a repeated command cannot stop a WAL store.
+        if args.keep_wal {
+            let_stream(&config, args, report)?;
+        }
         if args.dry_run {
             return Ok(None);
         }
@@ -124,10 +130,7 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         let list = written_list(&config, before.edition)?;
         let about =
             format!("{name} has already joined, so this file contains no key and admits no other host.");
-        let keep_wal = args.keep_wal;
-        let used =
-            Invitation { about, keep_wal, ..Invitation::new(&config.cluster.name, name, list, valid_for) };
-        return Ok(Some(with_configuration(&config, used)?));
+        return Ok(Some(Invitation { about, ..without_secrets(args, &config, list)? }));
     }
     let port = args.postgres_port.or_else(|| own_port(&config)).unwrap_or(5432);
     let wanted = ListedMember {
@@ -165,11 +168,7 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         ));
     }
     report.add(format!("Issue a key for {name}, which replaces that of any earlier invitation."));
-    let ungranted = primary_without_grant(&config)?;
-    let grant = format!("`{}` so that `pgfo join` can read the primary's configuration.", role::GRANT_FILES);
-    if ungranted.is_some() {
-        report.add(format!("Run {grant}"));
-    }
+    let_stream(&config, args, report)?;
     if args.dry_run {
         report.print_changes();
         pipe::say(&format!("{name} can be invited; nothing was changed"));
@@ -180,20 +179,24 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
     keys::invite(&config, name, &signed.certificate, valid_for, known.is_some())?;
     let after = member::change(&config, &before, wanted, AGREED_WITHIN)?;
     let list = written_list(&config, after.edition)?;
-    if let Some(primary) = ungranted {
-        primary.ask(&format!("SET synchronous_commit = local; {}", role::GRANT_FILES))?;
-        anstream::eprintln!("Ran {grant}");
+    if config.access.is_some() {
+        harden::await_admitted(&config, after.primary.as_deref().unwrap_or_default(), name)?;
     }
+    let invitation = without_secrets(args, &config, list)?;
     let invitation = Invitation {
         ca: pgfo_system::limited::read_to_string(args.authority.join("ca.crt"))
             .context("could not read the CA certificate")?,
         certificate: signed.certificate,
         key: signed.key,
-        password,
-        keep_wal: args.keep_wal,
-        ..Invitation::new(&config.cluster.name, name, list, valid_for)
+        password: if invitation.role() == role::ROLE {
+            password
+        } else {
+            role::password_of_witness(name, &password)
+        },
+        local_password: stored_password(role::LOCAL_ROLE)
+            .filter(|_| invitation.access.is_local_role_separate),
+        ..invitation
     };
-    let invitation = with_configuration(&config, invitation)?;
     member::await_votes(&config, AGREED_WITHIN);
     Ok(Some(invitation))
 }
@@ -261,24 +264,52 @@ fn own_instance(config: &Config) -> anyhow::Result<Option<instance::Instance>> {
     Ok(instance::running()?.into_iter().find(|found| Some(&found.data_dir) == data_dir))
 }
 
-/// Returns the local instance if it is the primary and pgfo's role may not read its files. Release 0.2.0 did not grant that.
-fn primary_without_grant(config: &Config) -> anyhow::Result<Option<instance::Instance>> {
-    let Some(instance) = own_instance(config)? else { return Ok(None) };
-    let lacks = !settings::inspect(&instance)?.in_recovery && instance.ask(role::READS_FILES)? == [["f"]];
-    Ok(lacks.then_some(instance))
+/// Lists a witness among those whose roles may stream WAL, or removes the name from that list.
+fn let_stream(config: &Config, args: &InviteArgs, report: &mut Report) -> Result<(), Refusal> {
+    let Some(access) =
+        config.access.as_ref().filter(|it| it.wal_witnesses.contains(&args.name) != args.keep_wal)
+    else {
+        return Ok(());
+    };
+    let mut names: Vec<String> =
+        access.wal_witnesses.iter().filter(|name| **name != args.name).cloned().collect();
+    names.extend(args.keep_wal.then(|| args.name.clone()));
+    let verb = if args.keep_wal { "Allow" } else { "Forbid" };
+    report.add(format!("{verb} the role of {} to stream WAL (access.wal_witnesses).", args.name));
+    let wanted = [("access.wal_witnesses", Some(TomlText::of_list(&names)))].into();
+    set::change(config, wanted, args.dry_run, &mut Report::default())?;
+    report.changed |= !args.dry_run;
+    Ok(())
 }
 
-/// Adds the local PostgreSQL's pg_hba.conf rules to the invitation.
-fn with_configuration(config: &Config, invitation: Invitation) -> Result<Invitation, Refusal> {
-    let Some(instance) = own_instance(config)? else { return Ok(invitation) };
-    let hba_file = settings::inspect(&instance)?.hba_file;
-    let clients = pgfo_system::limited::read(&hba_file)
-        .with_context(|| format!("could not read {}", hba_file.display()))?;
-    let mut access = Access::written(&clients).unwrap_or_default();
-    access.local_role |= !instance.admits_owner()?;
-    let clients =
-        String::from_utf8_lossy(&marked::renewed(&clients, &[], marked::BlockPosition::Top)).into_owned();
-    Ok(Invitation { clients, access, ..invitation })
+/// Returns the invitation with what its host needs to know about the logins. A witness needs only the kind of its own role.
+fn without_secrets(args: &InviteArgs, config: &Config, list: MemberList) -> Result<Invitation, Refusal> {
+    let is_restricted = config.access.is_some();
+    let networks =
+        config.access.as_ref().map_or_else(|| Access::default().networks, |it| it.networks.clone());
+    let (mut access, mut clients) = (Access { networks, is_restricted, ..Access::default() }, String::new());
+    if args.witness {
+        access.networks.clear();
+    } else if let Some(instance) = own_instance(config)? {
+        let hba_file = settings::inspect(&instance)?.hba_file;
+        let text = pgfo_system::limited::read(&hba_file)
+            .with_context(|| format!("could not read {}", hba_file.display()))?;
+        access = Access { is_restricted, ..Access::written(&text).unwrap_or(access) };
+        // A daemon of an earlier release cannot send the rules.
+        if !is_restricted {
+            access.local_role |= !instance.admits_owner()?;
+            clients = String::from_utf8_lossy(&marked::renewed(&text, &[], marked::BlockPosition::Top))
+                .into_owned();
+        }
+    } else if stored_password(role::LOCAL_ROLE).is_some() {
+        (access.local_role, access.is_local_role_separate) = (true, true);
+    }
+    let valid_for = Duration::from_nanos(args.valid_for.0);
+    Ok(Invitation {
+        clients,
+        keep_wal: args.keep_wal,
+        ..Invitation::new(&config.cluster.name, &args.name, list, access, valid_for)
+    })
 }
 
 /// Restricts the output file to its owner, because the shell created it world-readable. Refuses to write to a terminal.

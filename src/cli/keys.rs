@@ -10,9 +10,10 @@ use pgfo_config::Config;
 use pgfo_host::credential_files::{self as files, KEYS};
 use pgfo_host::exit::Refusal;
 use pgfo_peer::tls::key_in;
-use pgfo_peer::{Fingerprint, KeyList, KeyObjection, TlsMaterial, TlsPaths, redeem_invitation, unix_now};
+use pgfo_peer::{Fingerprint, KeyList, KeyObjection, TlsMaterial, TlsPaths, Visitor, unix_now};
 use pgfo_set_up::invitation::Invitation;
 use pgfo_set_up::systemd;
+use pgfo_set_up::transfer::Snapshot;
 use pgfo_system::limited;
 use std::time::Duration;
 
@@ -73,22 +74,54 @@ pub(super) fn has_used(config: &Config, invitation: &Invitation) -> bool {
     installed == Some(key) || keys.is_ok_and(|keys| keys.is_retired(&invitation.member, key))
 }
 
-/// Presents the invitation to the members, so that it does not expire while the data is copied. Refuses if the members object.
-/// A member that is unreachable or runs an earlier release is skipped, and judges the key when the daemon connects.
-pub(super) fn redeem(invitation: &Invitation) -> Result<(), Refusal> {
+fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("could not start the I/O runtime")
+}
+
+/// Returns the identity that an invitation gives its host.
+pub(super) fn visitor(invitation: &Invitation) -> Result<Visitor<'_>, Refusal> {
     let Invitation { cluster, member, ca, certificate, key, .. } = invitation;
-    if key.is_empty() {
-        return Ok(());
-    }
     let named = || "the invitation".into();
     let paths = TlsPaths { ca: named(), certificate: named(), key: named() };
     let contents = [ca, certificate, key].map(String::as_bytes);
     let material = TlsMaterial::of_pem(&paths, contents, member, cluster).map_err(|why| why.to_string())?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.context("could not start the I/O runtime")?;
-    let mut outcome = Ok(());
-    for other in invitation.members.members.iter().filter(|other| !other.removed && other.name != *member) {
-        let presented = redeem_invitation(&material, cluster, member, &other.name, &other.address);
+    Ok(Visitor { material, cluster, name: member })
+}
+
+/// Returns the identity of a configured host.
+pub(super) fn own_visitor(config: &Config) -> anyhow::Result<Visitor<'_>> {
+    let tls = config.tls.clone().context("this member has no certificate")?;
+    let (paths, cluster, name) = (
+        TlsPaths { ca: tls.ca, certificate: tls.certificate, key: tls.key },
+        &config.cluster.name,
+        &config.node.name,
+    );
+    Ok(Visitor { material: TlsMaterial::load(&paths, name, cluster)?, cluster, name })
+}
+
+/// Asks the daemon of `member` at `address` for its configuration, without a daemon on this host.
+pub(super) fn read_snapshot(visitor: &Visitor<'_>, member: &str, address: &str) -> anyhow::Result<Snapshot> {
+    let reply = runtime()?.block_on(visitor.read_configuration(member, address))?;
+    // The parser's own message could quote a secret.
+    Ok(serde_json::from_slice::<Result<Snapshot, CallError>>(&reply)
+        .ok()
+        .context("its reply is malformed")??)
+}
+
+/// Presents the invitation to the members, so that it does not expire while the data is copied. Refuses if the members object.
+/// A member that is unreachable or runs an earlier release is skipped, and judges the key when the daemon connects.
+pub(super) fn redeem(invitation: &Invitation) -> Result<(), Refusal> {
+    if invitation.key.is_empty() {
+        return Ok(());
+    }
+    let (visitor, runtime, mut outcome) = (visitor(invitation)?, runtime()?, Ok(()));
+    for other in
+        invitation.members.members.iter().filter(|other| !other.removed && other.name != invitation.member)
+    {
+        let presented = visitor.redeem(&other.name, &other.address);
         let Ok(objection) = runtime.block_on(presented) else { continue };
         let Some((objection, why)) = objection else { return Ok(()) };
         outcome = Err(Refusal::refused(format!("{} refuses this invitation: {why}", other.name)));

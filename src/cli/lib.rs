@@ -17,6 +17,7 @@ pub mod first_process;
 pub mod generate;
 pub mod guard;
 pub mod haproxy;
+pub mod harden;
 pub mod help;
 pub mod hook;
 mod host;
@@ -28,6 +29,7 @@ pub mod init;
 pub mod invite;
 pub mod join;
 mod keys;
+pub mod leave;
 pub mod member;
 mod member_trial;
 pub mod overrides;
@@ -35,6 +37,7 @@ pub(crate) mod owner;
 pub mod pause;
 pub mod pgbouncer;
 pub mod pipe;
+mod plan;
 pub mod postgres;
 pub mod rejoin;
 pub mod reload;
@@ -67,9 +70,36 @@ pub struct Target {
     pub config: PathBuf,
 }
 
-/// Loads the configuration for a client command, ignoring warnings.
+/// Loads the configuration for a command that only talks to the daemon. An invalid file is reported, and the last valid one is used.
 pub fn load(path: &Path) -> anyhow::Result<Config> {
+    load_file(path).or_else(|why| {
+        let (config, _) = Config::load_or_last_valid(path).map_err(|_| anyhow::anyhow!("{why}"))?;
+        anstream::eprintln!(
+            "warning: the last valid configuration is used, because the file is invalid: {why}"
+        );
+        Ok(config)
+    })
+}
+
+/// Loads the configuration file itself, ignoring warnings.
+pub fn load_file(path: &Path) -> anyhow::Result<Config> {
     Config::load(path).map(|(config, _)| config).map_err(|errors| anyhow::anyhow!("{errors}"))
+}
+
+/// Loads the configuration for a command that runs programs or writes files. Root cannot trust the daemon's copy of it.
+fn load_to_act(path: &Path) -> anyhow::Result<Config> {
+    if rustix::process::geteuid().is_root() { load_file(path) } else { load(path) }
+}
+
+/// K5: refuses a command that changes the members, the credentials or the settings on a witness. The other members would refuse it.
+fn require_data_member(config: &Config) -> Result<(), pgfo_host::exit::Refusal> {
+    let why = || {
+        format!(
+            "{} is a witness, which may not change that: run the command on a data member",
+            config.node.name
+        )
+    };
+    config.postgres.as_ref().map(drop).ok_or_else(|| pgfo_host::exit::Refusal::refused(why()))
 }
 
 /// Loads the configuration that names the event log, for a command that was given no log.

@@ -96,10 +96,21 @@ struct AddArgs {
 /// Runs the command.
 pub fn run(args: &MemberArgs) -> anyhow::Result<Exit> {
     let config = load(&args.config)?;
-    match changed(args, &config) {
-        Ok(members) => {
+    let result = members(&config).map_err(|why| Refusal::from(&why));
+    match result.and_then(|before| Ok((changed(args, &config, before.clone())?, before))) {
+        Ok((members, before)) => {
             if args.json {
-                writeln!(pipe::stdout(), "{}", serde_json::to_string(&members)?)?;
+                let mut document = serde_json::to_value(&members)?;
+                if !matches!(args.command, MemberCommand::List) {
+                    let state = |it: &Members| {
+                        (
+                            it.pending.is_some(),
+                            it.members.iter().map(|it| (it.member.clone(), it.key)).collect::<Vec<_>>(),
+                        )
+                    };
+                    document["changed"] = (state(&before) != state(&members)).into();
+                }
+                writeln!(pipe::stdout(), "{document}")?;
             } else {
                 write!(pipe::stdout(), "{}", table(&members))?;
             }
@@ -109,8 +120,10 @@ pub fn run(args: &MemberArgs) -> anyhow::Result<Exit> {
     }
 }
 
-fn changed(args: &MemberArgs, config: &Config) -> Result<Members, Refusal> {
-    let members = members(config).map_err(|why| Refusal::from(&why))?;
+fn changed(args: &MemberArgs, config: &Config, members: Members) -> Result<Members, Refusal> {
+    if !matches!(args.command, MemberCommand::List) {
+        crate::require_data_member(config)?;
+    }
     let tried = |wanted: ListedMember, allow_unreachable| {
         Trial { config, members: &members, wanted: &wanted, allow_unreachable }.run().map(|()| wanted)
     };

@@ -4,6 +4,7 @@
 use anyhow::Context as _;
 use pgfo_system::os::as_user;
 use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
@@ -16,4 +17,17 @@ pub(crate) fn this_program(data_dir: &Path) -> anyhow::Result<Option<(Command, u
     };
     let program = std::env::current_exe().context("could not determine the path of this program")?;
     Ok(Some((as_user(data.uid(), data.gid(), &program), data.uid())))
+}
+
+/// Replaces this process with the same command as the owner of the data directory, if it is root's. The command then follows that
+/// owner's links with that owner's rights.
+pub(crate) fn continue_as_owner<'a>(
+    data_dir: &Path,
+    config: &Path,
+    name: &str,
+    arguments: impl IntoIterator<Item = &'a str>,
+) -> anyhow::Result<()> {
+    let Some((mut command, _)) = this_program(data_dir)? else { return Ok(()) };
+    command.arg(name).args(arguments).arg("--config").arg(std::path::absolute(config)?).current_dir("/");
+    Err(command.exec()).context("could not run this command as the owner of the data directory with setpriv")
 }

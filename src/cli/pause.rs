@@ -111,7 +111,7 @@ pub fn pause(args: &PauseArgs) -> anyhow::Result<Exit> {
         anstream::eprintln!("warning: {warning}");
     }
     if args.json {
-        writeln!(pipe::stdout(), "{}", json!({ "pause": seen }))?;
+        writeln!(pipe::stdout(), "{}", json!({ "changed": true, "pause": seen }))?;
     } else {
         let until = &seen.until;
         writeln!(
@@ -129,6 +129,9 @@ pub fn resume(args: &ResumeArgs) -> anyhow::Result<Exit> {
     let outcome = match submit(&config, command, Duration::from_nanos(args.timeout.0)) {
         Ok((ResumeReceipt { paused: false }, _)) => {
             anstream::eprintln!("the cluster is not paused");
+            if args.json {
+                writeln!(pipe::stdout(), "{}", json!({ "changed": false }))?;
+            }
             return Ok(Exit::Ok);
         }
         Ok((_, submission)) => submission.outcome(),
@@ -139,7 +142,7 @@ pub fn resume(args: &ResumeArgs) -> anyhow::Result<Exit> {
         Err(refusal) => return Ok(refusal.report()),
     };
     if args.json {
-        writeln!(pipe::stdout(), "{}", json!({ "primary": primary, "term": term }))?;
+        writeln!(pipe::stdout(), "{}", json!({ "changed": true, "primary": primary, "term": term }))?;
     } else {
         writeln!(pipe::stdout(), "the pause is over: {primary} is the primary of term {term}")?;
     }

@@ -1,13 +1,15 @@
-//! `pgfo postgres start|stop|reload`: operates this member's PostgreSQL with the configured commands. A start first runs the
+//! `pgfo postgres start|stop|reload`: operates this member's PostgreSQL with the configured commands, or through its unit. A start first runs the
 //! check of `pgfo guard` (L9), for hosts where no service manager does.
 
 use super::exclusion::{self, Absence, Exclusion};
-use super::{Target, guard, load, pipe};
+use super::{Target, guard, load_to_act, owner, pipe};
 use anyhow::Context as _;
 use pgfo_config::Postgres;
-use pgfo_host::exit::Exit;
+use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::local_postgres::control;
-use pgfo_postgres::{CommandEnd, CommandReport, START_LOG, StartOptions};
+use pgfo_host::unit::Units;
+use pgfo_postgres::{CommandEnd, CommandReport, Postmaster, START_LOG, StartOptions, unit_of};
+use pgfo_set_up::systemd;
 use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
@@ -43,12 +45,31 @@ pub struct PostgresArgs {
 
 /// Runs the command.
 pub fn run(args: &PostgresArgs) -> anyhow::Result<Exit> {
-    let config = load(&args.target.config)?;
+    let config = load_to_act(&args.target.config)?;
     let Some(postgres) = &config.postgres else {
         anyhow::bail!("{}: this member is a witness; it has no PostgreSQL", args.target.config.display());
     };
+    let action = match args.what {
+        What::Start => "start",
+        What::Stop => "stop",
+        What::Reload => "reload",
+    };
+    let unit = match unit_for(args, postgres)? {
+        Some(unit) if !rustix::process::geteuid().is_root() && args.what == What::Stop => {
+            let why = format!(
+                "systemd would start PostgreSQL again, because {unit} runs it: run this command as root"
+            );
+            return Ok(Refusal::refused(why).report());
+        }
+        unit => unit.filter(|_| rustix::process::geteuid().is_root()),
+    };
+    if unit.is_none() || args.dry_run {
+        let arguments = std::iter::once(action).chain(args.dry_run.then_some("--dry-run"));
+        owner::continue_as_owner(&postgres.data_directory, &args.target.config, "postgres", arguments)?;
+    }
     let control = control(postgres)?;
-    if args.what == What::Start {
+    // A unit runs this check itself.
+    if args.what == What::Start && (unit.is_none() || args.dry_run) {
         guard::decide(&config, args.dry_run)?;
     }
     if args.dry_run {
@@ -63,11 +84,6 @@ pub fn run(args: &PostgresArgs) -> anyhow::Result<Exit> {
             Err(refusal) => return Ok(refusal.report()),
         }
         let data = postgres.data_directory.display();
-        let action = match args.what {
-            What::Start => "start",
-            What::Stop => "stop",
-            What::Reload => "reload",
-        };
         writeln!(pipe::stdout(), "pgfo would {action} the PostgreSQL instance in {data}")?;
         return Ok(Exit::Ok);
     }
@@ -77,6 +93,12 @@ pub fn run(args: &PostgresArgs) -> anyhow::Result<Exit> {
         Ok(exclusion) => exclusion.inspect(Exclusion::warn),
         Err(refusal) => return Ok(refusal.report()),
     };
+    if let Some(unit) = unit {
+        systemd::run(&[action, &unit])?;
+        exclusion.into_iter().for_each(Exclusion::end_when_noticed);
+        writeln!(pipe::stdout(), "done with `systemctl {action} {unit}`")?;
+        return Ok(Exit::Ok);
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let report = runtime.block_on(async {
         match args.what {
@@ -97,6 +119,25 @@ pub fn run(args: &PostgresArgs) -> anyhow::Result<Exit> {
         return done.with_context(|| format!("see {}", postgres.data_directory.join(START_LOG).display()));
     }
     done
+}
+
+/// Returns the systemd unit that has to start or stop PostgreSQL, unless a custom command does that.
+fn unit_for(args: &PostgresArgs, postgres: &Postgres) -> anyhow::Result<Option<String>> {
+    if !systemd::is_there() {
+        return Ok(None);
+    }
+    let units = Units::of(postgres, &std::path::absolute(&args.target.config)?);
+    Ok(match args.what {
+        What::Stop if postgres.stop_command.is_none() => {
+            // Without D-Bus, only root can ask systemd, but every user can read the postmaster's control group.
+            let Ok(postmaster) = Postmaster::open(&postgres.data_directory) else { return Ok(None) };
+            unit_of(postmaster.pid()).context("could not find PostgreSQL's systemd unit")?
+        }
+        What::Start if postgres.start_command.is_none() && rustix::process::geteuid().is_root() => {
+            units.discover()?.into_iter().next().map(|service| service.name)
+        }
+        _ => None,
+    })
 }
 
 /// Warns that the service manager does not know an instance that it did not start. It neither stops that instance cleanly nor

@@ -9,7 +9,7 @@ mod turn;
 use super::exclusion::{self, Absence, Exclusion};
 use super::request::submit;
 use super::standby_configuration::restore_if_emptied;
-use super::{Target, connect, load, owner};
+use super::{Target, connect, load_to_act, owner};
 use crate::wait::{Progress, poll};
 use anyhow::Context as _;
 use output::ProgressPrinter;
@@ -93,7 +93,7 @@ fn refused<T>(why: impl Into<String>) -> Result<T, Refusal> {
 
 /// Runs the command.
 pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
-    let config = load(&args.target.config)?;
+    let config = load_to_act(&args.target.config)?;
     if let Some(name) = args.name.as_deref().filter(|name| *name != config.node.name) {
         if args.copy_command.is_some() || args.from_primary {
             let why = format!(

@@ -1,6 +1,6 @@
 //! `pgfo reload`: makes this member's daemon read its configuration file and its certificates again, and reports its verdict.
 
-use super::{Target, ask, load, pipe};
+use super::{Target, ask, load_file, pipe};
 use anyhow::Context as _;
 use pgfo_api::reload::Reloaded;
 use pgfo_host::exit::{Exit, Refusal};
@@ -33,13 +33,17 @@ pub fn run(args: &ReloadArgs) -> anyhow::Result<Exit> {
         Ok(reloaded) => reloaded,
         Err(refusal) => {
             if args.json {
-                writeln!(out, "{}", json!({ "reloaded": false, "why": refusal.why }))?;
+                writeln!(out, "{}", json!({ "reloaded": false, "changed": false, "why": refusal.why }))?;
             }
             return Ok(refusal.report());
         }
     };
     if args.json {
-        writeln!(out, "{}", json!({ "reloaded": true, "changes": changes, "warnings": warnings }))?;
+        writeln!(
+            out,
+            "{}",
+            json!({ "reloaded": true, "changed": !changes.is_empty(), "changes": changes, "warnings": warnings })
+        )?;
         return Ok(Exit::Ok);
     }
     for warning in warnings {
@@ -57,7 +61,7 @@ pub fn run(args: &ReloadArgs) -> anyhow::Result<Exit> {
 }
 
 fn reload(args: &ReloadArgs) -> Result<Reloaded, Refusal> {
-    let unasked = match load(&args.target.config).map(|config| ask(&config, &Request::Reload)) {
+    let unasked = match load_file(&args.target.config).map(|config| ask(&config, &Request::Reload)) {
         Ok(Ok(reply)) => return Ok(serde_json::from_value(reply).context("could not read the daemon's reply")?),
         Err(why) => Refusal::from(format!("the configuration was not reloaded: {why:#}")),
         Ok(Err(ClientError::Refused(why))) if why.code == "bad-request" => Refusal {

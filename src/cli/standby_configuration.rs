@@ -1,7 +1,7 @@
 //! Gives a member that is cloned or rebuilt the configuration that the primary has at this moment.
 
 use crate::call::call;
-use crate::difference;
+use crate::{difference, keys};
 use anyhow::Context as _;
 use pgfo_api::sync::ReadSnapshot;
 use pgfo_config::{Config, Postgres};
@@ -29,9 +29,16 @@ pub(super) struct Member<'a> {
     pub(super) allow_missing: bool,
 }
 
-/// Reads the primary's configuration. Its daemon needs no privilege for the files, but is reached only through the local daemon.
+/// Reads the primary's configuration from its daemon. If that fails, the role may have the privileges to read it through PostgreSQL.
 pub(super) fn read(config: &Config, name: &str, connector: &Connector) -> Result<Snapshot, Refusal> {
     if let Ok(Ok(snapshot)) = call(config, name, &ReadSnapshot {}, CALL_TIMEOUT) {
+        return Ok(snapshot);
+    }
+    let address =
+        config.membership.members().iter().find(|it| it.name == name).map(|it| it.address.to_string());
+    if let Ok(snapshot) =
+        keys::own_visitor(config).and_then(|it| keys::read_snapshot(&it, name, &address.unwrap_or_default()))
+    {
         return Ok(snapshot);
     }
     Snapshot::fetch(&config.cluster.name, name, connector)

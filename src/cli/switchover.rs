@@ -111,7 +111,11 @@ pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
         Ok(primary) => primary,
         Err(Refusal { exit: Exit::Refused, why }) => {
             if args.json {
-                writeln!(pipe::stdout(), "{}", json!({ "primary": answer.primary, "given_up": why }))?;
+                writeln!(
+                    pipe::stdout(),
+                    "{}",
+                    json!({ "changed": false, "primary": answer.primary, "given_up": why })
+                )?;
             }
             anstream::eprintln!("pgfo: {} remains the primary: {why}", answer.primary);
             return Ok(Exit::Refused);
@@ -120,7 +124,7 @@ pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
     };
     let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
     if args.json {
-        let done = json!({ "primary": primary, "term": term, "took_ms": took_ms });
+        let done = json!({ "changed": true, "primary": primary, "term": term, "took_ms": took_ms });
         writeln!(pipe::stdout(), "{done}")?;
     } else {
         writeln!(pipe::stdout(), "{primary} is the primary of term {term}, {took_ms} ms after the request")?;
@@ -148,7 +152,12 @@ fn asked<'a>(
         Err(refusal) => return Ok(Err(refusal.report())),
     };
     if args.json {
-        writeln!(pipe::stdout(), "{}", serde_json::to_string(&answer)?)?;
+        // The last line of a switchover that begins says what it has changed.
+        let mut line = json!(answer);
+        if dry_run || !answer.begins {
+            line["changed"] = false.into();
+        }
+        writeln!(pipe::stdout(), "{line}")?;
     } else {
         show(&answer)?;
     }

@@ -40,14 +40,20 @@ pub(super) fn require_usable(address: VipAddress, existing: Option<&Config>) -> 
         return match existing.vip.as_ref().is_some_and(|vip| vip.address == address) {
             true => Ok(()),
             false => Err(Refusal::refused(format!(
-                "{CONFIG} already exists: set `address = \"{address}\"` in its section [vip], and run `systemctl reload pgfo`"
+                "{CONFIG} already exists: run `pgfo set vip.address={address}`"
             ))),
         };
     }
-    match pgfo_vip::obstacles(&Vip { address, interface: None })?.first() {
+    require_free(&Vip { address, interface: None })
+}
+
+/// Refuses an address that this host could not serve, or that another host uses.
+pub(super) fn require_free(vip: &Vip) -> Result<(), Refusal> {
+    match pgfo_vip::obstacles(vip)?.first() {
         None => Ok(()),
-        Some(problem) => {
-            Err(Refusal::refused(format!("--vip {address}: {}; {}", problem.what, problem.remedy)))
-        }
+        Some(problem) => Err(Refusal::refused(format!(
+            "the virtual address {}: {}; {}",
+            vip.address, problem.what, problem.remedy
+        ))),
     }
 }

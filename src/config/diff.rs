@@ -29,7 +29,7 @@ impl Config {
     pub fn replacing(self, running: &Self) -> Self {
         // An override that is in effect stays so, even if its file was lost.
         let new =
-            self.with_overrides(self.overrides.merged(running.overrides)).keeping_default_lease(running);
+            self.with_overrides(&self.overrides.merged(&running.overrides)).keeping_default_lease(running);
         if running.shadow { new.into_shadow() } else { new }
     }
 

@@ -93,6 +93,7 @@ pub(super) fn entries(config: &Config) -> Vec<Entry> {
         section([&config.replication]),
         section(&config.http),
         section([&config.sharing]),
+        section(&config.access),
         section(&config.vip),
         section(&config.wal_store),
         hooks

@@ -31,6 +31,15 @@ impl HookCommand {
         }
     }
 
+    /// Returns the words that are absolute paths. One that names no file may be a secret.
+    pub fn paths(&self) -> Vec<String> {
+        let words = match self {
+            Self::Words(words) => words.clone(),
+            Self::Shell(line) => shlex::split(line).unwrap_or_default(),
+        };
+        words.into_iter().filter(|word| word.starts_with('/')).collect()
+    }
+
     /// Returns the program, and a mask in place of everything else.
     pub fn masked(&self) -> String {
         let is_alone = |program: &str| match self {

@@ -83,6 +83,7 @@ table! {
     }
 
     /// `[http]`: the HTTP server. The section names the files that hold its secrets, and never contains a secret itself.
+    #[derive(Serialize, Deserialize)]
     [http] Http {
         /// Sets the `"IP:port"` on which the server listens, such as `"0.0.0.0:8008"`. `"[::]:8008"` covers IPv4 and IPv6.
         listen: SocketAddr = required("0.0.0.0:8008"), values::http_listen, Live, Own;
@@ -289,6 +290,16 @@ table! {
         may_differ: Vec<String> = none, values::patterns, Live, Copied;
     }
 
+    /// `[access]`: the logins of the members to PostgreSQL.
+    #[derive(Default)]
+    [access] Access {
+        /// Lists the networks from which the members may log in, such as `["10.0.0.0/24"]`. The address of each member is admitted
+        /// in addition.
+        networks: Vec<String> = none, values::networks, Live, Copied;
+        /// Lists the witnesses whose roles may stream WAL. `pgfo invite --keep-wal` adds a witness.
+        wal_witnesses: Vec<String> = none, values::member_names, Live, Copied;
+    }
+
     /// `[[pooler]]`: one PgBouncer instance. Each host may log in to it in its own way.
     [pooler] Pooler {
         /// Sets the `"host:port"` of PgBouncer's admin console.
@@ -394,6 +405,7 @@ const SECTIONS: &[&[Key]] = &[
     Fencing::KEYS,
     Replication::KEYS,
     Sharing::KEYS,
+    Access::KEYS,
     Pooler::KEYS,
     Vip::KEYS,
     &HOOK_COMMANDS,

@@ -14,7 +14,7 @@ impl Config {
     /// acknowledged commit after the fork, and the cluster lacks a copy until that member has rejoined.
     pub(super) fn apply_replication(&mut self, replication: Replication) {
         self.replication = replication;
-        if !self.file.sets("rejoin.mode") {
+        if !self.file.sets("rejoin.mode") && self.setting("rejoin.mode").is_none_or(str::is_empty) {
             self.rejoin.mode = if replication.is_quorum() { RejoinMode::Rewind } else { RejoinMode::Manual };
         }
     }
@@ -32,8 +32,11 @@ impl Config {
     /// Returns this configuration with other overrides. A preset that does not fit the timing keys in the file is not applied,
     /// because the member must still be able to start. [`Config::preset_conflict`] reports it.
     #[must_use]
-    pub fn with_overrides(&self, overrides: Overrides) -> Self {
-        let mut new = Self { overrides, ..self.clone() };
+    pub fn with_overrides(&self, overrides: &Overrides) -> Self {
+        let mut new = Self { overrides: overrides.clone(), ..self.clone() };
+        if overrides.settings != self.overrides.settings {
+            new.apply_settings();
+        }
         new.apply_replication(overrides.replication.value.unwrap_or(self.file.replication));
         let fits = |preset: &Preset| self.check_preset(*preset).is_ok();
         let preset = overrides.timing.value.filter(fits).unwrap_or(self.file.preset);
@@ -89,13 +92,14 @@ impl Config {
             warnings
                 .push(("timing.preset", hidden("timing", format!("the preset \"{}\"", self.timing.preset))));
         }
+        warnings.extend(self.keys_hidden_by_settings());
         warnings.extend(self.preset_conflict().map(|fault| ("timing.preset", fault)));
         warnings
     }
 
     /// Returns the comment that the effective text has in a section whose values come from an override.
     pub(super) fn override_comment(&self, section: &str) -> Option<String> {
-        let Overrides { replication, timing } = self.overrides;
+        let Overrides { replication, timing, .. } = self.overrides;
         let (command, edition, file) = match section {
             "[replication]" => replication
                 .value
@@ -104,7 +108,11 @@ impl Config {
                 .value
                 .filter(|preset| *preset == self.timing.preset)
                 .map(|_| ("timing", timing.edition, self.file.preset.to_string()))?,
-            _ => return None,
+            _ => {
+                let keys: Vec<_> =
+                    self.settings_of(section.trim_matches(['[', ']'])).map(|it| it.0).collect();
+                return (!keys.is_empty()).then(|| format!("# Set by `pgfo set`: {}", keys.join(", ")));
+            }
         };
         Some(format!("# Set by `pgfo {command}` (edition {edition}). The file would give: {file}"))
     }
@@ -114,6 +122,7 @@ impl Config {
 mod tests {
     use super::*;
     use crate::{Override, ReplicationMode, ReplicationPolicy, check_synchronous_name};
+    use std::collections::BTreeMap;
 
     /// The file as release 0.3 writes it.
     const SAMPLE: &str = include_str!("../../tests/golden/overrides.json");
@@ -122,6 +131,7 @@ mod tests {
     const OVERRIDES: Overrides = Overrides {
         replication: Override { edition: 3, value: Some(STRICT) },
         timing: Override { edition: 1, value: Some(Preset::Fast) },
+        settings: BTreeMap::new(),
     };
 
     fn config(rest: &str) -> Config {
@@ -144,31 +154,33 @@ mod tests {
         let other = Overrides {
             replication: Override { edition: 3, value: Some(Replication::default()) },
             timing: Override { edition: 2, value: None },
+            ..OVERRIDES
         };
-        let merged = Overrides { replication: OVERRIDES.replication, timing: other.timing };
-        assert_eq!((OVERRIDES.merged(other), other.merged(OVERRIDES)), (merged, merged));
+        let merged = Overrides { replication: OVERRIDES.replication, timing: other.timing, ..OVERRIDES };
+        assert_eq!((OVERRIDES.merged(&other), other.merged(&OVERRIDES)), (merged.clone(), merged));
     }
 
     #[test]
     fn an_override_hides_the_file_until_it_is_reset() {
         let file = config("replication.mode = 'asynchronous'\ntiming.preset = 'tolerant'");
-        let set = file.with_overrides(OVERRIDES);
+        let set = file.with_overrides(&OVERRIDES);
         assert_eq!((set.sync_policy(), set.rejoin.mode), (STRICT.sync_policy(3), RejoinMode::Rewind));
         let keys: Vec<_> = set.override_warnings().into_iter().map(|(key, _)| key).collect();
         assert_eq!((keys, set.lease.duration.as_millis()), (vec!["replication.mode", "timing.preset"], 700));
         assert!(
             set.effective().text.contains("(edition 1). The file would give: tolerant\npreset = \"fast\"")
         );
-        let reset = set.with_overrides(Overrides {
+        let reset = set.with_overrides(&Overrides {
             replication: Override { edition: 4, value: None },
             timing: Override { edition: 2, value: None },
+            ..OVERRIDES
         });
         assert_eq!((reset.effective(), reset.sync_policy().edition), (file.effective(), 4));
     }
 
     #[test]
     fn a_preset_that_would_fence_a_healthy_primary_is_not_applied() {
-        let set = config("heartbeat.interval = '1s'").with_overrides(OVERRIDES);
+        let set = config("heartbeat.interval = '1s'").with_overrides(&OVERRIDES);
         assert_eq!((set.timing.preset, set.replication), (Preset::Default, STRICT));
         assert!(set.preset_conflict().unwrap().problem.contains("heartbeat.interval = \"1s\""));
     }

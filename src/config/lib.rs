@@ -3,6 +3,7 @@
 //! This module defines the file format and the defaults. It must never start anything or display a password. Each error gives
 //! the file, line, column, key and remedy, and as many errors as possible are reported together.
 
+mod cluster_settings;
 mod cluster_wide;
 mod command_line;
 mod conninfo;
@@ -17,6 +18,7 @@ mod http;
 mod http_address;
 pub mod import;
 mod keys;
+mod last_valid;
 mod layers;
 mod listed;
 mod membership;
@@ -45,6 +47,7 @@ mod wal_store;
 mod words;
 mod writer;
 
+pub use cluster_settings::settable_key;
 pub use command_line::CommandLine;
 pub use conninfo::{Conninfo, ConninfoError, MASK};
 pub use diff::{Change, ReloadRefused, diff, reload_changes};
@@ -55,12 +58,13 @@ pub use finding::{ConfigError, ConfigErrors, ERRORS_SHOWN_MAX, Finding, LineColu
 pub use hook_command::HookCommand;
 pub use hooks::{Hook, REPMGR_EVENTS};
 pub use keys::{
-    Cluster, Election, Escalation, Failover, Fencing, Heartbeat, Hooks, Http, Lease, Log, Member, Node,
-    Pooler, Postgres, Rejoin, Replication, Sharing, Timing, Tls, Vip, WalStore,
+    Access, Cluster, Election, Escalation, Failover, Fencing, Heartbeat, Hooks, Http, Lease, Log, Member,
+    Node, Pooler, Postgres, Rejoin, Replication, Sharing, Timing, Tls, Vip, WalStore,
 };
+pub use last_valid::last_valid_places;
 pub use listed::{copy_members, keep_members, members_file, members_stored_at, read_members};
 pub use membership::{MEMBERS_MAX, Membership};
-pub use overrides::{FileChoices, Override, Overrides};
+pub use overrides::{FileChoices, Override, Overrides, TomlText, is_for_witness};
 pub use peer_address::PeerAddress;
 pub use replication::check_synchronous_name;
 pub use schema::{Config, LOG_AGE_MIN, LOG_SIZE_MIN};
@@ -68,8 +72,8 @@ pub use table::{Applies, Key, Scope, Unset};
 pub use tags::{NO_LOAD_BALANCE, NO_SYNC, TAGS_MAX, TagValue, Tags, check_tag, tags_table};
 pub use units::{ByteCount, DURATION_MAX};
 pub use validate_times::LeaseTimes;
-pub use values::is_name;
 pub use values::{ATTEMPTS_MAX, HTTP_PORT, INCIDENTS_MAX, PRIORITY_MAX, STANDBYS_MAX};
+pub use values::{is_name, is_network};
 pub use vip::VipAddress;
 pub use words::{
     FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, Preset, RejoinMode, ReplicationMode,
@@ -104,9 +108,7 @@ impl Config {
             ConfigErrors::from(about_file(path, "", fault))
         })?;
         match decode(&bytes) {
-            Ok(text) => Self::parse(path, &text)
-                .and_then(|loaded| in_force(path, loaded))
-                .map(|loaded| overridden(path, loaded)),
+            Ok(text) => Self::load_text(path, &text),
             Err(error) => {
                 let end = error.before.len();
                 let mut findings = Findings::new(path, &error.before);
@@ -116,12 +118,18 @@ impl Config {
         }
     }
 
+    fn load_text(path: &Path, text: &str) -> Result<(Self, Vec<Warning>), ConfigErrors> {
+        Ok(overridden(path, in_force(path, Self::parse(path, text)?)?))
+    }
+
     /// Validates and resolves `text` as the contents of the file `path`.
     pub fn parse(path: &Path, text: &str) -> Result<(Self, Vec<Warning>), ConfigErrors> {
         let mut findings = Findings::new(path, text);
         let (table, errors) = DeTable::parse_recoverable(text);
         if errors.is_empty() {
-            return resolve::resolve(table.get_ref(), findings);
+            let (mut config, warnings) = resolve::resolve(table.get_ref(), findings)?;
+            config.file.text = overrides::FileText(TomlText(text.to_owned()).into());
+            return Ok((config, warnings));
         }
         // The contents of a file with syntax errors are unreliable, so skip the other checks.
         for error in errors.into_iter().take(finding::ERRORS_MAX) {
@@ -156,6 +164,11 @@ impl Config {
 
     pub fn this_member(&self) -> &Member {
         self.membership.this_member()
+    }
+
+    /// Returns whether a member is a witness. An unknown member has no more rights than one.
+    pub fn is_witness(&self, member: MemberId) -> bool {
+        self.membership.members().get(usize::from(member.0)).is_none_or(|it| it.conninfo.is_none())
     }
 
     /// Returns the virtual address that this member holds while it is the primary. A witness ignores `[vip]`.
@@ -211,11 +224,9 @@ fn in_force(
 fn overridden(path: &Path, (config, mut warnings): (Config, Vec<Warning>)) -> (Config, Vec<Warning>) {
     let config = match Overrides::read(&config.log.directory) {
         Ok(overrides) if overrides.is_empty() => return (config, warnings),
-        Ok(overrides) => config.with_overrides(overrides),
+        Ok(overrides) => config.with_overrides(&overrides),
         Err(why) => {
-            let problem = format!(
-                "could not read the values that `pgfo replication` and `pgfo timing` have set: {why}"
-            );
+            let problem = format!("could not read the values that commands have set for the cluster: {why}");
             let fault =
                 ConfigFault::new(problem, "restart the daemon, which receives them from the other members");
             warnings.push(Warning(about_file(path, "", fault)));

@@ -7,6 +7,7 @@ use super::membership::Membership;
 use super::peer_address::PeerAddress;
 use super::words::MemberRole;
 use pgfo_events::{ListedMember, MemberList};
+use pgfo_system::links;
 use pgfo_system::os::write_whole;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -120,7 +121,7 @@ fn remove(path: &Path) -> io::Result<()> {
     if path.symlink_metadata().is_err_and(|e| e.kind() == io::ErrorKind::NotFound) {
         return Ok(());
     }
-    match std::fs::remove_file(path) {
+    match links::resolve(path, links::Purpose::Entry).and_then(|path| std::fs::remove_file(&path.held)) {
         Err(e) if !matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Err(e),
         _ => Ok(()),
     }

@@ -1,4 +1,4 @@
-//! The overrides: values that `pgfo replication` and `pgfo timing` have set for the whole cluster. The daemon cannot write the
+//! The overrides: values that `pgfo replication`, `pgfo timing` and `pgfo set` have set for the whole cluster. The daemon cannot write the
 //! configuration file, so each member stores them next to its event log. They take precedence over the file.
 
 use super::keys::{Member, Replication};
@@ -6,13 +6,30 @@ use super::listed::{read_near_log, store_near_log};
 use super::reader::is_set;
 use super::words::Preset;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use toml::de::DeTable;
 
 const FILE: &str = "overrides.json";
 pub(super) const REPLICATION_KEYS: [&str; 3] =
     ["replication.mode", "replication.standbys", "replication.policy"];
+
+/// TOML that may hold a secret.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TomlText(pub String);
+
+impl std::fmt::Debug for TomlText {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("TomlText")
+    }
+}
+
+/// Returns whether a witness receives a key. The others can hold secrets, and a witness does not need them.
+pub fn is_for_witness(key: &str) -> bool {
+    ["access.", "http.", "vip."].iter().any(|section| key.starts_with(section)) || key == "config.may_differ"
+}
 
 /// One override. The higher edition wins. Two commands that ran at the same time can have the same edition, and the greater
 /// value wins then.
@@ -25,23 +42,39 @@ pub struct Override<T> {
 }
 
 /// All overrides. This type is stored and sent as JSON.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Overrides {
     pub replication: Override<Replication>,
     pub timing: Override<Preset>,
+    /// The keys of `pgfo set`, each with its value in TOML. An empty value stands for a key that is not set.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<String, Override<TomlText>>,
 }
 
 impl Overrides {
     /// Returns the newer one of each override.
     #[must_use]
-    pub fn merged(self, other: Self) -> Self {
-        Self { replication: self.replication.max(other.replication), timing: self.timing.max(other.timing) }
+    pub fn merged(&self, other: &Self) -> Self {
+        let mut settings = self.settings.clone();
+        for (key, theirs) in &other.settings {
+            let ours = settings.entry(key.clone()).or_default();
+            *ours = theirs.max(ours).clone();
+        }
+        let (replication, timing) = (self.replication.max(other.replication), self.timing.max(other.timing));
+        Self { replication, timing, settings }
+    }
+
+    /// Returns the part that a witness may see.
+    #[must_use]
+    pub fn for_witness(mut self) -> Self {
+        self.settings.retain(|key, _| is_for_witness(key));
+        self
     }
 
     /// Returns whether no command has ever set an override.
-    pub fn is_empty(self) -> bool {
-        self == Self::default()
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
     }
 
     /// Reads the overrides that belong to the event log in `directory`.
@@ -49,9 +82,9 @@ impl Overrides {
         Ok(read_near_log(directory, FILE)?.unwrap_or_default())
     }
 
-    /// Stores the overrides for the event log in `directory`. Removes the file if there are none.
-    pub fn store(self, directory: &Path) -> io::Result<()> {
-        store_near_log(directory, FILE, Some(&self).filter(|it| !it.is_empty())).map(drop)
+    /// Stores the overrides for the event log in `directory`. Returns the file, or removes it if there are none.
+    pub fn store(&self, directory: &Path) -> io::Result<Option<std::path::PathBuf>> {
+        store_near_log(directory, FILE, Some(self).filter(|it| !it.is_empty()))
     }
 }
 
@@ -64,6 +97,17 @@ pub struct FileChoices {
     pub(super) priority: u32,
     /// Those of the keys that the file sets.
     keys: Vec<&'static str>,
+    pub(super) text: FileText,
+}
+
+/// The text of the file, to which the keys of `pgfo set` are applied. Its form makes no difference between two configurations.
+#[derive(Clone, Debug, Default, Eq)]
+pub(super) struct FileText(pub(super) Arc<TomlText>);
+
+impl PartialEq for FileText {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl FileChoices {
@@ -75,6 +119,11 @@ impl FileChoices {
     ) -> Self {
         let keys = timing_keys.chain(REPLICATION_KEYS).chain(["timing.preset", "rejoin.mode"]);
         Self { replication, preset, keys: keys.filter(|key| is_set(table, key)).collect(), ..Self::default() }
+    }
+
+    /// Returns whether the file lists more than one member. That of `pgfo init` does not.
+    pub fn has_other_members(&self) -> bool {
+        self.members.len() > 1
     }
 
     /// Returns whether the file sets `key`, which must be a timing key, a key of `[replication]` or `rejoin.mode`.

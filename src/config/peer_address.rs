@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 /// The address at which a member's daemon listens for its peers.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct PeerAddress {
     host: String,
     port: u16,

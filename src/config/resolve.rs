@@ -35,6 +35,7 @@ fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Con
     let is_sound = |key: &str| findings.borrow().are_sound(&[key]);
     let mut config = Config {
         shadow: false,
+        unapplied: Vec::new(),
         overrides: Overrides::default(),
         file: FileChoices::default(),
         membership: Membership::empty(),
@@ -54,6 +55,7 @@ fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Con
         tls: written(root.section("tls")),
         http: written(root.section("http")).filter(|_| is_sound("http.listen")),
         sharing: keys(root.section("config")),
+        access: written(root.section("access")),
         vip: written(root.section("vip")),
         hooks: hook_keys(root.section("hooks")),
         poolers: root.sections("pooler").into_iter().map(keys).collect(),

@@ -2,9 +2,10 @@
 //!
 //! This is plain data. It must never be changed after loading; a reload builds a new value.
 
+use super::finding::ConfigFault;
 use super::keys::{
-    Cluster, Election, Escalation, Failover, Fencing, Heartbeat, Hooks, Http, Lease, Log, Node, Pooler,
-    Postgres, Rejoin, Replication, Sharing, Timing, Tls, Vip, WalStore,
+    Access, Cluster, Election, Escalation, Failover, Fencing, Heartbeat, Hooks, Http, Lease, Log, Node,
+    Pooler, Postgres, Rejoin, Replication, Sharing, Timing, Tls, Vip, WalStore,
 };
 use super::membership::Membership;
 use super::overrides::{FileChoices, Overrides};
@@ -41,13 +42,17 @@ pub struct Config {
     /// `[wal_store]`: the WAL that this witness keeps, or `None` if it keeps none.
     pub wal_store: Option<WalStore>,
     pub sharing: Sharing,
+    /// `[access]`, or `None` if the daemon manages neither `pg_hba.conf` nor the witnesses' roles.
+    pub access: Option<Access>,
     pub hooks: Hooks,
     /// Whether the daemon runs in shadow mode (`pgfo daemon --shadow`), in which it changes nothing.
     pub shadow: bool,
-    /// The values that commands have set for the cluster. `replication` and `timing` already reflect them.
+    /// The values that commands have set for the cluster. The other fields already reflect them.
     pub overrides: Overrides,
     /// What the file says about the settings that an override, a preset or the member list can replace.
     pub file: FileChoices,
+    /// Why this member does not apply some of the keys that `pgfo set` has set.
+    pub unapplied: Vec<ConfigFault>,
 }
 
 impl Escalation {

@@ -141,6 +141,24 @@ pub(super) fn locations(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault>
     list(value, "locations", remedy, refused)
 }
 
+pub(super) fn member_names(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
+    let remedy = "write a list of members, such as [\"witness1\"]";
+    list(value, "names", remedy, |name| (!is_name(name)).then_some("is not a valid name"))
+}
+
+pub(super) fn networks(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
+    let remedy = "write a list of networks, such as [\"10.0.0.0/24\", \"samenet\"]";
+    list(value, "networks", remedy, |network| (!is_network(network)).then_some("is not a network"))
+}
+
+/// Returns whether a text names a network in `pg_hba.conf`, without depending on DNS.
+pub fn is_network(network: &str) -> bool {
+    let (ip, bits) = network.split_once('/').unwrap_or((network, ""));
+    let bits_max = ip.parse::<std::net::IpAddr>().map(|ip| if ip.is_ipv4() { 32 } else { 128 });
+    bits_max.is_ok_and(|most| bits.parse::<u8>().is_ok_and(|bits| bits <= most))
+        || ["all", "samenet", "samehost"].contains(&network)
+}
+
 /// Parses a list of unique strings. `refused` returns the reason if a string is not allowed.
 pub(super) fn list(
     value: &DeValue<'_>,

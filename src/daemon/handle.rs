@@ -23,7 +23,7 @@ pub(crate) struct Daemon {
 /// cannot import that code.
 pub(crate) trait StatusSource {
     fn read(&self) -> StatusReport;
-    fn read_assessed(&self) -> (StatusReport, Assessment);
+    fn read_assessed(&self, is_public: bool) -> (StatusReport, Assessment);
     fn keep_checking(&self);
     fn refresh(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
     fn refresh_for_check(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
@@ -47,15 +47,16 @@ impl Daemon {
     }
 
     /// Like [`Self::status`], with the judgement for monitors. While monitors call this, the daemon repeats the checks of a
-    /// refresh in the background, at a rate that does not depend on the number of calls.
-    pub(crate) fn assessed_status(&self) -> (StatusReport, Assessment) {
+    /// refresh in the background, at a rate that does not depend on the number of calls. A status that `is_public` quotes no
+    /// configuration.
+    pub(crate) fn assessed_status(&self, is_public: bool) -> (StatusReport, Assessment) {
         self.status.keep_checking();
-        self.status.read_assessed()
+        self.status.read_assessed(is_public)
     }
 
     /// Like [`Self::assessed_status`], for `pgfo check`. It starts no background checks, because that command causes a refresh.
     pub(crate) fn assessed_status_for_check(&self) -> (StatusReport, Assessment) {
-        self.status.read_assessed()
+        self.status.read_assessed(false)
     }
 
     /// Like [`Self::refresh_status`], for `pgfo check`, which every local user may run. It reuses the last search of the databases.

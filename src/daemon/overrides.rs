@@ -1,17 +1,27 @@
-//! Serves the calls of `pgfo replication` and `pgfo timing`, and passes the overrides that they have set to the other members.
+//! Serves the calls of `pgfo replication`, `pgfo timing` and `pgfo set`, and passes the overrides that they have set to the other members.
 
 use crate::calls::Calls;
+use crate::calls::permission::not_from_witness;
 use crate::settings;
 use crate::tasks::guard::set_reserve;
 use anyhow::Context as _;
 use pgfo_actors::GuardSeen;
 use pgfo_api::call::CallError;
-use pgfo_api::overrides::{InForce, Inspect, Inspected, MemberReplication, MemberTiming, Offer};
-use pgfo_config::{Config, Overrides, Replication, check_synchronous_name};
+use pgfo_api::overrides::{
+    InForce, Inspect, Inspected, MemberReplication, MemberSettings, MemberTiming, Offer,
+};
+use pgfo_config::{Config, Overrides, Replication, Trouble, check_synchronous_name};
 use pgfo_core::MemberView;
 use pgfo_events::{Capability, MemberId, SyncObstacle, SyncRule};
+use pgfo_host::credential_files::off_thread;
+use pgfo_host::http_files::HttpFiles;
 use pgfo_postgres::SyncMarker;
-use pgfo_system::control::ControlError;
+use pgfo_system::control::{ControlError, SubscriberProblem};
+use pgfo_system::finding::{Check, Finding, Findings};
+use rustix::fs::{Access, access};
+use std::collections::BTreeMap;
+use std::net::TcpListener;
+use std::path::Path;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
@@ -24,8 +34,8 @@ const ROLE_WITHOUT_GRANT: &str = "SELECT CASE WHEN NOT has_parameter_privilege('
 const NAMES_IN_FILES: &str = "SELECT (SELECT setting FROM pg_file_settings WHERE lower(name) = 'synchronous_standby_names' \
     AND sourcefile NOT LIKE '%/postgresql.auto.conf' ORDER BY seqno DESC LIMIT 1)";
 
-/// Overrides for the daemon's main loop, and the channel for the reason if it cannot apply them.
-pub(crate) type Offered = (Overrides, oneshot::Sender<Result<(), String>>);
+/// Overrides for the daemon's main loop, the member that offers them, and the channel for the reason if it cannot apply them.
+pub(crate) type Offered = (Overrides, String, oneshot::Sender<Result<(), String>>);
 
 /// Registers the handlers of [`Inspect`] and [`Offer`].
 pub(crate) fn serve(
@@ -38,25 +48,32 @@ pub(crate) fn serve(
     let is_shadow = config.borrow().shadow;
     let in_shadow =
         || ControlError::new("shadow", "a daemon in shadow mode changes nothing", "edit its file");
-    calls.serve(move |_, Inspect { proposed }| {
+    let (inspecting, offering) = (calls.clone(), calls.clone());
+    calls.serve(move |from, Inspect { proposed }| {
+        let is_witness = inspecting.is_other_witness(from);
         let (config, view, guard) = (config.borrow().clone(), view.borrow().clone(), guard.borrow().clone());
         async move {
             match proposed {
                 Some(_) if is_shadow => Err(in_shadow()),
-                Some(proposed) => Ok(preview(&config, &view, &guard, proposed).await),
+                Some(_) if is_witness => Err(not_from_witness()),
+                Some(proposed) => Ok(preview(&config, &view, &guard, &proposed).await),
+                None if is_witness => Ok(inspect(
+                    &Config { overrides: config.overrides.clone().for_witness(), ..config },
+                    &view,
+                )),
                 None => Ok(inspect(&config, &view)),
             }
         }
     });
-    calls.serve(move |_, Offer { overrides }| {
-        let offers = offers.clone();
+    calls.serve(move |from, Offer { overrides }| {
+        let (offers, caller) = (offers.clone(), offering.name_of(from));
         async move {
             if is_shadow {
                 return Err(in_shadow());
             }
             let (sender, result) = oneshot::channel();
             // If the main loop has ended, the sender is dropped with the offer.
-            drop(offers.send((overrides, sender)).await);
+            drop(offers.send((overrides, caller, sender)).await);
             let result = result.await.unwrap_or_else(|_| Err("its daemon is stopping".to_owned()));
             result.map_err(|why| {
                 ControlError::new("not-applied", why, "correct that; the members offer the change again")
@@ -68,7 +85,22 @@ pub(crate) fn serve(
 fn inspect(config: &Config, view: &MemberView) -> Inspected {
     let has_wal = config.postgres.is_some() || view.settings.keeps_wal();
     Inspected {
-        overrides: config.overrides,
+        overrides: config.overrides.clone(),
+        settings: Some(MemberSettings {
+            values: config
+                .overrides
+                .settings
+                .keys()
+                .map(|key| (key.clone(), config.shown_value(key)))
+                .collect(),
+            unapplied: config
+                .unapplied
+                .iter()
+                .map(|fault| format!("{}; {}", fault.problem, fault.remedy))
+                .collect(),
+            files: BTreeMap::new(),
+            keeps_wal: config.active_wal_store().is_some(),
+        }),
         replication: MemberReplication {
             effective: config.replication,
             file: config.file.replication,
@@ -91,9 +123,16 @@ fn inspect(config: &Config, view: &MemberView) -> Inspected {
 }
 
 /// Describes this member as it would be with the proposed overrides, and checks that it could apply them.
-async fn preview(config: &Config, view: &MemberView, guard: &GuardSeen, proposed: Overrides) -> Inspected {
-    let new = config.with_overrides(config.overrides.merged(proposed));
+async fn preview(config: &Config, view: &MemberView, guard: &GuardSeen, proposed: &Overrides) -> Inspected {
+    let new = config.with_overrides(&config.overrides.merged(proposed));
     let mut inspected = inspect(&new, view);
+    if new.overrides.settings != config.overrides.settings {
+        let (old, new) = (config.clone(), new.clone());
+        match off_thread(move || check_settings(&old, &new)).await {
+            Ok(files) => inspected.settings.iter_mut().for_each(|settings| settings.files.clone_from(&files)),
+            Err(why) => inspected.obstacle = Some(format!("{why:#}")),
+        }
+    }
     if new.overrides.timing != config.overrides.timing {
         inspected.obstacle.clone_from(&inspected.timing.conflict);
     }
@@ -132,6 +171,56 @@ async fn preview(config: &Config, view: &MemberView, guard: &GuardSeen, proposed
             operators_names(config).await.unwrap_or_else(|why| inspected.in_force.as_ref().and(unknown(why)));
     }
     inspected
+}
+
+/// Checks the changed keys of `pgfo set` against this host. Returns the paths in the changed hooks, each with whether it is a readable file.
+fn check_settings(old: &Config, new: &Config) -> anyhow::Result<BTreeMap<String, bool>> {
+    if let Some(fault) = new.unapplied.iter().find(|fault| !old.unapplied.contains(fault)) {
+        anyhow::bail!("{}; {}", fault.problem, fault.remedy);
+    }
+    settings::poolers(new)?;
+    if let Some(http) = new.http.as_ref().filter(|_| new.http != old.http) {
+        if let Some(error) = HttpFiles::read(http, None).errors.first().map(SubscriberProblem::from) {
+            anyhow::bail!("{}; {}", error.what, error.remedy);
+        }
+        if old.http.as_ref().is_none_or(|old| old.listen.port() != http.listen.port()) {
+            TcpListener::bind(http.listen)
+                .with_context(|| format!("the HTTP server cannot listen on {}", http.listen))?;
+        }
+    }
+    let mut files = BTreeMap::new();
+    for (hook, command) in
+        new.hooks.commands.iter().filter(|(hook, it)| old.hooks.commands.get(hook) != Some(it))
+    {
+        let program = command.program().filter(|program| program.starts_with('/'));
+        if let Some(program) = program.filter(|program| access(*program, Access::EXEC_OK).is_err()) {
+            anyhow::bail!(
+                "the program {program}, which {} runs, is missing or not executable; install it",
+                hook.path()
+            );
+        }
+        let is_readable = |path: &str| Path::new(path).is_file() && access(path, Access::READ_OK).is_ok();
+        files.extend(command.paths().into_iter().map(|path| (path.clone(), is_readable(&path))));
+    }
+    Ok(files)
+}
+
+/// Reports the keys of `pgfo set` that this member does not apply, for as long as the daemon runs.
+pub(crate) async fn report(mut config: watch::Receiver<Config>, findings: Findings) {
+    loop {
+        let unapplied = config.borrow_and_update().unapplied.clone().into_iter();
+        let finding = |fault: Trouble| {
+            Finding::new(
+                Check::Reload,
+                format!("a key of `pgfo set` is not in effect: {}", fault.problem),
+                fault.remedy,
+            )
+        };
+        findings.set("pgfo set", unapplied.map(finding).collect());
+        if config.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Returns the `synchronous_standby_names` that pgfo's value supersedes, unless it is empty.
@@ -205,6 +294,7 @@ pub(crate) async fn offer(
     config: &watch::Receiver<Config>,
     member: MemberId,
 ) -> Result<(), CallError> {
-    let overrides = config.borrow().overrides;
+    let overrides = config.borrow().overrides.clone();
+    let overrides = if calls.is_other_witness(member) { overrides.for_witness() } else { overrides };
     if overrides.is_empty() { Ok(()) } else { calls.ask(member, &Offer { overrides }, OFFER_TIMEOUT).await }
 }

@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 use pgfo_actors::{ControllerConfig, ProbeTargets, ReadinessConfig, ServiceLimits, Starter};
-use pgfo_config::{CommandLine, Config, FencingMode};
+use pgfo_config::{CommandLine, Config, Conninfo, FencingMode};
 use pgfo_core::Nanos;
 use pgfo_events::MemberId;
 use pgfo_host::local_postgres::control;
@@ -11,6 +11,7 @@ use pgfo_log::retention::{IncidentLimits, Limits};
 use pgfo_postgres::pooler::{CONSOLE, Pooler};
 use pgfo_postgres::rejoin::slot_name;
 use pgfo_postgres::{ConnInfo, ConnInfoError, Connector, Environment, Host};
+use pgfo_set_up::role;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +46,18 @@ pub(crate) fn connector(text: &str) -> Result<Connector, ConnInfoError> {
     Connector::new(ConnInfo::parse(text, &Environment::of_process())?)
 }
 
+/// Returns the connection string with which this member logs in to another one. With `[access]`, a witness has a role of its own.
+pub(crate) fn login(config: &Config, conninfo: &Conninfo) -> String {
+    let own_role = config.postgres.is_none() && config.access.is_some();
+    match ConnInfo::parameters_of(conninfo.expose()).ok().filter(|_| own_role) {
+        Some(mut parameters) => {
+            parameters.insert("user".to_owned(), role::of_witness(&config.node.name));
+            ConnInfo::of_parameters(&parameters)
+        }
+        None => conninfo.expose().to_owned(),
+    }
+}
+
 /// Returns the connector for this member's PostgreSQL, or `None` on a witness.
 pub(crate) fn local(config: &Config) -> anyhow::Result<Option<Connector>> {
     let Some(postgres) = &config.postgres else { return Ok(None) };
@@ -60,7 +73,7 @@ pub(crate) fn targets(config: &Config) -> anyhow::Result<ProbeTargets> {
                 connectors.insert(id, local);
             }
         } else if let Some(text) = &member.conninfo {
-            match connector(text.expose()) {
+            match connector(&login(config, text)) {
                 // The files that it names may have been deleted after the removal.
                 Err(_) if member.removed => {}
                 made => {

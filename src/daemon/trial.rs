@@ -5,7 +5,7 @@ use super::certificate::Peers;
 use super::{listen, settings};
 use pgfo_actors::InstanceOf;
 use pgfo_api::trial::{OfferAddress, OwnInstance, Tried, TryAddress, TryConninfo};
-use pgfo_config::{Config, PeerAddress};
+use pgfo_config::{Config, Conninfo, PeerAddress};
 use pgfo_core::MemberView;
 use pgfo_peer::connect_to;
 use pgfo_postgres::Instance;
@@ -53,11 +53,15 @@ pub(super) fn serve(
             answer.map(|a| Instance { system_id: a.system_id.0, started: a.postmaster_started })
         ))
     });
-    calls.serve(|_, TryConninfo { conninfo }| async move {
-        Ok(match settings::connector(&conninfo) {
-            Ok(connector) => connector.instance(Instant::now() + ANSWER_MAX).await,
-            Err(why) => Err(why.to_string()),
-        })
+    let current = config.clone();
+    calls.serve(move |_, TryConninfo { conninfo }| {
+        let login = Conninfo::new(&conninfo).map_or(conninfo, |it| settings::login(&current.borrow(), &it));
+        async move {
+            Ok(match settings::connector(&login) {
+                Ok(connector) => connector.instance(Instant::now() + ANSWER_MAX).await,
+                Err(why) => Err(why.to_string()),
+            })
+        }
     });
     let current = config.clone();
     calls.serve(move |_, OfferAddress { address }| {

@@ -23,6 +23,19 @@ pub fn places(log_dir: &Path, name: &str) -> [PathBuf; 2] {
     [PathBuf::from(beside), log_dir.join(name)]
 }
 
+/// Returns the file in which the administrator of a host accepts a new certificate authority. `config` is the configuration file.
+pub fn acceptance_file(config: &Path) -> PathBuf {
+    config.with_file_name("accepted-authority")
+}
+
+/// Returns the key in that file, if root or the owner of the configuration file has written it.
+pub fn accepted_authority(config: &Path) -> Option<pgfo_peer::Fingerprint> {
+    let file = acceptance_file(config);
+    let owner = fs::symlink_metadata(&file).ok()?.uid();
+    let is_trusted = owner == 0 || owner == fs::metadata(config).ok()?.uid();
+    limited::read_to_string(file).ok().filter(|_| is_trusted)?.trim().parse().ok()
+}
+
 /// Reads a state file, or returns the default value if there is none.
 pub fn load<T: DeserializeOwned + Default>(log_dir: &Path, name: &str) -> anyhow::Result<T> {
     for path in places(log_dir, name).into_iter().rev() {
@@ -73,7 +86,9 @@ pub fn writable(path: &Path) -> anyhow::Result<String> {
 /// directory is writable. Otherwise the file is overwritten with a single write.
 pub fn replace(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     let replaced = || -> io::Result<()> {
-        let Some(path) = if_there(path.canonicalize())? else { return write_whole(path, bytes, 0o600) };
+        let Some(path) = if_there(pgfo_system::links::real_path(path))? else {
+            return write_whole(path, bytes, 0o600);
+        };
         let meta = fs::metadata(&path)?;
         match write_whole_for(Some((meta.uid(), meta.gid())), &path, bytes, meta.mode() & 0o7777) {
             Err(e) if is_forbidden(&e) => {

@@ -9,6 +9,8 @@ use pgfo_system::text;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -62,15 +64,52 @@ pub struct HttpFiles {
     pub warnings: Vec<FileProblem>,
 }
 
+/// The text and the mode of each file, or why it could not be read. It has no `Debug`, because it holds secrets.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contents(BTreeMap<PathBuf, Result<(Option<String>, u32), String>>);
+
+impl Contents {
+    /// Reads the files, and blocks while their disk does.
+    pub fn read(http: &Http) -> Self {
+        let read = |path: &PathBuf| -> std::io::Result<_> {
+            let text = text::decode(&limited::read_at_most(path, FILE_BYTES_MAX)?).ok();
+            Ok((text, std::fs::metadata(path)?.permissions().mode() & 0o777))
+        };
+        let paths =
+            [&http.certificate, &http.key, &http.password_file, &http.token_file].into_iter().flatten();
+        Self(paths.map(|path| (path.clone(), read(path).map_err(|why| why.to_string()))).collect())
+    }
+
+    fn text(&self, key: &'static str, path: &Path) -> Result<String, FileProblem> {
+        match self.0.get(path).cloned().unwrap_or_else(|| Err("the daemon has not read it yet".to_owned())) {
+            Ok((Some(text), _)) => Ok(text),
+            Ok((None, _)) => Err(FileProblem::new(
+                key,
+                format!("{path:?} is not a text file"),
+                "save it as PEM or UTF-8 text",
+            )),
+            Err(why) => {
+                let remedy = "correct the path, and make the file readable by the daemon's user";
+                Err(FileProblem::new(key, format!("could not read {path:?}: {why}"), remedy))
+            }
+        }
+    }
+}
+
 impl HttpFiles {
     /// Reads the files, and blocks while their disk does.
     pub fn read(http: &Http, previous: Option<HttpTls>) -> Self {
+        Self::of(http, &Contents::read(http), previous)
+    }
+
+    pub fn of(http: &Http, contents: &Contents, previous: Option<HttpTls>) -> Self {
         let mut files = Self::default();
         if let Some((certificate, key)) = http.certificate.as_ref().zip(http.key.as_ref()) {
-            files.tls = read_tls(certificate, key, previous).map_err(|why| files.errors.push(why)).ok();
+            files.tls =
+                read_tls(contents, certificate, key, previous).map_err(|why| files.errors.push(why)).ok();
         }
         let mut secret = |key, path: &Option<PathBuf>| {
-            read_secret(key, path.as_ref()?).map_err(|why| files.errors.push(why)).ok()
+            read_secret(contents, key, path.as_ref()?).map_err(|why| files.errors.push(why)).ok()
         };
         let password = secret("http.password_file", &http.password_file);
         let token = secret("http.token_file", &http.token_file);
@@ -81,7 +120,9 @@ impl HttpFiles {
             ("http.password_file", &http.password_file),
             ("http.token_file", &http.token_file),
         ];
-        files.warnings.extend(private.into_iter().filter_map(|(key, path)| exposure(key, path.as_ref()?)));
+        files
+            .warnings
+            .extend(private.into_iter().filter_map(|(key, path)| exposure(contents, key, path.as_ref()?)));
         files
             .warnings
             .extend(files.tls.as_ref().and_then(|tls| expiry(tls.begins_unix_s, tls.expires_unix_s)));
@@ -103,19 +144,9 @@ pub fn check(config: &Config, file: &Path) -> Result<Vec<Warning>, ConfigErrors>
     check.finish()
 }
 
-fn read_text(key: &'static str, path: &Path) -> Result<String, FileProblem> {
-    let bytes = limited::read_at_most(path, FILE_BYTES_MAX).map_err(|why| {
-        let remedy = "correct the path, and make the file readable by the daemon's user";
-        FileProblem::new(key, format!("could not read {path:?}: {why}"), remedy)
-    })?;
-    text::decode(&bytes).map_err(|_| {
-        FileProblem::new(key, format!("{path:?} is not a text file"), "save it as PEM or UTF-8 text")
-    })
-}
-
 /// Returns the only line of a file, without the white space around it.
-fn read_secret(key: &'static str, path: &Path) -> Result<String, FileProblem> {
-    let text = read_text(key, path)?;
+fn read_secret(contents: &Contents, key: &'static str, path: &Path) -> Result<String, FileProblem> {
+    let text = contents.text(key, path)?;
     let what = match text.trim() {
         "" => "is empty",
         secret if secret.contains(['\n', '\r']) => "has more than one line",
@@ -124,8 +155,13 @@ fn read_secret(key: &'static str, path: &Path) -> Result<String, FileProblem> {
     Err(FileProblem::new(key, format!("{path:?} {what}"), "write only the secret into the file"))
 }
 
-fn read_tls(certificate: &Path, key: &Path, previous: Option<HttpTls>) -> Result<HttpTls, FileProblem> {
-    let pem = (read_text("http.certificate", certificate)?, read_text("http.key", key)?);
+fn read_tls(
+    contents: &Contents,
+    certificate: &Path,
+    key: &Path,
+    previous: Option<HttpTls>,
+) -> Result<HttpTls, FileProblem> {
+    let pem = (contents.text("http.certificate", certificate)?, contents.text("http.key", key)?);
     if let Some(previous) = previous.filter(|previous| previous.pem == pem) {
         return Ok(previous);
     }
@@ -158,8 +194,8 @@ fn read_tls(certificate: &Path, key: &Path, previous: Option<HttpTls>) -> Result
 }
 
 /// Reports a secret that every user can access. A group may, so that a monitoring agent can share the file.
-fn exposure(key: &'static str, path: &Path) -> Option<FileProblem> {
-    let mode = std::fs::metadata(path).ok()?.permissions().mode() & 0o777;
+fn exposure(contents: &Contents, key: &'static str, path: &Path) -> Option<FileProblem> {
+    let (_, mode) = contents.0.get(path)?.as_ref().ok()?;
     let what = format!("every user has access to {path:?} (mode {mode:04o})");
     (mode & 0o006 != 0).then(|| FileProblem::new(key, what, format!("run `chmod o= {}`", path.display())))
 }

@@ -1,5 +1,6 @@
 //! The lock that allows one HTTP server for each run directory. The file contains the server's process ID, for the operator.
 
+use pgfo_system::links::{self, Purpose};
 use pgfo_system::os::if_there;
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, Write as _};
@@ -22,7 +23,7 @@ impl HttpLock {
         DirBuilder::new().recursive(true).mode(0o700).create(run_dir)?;
         let mut options = File::options();
         options.write(true).create(true).truncate(false).mode(0o600).custom_flags(libc::O_NOFOLLOW);
-        let mut file = options.open(Self::path(run_dir))?;
+        let mut file = options.open(&links::resolve(&Self::path(run_dir), Purpose::Entry)?.held)?;
         if is_contended(file.try_lock())? {
             return Ok(None);
         }

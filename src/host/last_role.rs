@@ -26,7 +26,7 @@ fn boot() -> io::Result<String> {
 }
 
 pub fn save(run_dir: &Path, routing: Routing) -> io::Result<()> {
-    os::write_whole(&run_dir.join(FILE), &serde_json::to_vec(&LastRole { boot: boot()?, routing })?, 0o600)
+    os::write_whole(&run_dir.join(FILE), &serde_json::to_vec(&LastRole { boot: boot()?, routing })?, 0o640)
 }
 
 pub fn remove(run_dir: &Path) -> io::Result<()> {

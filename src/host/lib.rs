@@ -4,6 +4,7 @@ pub mod credential_files;
 pub mod exit;
 pub mod http_files;
 pub mod http_lock;
+pub mod http_settings;
 pub mod last_role;
 pub mod local_postgres;
 pub mod start_guard;

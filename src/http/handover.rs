@@ -4,6 +4,7 @@
 
 use super::connection::Shared;
 use super::listener::Listener;
+use super::origin::Origin;
 use anyhow::Context as _;
 use pgfo_host::subscription::LocalRole;
 use pgfo_system::journal::{self, Priority};
@@ -12,7 +13,7 @@ use std::io;
 use std::net::TcpListener;
 use std::os::fd::AsFd as _;
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -62,13 +63,13 @@ pub(super) fn is_replaced() -> bool {
 pub(super) async fn execute(
     shared: &Shared,
     listener: Option<&mut Listener>,
-    file: &Path,
+    origin: &Origin,
     detached: bool,
 ) -> anyhow::Result<Infallible> {
     let program = replacement().context("the program was not replaced")?;
     let command = || {
         let mut command = Command::new(&program);
-        command.args(["http", "--config"]).arg(file);
+        command.arg("http").args(origin.arguments());
         command
     };
     // The trial also loads the program from the disk while this one still answers.

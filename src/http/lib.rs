@@ -7,6 +7,7 @@ mod connection;
 mod handover;
 mod listener;
 mod metrics;
+mod origin;
 mod pages;
 mod patroni;
 mod read_only;
@@ -20,6 +21,7 @@ mod timeline_history;
 mod write_timeout;
 
 pub use connection::{CLIENT_TIMEOUT, REQUEST_BYTES_MAX};
+pub use origin::Origin;
 pub use pages::demo;
 pub use server::run;
 pub use slots::{CONNECTIONS_MAX, STREAMS_MAX};

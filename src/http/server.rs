@@ -2,13 +2,14 @@
 
 use super::connection::Shared;
 use super::handover::Inherited;
+use super::origin::Origin;
 use super::settings::Settings;
 use super::source::Source;
 use anyhow::Context as _;
-use pgfo_config::Config;
 use pgfo_events::ClientAccess;
 use pgfo_host::exit::Exit;
 use pgfo_host::http_lock::HttpLock;
+use pgfo_host::http_settings::ServerSettings;
 use pgfo_host::subscription::{self, LocalRole};
 use pgfo_system::control::Subscriber;
 use pgfo_system::journal::{self, Priority};
@@ -32,17 +33,17 @@ const ROLE_WAIT_MAX: Duration = Duration::from_millis(300);
 const LOCK_ATTEMPTS: u32 = 10;
 const LOCK_RETRY: Duration = Duration::from_millis(20);
 
-/// Serves `[http]` of `config`, which was read from `file`, until the process is terminated or the section is removed. A server that is
+/// Serves `[http]` of `config`, which comes from `origin`, until the process is terminated or the section is removed. A server that is
 /// `detached` also exits once neither the daemon nor PostgreSQL is running.
-pub fn run(config: Config, file: &Path, detached: bool) -> anyhow::Result<Exit> {
-    let http = config.http.clone().with_context(|| format!("{}: http.listen is not set", file.display()))?;
-    let file = std::path::absolute(file).context("could not resolve the path of the configuration file")?;
+pub fn run(config: ServerSettings, origin: Origin, detached: bool) -> anyhow::Result<Exit> {
+    let place = origin.arguments()[1].display();
+    let http = config.http.clone().with_context(|| format!("{place}: http.listen is not set"))?;
     os::go_to_root_directory().context("could not change to the root directory")?;
     let inherited = Inherited::take().context("could not take over from the previous server")?;
     if detached && inherited.is_none() {
         rustix::process::setsid().context("could not detach from the session")?;
     }
-    let run_dir = config.node.run_directory.clone();
+    let run_dir = config.run_directory.clone();
     let lock = match take_lock(&run_dir) {
         Ok(Some(lock)) => Some(lock),
         Ok(None) => {
@@ -70,7 +71,7 @@ pub fn run(config: Config, file: &Path, detached: bool) -> anyhow::Result<Exit> 
         let source = Rc::new(Source::new(config));
         source.role.send_replace(role);
         let shared = Rc::new(Shared::new(Rc::clone(&source)));
-        let settings = Settings::new(shared, http, file, detached, listener)?;
+        let settings = Settings::new(shared, http, origin, detached, listener)?;
         serve(&source, settings, lock.as_ref().filter(|_| detached)).await
     });
     drop(tasks);
@@ -133,7 +134,7 @@ async fn serve(
 
 /// Waits briefly until the role is known, so that the first check of a restarted server does not find the primary unavailable.
 async fn await_role(source: &Source) {
-    let is_witness = source.config.postgres.is_none();
+    let is_witness = source.config.is_witness;
     let mut role = source.role.subscribe();
     let known = role.wait_for(|role| role.postgres_is_running() || is_witness && role.is_connected());
     // PostgreSQL or the daemon may be down.

@@ -5,14 +5,14 @@ use super::authentication::Credentials;
 use super::connection::Shared;
 use super::handover;
 use super::listener::Listener;
+use super::origin::Origin;
 use anyhow::Context as _;
-use pgfo_config::{Config, Http};
+use pgfo_config::Http;
 use pgfo_host::http_files::{HttpFiles, HttpTls};
 use pgfo_system::control::SubscriberProblem;
 use pgfo_system::journal::{self, Priority};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -27,8 +27,7 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(super) struct Settings {
     shared: Rc<Shared>,
     http: Http,
-    /// The configuration file.
-    file: PathBuf,
+    origin: Origin,
     detached: bool,
     /// The last certificate that was usable.
     tls: Option<HttpTls>,
@@ -39,13 +38,13 @@ impl Settings {
     pub(super) fn new(
         shared: Rc<Shared>,
         http: Http,
-        file: PathBuf,
+        origin: Origin,
         detached: bool,
         inherited: Option<std::net::TcpListener>,
     ) -> anyhow::Result<Self> {
         let listener =
             inherited.map(Listener::of).transpose().context("could not use the inherited socket")?;
-        Ok(Self { shared, http, file, detached, tls: None, listener })
+        Ok(Self { shared, http, origin, detached, tls: None, listener })
     }
 
     /// Keeps the settings applied, and returns when a reload has removed `[http]`.
@@ -65,7 +64,8 @@ impl Settings {
             }
             if handover::is_replaced() {
                 let Err(why) =
-                    handover::execute(&self.shared, self.listener.as_mut(), &self.file, self.detached).await;
+                    handover::execute(&self.shared, self.listener.as_mut(), &self.origin, self.detached)
+                        .await;
                 let message = format!("pgfo: the HTTP server keeps running its previous program: {why:#}");
                 journal::report(Priority::Warning, message);
             }
@@ -82,15 +82,16 @@ impl Settings {
     }
 
     async fn load(&self) -> anyhow::Result<Option<Http>> {
-        let file = self.file.clone();
-        Ok(spawn_blocking(move || Config::load(&file)).await??.0.http)
+        let origin = self.origin.clone();
+        Ok(spawn_blocking(move || origin.load()).await??.http)
     }
 
     /// Applies the settings as far as possible, and returns what prevents the rest.
     async fn apply(&mut self) -> Vec<SubscriberProblem> {
-        let (http, previous) = (self.http.clone(), self.tls.clone());
+        let (http, previous, origin) = (self.http.clone(), self.tls.clone(), self.origin.clone());
+        self.shared.source.requires_login.set(http.has_authentication());
         let files = match http.has_tls() || http.has_authentication() {
-            true => spawn_blocking(move || HttpFiles::read(&http, previous)).await,
+            true => spawn_blocking(move || HttpFiles::of(&http, &origin.files(&http), previous)).await,
             false => Ok(HttpFiles::default()),
         };
         let files = files.unwrap_or_else(|why| std::panic::resume_unwind(why.into_panic()));

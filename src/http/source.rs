@@ -3,7 +3,7 @@
 use super::checked::LastCheck;
 use super::timeline_history::LastHistory;
 use pgfo_api::monitoring::Monitoring;
-use pgfo_config::Config;
+use pgfo_host::http_settings::ServerSettings;
 use pgfo_host::subscription::LocalRole;
 use pgfo_system::control::{AsyncRequest, CONTROL_SOCKET, Request};
 use std::path::PathBuf;
@@ -21,27 +21,30 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) type Answer = Result<Rc<Monitoring>, String>;
 
 pub(super) struct Source {
-    pub(super) config: Config,
+    pub(super) config: ServerSettings,
     /// This member's role. Health checks read nothing else.
     pub(super) role: watch::Sender<LocalRole>,
     pub(super) history: LastHistory,
     pub(super) last_check: LastCheck,
+    /// Whether only a client that has logged in gets a body.
+    pub(super) requires_login: std::cell::Cell<bool>,
     last_answer: Mutex<Option<(Instant, Answer)>>,
 }
 
 impl Source {
-    pub(super) fn new(config: Config) -> Self {
+    pub(super) fn new(config: ServerSettings) -> Self {
         Self {
             config,
             role: watch::Sender::default(),
             history: LastHistory::default(),
             last_check: LastCheck::default(),
+            requires_login: false.into(),
             last_answer: Mutex::default(),
         }
     }
 
     pub(super) fn control_socket(&self) -> PathBuf {
-        self.config.node.run_directory.join(CONTROL_SOCKET)
+        self.config.run_directory.join(CONTROL_SOCKET)
     }
 
     /// Returns the state of the cluster. Concurrent callers share one request to the daemon.
@@ -50,7 +53,7 @@ impl Source {
         if let Some((_, answer)) = last.as_ref().filter(|(at, _)| at.elapsed() < REUSED_FOR) {
             return answer.clone();
         }
-        let member = &self.config.node.name;
+        let member = &self.config.member;
         let socket = self.control_socket();
         let answer = match timeout(ANSWER_TIMEOUT, AsyncRequest::call(&socket, &Request::Monitoring)).await {
             Ok(Ok(value)) => serde_json::from_value(value)

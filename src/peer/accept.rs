@@ -109,7 +109,9 @@ async fn welcome<M>(context: Arc<Context<M>>, stream: TcpStream, remote: SocketA
     };
     match outcome {
         Ok(session) => Some(session),
-        Err(RefusedReason::ByPeer(Refusal::AddressCheck | Refusal::InvitationCheck)) => None,
+        Err(RefusedReason::ByPeer(
+            Refusal::AddressCheck | Refusal::InvitationCheck | Refusal::ConfigurationRequest,
+        )) => None,
         Err(reason) => {
             // The hub is gone only when the link stops, and then there is no receiver for the event.
             let _stopped = context.hub.send(HubMessage::Refused { remote, reason }).await;
@@ -142,7 +144,14 @@ async fn shake<M>(
             }
         },
     };
-    let (member, hello) = handshake::greet(&mut stream, local, &identity).await?;
+    let greeted = handshake::greet(&mut stream, local, &identity).await;
+    if let (Err(HandshakeError::ConfigurationRequested), Identity::Certified(member, _), Some(requests)) =
+        (&greeted, &identity, context.shared.visitors.get())
+    {
+        crate::visit::answer(stream, *member, requests);
+        return Err(RefusedReason::ByPeer(Refusal::ConfigurationRequest));
+    }
+    let (member, hello) = greeted?;
     let remote = remote.ip().to_canonical();
     let verdict = gate::admit(context, &directory, member, &hello, remote).await;
     let may_replace = handshake::conclude(&mut stream, verdict).await?;

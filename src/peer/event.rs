@@ -106,6 +106,7 @@ impl From<HandshakeError> for RefusedReason {
         match error {
             HandshakeError::RefusedByUs(refusal) => Self::ByUs(refusal),
             HandshakeError::RefusedByPeer(refusal) => Self::ByPeer(refusal),
+            HandshakeError::ConfigurationRequested => Self::ByPeer(Refusal::ConfigurationRequest),
             HandshakeError::Frame(FrameError::Tls(fault)) => Self::Tls(fault),
             HandshakeError::Frame(e) => Self::Handshake(e),
         }

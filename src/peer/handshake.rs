@@ -153,6 +153,9 @@ pub enum Refusal {
     /// The connection was made only to present the key of an invitation.
     #[error("the connection only presented an invitation")]
     InvitationCheck,
+    /// The connection was made only to read the configuration, by a host whose daemon does not run yet.
+    #[error("the connection only asked for the configuration")]
+    ConfigurationRequest,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -204,6 +207,9 @@ pub(crate) enum HandshakeError {
     RefusedByPeer(Refusal),
     #[error(transparent)]
     Frame(#[from] FrameError),
+    /// The other side has proven that it is a member, and waits for the configuration.
+    #[error("the other side asks for the configuration")]
+    ConfigurationRequested,
 }
 
 impl Local {
@@ -298,6 +304,23 @@ pub(crate) async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
             write_verdict(stream, &verdict).await?;
             return Err(HandshakeError::RefusedByPeer(Refusal::InvitationCheck));
         }
+        (_, Some(Verdict::Refused(Refusal::ConfigurationRequest))) => {
+            // The key is judged before the rest of the hello, which is not that of a daemon.
+            let verdict = match (&ours, identity) {
+                (Ok(_) | Err(Refusal::Membership | Refusal::Shadow), Identity::Certified(member, key)) => {
+                    let (name, key, objection) = (local.name(*member), *key, KeyObjection::Removed);
+                    if local.keys.is_removed(&name) {
+                        Err(Refusal::Key { name, key, objection })
+                    } else {
+                        Ok(())
+                    }
+                }
+                (Ok(_), _) => Err(Refusal::CertificateNames { members: 0 }),
+                (Err(refusal), _) => Err(refusal.clone()),
+            };
+            conclude(stream, verdict).await?;
+            return Err(HandshakeError::ConfigurationRequested);
+        }
         _ => write_verdict(stream, &readable(&ours, is_extended)).await?,
     }
     let removed =
@@ -332,13 +355,14 @@ pub(crate) async fn identify<S: AsyncRead + AsyncWrite + Unpin>(
     ours.map(|(_, hello)| hello).map_err(HandshakeError::RefusedByUs)
 }
 
-/// Runs the dialling side only far enough to present the key of an invitation. Returns the other side's refusal.
-pub(crate) async fn redeem<S: AsyncRead + AsyncWrite + Unpin>(
+/// Runs the dialling side only far enough to present a key for `purpose`. Returns the other side's refusal.
+pub(crate) async fn present<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     hello: &Hello,
+    purpose: Refusal,
 ) -> Result<Option<Refusal>, FrameError> {
     exchange_hellos(stream, hello).await.map(drop)?;
-    write_verdict(stream, &Err::<(), _>(Refusal::InvitationCheck)).await?;
+    write_verdict(stream, &Err::<(), _>(purpose)).await?;
     Ok(match read_frame(stream).await? {
         Verdict::Accepted => None,
         Verdict::Refused(refusal) => Some(refusal),

@@ -82,6 +82,8 @@ pub(crate) struct HubShared {
     peers: Mutex<Vec<PeerState>>,
     tls: Mutex<Option<TlsMaterial>>,
     pub(crate) keys: Arc<Keys>,
+    /// Receives the requests of hosts that have no daemon yet.
+    pub(crate) visitors: std::sync::OnceLock<mpsc::Sender<crate::visit::ConfigurationRequest>>,
     pub(crate) origins_changed: Notify,
     origins_error: Mutex<Option<String>>,
 }
@@ -94,6 +96,7 @@ impl HubShared {
             peers: Mutex::default(),
             tls: Mutex::new(tls),
             keys,
+            visitors: std::sync::OnceLock::new(),
             origins_changed: Notify::new(),
             origins_error: Mutex::new(None),
         };

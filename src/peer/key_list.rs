@@ -246,6 +246,13 @@ impl KeyList {
         }
     }
 
+    /// Returns the list with the entry of one member only.
+    #[must_use]
+    pub fn only_of(mut self, name: &str) -> Self {
+        self.members.retain(|member, _| member == name);
+        self
+    }
+
     /// K3: takes the newer entries of another member's list, and all of its retired keys.
     pub fn merge(&mut self, other: &Self) {
         for (name, theirs) in &other.members {

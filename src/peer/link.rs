@@ -35,6 +35,9 @@ const EVENTS_MAX: usize = 1024;
 /// The capacity of the queue between the sessions and the hub. It is small, because the event queue above is the buffer.
 const HUB_MESSAGES_MAX: usize = 64;
 
+/// How many hosts may wait for the configuration at once.
+const VISITORS_MAX: usize = 16;
+
 /// A call's frame is queued only behind fewer frames than this, so that calls never displace messages.
 const QUEUED_BEFORE_CALL_MAX: usize = 8;
 
@@ -344,6 +347,13 @@ impl<M> PeerHandle<M> {
     /// Returns the certificates in use; `None` without TLS.
     pub fn tls(&self) -> Option<TlsMaterial> {
         self.owner.shared.tls()
+    }
+
+    /// Returns the requests of hosts that have no daemon yet. Only the first caller receives any.
+    pub fn configuration_requests(&self) -> mpsc::Receiver<crate::ConfigurationRequest> {
+        let (sender, requests) = mpsc::channel(VISITORS_MAX);
+        self.owner.shared.visitors.get_or_init(|| sender);
+        requests
     }
 
     /// Returns the key that this member presents; `None` without TLS.

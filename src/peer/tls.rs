@@ -246,6 +246,29 @@ pub(crate) fn identity(
     }
 }
 
+/// Returns the key of the authority in a PEM text that holds exactly one certificate.
+pub fn only_key_in(pem: &[u8]) -> Option<Fingerprint> {
+    key_in(pem).filter(|_| CertificateDer::pem_slice_iter(pem).count() == 1)
+}
+
+/// Returns whether an authority in the CA file `trusted` has endorsed the authority with the key `successor`. An endorsement is a
+/// certificate for that key whose member name is the key's fingerprint. No member can have such a certificate.
+pub fn is_endorsed(trusted: &[u8], endorsement: &[u8], successor: Fingerprint, cluster: &str) -> bool {
+    let verified = || {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(trusted).map_while(Result::ok));
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build().ok()?;
+        let certificate = CertificateDer::from_pem_slice(endorsement).ok()?;
+        verifier.verify_client_cert(&certificate, &[], UnixTime::now()).ok()?;
+        Some(
+            key_of(&certificate)? == successor
+                && names(&certificate, &certificate_name(&successor.to_string(), cluster).ok()?),
+        )
+    };
+    verified() == Some(true)
+}
+
 /// Returns the key of the first certificate in a PEM text.
 pub fn key_in(pem: &[u8]) -> Option<Fingerprint> {
     key_of(&CertificateDer::from_pem_slice(pem).ok()?)

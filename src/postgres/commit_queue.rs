@@ -6,7 +6,8 @@ use super::readiness::{quorum, synchronous_words};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// A lightweight lock is named `SyncRep` too. The oldest sessions suffice to see whether the queue moves.
+/// A lightweight lock is named `SyncRep` too. The oldest sessions suffice to see whether the queue moves. The role of a witness sees
+/// no session, and gets no row.
 const QUEUE: &str = "\
 WITH a AS MATERIALIZED (SELECT pid, application_name, backend_type, backend_xid, query_start, wait_event, \
  wait_event_type = 'IPC' AND wait_event = 'SyncRep' AS waits FROM pg_stat_get_activity(NULL)) \
@@ -19,7 +20,7 @@ SELECT json_build_object('setting', current_setting('synchronous_standby_names')
  'senders', ARRAY(SELECT json_build_object('name', a.application_name, 'flushed', s.flush_lsn - '0/0', \
   'replayed', coalesce(s.replay_lsn - '0/0', 0)) FROM pg_stat_get_wal_senders() s JOIN a USING (pid) \
   WHERE s.sync_priority > 0 AND s.state IN ('streaming', 'stopping') AND s.flush_lsn IS NOT NULL \
-  ORDER BY a.application_name))::text";
+  ORDER BY a.application_name))::text WHERE pg_has_role('pg_read_all_stats', 'USAGE')";
 
 /// The state of synchronous replication at one moment.
 #[derive(Clone, Debug, Default, Deserialize)]

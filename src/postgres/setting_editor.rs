@@ -1,6 +1,6 @@
 //! Changes settings of the local PostgreSQL instance with `ALTER SYSTEM`, and reads back what became of them.
 
-use super::format::values::{boolean, literal};
+use super::format::values::{boolean, has_quoted_elements, literal};
 use super::inventory::has_hostssl_rule;
 use super::link::{Connector, Link, LinkError};
 use super::setting_change::SettingChange;
@@ -37,6 +37,9 @@ pub struct SettingReport {
     /// The sources that take precedence, for all sessions or for some.
     pub overridden_by: Vec<String>,
     pub note: Option<String>,
+    /// Whether a check has found the wanted value in `postgresql.auto.conf` already.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub already_set: bool,
 }
 
 /// Why settings were not checked or changed.
@@ -118,6 +121,13 @@ impl<'a> SettingEditor<'a> {
             report.state = if waits { SettingState::RestartPending } else { SettingState::InEffect };
         }
         report.note = unclaimed(&facts);
+        // ALTER SYSTEM rewrites the spaces and quotes in a list.
+        let words = |value: &String| {
+            value.split(',').map(|word| word.trim().trim_matches('"').to_owned()).collect::<Vec<_>>()
+        };
+        let stored = facts.get("altered");
+        report.already_set = stored == change.value.as_ref()
+            || has_quoted_elements(name) && stored.map(words) == change.value.as_ref().map(words);
         // Some values can be checked only in a database, such as the name of a tablespace. The value ends with the statement.
         if let (None | Some("user" | "superuser"), Some(value)) = (context.as_deref(), &change.value) {
             let tried =
@@ -221,6 +231,7 @@ impl<'a> SettingEditor<'a> {
              SELECT s.context, s.source, s.setting, f.error, coalesce(o.setting, s.boot_val) AS after_reset, \
               CASE WHEN s.source IN ('client', 'session', 'user', 'database', 'database user', 'global') OR s.name IS NULL \
                THEN coalesce(f.setting, s.boot_val) ELSE current_setting({name}, true) END AS value, \
+              (SELECT setting FROM own WHERE automatic ORDER BY seqno DESC LIMIT 1) AS altered, \
               CASE WHEN o.setting <> '' THEN o.sourcefile END AS other_file, \
               CASE WHEN NOT f.automatic THEN f.sourcefile || ', line ' || f.sourceline END AS place, \
               EXISTS (SELECT FROM files WHERE name IS NULL AND strpos(error, '\"' || s.name || '\" cannot be changed') > 0) \
@@ -267,6 +278,7 @@ impl<'a> SettingEditor<'a> {
             state,
             value: change.shown(facts.get("value").map_or("", String::as_str)).to_owned(),
             overridden_by,
+            already_set: false,
             note: note.or_else(|| facts.get("place").map(|place| format!("set in {place}"))),
         })
     }

@@ -8,7 +8,7 @@
 
 use super::format::control_data::{STANDBY_MINIMUMS, field};
 use super::setting_change::{SettingChange, auto_conf_after};
-use super::start_errors::start_error;
+use super::start_errors::{start_error, without_content};
 use super::start_options::StartOptions;
 use pgfo_events::StartCheck;
 use pgfo_system::finding::fixed_words::BELOW_PRIMARY;
@@ -171,7 +171,7 @@ impl<'a> Trial<'a> {
             changes.iter().any(|it| it.name.contains('.') && warning.contains(&format!("\"{}\"", it.name)))
         };
         let mut warnings = output.stderr.lines().filter_map(|line| Some(line.split_once("WARNING:  ")?.1));
-        warnings.find(is_changed).map_or(Ok(()), |warning| Err(Stop::WouldFail(warning.to_owned())))
+        warnings.find(is_changed).map_or(Ok(()), |warning| Err(Stop::WouldFail(without_content(warning))))
     }
 
     /// A trial postmaster that was killed or crashed leaves its lock file and its shared memory. PostgreSQL removes that memory only
@@ -329,7 +329,7 @@ impl<'a> Trial<'a> {
 
     /// Returns PostgreSQL's error with the real paths in place of the scratch directory.
     fn reason(&self, stderr: &str) -> String {
-        let reason = start_error(stderr).unwrap_or_else(|| stderr.trim().to_owned());
+        let reason = start_error(stderr).unwrap_or_else(|| without_content(stderr.trim()));
         reason.replace(&*self.scratch.join("data").to_string_lossy(), &self.data_dir.to_string_lossy())
     }
 

@@ -20,6 +20,25 @@ const ROUTINE: [&str; 8] = [
     "shutting down",
     "checkpoint ",
 ];
+/// The fatal severities, the other ones, and the labels of a message's further lines.
+const LEVELS: [&str; 8] =
+    ["FATAL:  ", "PANIC:  ", "LOG:  ", "WARNING:  ", "ERROR:  ", "DETAIL:  ", "HINT:  ", "CONTEXT:  "];
+/// A quoted text after one of these words is a name or a path.
+const NAMED: [&str; 13] = [
+    "parameter",
+    "file",
+    "directory",
+    "library",
+    "module",
+    "address",
+    "name",
+    "slot",
+    "segment",
+    "extension",
+    "prefix",
+    "for",
+    "load",
+];
 /// At most this many messages before the fatal error are included.
 const EXPLANATIONS_MAX: usize = 3;
 
@@ -76,20 +95,71 @@ pub fn start_error(output: &str) -> Option<String> {
     Some(entries[first..=at].iter().map(|entry| entry.text.as_str()).collect::<Vec<_>>().join("; "))
 }
 
+/// Returns a message without the text that it quotes from a configuration, which may be a secret. Names and places remain.
+pub(crate) fn without_content(message: &str) -> String {
+    let (mut kept, mut rest) = (String::new(), message);
+    while let Some((before, after)) = rest.split_once('"') {
+        kept.push_str(before);
+        let noun = before.split_whitespace().next_back().unwrap_or_default();
+        let Some((name, after)) = after.split_once('"').filter(|_| NAMED.contains(&noun)) else {
+            // The content may contain quotes itself, so its end is unknown.
+            let place =
+                after.rfind(" in file \"").map(|at| &after[at..]).filter(|place| place.contains("\" line "));
+            return format!("{kept}(hidden){}", place.unwrap_or_default());
+        };
+        kept.extend(["\"", name, "\""]);
+        rest = after;
+    }
+    kept + rest
+}
+
 fn entries(output: &str) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
     for line in output.lines() {
-        let after = |levels: &[&str]| levels.iter().find_map(|level| Some(line.split_once(level)?.1.trim()));
+        // The content of a message may look like a severity, so the first one counts.
+        let after = |levels: &[&str]| {
+            let (at, level) = LEVELS.iter().filter_map(|level| Some((line.find(level)?, *level))).min()?;
+            levels.contains(&level).then(|| without_content(line[at + level.len()..].trim()))
+        };
         // The postmaster reports some errors under its own name, without a severity.
-        if let Some(text) = after(&["FATAL:  ", "PANIC:  "]).or_else(|| line.strip_prefix("postgres: ")) {
-            entries.push(Entry { fatal: true, text: text.to_owned() });
-        } else if let Some(text) = after(&["LOG:  ", "WARNING:  ", "ERROR:  "]) {
-            entries.push(Entry { fatal: false, text: text.to_owned() });
-        } else if let (Some(text), Some(last)) =
-            (after(&["DETAIL:  ", "HINT:  ", "CONTEXT:  "]), entries.last_mut())
+        if let Some(text) =
+            after(&LEVELS[..2]).or_else(|| line.strip_prefix("postgres: ").map(without_content))
         {
-            last.text = format!("{} ({})", last.text, text.trim_end_matches('.'));
+            entries.push(Entry { fatal: true, text });
+        } else if let Some(text) = after(&LEVELS[2..5]) {
+            entries.push(Entry { fatal: false, text });
+        } else if let (Some(text), Some(last)) = (after(&LEVELS[5..]), entries.last_mut()) {
+            // The messages about pg_hba.conf and pg_ident.conf repeat parts of the line without quotes.
+            last.text = match text.starts_with("line ") && text.contains(" of configuration file ") {
+                true => format!("{text} is invalid"),
+                false => format!("{} ({})", last.text, text.trim_end_matches('.')),
+            };
         }
     }
     entries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_names_its_place_and_quotes_no_content() {
+        let rule = "LOG:  authentication option not in name=value format: s3cret\n\
+                    CONTEXT:  line 9 of configuration file \"/c/pg_hba.conf\"\nFATAL:  could not load pg_hba.conf";
+        let cases = [
+            (rule, "line 9 of configuration file \"/c/pg_hba.conf\" is invalid; could not load pg_hba.conf"),
+            (
+                "FATAL:  syntax error in file \"/c/a.conf\" line 5, near token \"s3cret\"",
+                "syntax error in file \"/c/a.conf\" line 5, near token (hidden)",
+            ),
+            (
+                "FATAL:  invalid value for parameter \"a.b\": \"x\" file \"s3cret LOG:  \"",
+                "invalid value for parameter \"a.b\": (hidden)",
+            ),
+        ];
+        for (output, expected) in cases {
+            assert_eq!(start_error(output).as_deref(), Some(expected));
+        }
+    }
 }

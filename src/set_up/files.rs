@@ -2,11 +2,12 @@
 
 use super::marked::{BlockPosition, renewed};
 use anyhow::{Context as _, bail};
+use pgfo_system::links::{self, Purpose, Resolved};
 use pgfo_system::os::{as_user, write_whole_for};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 pub const CONFIG: &str = "/etc/pgfo/pgfo.toml";
@@ -19,6 +20,15 @@ pub const AUTHORITY: &str = "/etc/pgfo/authority";
 pub const STATE_DIR: &str = "/var/lib/pgfo";
 /// The user that the systemd units run the daemon and the guard as.
 pub const USER: &str = "postgres";
+
+/// The first line of a generated configuration. It shows readers who wrote the file, and shows `--undo` that the file may be
+/// removed.
+pub const FIRST_LINE: &str = "Written by pgfo. `pgfo init --undo` removes it.";
+
+/// Returns whether pgfo wrote a configuration.
+pub fn is_generated(text: &str) -> bool {
+    text.lines().next().and_then(|line| line.strip_prefix("# ")) == Some(FIRST_LINE)
+}
 
 /// The owner of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +67,16 @@ impl Owner {
     }
 }
 
+/// Returns the password of a role that a setup command or a rotation wrote. A pooler's console may have another one.
+pub fn stored_password(role: &str) -> Option<String> {
+    let text = pgfo_system::limited::read_to_string(PASSWORDS).ok()?;
+    text.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
+        let mut fields = line.rsplitn(4, ':');
+        let (password, user, database) = (fields.next()?, fields.next()?, fields.next()?);
+        (user == role && database != "pgbouncer").then(|| password.to_owned())
+    })
+}
+
 /// Writes a file that is owned by `owner`.
 pub fn write(path: &Path, text: &str, mode: u32, owner: Owner) -> anyhow::Result<()> {
     write_whole_for(Some((owner.uid, owner.gid)), path, text.as_bytes(), mode)
@@ -65,35 +85,43 @@ pub fn write(path: &Path, text: &str, mode: u32, owner: Owner) -> anyhow::Result
 
 /// Creates a directory that is owned by `owner`, unless it exists.
 pub fn make_dir(path: &Path, mode: u32, owner: Owner) -> anyhow::Result<()> {
-    let made = fs::DirBuilder::new().mode(mode).create(path);
-    match made {
-        // Set the mode explicitly, so that a strict umask does not lock out the user who needs the directory.
-        Ok(()) => fs::set_permissions(path, fs::Permissions::from_mode(mode))
-            .and_then(|()| std::os::unix::fs::chown(path, Some(owner.uid), Some(owner.gid))),
-        Err(e) if e.kind() == ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
-        Err(e) => Err(e),
+    if path.is_dir() {
+        return Ok(());
     }
-    .with_context(|| format!("could not create {}", path.display()))
+    let made = links::resolve(path, Purpose::Entry).and_then(|resolved| {
+        fs::DirBuilder::new().mode(mode).create(&resolved.held)?;
+        // Set the mode explicitly, so that a strict umask does not lock out the user who needs the directory.
+        give(&resolved, mode, owner)
+    });
+    made.with_context(|| format!("could not create {}", path.display()))
+}
+
+fn give(directory: &Resolved, mode: u32, owner: Owner) -> io::Result<()> {
+    let directory = directory.open_directory()?;
+    std::os::unix::fs::fchown(&directory, Some(owner.uid), Some(owner.gid))?;
+    directory.set_permissions(fs::Permissions::from_mode(mode))
 }
 
 /// Creates a directory that is owned by `owner`. Existing parent directories are unchanged, and new ones are owned by root.
 pub fn make_dirs(path: &Path, owner: Owner) -> anyhow::Result<()> {
-    if let Some(above) = path.parent() {
-        fs::create_dir_all(above).with_context(|| format!("could not create {}", above.display()))?;
-    }
+    let missing: Vec<&Path> = path.ancestors().skip(1).take_while(|dir| !dir.exists()).collect();
+    missing.into_iter().rev().try_for_each(|dir| make_dir(dir, 0o755, Owner::ROOT))?;
     make_dir(path, 0o700, owner)
 }
 
 /// Makes an existing directory private to `owner`, as PostgreSQL requires. A new mount point belongs to root.
 pub fn hand_over(path: &Path, owner: Owner) -> anyhow::Result<()> {
-    std::os::unix::fs::chown(path, Some(owner.uid), Some(owner.gid))
-        .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o700)))
+    links::resolve(path, Purpose::Change)
+        .and_then(|resolved| give(&resolved, 0o700, owner))
         .with_context(|| format!("could not change the owner of {}", path.display()))
 }
 
 /// Removes a file, or a directory and its contents, if it exists.
 pub fn remove(path: &Path) -> anyhow::Result<()> {
-    let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    let removed = links::resolve(path, Purpose::Entry).and_then(|resolved| {
+        let path = &resolved.held;
+        if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
+    });
     match removed {
         Err(e) if e.kind() != ErrorKind::NotFound => Err(e),
         _ => Ok(()),
@@ -110,8 +138,8 @@ pub fn edit(path: &Path, lines: &[String], place: BlockPosition) -> anyhow::Resu
 /// Like [`edit`], for any change of the text.
 pub fn change(path: &Path, edit: impl Fn(&[u8]) -> Vec<u8>) -> anyhow::Result<()> {
     let edited = || -> io::Result<()> {
-        let path: PathBuf = path.canonicalize()?;
-        let meta = fs::metadata(&path)?;
+        let path = links::real_path(path)?;
+        let (_, meta) = pgfo_system::limited::open(&path)?;
         let before = pgfo_system::limited::read(&path)?;
         let after = edit(&before);
         if before == after {

@@ -2,7 +2,6 @@
 
 use super::files::{Owner, PASSWORDS, USER};
 use super::login::{self, Login};
-use super::role;
 use anyhow::{Context as _, bail};
 use pgfo_postgres::{ConnInfo, unit_of};
 use pgfo_system::os::{cwd_inode, names_postgres};
@@ -214,12 +213,12 @@ impl Instance {
 #[error("{0}")]
 pub struct NoLogin(String);
 
-/// Returns the connection string for the daemon, which logs in as pgfo's role or else as its operating system user.
-pub fn daemon_conninfo(socket_dir: &Path, port: u16, as_role: bool) -> String {
+/// Returns the connection string for the daemon, which logs in as `role` or else as its operating system user.
+pub fn daemon_conninfo(socket_dir: &Path, port: u16, role: Option<&str>) -> String {
     let (socket, port) = (socket_dir.to_string_lossy(), port.to_string());
-    let user = if as_role { role::ROLE } else { USER };
+    let user = role.unwrap_or(USER);
     let parameters = [("host", &*socket), ("port", &port), ("user", user), ("dbname", "postgres")];
-    ConnInfo::of_parameters(parameters.into_iter().chain(as_role.then_some(("passfile", PASSWORDS))))
+    ConnInfo::of_parameters(parameters.into_iter().chain(role.map(|_| ("passfile", PASSWORDS))))
 }
 
 /// Selects the instance with the given data directory, or the only running instance if no directory is given.

@@ -2,6 +2,7 @@
 //! only its owner may read it.
 
 use super::access::Access;
+use super::role;
 use pgfo_events::MemberList;
 use pgfo_system::text::decode;
 use serde::{Deserialize, Serialize};
@@ -9,8 +10,9 @@ use serde_json::Value;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// The version of the file format. A reader rejects a newer version with an error. Version 2 splits long strings.
-const VERSION: u32 = 2;
+/// The version of the file format. A reader rejects a newer version with an error. Version 2 splits long strings, and version 3
+/// is for a cluster with `[access]`.
+const VERSION: u32 = 3;
 /// A terminal cuts a pasted line after 1,023 bytes on some systems, and mail allows 998. A string that needs more bytes than
 /// this is written as an object with the key [`PARTS`].
 const STRING_BYTES_MAX: usize = 900;
@@ -37,10 +39,12 @@ pub struct Invitation {
     pub ca: String,
     pub certificate: String,
     pub key: String,
-    /// The password of the database role.
+    /// The password of the new member's database role.
     pub password: String,
-    /// The `pg_hba.conf` of the inviting host, which is used if the role may not read the primary's. It is empty if that host
-    /// has none.
+    /// The password with which the daemon of a data member logs in to its local instance, if it needs one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_password: Option<String>,
+    /// The `pg_hba.conf` of the inviting host, for a data member that cannot read the primary's. It is empty in version 3.
     pub clients: String,
     /// Whether the new member is a witness with a WAL store.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -57,10 +61,17 @@ impl std::fmt::Debug for Invitation {
 }
 
 impl Invitation {
-    pub fn new(cluster: &str, member: &str, members: MemberList, valid_for: Duration) -> Self {
+    /// Creates an invitation without secrets. An earlier release can read it unless `access` is restricted.
+    pub fn new(
+        cluster: &str,
+        member: &str,
+        members: MemberList,
+        access: Access,
+        valid_for: Duration,
+    ) -> Self {
         let expires = SystemTime::now() + valid_for;
         Self {
-            pgfo_invitation: VERSION,
+            pgfo_invitation: if access.is_restricted { VERSION } else { 2 },
             about: format!(
                 "This invitation is only for the host of {member}: copy it there, and run `pgfo join FILE`. It \
                  contains a private key."
@@ -75,7 +86,19 @@ impl Invitation {
             password: String::new(),
             clients: String::new(),
             keep_wal: false,
-            access: Access::default(),
+            local_password: None,
+            access,
+        }
+    }
+
+    /// Returns the database role of the new member.
+    pub fn role(&self) -> String {
+        let is_witness =
+            self.members.members.iter().any(|it| it.name == self.member && it.conninfo.is_none());
+        if is_witness && self.access.is_restricted {
+            role::of_witness(&self.member)
+        } else {
+            role::ROLE.to_owned()
         }
     }
 
@@ -196,17 +219,22 @@ mod tests {
             voters_before: Vec::new(),
         };
         let clients = format!("# {}\r\n{}", "é\t\"".repeat(2000), "host all all ::1/128 md5\n".repeat(200));
-        Invitation { key: "s3cret".to_owned(), clients, ..Invitation::new("main", "node2", list, valid_for) }
+        Invitation {
+            key: "s3cret".to_owned(),
+            clients,
+            ..Invitation::new("main", "node2", list, Access::default(), valid_for)
+        }
     }
 
-    /// Both files are the output of `pgfo invite`, with placeholders for the key and the password.
+    /// The files are the output of `pgfo invite`, with placeholders for the key and the password.
     #[test]
     fn recorded_invitations_of_every_format_are_read() {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/invitations");
         for version in 1..=VERSION {
             let read = Invitation::read(&dir.join(format!("format-{version}.invite"))).unwrap();
             assert_eq!((read.pgfo_invitation, read.cluster.as_str()), (version, "main"));
-            assert_eq!(read.access, Access::default());
+            assert_eq!(read.access == Access::default(), version < 3);
+            assert_eq!(read.role(), if version < 3 { "pgfo" } else { "pgfo_w_witness1" });
             assert!(read.ca.starts_with("-----BEGIN CERTIFICATE-----\n") && read.password == "PASSWORD");
         }
     }
@@ -238,7 +266,7 @@ mod tests {
             (half, "not a complete invitation"),
             ("{}", "is not an invitation"),
             ("", "is empty"),
-            ("{\"pgfo_invitation\": 3}", "newer release"),
+            ("{\"pgfo_invitation\": 4}", "newer release"),
             ("{\"pgfo_invitation\": 1}", "missing field"),
         ];
         for (saved, says) in cases {

@@ -7,8 +7,8 @@ use super::{no_archive, starters, systemd};
 use anyhow::{Context as _, ensure};
 use pgfo_postgres::format::control_data::field;
 use pgfo_postgres::program_major;
+use pgfo_system::links;
 use std::fs;
-use std::io::Write as _;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -143,9 +143,8 @@ impl Programs {
                 files::remove(&new.join(name))?;
             }
         } else {
-            let config = fs::OpenOptions::new().append(true).open(new.join("postgresql.conf"));
-            let written = config.and_then(|mut config| writeln!(config, "port = {}", free_port(port)));
-            written.context("could not set the port of the new instance")?;
+            let line = format!("port = {}\n", free_port(port));
+            files::change(&new.join("postgresql.conf"), |text| [text, line.as_bytes()].concat())?;
         }
         self.move_up(&new, data_dir)
     }
@@ -200,7 +199,9 @@ impl Programs {
                     self.owner.command(Path::new("cp")).arg("-a").args([from.join("."), to.join(".")]),
                 )?;
             } else if !to.exists() {
-                fs::rename(&from, &to).with_context(|| format!("could not create {}", to.display()))?;
+                let held = |path| links::resolve(path, links::Purpose::Entry);
+                let moved = held(&from).and_then(|from| fs::rename(&from.held, &held(&to)?.held));
+                moved.with_context(|| format!("could not create {}", to.display()))?;
             }
         }
         files::remove(new)

@@ -1,12 +1,11 @@
 //! The ways in which a setup command can log in to a local PostgreSQL instance as a superuser.
 
-use super::files::{PASSWORDS, USER};
+use super::files::{PASSWORDS, USER, stored_password};
 use super::role;
 use anyhow::Context as _;
 use pgfo_postgres::{ConnInfo, Environment};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use std::io::{self, IsTerminal as _, Write as _};
-use std::path::Path;
 use std::process::Command;
 
 /// One way to log in. It has no `Debug`, because it may hold a password.
@@ -14,8 +13,8 @@ use std::process::Command;
 pub(super) enum Login {
     /// As the operating system user that owns the instance, without a password.
     Owner,
-    /// As pgfo's role, with pgfo's password file.
-    Role,
+    /// As one of pgfo's roles, with pgfo's password file.
+    Role(&'static str),
     /// With a password from the operator. Without one, `psql` reads the `~/.pgpass` of the instance's owner.
     Superuser(Option<String>),
 }
@@ -31,8 +30,8 @@ impl Login {
         let info = ConnInfo::parse(conninfo, &Environment::of_process())?;
         let given = info.hosts().first().map(|host| info.password_for(host)).transpose()?.flatten();
         let given = given.map(|password| Self::Superuser(Some(password)));
-        let role = Path::new(PASSWORDS).exists().then_some(Self::Role);
-        Ok(role.into_iter().chain(given).chain([Self::Superuser(None)]).collect())
+        let roles = [role::LOCAL_ROLE, role::ROLE].into_iter().filter(|role| stored_password(role).is_some());
+        Ok(roles.map(Self::Role).chain(given).chain([Self::Superuser(None)]).collect())
     }
 
     /// Asks for the superuser's password. Returns `None` if there is no terminal.
@@ -65,7 +64,7 @@ impl Login {
         match self {
             // The daemon must not depend on a password file that only this host has.
             Self::Owner => psql.env("PGPASSFILE", "/nonexistent"),
-            Self::Role => psql.env("PGUSER", role::ROLE).env("PGPASSFILE", PASSWORDS),
+            Self::Role(role) => psql.env("PGUSER", role).env("PGPASSFILE", PASSWORDS),
             Self::Superuser(password) => {
                 psql.env("PGUSER", superuser()).envs(password.iter().map(|password| ("PGPASSWORD", password)))
             }

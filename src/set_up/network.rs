@@ -39,7 +39,8 @@ fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     (host, port).to_socket_addrs().map(Iterator::collect)
 }
 
-fn probe(host: &str, port: u16) -> Reach {
+/// Tries to connect to a port.
+pub fn probe(host: &str, port: u16) -> Reach {
     let addresses = match resolve(host, port) {
         Ok(addresses) => addresses,
         Err(why) => return Reach::Blocked(why.to_string()),
@@ -91,6 +92,47 @@ pub fn server_of(conninfo: &str) -> Option<(String, u16)> {
     let host = given.remove("hostaddr").or_else(|| given.remove("host"))?;
     let port = given.get("port").map_or(Some(5432), |port| port.parse().ok())?;
     (!host.starts_with(['/', '@']) && !host.contains(',')).then_some((host, port))
+}
+
+/// Returns the network that has only this address.
+pub fn single(ip: IpAddr) -> String {
+    format!("{ip}/{}", if ip.is_ipv4() { 32 } else { 128 })
+}
+
+/// Returns the address with the bits after the prefix cleared.
+fn masked(ip: IpAddr, bits: u32) -> IpAddr {
+    match ip {
+        IpAddr::V4(ip) => IpAddr::V4((ip.to_bits() & !u32::MAX.checked_shr(bits).unwrap_or(0)).into()),
+        IpAddr::V6(ip) => IpAddr::V6((ip.to_bits() & !u128::MAX.checked_shr(bits).unwrap_or(0)).into()),
+    }
+}
+
+/// Returns whether a network of `pg_hba.conf` certainly contains an address.
+pub fn contains(network: &str, ip: IpAddr) -> bool {
+    let parsed = network.split_once('/').and_then(|(first, bits)| first.parse().ok().zip(bits.parse().ok()));
+    network == "all" || parsed.is_some_and(|(first, bits)| masked(first, bits) == masked(ip, bits))
+}
+
+/// Returns the subnets in which this host has the name or address `host`.
+pub fn subnets_of(host: &str) -> io::Result<Vec<String>> {
+    let ip_of = |address: Option<nix::sys::socket::SockaddrStorage>| {
+        let address = address?;
+        address
+            .as_sockaddr_in()
+            .map(|it| it.ip().into())
+            .or_else(|| Some(IpAddr::V6(address.as_sockaddr_in6()?.ip())))
+    };
+    let own: Vec<IpAddr> =
+        resolve(host, 0)?.iter().map(SocketAddr::ip).filter(|ip| !ip.is_loopback()).collect();
+    let subnets = nix::ifaddrs::getifaddrs()?.filter_map(|interface| {
+        let ip = ip_of(interface.address).filter(|ip| own.contains(ip))?;
+        let bits = match ip_of(interface.netmask)? {
+            IpAddr::V4(mask) => mask.to_bits().leading_ones(),
+            IpAddr::V6(mask) => mask.to_bits().leading_ones(),
+        };
+        Some(format!("{}/{bits}", masked(ip, bits)))
+    });
+    Ok(subnets.collect::<BTreeSet<_>>().into_iter().collect())
 }
 
 /// Returns advice for clients if the servers in these connection strings are on different hosts and use different ports.

@@ -1,20 +1,24 @@
-//! The database role that members use: the statements from docs/privileges.md, and a generated password.
+//! The database roles of the members, and their passwords.
 
+use pgfo_postgres::inventory::digest;
 use rand::seq::IndexedRandom as _;
 
-const PAGE: &str = include_str!("../../docs/privileges.md");
-/// The role name used in the statements on that page.
+/// The role with which the data members log in to each other.
 pub const ROLE: &str = "pgfo";
-/// Whether the role may read configuration files outside the data directory, and the statement that allows it.
-pub const READS_FILES: &str = "SELECT pg_has_role('pgfo', 'pg_read_server_files', 'USAGE')";
-pub const GRANT_FILES: &str = "GRANT pg_read_server_files TO pgfo";
-/// The comment on the role. An undo drops the role only if it has this comment.
+/// The superuser with which a daemon logs in to its local instance if the user `postgres` needs a password there.
+pub const LOCAL_ROLE: &str = "pgfo_local";
+/// The group of the witnesses' roles. It has no privilege.
+pub const WITNESSES: &str = "pgfo_witnesses";
+/// The comment on the roles. An undo drops a role only if it has this comment.
 pub const COMMENT: &str = "made by pgfo init";
-/// The statement for a cluster whose daemons log in to their local instance as the role.
-pub const SUPERUSER: &str = "ALTER ROLE pgfo SUPERUSER;";
+/// Keeps a password's verifier out of the server's log, and the commit from waiting for a standby.
+const BEGIN: &str = "SET log_statement = none; SET log_min_duration_statement = -1; SET log_min_error_statement = panic; \
+    BEGIN; SET LOCAL synchronous_commit = local;";
 const LETTERS: &[u8] = b"abcdefghijkmnpqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789";
 /// The password length, which gives 185 bits of entropy.
 const LENGTH: usize = 32;
+/// PostgreSQL's limit for the name of a role.
+const NAME_BYTES_MAX: usize = 63;
 
 /// Returns a random password that never needs quoting.
 pub fn new_password() -> String {
@@ -22,39 +26,76 @@ pub fn new_password() -> String {
     (0..LENGTH).filter_map(|_| LETTERS.choose(&mut random)).map(|letter| char::from(*letter)).collect()
 }
 
-/// Returns the statements that create the role and grant its privileges. They are also shown to the operator.
+/// Returns the role of a witness.
+pub fn of_witness(member: &str) -> String {
+    let role = format!("pgfo_w_{member}");
+    if role.len() <= NAME_BYTES_MAX { role } else { format!("pgfo_w_{}", digest(member.as_bytes())) }
+}
+
+/// Returns the password of a witness's role. Every data member can derive it from its own password, but not the other way around.
+pub fn password_of_witness(member: &str, password: &str) -> String {
+    digest(format!("pgfo witness\n{member}\n{password}").as_bytes())
+}
+
+/// Returns the statements that give the members' role exactly the privileges that it needs. They are also shown to the operator.
 pub fn statements(major: u32, exists: bool) -> Vec<String> {
-    let mut lines: Vec<String> = if major < 15 {
-        vec![
-            "-- Before PostgreSQL 15, only a superuser can run ALTER SYSTEM.".to_owned(),
-            format!("CREATE ROLE {ROLE} LOGIN REPLICATION SUPERUSER;"),
-        ]
-    } else {
-        let block = PAGE.split("```sql\n").nth(1).and_then(|rest| rest.split("```").next());
-        block.unwrap_or_default().lines().map(str::to_owned).collect()
+    let mut lines = match exists {
+        true => vec![
+            format!("ALTER ROLE {ROLE} LOGIN REPLICATION NOSUPERUSER;"),
+            format!("REVOKE pg_read_server_files FROM {ROLE};"),
+            format!("REVOKE ALL ON pg_file_settings FROM {ROLE};"),
+            format!(
+                "REVOKE ALL ON FUNCTION pg_reload_conf(), pg_show_all_file_settings(), pg_promote(boolean, integer) FROM {ROLE};"
+            ),
+        ],
+        false => vec![format!("CREATE ROLE {ROLE} LOGIN REPLICATION;")],
     };
-    if exists {
-        for line in &mut lines {
-            *line = line.replace("CREATE ROLE", "ALTER ROLE");
-        }
-    }
+    lines.extend((exists && major >= 15).then(|| {
+        format!(
+            "REVOKE ALL ON PARAMETER primary_conninfo, primary_slot_name, restore_command, wal_retrieve_retry_interval, \
+             recovery_target, recovery_target_lsn, recovery_target_name, recovery_target_time, recovery_target_xid, \
+             recovery_target_timeline, synchronous_standby_names, restart_after_crash FROM {ROLE};"
+        )
+    }));
+    lines.push(format!("GRANT pg_monitor{} TO {ROLE};", if major >= 15 { ", pg_checkpoint" } else { "" }));
+    lines.push(
+        "GRANT EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean),"
+            .to_owned(),
+    );
+    lines.push(format!(
+        "  pg_read_binary_file(text), pg_read_binary_file(text, bigint, bigint, boolean) TO {ROLE};"
+    ));
+    // The copy of a failover slot needs this on an idle cluster.
+    lines.extend(
+        (major >= 17).then(|| format!("GRANT EXECUTE ON FUNCTION pg_log_standby_snapshot() TO {ROLE};")),
+    );
     lines
 }
 
-/// Returns a script that runs the statements in one transaction. The password is sent as a SCRAM verifier, so the plain text
-/// never reaches the server log.
-pub fn script(major: u32, exists: bool, password: Option<&str>) -> String {
-    let mut lines = vec!["BEGIN;".to_owned(), "SET LOCAL synchronous_commit = local;".to_owned()];
-    lines.extend(statements(major, exists));
-    if let Some(password) = password {
-        let secret = postgres_protocol::password::scram_sha_256(password.as_bytes());
-        lines.push(format!("ALTER ROLE {ROLE} PASSWORD '{secret}';"));
-    }
-    if !exists {
-        lines.push(format!("COMMENT ON ROLE {ROLE} IS '{COMMENT}';"));
-    }
-    lines.push("COMMIT;".to_owned());
-    lines.join("\n")
+/// Returns the statements that create the superuser for local logins.
+pub fn local_statements(role: &str, exists: bool) -> Vec<String> {
+    vec![format!("{} ROLE {role} LOGIN SUPERUSER;", if exists { "ALTER" } else { "CREATE" })]
+}
+
+/// Returns the statement that sets a password. It has only a SCRAM verifier.
+pub fn set_password(role: &str, password: &str) -> String {
+    let secret = postgres_protocol::password::scram_sha_256(password.as_bytes());
+    format!("ALTER ROLE \"{role}\" PASSWORD '{secret}';")
+}
+
+/// Returns the statement that marks a role as pgfo's.
+pub fn mark(role: &str) -> String {
+    format!("COMMENT ON ROLE \"{role}\" IS '{COMMENT}';")
+}
+
+/// Returns a script that runs the statements in one transaction.
+pub fn script(statements: impl IntoIterator<Item = String>) -> String {
+    [BEGIN.to_owned()]
+        .into_iter()
+        .chain(statements)
+        .chain(["COMMIT;".to_owned()])
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 #[cfg(test)]
@@ -62,17 +103,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_statements_are_those_of_the_manual_and_hold_no_password() {
-        let reported = statements(15, false).join("\n");
-        assert!(
-            reported.contains("\nCREATE ROLE pgfo LOGIN REPLICATION;\n")
-                && reported.contains("pg_read_binary_file")
-        );
-        assert!(reported.trim_end().ends_with(';') && !reported.contains("```"));
-        assert!(statements(14, true).join("\n").contains("ALTER ROLE pgfo LOGIN REPLICATION SUPERUSER;"));
+    fn the_manual_has_the_statements() {
+        let page = include_str!("../../docs/privileges.md");
+        assert!(page.contains(&statements(15, false).join("\n")));
+        assert!(!statements(14, true).join("\n").contains("pg_checkpoint"));
+    }
+
+    /// The roles of running clusters have these names and passwords.
+    #[test]
+    fn a_witness_has_a_stable_role_and_a_password_of_its_own() {
+        assert_eq!((of_witness("w1").as_str(), of_witness(&"w".repeat(63)).len()), ("pgfo_w_w1", 39));
+        assert_eq!(password_of_witness("w1", "p"), "41ce5454115fcf13f56e507c5c1c9e34");
         let password = new_password();
-        assert!(password.len() == LENGTH && password != new_password());
-        let script = script(15, false, Some(&password));
-        assert!(script.contains("PASSWORD 'SCRAM-SHA-256$") && !script.contains(&password));
+        assert!(password.len() == LENGTH && !set_password(ROLE, &password).contains(&password));
     }
 }

@@ -243,8 +243,8 @@ impl Changes {
     }
 }
 
-const WRONG: &str = "SELECT format('pg_hba.conf, line %s: %s', line_number, error) FROM pg_hba_file_rules WHERE error IS NOT NULL \
- AND error NOT LIKE '%because SSL is disabled' \
+const WRONG: &str = "SELECT format('pg_hba.conf, line %s: the view pg_hba_file_rules shows the error', line_number) \
+ FROM pg_hba_file_rules WHERE error IS NOT NULL AND error NOT LIKE '%because SSL is disabled' \
  UNION ALL SELECT format('%s, line %s: %s %s', sourcefile, sourceline, name, error) FROM pg_file_settings \
  WHERE error IS NOT NULL AND error <> 'setting could not be applied' AND error NOT LIKE '%without restarting%'";
 

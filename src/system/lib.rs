@@ -6,6 +6,7 @@ pub mod control_file;
 pub mod finding;
 pub mod journal;
 pub mod limited;
+pub mod links;
 pub mod names;
 pub mod os;
 pub mod raw_text;

@@ -1,6 +1,7 @@
 //! Reads whole files up to a size limit. A path may name anything, such as a huge file, `/dev/zero` or a FIFO, and reading it
 //! must neither exhaust the memory nor block forever.
 
+use crate::links::{self, Purpose};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, fcntl_setfl};
 use std::fs::{File, Metadata, OpenOptions};
@@ -40,7 +41,7 @@ pub fn read_at_most(path: impl AsRef<Path>, bytes_max: u64) -> io::Result<Vec<u8
 /// Like [`read_at_most`], for a file that the operator names on the command line. It may also be a pipe or a terminal, such as
 /// `/dev/stdin`, and is then read for as long as it has a writer.
 pub fn read_argument(path: impl AsRef<Path>, bytes_max: u64) -> io::Result<Vec<u8>> {
-    let (mut file, metadata) = open(path.as_ref())?;
+    let (mut file, metadata) = open_with(path.as_ref(), OFlags::empty())?;
     let mut first = Vec::new();
     if metadata.file_type().is_fifo() {
         let mut fds = [PollFd::new(&file, PollFlags::IN)];
@@ -65,7 +66,12 @@ pub fn read_argument(path: impl AsRef<Path>, bytes_max: u64) -> io::Result<Vec<u
 
 /// Opens a file for reading. Unlike `File::open`, it does not wait for the writer of a FIFO.
 pub fn open(path: &Path) -> io::Result<(File, Metadata)> {
-    let flags = (OFlags::NONBLOCK | OFlags::NOCTTY).bits().cast_signed();
+    let resolved = links::resolve(path, Purpose::Read)?;
+    open_with(&resolved.held, resolved.flags())
+}
+
+fn open_with(path: &Path, flags: OFlags) -> io::Result<(File, Metadata)> {
+    let flags = (flags | OFlags::NONBLOCK | OFlags::NOCTTY).bits().cast_signed();
     let file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
     let metadata = file.metadata()?;
     Ok((file, metadata))

@@ -1,6 +1,7 @@
 //! Clocks, boot identity and processes of this host. This is the only place that reads a clock for the daemon; the core never
 //! reads one.
 
+use crate::links::{self, Purpose};
 use pgfo_events::BootId;
 use pgfo_replay::{BootNanos, WallNanos};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -32,6 +33,8 @@ pub fn write_whole(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 
 /// Like [`write_whole`], but gives the file to another user and group.
 pub fn write_whole_for(owner: Option<(u32, u32)>, path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    let resolved = links::resolve(path, Purpose::Entry)?;
+    let path = resolved.held.as_path();
     let mut beside = path.as_os_str().to_owned();
     beside.push(".new");
     let beside = PathBuf::from(beside);

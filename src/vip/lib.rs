@@ -123,7 +123,8 @@ async fn reloaded(
         let wanted = published(&*role.wait_for(differs).await?).flatten();
         let path = path.to_owned();
         // The checks report the difference for as long as the file is invalid or has other settings.
-        if let Ok((config, _)) = tokio::task::spawn_blocking(move || Config::load(&path)).await?
+        if let Ok((config, _)) =
+            tokio::task::spawn_blocking(move || Config::load_or_last_valid(&path)).await?
             && VipSettings::of(&config) == wanted
         {
             return Ok(config);

@@ -122,22 +122,32 @@ fn credentials_are_replaced_while_the_cluster_runs() {
             .unwrap()
     };
     let streaming = senders();
-    output += &done(witness, &["rotate", "password", "--json"]);
+    assert_eq!(run(witness, &["rotate", "password"]).0, 5);
+    output += &done(three, &["rotate", "password", "--json"]);
     assert_eq!(senders(), streaming, "no standby reconnects");
 
     output += &done(two, &["rotate", "certificate", "node1", "--authority", authority]);
     let renewed = keys(three);
     assert!(renewed[0] != adopted[0] && renewed[1..] == adopted[1..], "{renewed:?}");
 
-    // An interrupted replacement of the authority is reported. The command finishes it without the previous authority.
+    // An interrupted replacement of the authority is reported. Without the previous authority, each member must accept the new one.
     let files = ["ca.crt", "witness1.crt", "witness1.key"].map(|name| witness.dir().join("tls").join(name));
     let read = || files.each_ref().map(|file| fs::read_to_string(file).unwrap());
     let former = read();
     let config = pgfo_cli::load(&two.config_file()).unwrap();
-    let trust = TrustAuthority { certificate: former[0].clone(), alone: false };
+    let trust = TrustAuthority { certificate: former[0].clone(), alone: false, endorsement: None };
     pgfo_cli::call::call(&config, "node3", &trust, Duration::from_secs(20)).unwrap().unwrap();
     await_status(&cluster, one, "run `pgfo rotate authority` again");
     fs::remove_dir_all(authority).unwrap();
+    let (code, text) = run(two, &["rotate", "authority", "--authority", authority]);
+    assert!(code == 5 && text.contains("as root on node1, node3, witness1"), "{code}: {text}");
+    let key = text.split("--accept ").nth(1).unwrap().split('`').next().unwrap();
+    let certificate = fs::read_to_string(Path::new(authority).join("next/ca.crt")).unwrap();
+    let unaccepted = TrustAuthority { certificate, alone: false, endorsement: None };
+    assert!(pgfo_cli::call::call(&config, "node3", &unaccepted, Duration::from_secs(20)).unwrap().is_err());
+    for node in [one, three, witness] {
+        done(node, &["rotate", "authority", "--accept", key]);
+    }
     output += &done(two, &["rotate", "authority", "--authority", authority]);
     assert!(keys(one).iter().all(|key| !renewed.contains(key)));
     cluster.wait_healthy(within(40)).unwrap();

@@ -10,7 +10,7 @@ use pgfo_log::retention::{INCIDENTS_DIR, list};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use support::{await_follower, await_primary_above, await_said, finish, history, pgfo, within};
+use support::{await_follower, await_primary_above, await_said, finish, history, http, pgfo, within};
 
 fn holds(bytes: &[u8], secret: &str) -> bool {
     bytes.windows(secret.len()).any(|window| window == secret.as_bytes())
@@ -126,4 +126,99 @@ fn a_password_shows_nowhere() {
         assert!(!outcome.output.contains(&secret), "the password is in the replay");
     }
     finish(cluster);
+}
+
+/// Plants a secret in each kind of text that PostgreSQL or a configuration can hold, well and badly quoted.
+#[test]
+fn a_secret_in_a_setting_or_a_rule_stays_on_its_host() {
+    const SECRET: &str = "TOPSECRET";
+    let hook = format!("[config]\naccept_changes = true\n[hooks]\nall = 'false --token {SECRET}'");
+    let builder = support::quick_cluster()
+        .data(2)
+        .witness(1)
+        .http()
+        .node_toml("node1", &hook)
+        .node_toml("node2", &hook);
+    let cluster = support::healthy(builder);
+    let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
+    let run = |node: &Node, arguments: &[&str]| {
+        let (code, text) =
+            pgfo(node, &[arguments, &["--config", node.config_file().to_str().unwrap()]].concat());
+        assert!(!text.contains(SECRET), "pgfo {arguments:?} on {}: {text}", node.name());
+        code
+    };
+    let search = || {
+        for node in cluster.nodes() {
+            for command in
+                [&["status"][..], &["status", "--json"], &["check"], &["config", "diff"], &["explain"]]
+            {
+                run(node, command);
+            }
+            for path in ["/status", "/metrics", "/patroni", "/cluster", "/config"] {
+                assert!(!http::get(node, path).unwrap().body.contains(SECRET), "{path} of {}", node.name());
+            }
+            assert!(!http::page_state(node).to_string().contains(SECRET));
+        }
+    };
+    let append = |file: &Path, line: &str| {
+        let before = std::fs::read_to_string(file).unwrap();
+        std::fs::write(file, format!("{before}\n{}\n", line.replace("$S", SECRET))).unwrap();
+        before
+    };
+    let file = |name: &str| standby.data_directory().unwrap().join(name);
+
+    append(
+        &file("postgresql.conf"),
+        "archive_cleanup_command = 'PASSWORD=$S true'\nrestore_command = 'false --password=$S %f %p'\napp.token = '$S'",
+    );
+    append(
+        &file("pg_hba.conf"),
+        "host all all 192.0.2.0/24 ldap ldapserver=l ldapbasedn=b ldapbindpasswd=\"very $S\"",
+    );
+    standby.query("SELECT pg_reload_conf()").unwrap();
+    assert_eq!(run(primary, &["config", "diff"]), 1);
+    search();
+
+    for (name, line) in [
+        ("pg_hba.conf", "host all all 192.0.2.0/24 ldap ldapserver=l ldapbasedn=b ldapbindpasswd=very $S"),
+        ("pg_hba.conf", "host all all 192.0.2.0/24 ldap ldapurl=ldap://u:$S@/ radiussecrets=$S"),
+        ("pg_ident.conf", "map /($S postgres\n$S"),
+        ("postgresql.conf", "archive_command = 'it' $S"),
+        ("postgresql.conf", "work_mem = '$S'"),
+    ] {
+        let before = append(&file(name), line);
+        standby.query("SELECT pg_reload_conf()").unwrap();
+        let code = run(primary, &["restart", "node2", "--dry-run"]);
+        assert!(code == 5 || name == "pg_ident.conf", "{line}: {code}");
+        search();
+        std::fs::write(file(name), before).unwrap();
+    }
+    for line in [
+        "[[pooler]]\naddress = 'p:1'\nconninfo = \"password='very $S\"",
+        "fence = curl $S",
+        "fence = \"curl '$S\"",
+    ] {
+        let before = append(&standby.config_file(), line);
+        assert_ne!(run(standby, &["reload"]), 0, "{line}");
+        search();
+        std::fs::write(standby.config_file(), before).unwrap();
+    }
+    assert_ne!(run(primary, &["set", &format!("hooks.fence=curl '{SECRET}")]), 0);
+
+    // A start that fails is reported with PostgreSQL's error.
+    append(
+        &file("pg_hba.conf"),
+        "host all all 192.0.2.0/24 ldap ldapserver=l ldapbasedn=b ldapbindpasswd=very $S",
+    );
+    assert_ne!(run(primary, &["restart", "node2", "--no-check", "--timeout", "5s"]), 0);
+    search();
+    cluster.nodes().iter().for_each(|node| node.kill_daemon().unwrap());
+    check_files(&cluster, SECRET);
+    for node in cluster.nodes() {
+        assert!(
+            !format!("{:?}", history::records(&cluster, node.name())).contains(SECRET),
+            "a record of {}",
+            node.name()
+        );
+    }
 }

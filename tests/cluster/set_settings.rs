@@ -23,9 +23,8 @@ fn a_setting_is_checked_changed_and_applied_on_every_member() {
     let cluster = support::healthy(support::quick_cluster().data(2).witness(1).node_toml("node1", accept));
     let (node1, node2, witness) = (cluster.node("node1"), cluster.node("node2"), cluster.node("witness1"));
     let show = |name: &str| [node1, node2].map(|node| node.query_one(&format!("SHOW {name}")).unwrap());
-    let set = |settings: &[&str], code, words| {
-        expect(witness, &[&["config", "set"], settings].concat(), code, words)
-    };
+    let set =
+        |settings: &[&str], code, words| expect(node1, &[&["config", "set"], settings].concat(), code, words);
     let written =
         || [node1, node2].map(|node| node.query_one("SELECT pg_read_file('postgresql.auto.conf')").unwrap());
     let before = written();
@@ -34,6 +33,7 @@ fn a_setting_is_checked_changed_and_applied_on_every_member() {
     let file = std::fs::read_to_string(node2.config_file()).unwrap();
     std::fs::write(node2.config_file(), format!("{file}\n{accept}")).unwrap();
     expect(node2, &["reload"], 0, "config.accept_changes");
+    expect(witness, &["config", "set", "work_mem=9MB"], 5, "run the command on a data member");
 
     for (setting, words) in [
         ("archive_command = '/no/such/program %p'", "the program /no/such/program"),
@@ -101,12 +101,25 @@ fn a_setting_is_checked_changed_and_applied_on_every_member() {
     expect(witness, &["restart", "--all", "--dry-run"], 0, "node1 would be restarted by a switchover");
 
     support::signal(node2.daemon_pid().unwrap(), pgfo_lab::testbed::Signal::TERM);
-    let is_missed = || match run(witness, &["config", "set", "work_mem=7MB", "--dry-run", "--no-check"]) {
+    let is_missed = || match run(node1, &["config", "set", "work_mem=7MB", "--dry-run", "--no-check"]) {
         (1, _) => Ok(()),
         (_, text) => Err(text),
     };
     cluster.wait_until("node2 to be unreachable", within(20), is_missed).unwrap();
     set(&["work_mem=7MB"], 1, "Repeat this command for node2");
     assert_eq!(show("work_mem"), ["7MB", "4MB"]);
+
+    // Unlike a setting of PostgreSQL, a key of `pgfo set` reaches a member that was down.
+    expect(witness, &["set", "failover.lag_max=7MB"], 5, "data member");
+    expect(node1, &["set", "failover.lag_max=lots"], 5, "failover.lag_max");
+    expect(node1, &["set", "failover.lag_max=7MB", "--json"], 0, r#""changed":true"#);
+    expect(node1, &["set", "failover.lag_max=7MB", "--json"], 0, r#""changed":false"#);
+    node2.kill_daemon().unwrap();
+    node2.start_daemon().unwrap();
+    let has_it = || match run(node2, &["daemon", "--check"]) {
+        (0, text) if text.contains(r#"lag_max = "7MB""#) => Ok(()),
+        (_, text) => Err(text),
+    };
+    cluster.wait_until("node2 to receive the key", within(20), has_it).unwrap();
     support::finish(cluster);
 }

@@ -70,7 +70,7 @@ fn the_daemon_comes_back_and_leaves_its_children_alone() {
 fn the_http_server_is_started_with_the_daemon_and_outlives_it() {
     let server = include_str!("../../dist/pgfo-http.service");
     assert_lines(DAEMON, &["Wants=pgfo-http.service pgfo-http.path"]);
-    assert_lines(server, &["User=postgres", "Restart=always", "NoNewPrivileges=yes"]);
+    assert_lines(server, &["User=pgfo-http", "Restart=always", "NoNewPrivileges=yes"]);
     for bound in ["BindsTo=", "Requires=", "Requisite=", "PartOf="] {
         assert!(!server.lines().any(|line| line.starts_with(bound)), "{bound}");
     }

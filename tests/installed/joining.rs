@@ -228,10 +228,8 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
         hosts.run("node1", &format!("pgfo member remove {host}"));
         hosts.boot_one(host);
         hosts.await_run(host, "no member", "pgfo init --undo --yes", HEALTHY_WITHIN);
-        assert_eq!(
-            hosts.run(host, "grep -c pgfo /etc/postgresql/15/main/*.conf || true").matches(":0").count(),
-            5
-        );
+        // A host that has joined keeps the settings, because it has none of its own.
+        assert_eq!(hosts.run(host, "cd /etc/postgresql/15/main; grep -l pgfo *.conf"), "postgresql.conf");
     }
     hosts.run(
         "node1",

@@ -4,11 +4,13 @@ mod backups;
 #[path = "../hosts/mod.rs"]
 mod hosts;
 mod joining;
+mod least_privilege;
 mod observed;
 #[path = "../shared/once.rs"]
 mod once;
 mod packages;
 mod quick_start;
+mod rolling_upgrade;
 mod support;
 mod units;
 mod vip;

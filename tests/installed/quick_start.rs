@@ -3,7 +3,7 @@
 use crate::hosts::{self, Hosts, Layout};
 use crate::observed::{Observed, make_untidy};
 use crate::support::{
-    CONFIG, HEALTHY_WITHIN, IS_PRIMARY, NODES, await_healthy, carry, invite, postmaster, upgrade,
+    CONFIG, HEALTHY_WITHIN, IS_PRIMARY, NODES, await_healthy, carry, invite, postmaster, refused, upgrade,
 };
 
 const QUICK_START: &str = include_str!("../../docs/quick-start.md");
@@ -148,10 +148,11 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     ]);
     let observed = set_up_and_fail_over(&mut hosts, &["node3"]);
     // node2 has taken over the answer that node1 gave to `pgfo init`.
-    hosts.run("witness1", "pgfo config set deadlock_timeout=9s");
+    refused(&hosts, "witness1", "pgfo config set deadlock_timeout=9s", 5, "a witness may not");
+    hosts.run("node1", "pgfo config set deadlock_timeout=9s");
     assert_eq!(hosts.sql("node2", "show deadlock_timeout").as_deref(), Some("9s"));
     hosts.run("node1", "pgfo config reset deadlock_timeout");
-    hosts.run("node2", "journalctl -u pgfo | grep 'changed a PostgreSQL setting.*on witness1'");
+    hosts.run("node2", "journalctl -u pgfo | grep 'changed a PostgreSQL setting.*on node1'");
     hosts.run("node2", &format!("echo '[typo]' >> {CONFIG} && ! systemctl reload pgfo"));
     hosts.await_run(
         "node1",

@@ -4,9 +4,7 @@ use crate::peer_support::{A, B, Node, Town, text};
 use crate::peer_tls::{Papers, member_args};
 use pgfo_cli::cert::{MemberArgs, member, show};
 use pgfo_events::Incarnation;
-use pgfo_peer::{
-    Fingerprint, KeyObjection, Refusal, RefusedReason, TlsMaterial, redeem_invitation, unix_now,
-};
+use pgfo_peer::{Fingerprint, KeyObjection, Refusal, RefusedReason, TlsMaterial, Visitor, unix_now};
 
 /// Gives `b` a new certificate, and returns its key.
 fn reissue(papers: &Papers) -> Fingerprint {
@@ -54,7 +52,7 @@ async fn only_the_listed_key_or_its_renewal_is_admitted() {
     let address = town.addresses[0].to_string();
     let redeem = async || {
         let material = TlsMaterial::load(&papers.paths(B), "b", "main").unwrap();
-        redeem_invitation(&material, "main", "b", "a", &address).await.unwrap()
+        Visitor { material, cluster: "main", name: "b" }.redeem("a", &address).await.unwrap()
     };
     assert!(redeem().await.unwrap().1.contains("expired before it was used"));
     let mut b = start_b(&mut town, &papers, 2);

@@ -122,7 +122,7 @@ fn run(
         }
     }
     if let Some(why) = changes.iter().find_map(SettingChange::refusal) {
-        return finish(&[], Some(Refusal::refused(why)), options, json);
+        return finish(&[], Err(Refusal::refused(why)), options, json);
     }
     let config = load(config).map_err(|why| format!("{why:#}"))?;
     let members = member::members(&config).map_err(|why| Refusal::from(&why))?.members;
@@ -132,8 +132,9 @@ fn run(
     let mut request = SetSettings { changes, by: operator(), dry_run: true, trial: !options.no_check };
     let mut answers = ask_all(&config, &names, &request)?;
     if let Some(refusal) = refusal(&answers) {
-        return finish(&answers, Some(refusal), options, json);
+        return finish(&answers, Err(refusal), options, json);
     }
+    let differs = answers.iter().flat_map(|answer| &answer.settings).any(|setting| !setting.already_set);
     if !options.dry_run {
         request.dry_run = false;
         let checked = answers.iter().filter(|answer| answer.result == Reach::Checked);
@@ -144,16 +145,21 @@ fn run(
             *answer = new;
         }
     }
-    finish(&answers, None, options, json)
+    finish(&answers, Ok(differs), options, json)
 }
 
+/// `checked` says whether a member lacked a wanted value.
 fn finish(
     answers: &[Answer],
-    refusal: Option<Refusal>,
+    checked: Result<bool, Refusal>,
     options: &Options,
     json: bool,
 ) -> Result<Exit, Refusal> {
-    let mut report = Report::new(json, options.dry_run, &[]);
+    let mut report = Report::new(json, options.dry_run, &[crate::report::Key::Changed]);
+    let (differs, refusal) = (matches!(checked, Ok(true)), checked.err());
+    report.changed =
+        differs && answers.iter().any(|answer| matches!(answer.result, Reach::Changed | Reach::Unknown));
+    report.set("would_change", differs);
     report.set("refused", refusal.as_ref().map(|refusal| &refusal.why));
     report.set("restart", has(answers, SettingState::RestartPending));
     report.set("members", answers);

@@ -2,9 +2,9 @@
 
 use crate::call::call;
 use crate::difference::{changes, printable};
-use crate::init::agreed;
 use crate::pause::operator;
 use crate::pipe::say;
+use crate::plan::agreed;
 use crate::report::{Key, Report};
 use crate::{load, member};
 use pgfo_api::call::CallError;

@@ -2,18 +2,19 @@
 //! them, and can undo them.
 
 mod choices;
-mod undo;
 
 use super::consent::{self, Consent};
 use super::host::{self, Beside, config_text, own_address};
 use super::http_option::{self, HttpOption};
 use super::member::with_port;
+use super::overrides::set;
 use super::pipe::say;
-use super::report::{Change, Key, Report};
+use super::plan::Plan;
+use super::report::{Key, Report};
 use super::{cert, load, vip};
 use anyhow::Context as _;
 use choices::Choices;
-use pgfo_config::{Http, Overrides, PeerAddress, VipAddress, copy_members, is_name};
+use pgfo_config::{Http, Overrides, PeerAddress, TomlText, VipAddress, copy_members, is_name, is_network};
 use pgfo_events::ListedMember;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::unit::Units;
@@ -26,8 +27,6 @@ use pgfo_set_up::network::{self, Reach};
 use pgfo_set_up::settings::{self, Changes, Server, SetupOptions};
 use pgfo_set_up::{role, systemd};
 use pgfo_system::finding::Check;
-use std::io::{self, IsTerminal as _};
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -57,7 +56,7 @@ pub struct InitArgs {
     #[arg(long, value_name = "DIR")]
     data_directory: Option<PathBuf>,
     /// Network from which members may connect to PostgreSQL, in pg_hba.conf notation. May be repeated. The default is the
-    /// networks of an earlier run, or else `all`.
+    /// networks of an earlier run, or else the subnet of --address. A member outside them is admitted by its address.
     #[arg(long = "network", value_name = "ADDRESS")]
     networks: Vec<String>,
     /// Virtual address that the primary holds: an unused address of the members' subnet, such as 10.0.0.100/24.
@@ -87,32 +86,6 @@ pub struct InitArgs {
     json: bool,
 }
 
-/// The planned changes, for text and JSON output.
-#[derive(Debug, Default)]
-struct Plan {
-    changes: Vec<Change>,
-    /// Whether PostgreSQL is restarted.
-    restart: bool,
-}
-
-impl Plan {
-    fn add(&mut self, what: impl Into<String>, lines: Vec<String>) {
-        self.changes.push(Change { what: what.into(), lines });
-    }
-
-    /// Shows the plan, and returns whether to carry it out.
-    fn confirm(self, args: &InitArgs, report: &mut Report) -> Result<bool, Refusal> {
-        report.changes = self.changes;
-        report.set("restart", self.restart);
-        report.print_changes();
-        if !args.dry_run {
-            agreed(args.yes)?;
-            report.changed = true;
-        }
-        Ok(report.changed)
-    }
-}
-
 /// The state found on this host, from which the plan is derived.
 struct HostState {
     cluster: String,
@@ -123,8 +96,10 @@ struct HostState {
     changes: Changes,
     /// Whether the database role exists.
     role: bool,
-    /// Whether the role has to become a superuser, because the daemon logs in with it instead of as `postgres`.
-    lacks_superuser: bool,
+    /// The statements that create the superuser for the daemon's local login, unless it exists or `postgres` serves as one.
+    local_statements: Vec<String>,
+    /// The networks that a repeated command changes for the whole cluster.
+    new_networks: Option<Vec<String>>,
     access: Access,
     vip: Option<VipAddress>,
     password: Option<String>,
@@ -140,8 +115,10 @@ struct HostState {
 pub fn run(args: &InitArgs) -> anyhow::Result<Exit> {
     let mut report = Report::interactive(args.json, args.dry_run, Key::ALL);
     report.set("restart", false);
-    let command = if args.undo { undo::undo } else { init };
-    let done = host::only_root("pgfo init").and_then(|()| command(args, &mut report));
+    let done = host::only_root("pgfo init").and_then(|()| match args.undo {
+        true => super::leave::undo(args.force, (args.dry_run, args.yes), &mut report),
+        false => init(args, &mut report),
+    });
     report.finish(done.map(|()| Exit::Ok))
 }
 
@@ -169,7 +146,7 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
             choices::cautions(&found.instance)?.into_iter().for_each(|line| plan.add(line, Vec::new()));
         }
     }
-    if !plan.confirm(args, report)? {
+    if !plan.confirm((args.dry_run, args.yes), report)? {
         return Ok(());
     }
     let accepts = accepts.map_or_else(consent::ask, Ok)?;
@@ -189,6 +166,14 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
             Err(report.complaints.first().cloned().unwrap_or_else(|| format!("{me} is not the primary yet")))
         }
     })?;
+    if let Some(networks) = &found.new_networks {
+        set::change(
+            &config,
+            [("access.networks", Some(TomlText::of_list(networks)))].into(),
+            false,
+            &mut Report::default(),
+        )?;
+    }
     // The first check of the units takes a moment. If it finds a problem, `pgfo status` reports that.
     let _shown_by_status = host::await_report(&config, UNITS_CHECKED_WITHIN, |report| {
         report
@@ -209,22 +194,12 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Asks for confirmation, unless `yes` is set.
-pub(super) fn agreed(yes: bool) -> Result<(), Refusal> {
-    if yes {
-        return Ok(());
-    }
-    if !io::stdin().is_terminal() {
-        return Err("cannot ask for confirmation without a terminal: run the command with --yes"
-            .to_owned()
-            .into());
-    }
-    anstream::eprint!("Continue? [y/N] ");
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).context("could not read the answer")?;
-    match answer.trim().to_ascii_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Refusal::refused("nothing was changed")),
+pub(super) fn check_networks(networks: &[String]) -> Result<(), Refusal> {
+    match networks.iter().find(|network| !is_network(network)) {
+        Some(network) => {
+            Err(format!("--network {network:?}: write it as 10.0.0.0/24, samenet or all").into())
+        }
+        None => Ok(()),
     }
 }
 
@@ -242,14 +217,7 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
             .into());
         }
     }
-    for network in &args.networks {
-        let (ip, bits) = network.split_once('/').unwrap_or((network, ""));
-        let bits_max = ip.parse::<IpAddr>().map(|ip| if ip.is_ipv4() { 32 } else { 128 });
-        let is_network = bits_max.is_ok_and(|most| bits.parse::<u8>().is_ok_and(|bits| bits <= most));
-        if !is_network && !["all", "samenet", "samehost"].contains(&network.as_str()) {
-            return Err(format!("--network {network:?}: write it as 10.0.0.0/24, samenet or all").into());
-        }
-    }
+    check_networks(&args.networks)?;
     let address = own_address(&with_port(args.address.as_deref().unwrap_or_default()))?;
     let before = host::configured()?;
     args.consent.require_same(before.as_ref())?;
@@ -311,13 +279,24 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
     };
     let hba = pgfo_system::limited::read(&server.hba_file).context("could not read pg_hba.conf")?;
     let written = Access::written(&hba);
-    let networks = if args.networks.is_empty() {
-        written.clone().unwrap_or_default().networks
-    } else {
-        args.networks.clone()
+    let networks = match &written {
+        _ if !args.networks.is_empty() => args.networks.clone(),
+        Some(written) => written.networks.clone(),
+        None => network::subnets_of(address.host()).context("could not list this host's networks")?,
     };
+    let configured_access = before.as_ref().and_then(|before| before.access.as_ref());
+    let new_networks = configured_access
+        .filter(|it| !args.networks.is_empty() && it.networks != networks)
+        .map(|_| networks.clone());
     let access = match written {
+        // The daemon keeps these rules up to date.
+        Some(written) if configured_access.is_some() => written,
         Some(written) if before.is_some() => Access { networks, ..written },
+        _ if before.is_some() && configured_access.is_none() => Access {
+            is_restricted: false,
+            is_local_role_separate: false,
+            ..Access::for_instance(&instance, &networks)?
+        },
         _ => Access::for_instance(&instance, &networks)?,
     };
     let changes =
@@ -339,14 +318,20 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
         test_own_ports(&member, &address)?;
     }
     let is_superuser =
-        instance.ask(&format!("SELECT rolsuper FROM pg_roles WHERE rolname = '{}'", role::ROLE))?;
+        |role: &str| instance.ask(&format!("SELECT rolsuper FROM pg_roles WHERE rolname = '{role}'"));
+    let local_statements = match access.local_login() {
+        Some(role) if is_superuser(role)? == [["t"]] && files::stored_password(role).is_some() => Vec::new(),
+        Some(role) => role::local_statements(role, role == role::ROLE || !is_superuser(role)?.is_empty()),
+        None => Vec::new(),
+    };
     Ok(HostState {
         cluster: args.cluster.clone(),
-        role: !is_superuser.is_empty(),
-        lacks_superuser: access.local_role && is_superuser != [["t"]],
+        role: !is_superuser(role::ROLE)?.is_empty(),
+        local_statements,
+        new_networks,
         access,
         vip: args.vip,
-        password: host::password(),
+        password: files::stored_password(role::ROLE),
         // The operator may keep the authority of a running cluster elsewhere.
         has_authority: has_authority(&args.cluster)? || before.is_some(),
         has_config: before.is_some(),
@@ -417,11 +402,13 @@ impl HostState {
                 role::statements(self.server.major, self.role),
             );
         }
-        if self.lacks_superuser {
-            let what = format!(
-                "Let the daemon use that role instead of {USER}, which cannot log in locally without a password:"
-            );
-            plan.add(what, vec![role::SUPERUSER.to_owned()]);
+        if !self.local_statements.is_empty() {
+            let what =
+                format!("Set up a role for the daemon's local login, because {USER} needs a password there:");
+            plan.add(what, self.local_statements.clone());
+        }
+        if let Some(networks) = &self.new_networks {
+            plan.add("Admit the members from these networks (access.networks):", networks.clone());
         }
         if !self.has_authority {
             let files = vec![
@@ -458,18 +445,35 @@ impl HostState {
         plan
     }
 
+    fn set_up_roles(&self) -> anyhow::Result<()> {
+        if self.has_role() && self.local_statements.is_empty() {
+            return Ok(());
+        }
+        let password = self.password.clone().unwrap_or_else(role::new_password);
+        let local = self.access.is_local_role_separate;
+        let local =
+            local.then(|| files::stored_password(role::LOCAL_ROLE).unwrap_or_else(role::new_password));
+        let mut statements = Vec::new();
+        if !self.has_role() {
+            statements.extend(role::statements(self.server.major, self.role));
+            statements.push(role::set_password(role::ROLE, &password));
+            statements.extend((!self.role).then(|| role::mark(role::ROLE)));
+        }
+        statements.extend(self.local_statements.clone());
+        statements.extend(
+            local
+                .iter()
+                .flat_map(|it| [role::set_password(role::LOCAL_ROLE, it), role::mark(role::LOCAL_ROLE)]),
+        );
+        host::write_passwords(role::ROLE, &password, local.as_deref())?;
+        self.instance.ask(&role::script(statements)).map(drop)
+    }
+
     fn apply(&self, accept_changes: bool, http: Option<&Http>, sections: &str) -> Result<(), Refusal> {
         let Self { changes, member, instance, .. } = self;
         self.units.try_drop_in()?;
         files::make_dir(Path::new("/etc/pgfo"), 0o755, Owner::ROOT)?;
-        if !self.has_role() {
-            let password = self.password.clone().unwrap_or_else(role::new_password);
-            host::write_password(&password)?;
-            instance.ask(&role::script(self.server.major, self.role, Some(&password)))?;
-        }
-        if self.lacks_superuser {
-            instance.ask(&format!("SET synchronous_commit = local; {}", role::SUPERUSER))?;
-        }
+        self.set_up_roles()?;
         changes.write()?;
         if !self.has_authority {
             let out = PathBuf::from(AUTHORITY);
@@ -494,13 +498,14 @@ impl HostState {
                 conninfo: instance::daemon_conninfo(
                     &instance.socket_dir,
                     instance.port,
-                    self.access.local_role,
+                    self.access.local_login(),
                 ),
                 data_dir: instance.data_dir.clone(),
                 bin_dir: instance.bin_dir.clone(),
                 delayed: false,
                 accept_changes,
                 vip: self.vip,
+                networks: Some(self.access.networks.clone()),
             };
             let text =
                 config_text(&self.cluster, &member.name, Some(&beside), http, std::slice::from_ref(member));

@@ -2,9 +2,9 @@
 
 use super::place::{Data, LocalInstallation};
 use crate::consent::Consent;
-use crate::difference;
 use crate::pipe::say;
 use crate::report::{Change, Report};
+use crate::{difference, keys};
 use anyhow::Context as _;
 use pgfo_config::{Config, Http, Sharing};
 use pgfo_host::exit::Refusal;
@@ -33,10 +33,24 @@ impl PrimaryConfiguration {
     pub(super) fn read(
         primary: &Source,
         invitation: &Invitation,
+        configured: Option<&Config>,
         report: &mut Report,
     ) -> Result<Self, Refusal> {
         let name = &primary.name;
-        let mut snapshot = Snapshot::fetch(&invitation.cluster, name, &primary.connector).map_err(|why| {
+        let address =
+            invitation.members.members.iter().find(|it| it.name == *name).map_or("", |it| &it.address);
+        let visitor = match configured.filter(|_| invitation.key.is_empty()) {
+            Some(config) => keys::own_visitor(config)?,
+            None => keys::visitor(invitation)?,
+        };
+        // A daemon of an earlier release does not answer, but its role may read the files.
+        let read = keys::read_snapshot(&visitor, name, address).or_else(|why| {
+            match invitation.access.is_restricted {
+                true => Err(why.context("its daemon did not send it")),
+                false => Snapshot::fetch(&invitation.cluster, name, &primary.connector),
+            }
+        });
+        let mut snapshot = read.map_err(|why| {
             Refusal::refused(format!("could not read the configuration of {name}: {why:#}"))
         })?;
         let own = invitation.members.members.iter().find(|m| m.name == invitation.member);
@@ -66,6 +80,10 @@ impl PrimaryConfiguration {
         }
         let sharing = sections::sharing(snapshot.sections.as_deref().unwrap_or_default());
         Ok(Self { snapshot, sharing, member: invitation.member.clone(), server })
+    }
+
+    pub(super) const fn overrides(&self) -> &pgfo_config::Overrides {
+        &self.snapshot.overrides
     }
 
     /// Returns whether this host keeps its own `pg_hba.conf`.

@@ -33,6 +33,7 @@ use pgfo_set_up::invitation::{ADD_WAL_STORE, Invitation};
 use pgfo_set_up::settings::{self, SetupOptions};
 use pgfo_set_up::sources::{self, Sources};
 use pgfo_set_up::{network, no_archive, systemd};
+use pgfo_system::links;
 use place::{Data, LocalInstallation, Search};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -125,7 +126,7 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     }
     let sources = sources(&invitation)?;
     let primary = sources.primary().map_err(|why| Refusal { exit: Exit::Unreachable, why })?;
-    let primary = PrimaryConfiguration::read(primary, &invitation, report)?;
+    let primary = PrimaryConfiguration::read(primary, &invitation, configured.as_ref(), report)?;
     let http = match configured {
         Some(_) => None,
         None => args.http.settings(member, &address, primary.http())?,
@@ -161,7 +162,11 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     report.changed = true;
     files::make_dir(Path::new("/etc/pgfo"), 0o755, Owner::ROOT)?;
     if !invitation.password.is_empty() {
-        host::write_password(&invitation.password)?;
+        host::write_passwords(
+            &invitation.role(),
+            &invitation.password,
+            invitation.local_password.as_deref(),
+        )?;
     }
     if configured.is_none() {
         write_config(args, &invitation, place.as_ref(), http.as_ref(), &primary)?;
@@ -210,11 +215,13 @@ fn write_config(
     let log = Path::new(STATE_DIR).join(cluster);
     files::make_dir(Path::new(STATE_DIR), 0o700, owner)?;
     files::make_dir(&log, 0o700, owner)?;
-    // The members pass their overrides on. Those of an earlier cluster on this host could have a higher edition.
-    pgfo_config::Overrides::default().store(&log).context("could not remove former overrides")?;
-    if let Some(file) = keep_members(&log, Some(members)).context("could not write the member list")? {
-        std::os::unix::fs::chown(file, Some(owner.uid), Some(owner.gid))
-            .context("could not change the owner of the members file")?;
+    // The overrides of an earlier cluster on this host could have a higher edition.
+    let overrides = primary.overrides().store(&log).context("could not write the overrides")?;
+    let members_file = keep_members(&log, Some(members)).context("could not write the member list")?;
+    for file in overrides.into_iter().chain(members_file) {
+        let changed = links::resolve(&file, links::Purpose::Entry)
+            .and_then(|file| std::os::unix::fs::lchown(&file.held, Some(owner.uid), Some(owner.gid)));
+        changed.with_context(|| format!("could not change the owner of {}", file.display()))?;
     }
     let beside = place.map(|place| Beside {
         conninfo: place.conninfo.clone(),
@@ -223,6 +230,7 @@ fn write_config(
         delayed: args.copy.delay.is_some(),
         accept_changes: primary.is_accepted(&args.consent),
         vip: None,
+        networks: None,
     });
     // The member's own vote counts once it has joined.
     let soon =
@@ -251,7 +259,7 @@ fn data_member(
         primary,
         data_dir: before.or(args.data_directory.as_ref()).map(PathBuf::as_path),
         port: listed.conninfo.as_deref().and_then(network::server_of).map_or(5432, |(_, port)| port),
-        local_role: invitation.access.local_role,
+        access: &invitation.access,
         keeps_rules: configuration.keeps_rules(),
         resumes: configured.is_some(),
     };
@@ -305,6 +313,9 @@ fn sources(invitation: &Invitation) -> anyhow::Result<Sources> {
         // The password file is written only after all checks have passed.
         let mut parameters =
             ConnInfo::parameters_of(conninfo).with_context(|| format!("conninfo of {name}"))?;
+        if invitation.role() != pgfo_set_up::role::ROLE {
+            parameters.insert("user".to_owned(), invitation.role());
+        }
         if !invitation.password.is_empty() {
             parameters.insert("password".to_owned(), invitation.password.clone());
         }

@@ -7,6 +7,7 @@ use pgfo_host::exit::Refusal;
 use pgfo_host::unit::Units;
 use pgfo_postgres::guard::seal;
 use pgfo_postgres::program_major;
+use pgfo_set_up::access::Access;
 use pgfo_set_up::files::{Owner, USER};
 use pgfo_set_up::instance::{self, Instance};
 use pgfo_set_up::layout::{self, Programs};
@@ -62,8 +63,8 @@ pub(super) struct Search<'a> {
     pub(super) data_dir: Option<&'a Path>,
     /// The port for a new instance.
     pub(super) port: u16,
-    /// Whether the daemon logs in as pgfo's role.
-    pub(super) local_role: bool,
+    /// How the members log in.
+    pub(super) access: &'a Access,
     /// Whether this host keeps its own `pg_hba.conf`.
     pub(super) keeps_rules: bool,
     /// Whether an earlier run has already configured this host.
@@ -209,8 +210,12 @@ fn find(search: &Search<'_>) -> Result<Found, Refusal> {
         data_dir,
         bin_dir: programs.bin_dir,
         // The socket is corrected once PostgreSQL runs.
-        conninfo: instance::daemon_conninfo(Path::new("/var/run/postgresql"), search.port, search.local_role),
-        local_role: search.local_role,
+        conninfo: instance::daemon_conninfo(
+            Path::new("/var/run/postgresql"),
+            search.port,
+            search.access.local_login(),
+        ),
+        local_role: search.access.local_role,
         unit,
         tablespaces: primary.tablespaces.clone(),
     })))
@@ -270,12 +275,19 @@ fn of_running(search: &Search<'_>, instance: Instance) -> Result<LocalInstallati
         );
         return Err(Refusal::refused(why));
     }
-    let local_role = search.local_role || search.keeps_rules && ours && !instance.admits_owner()?;
+    let local_role = search.access.local_role || search.keeps_rules && ours && !instance.admits_owner()?;
+    if local_role && !search.access.local_role && search.access.is_restricted {
+        return Err(Refusal::refused(
+            "the daemon has to log in locally as postgres without a password, as on the primary: add `local postgres postgres peer` at the \
+             top of this host's pg_hba.conf, reload PostgreSQL, and run this command again",
+        ));
+    }
+    let role = Access { local_role, ..search.access.clone() }.local_login();
     Ok(LocalInstallation {
         local_role,
         data_dir: instance.data_dir.clone(),
         bin_dir: instance.bin_dir.clone(),
-        conninfo: instance::daemon_conninfo(&instance.socket_dir, instance.port, local_role),
+        conninfo: instance::daemon_conninfo(&instance.socket_dir, instance.port, role),
         unit,
         tablespaces: primary.tablespaces.clone(),
         data: if ours { Data::Streams(instance) } else { Data::Empty(Some(instance)) },

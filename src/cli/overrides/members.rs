@@ -1,6 +1,6 @@
 //! Asks all members about their overrides, and gives them new ones.
 
-use crate::call::{call, call_all};
+use crate::call::{call, concurrently};
 use crate::report::{Key, Report};
 use pgfo_api::call::{Call, CallError};
 use pgfo_api::overrides::{InForce, Inspect, Inspected, Offer};
@@ -12,6 +12,9 @@ use std::time::Duration;
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 const OFFER_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// This limit keeps a witness from using up the editions.
+const MISSED_EDITIONS_MAX: u32 = 1000;
+
 /// The shared JSON keys of `pgfo timing` and `pgfo replication`.
 pub(super) const KEYS: &[Key] = &[Key::Changed, Key::Warnings, Key::Error];
 
@@ -20,18 +23,20 @@ pub(super) struct Replies<'a>(pub(super) Vec<(&'a Member, Result<Inspected, Call
 
 type Outcomes<'a, T> = Vec<(&'a Member, Result<T, CallError>)>;
 
+fn visible_to(member: &Member, overrides: &Overrides) -> Overrides {
+    if member.conninfo.is_some() { overrides.clone() } else { overrides.clone().for_witness() }
+}
+
 /// Calls the members that have not been removed.
-fn call_members<'a, C: Call<Reply: Send> + Sync>(
-    config: &'a Config,
-    request: &C,
+fn call_members<C: Call<Reply: Send>>(
+    config: &Config,
+    request: impl Fn(&Member) -> C + Sync,
     within: Duration,
-) -> Result<Outcomes<'a, C::Reply>, Refusal> {
-    let members = config.membership.members().iter().filter(|member| !member.removed);
-    let names: Vec<_> = members.clone().map(|member| member.name.as_str()).collect();
-    Ok(members
-        .zip(call_all(config, &names, request, within)?)
-        .map(|(member, (_, reply))| (member, reply))
-        .collect())
+) -> Result<Outcomes<'_, C::Reply>, Refusal> {
+    let members: Vec<&Member> = config.membership.members().iter().filter(|member| !member.removed).collect();
+    concurrently(&members, |member| Ok((member, call(config, &member.name, &request(member), within)?)))
+        .into_iter()
+        .collect()
 }
 
 /// Asks one member how it is.
@@ -41,17 +46,25 @@ pub(super) fn inspect_one(config: &Config, member: &str) -> Result<Result<Inspec
 
 impl<'a> Replies<'a> {
     /// Asks all members how they are, or how they would be with `proposed`.
-    pub(super) fn collect(config: &'a Config, proposed: Option<Overrides>) -> Result<Self, Refusal> {
-        call_members(config, &Inspect { proposed }, INSPECT_TIMEOUT).map(Self)
+    pub(super) fn collect(config: &'a Config, proposed: Option<&Overrides>) -> Result<Self, Refusal> {
+        let request = |member: &Member| Inspect { proposed: proposed.map(|it| visible_to(member, it)) };
+        call_members(config, request, INSPECT_TIMEOUT).map(Self)
     }
 
     pub(super) fn answered(&self) -> impl Iterator<Item = (&'a Member, &Inspected)> {
         self.0.iter().filter_map(|(member, reply)| Some((*member, reply.as_ref().ok()?)))
     }
 
-    /// Returns the newest overrides that any member has.
+    /// Returns the newest overrides that any data member has. A witness could report values of its own choice (K5).
     pub(super) fn overrides(&self) -> Overrides {
-        self.answered().fold(Overrides::default(), |newest, (_, it)| newest.merged(it.overrides))
+        let data = self.answered().filter(|(member, _)| member.conninfo.is_some());
+        data.fold(Overrides::default(), |newest, (_, it)| newest.merged(&it.overrides))
+    }
+
+    /// Returns the highest edition of an override. Only a witness may know that of a data member which is down.
+    pub(super) fn edition(&self, of: fn(&Overrides) -> u32) -> u32 {
+        let highest = self.answered().map(|(_, it)| of(&it.overrides)).max().unwrap_or(0);
+        highest.min(of(&self.overrides()).saturating_add(MISSED_EDITIONS_MAX))
     }
 
     pub(super) fn primary(&self) -> Option<(&'a Member, &Inspected, &InForce)> {
@@ -119,10 +132,11 @@ impl<'a> Replies<'a> {
 }
 
 /// Gives all members the overrides, and returns whether each member that is running has applied them.
-pub(super) fn offer(config: &Config, overrides: Overrides, report: &mut Report) -> Result<bool, Refusal> {
+pub(super) fn offer(config: &Config, overrides: &Overrides, report: &mut Report) -> Result<bool, Refusal> {
     let unknown = |why: String| Refusal { exit: Exit::Unknown, why };
-    let replies = call_members(config, &Offer { overrides }, OFFER_TIMEOUT)
-        .map_err(|refusal| unknown(format!("{}; run the command again", refusal.why)))?;
+    let replies =
+        call_members(config, |member| Offer { overrides: visible_to(member, overrides) }, OFFER_TIMEOUT)
+            .map_err(|refusal| unknown(format!("{}; run the command again", refusal.why)))?;
     let mut is_complete = true;
     for (member, reply) in &replies {
         let name = &member.name;

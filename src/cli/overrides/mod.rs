@@ -1,5 +1,6 @@
-//! `pgfo replication` and `pgfo timing`: show a setting of all members, and change it for the whole cluster with an override.
+//! `pgfo replication`, `pgfo timing` and `pgfo set`: show settings of all members, and change them for the whole cluster with an override.
 
 mod members;
 pub mod replication;
+pub mod set;
 pub mod timing;

@@ -75,6 +75,7 @@ fn change(
     args: &ReplicationArgs,
     report: &mut Report,
 ) -> Result<Exit, Refusal> {
+    crate::require_data_member(config)?;
     let Some((primary, on_primary, in_force)) = before.primary() else {
         return Err(Refusal::refused(
             "only the primary can put a mode in force, and no primary with this release of pgfo answered: see `pgfo status`",
@@ -95,13 +96,15 @@ fn change(
     check_members(before, in_force, wanted)?;
 
     // The event logs remember the edition in force even if every member has lost its override.
-    let is_new = newest.replication.value != value || in_force.edition > newest.replication.edition;
-    let edition = newest.replication.edition.max(in_force.edition).saturating_add(u32::from(is_new));
+    let highest = before.edition(|it| it.replication.edition).max(in_force.edition);
+    let is_new = newest.replication.value != value || highest > newest.replication.edition;
+    let edition = highest.saturating_add(u32::from(is_new));
     let overrides = Overrides { replication: Override { edition, value }, ..newest };
-    let preview = Replies::collect(config, Some(overrides))?;
+    let preview = Replies::collect(config, Some(&overrides))?;
     preview.require_no_obstacle()?;
     warn(&preview, old, wanted, report);
     report.set("wanted", wanted);
+    report.set("would_change", is_new);
     if args.dry_run {
         report.lines.push(match old == wanted {
             true => format!("The replication mode would remain {wanted}."),
@@ -111,7 +114,7 @@ fn change(
         return Ok(Exit::Ok);
     }
     report.changed = is_new;
-    let is_complete = offer(config, overrides, report)?;
+    let is_complete = offer(config, &overrides, report)?;
     let waited = await_in_force(config, &primary.name, wanted, Duration::from_nanos(args.timeout.0));
     let shown = show(&Replies::collect(config, None)?, report);
     waited?;

@@ -64,6 +64,7 @@ fn change(
     dry_run: bool,
     report: &mut Report,
 ) -> Result<Exit, Refusal> {
+    crate::require_data_member(config)?;
     // Members with different heartbeat intervals would take each other for unreachable.
     if let Some((member, _)) = before.0.iter().find(|(_, reply)| matches!(reply, Err(CallError::Unsupported)))
     {
@@ -74,10 +75,11 @@ fn change(
     }
     before.require_majority()?;
     let newest = before.overrides();
-    let is_new = newest.timing.value != value;
-    let edition = newest.timing.edition.saturating_add(u32::from(is_new));
+    let highest = before.edition(|it| it.timing.edition);
+    let is_new = newest.timing.value != value || highest > newest.timing.edition;
+    let edition = highest.saturating_add(u32::from(is_new));
     let overrides = Overrides { timing: Override { edition, value }, ..newest };
-    let preview = Replies::collect(config, Some(overrides))?;
+    let preview = Replies::collect(config, Some(&overrides))?;
     preview.require_no_obstacle()?;
     if is_new && !differing(&preview, |it| it.timing.preset).is_empty() {
         let files = differing(&preview, |it| it.timing.preset);
@@ -87,12 +89,13 @@ fn change(
     }
     let what =
         value.map_or_else(|| "the preset of their files".to_owned(), |it| format!("the preset \"{it}\""));
+    report.set("would_change", is_new);
     if dry_run {
         report.lines.push(format!("The members would use {what}:"));
         return Ok(show(&preview, report));
     }
     report.changed = is_new;
-    let is_complete = offer(config, overrides, report)?;
+    let is_complete = offer(config, &overrides, report)?;
     report.lines.push(format!("The members {} {what}:", if is_new { "now use" } else { "already use" }));
     let shown = show(&Replies::collect(config, None)?, report);
     let outdated = "The clients' timeouts follow the timing: run `pgfo status --connection-string` and `pgfo haproxy` again.";

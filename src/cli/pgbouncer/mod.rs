@@ -3,7 +3,7 @@
 mod ini;
 
 use super::report::{Key, Report};
-use super::{Target, load, servers};
+use super::{Target, load_to_act, servers};
 use anyhow::Context as _;
 use pgfo_config::{Config, Pooler};
 use pgfo_host::exit::{Exit, Refusal};
@@ -55,7 +55,7 @@ impl PgbouncerArgs {
 
 /// Runs the command.
 pub fn run(args: &PgbouncerArgs) -> anyhow::Result<Exit> {
-    let config = load(&args.target.config)?;
+    let config = load_to_act(&args.target.config)?;
     let mut report = Report::new(args.json, args.dry_run, Key::ALL);
     let Some(pooler) = config.poolers.first() else {
         let why = "pgfo.toml has no [[pooler]] section: add one with PgBouncer's address on every member";

@@ -16,6 +16,8 @@ const TABLES_MAX: usize = 10;
 
 pub(crate) struct ProgressPrinter {
     json: bool,
+    /// Whether a step has changed PostgreSQL or its data.
+    has_begun: bool,
     member: String,
     begun: Instant,
     bar: Option<ProgressBar>,
@@ -31,6 +33,7 @@ impl ProgressPrinter {
     pub(crate) fn new(json: bool, member: &str) -> Self {
         Self {
             json,
+            has_begun: false,
             member: member.to_owned(),
             begun: Instant::now(),
             bar: None,
@@ -54,7 +57,10 @@ impl ProgressPrinter {
         }
         match news {
             News::Busy(_) => {}
-            _ if self.json => say(&json_line(news, &self.lossless_forks)),
+            _ if self.json => {
+                self.has_begun |= matches!(news, News::Step(_));
+                say(&json_line(news, &self.lossless_forks, self.has_begun));
+            }
             News::Plan(plan) => {
                 self.loss.clone_from(&plan.loss);
                 say(&sentences(&self.member, plan, &self.lossless_forks));
@@ -124,8 +130,11 @@ fn length(seconds: u64) -> String {
 }
 
 /// Returns a report as JSON. Its loss has the key `unacknowledged` if no commit after the fork was acknowledged.
-fn json_line(news: &News, lossless_forks: &[String]) -> String {
+fn json_line(news: &News, lossless_forks: &[String], changed: bool) -> String {
     let mut line = json!(news);
+    if matches!(news, News::Result(_)) {
+        line["result"]["changed"] = changed.into();
+    }
     let (key, loss) = match news {
         News::Plan(plan) => ("plan", plan.loss.as_ref()),
         News::Result(outcome) => ("result", outcome.loss.as_ref()),
@@ -202,7 +211,7 @@ mod tests {
     fn the_json_marks_only_the_loss_after_a_lossless_fork() {
         let loss = Loss { from: "0/3000060".to_owned(), ..Loss::default() };
         let news = News::Result(Outcome { loss: Some(loss), ..Outcome::default() });
-        assert!(json_line(&news, &["0/3000060".to_owned()]).contains(r#""unacknowledged":true"#));
-        assert_eq!(json_line(&news, &["0/5000000".to_owned()]), json!(news).to_string());
+        assert!(json_line(&news, &["0/3000060".to_owned()], false).contains(r#""unacknowledged":true"#));
+        assert!(!json_line(&news, &["0/5000000".to_owned()], false).contains("unacknowledged"));
     }
 }

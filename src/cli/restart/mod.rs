@@ -143,7 +143,7 @@ fn describe(args: &RestartArgs, config: &Config, plan: &Plan) -> Result<(), End>
     for name in plan.members() {
         let (run, is_primary) = (query_run(config, name)?, plan.primary.as_ref() == Some(name));
         if args.json {
-            let mut line = json!({ "member": name, "primary": !run.in_recovery, "waits_for": run.pending });
+            let mut line = json!({ "changed": false, "member": name, "primary": !run.in_recovery, "waits_for": run.pending });
             if is_primary {
                 line["switchover"] = json!(plan.switches_over);
                 line["warnings"] = json!(plan.warnings);
@@ -260,7 +260,7 @@ fn back(args: &RestartArgs, config: &Config, name: &str, command: Command) -> Re
     let run: Run = reporting(config, name, &format!("{name} to come back"), submitted).map_err(refused)?;
     if args.json {
         let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-        writeln!(pipe::stdout(), "{}", json!({ "restarted": name, "took_ms": took_ms }))?;
+        writeln!(pipe::stdout(), "{}", json!({ "changed": true, "restarted": name, "took_ms": took_ms }))?;
         return Ok(());
     }
     let what = if run.in_recovery { "streams" } else { "accepts writes" };

@@ -5,10 +5,12 @@ use super::certificate::{chosen, renew};
 use super::cluster::{Cluster, Rotation, unfinished};
 use crate::cert::{self, CaArgs};
 use anyhow::Context as _;
-use pgfo_api::credentials::TrustAuthority;
-use pgfo_host::credential_files::replace;
+use pgfo_api::credentials::{CredentialState, TrustAuthority};
+use pgfo_host::credential_files::{acceptance_file, accepted_authority, replace};
 use pgfo_host::exit::Refusal;
+use pgfo_peer::Fingerprint;
 use pgfo_system::limited;
+use pgfo_system::os::write_whole;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
@@ -17,7 +19,8 @@ const AUTHORITY_DAYS: u32 = 3650;
 /// The subdirectory that holds the new authority until all members trust only it. A repeated command continues with it.
 const NEXT: &str = "next";
 
-pub(super) fn rotate(cluster: &Cluster<'_>, directory: &Path) -> Result<Rotation, Refusal> {
+/// `file` is this member's configuration.
+pub(super) fn rotate(cluster: &Cluster<'_>, directory: &Path, file: &Path) -> Result<Rotation, Refusal> {
     let if_down = "start its daemon, or remove it with `pgfo member remove`; without the new authority it would be locked out";
     let mut members = chosen(cluster, |_| true, if_down)?;
     let existing = directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
@@ -39,11 +42,21 @@ pub(super) fn rotate(cluster: &Cluster<'_>, directory: &Path) -> Result<Rotation
         .notes
         .push(format!("back up {}; copies of the previous authority are useless", directory.display()));
     rotation.notes.extend(cluster.void_invitations());
+    if cluster.is_dry_run && cert::signed("member", directory, &[], 1).is_err() {
+        rotation.notes.push(
+            "the current authority is missing, so root on each other member has to accept the new one"
+                .to_owned(),
+        );
+    }
     if !cluster.is_dry_run {
         let next = directory.join(NEXT);
         let certificate = create(name, &next)?;
+        let endorsement = authorize(cluster, directory, &next, file)?;
         let trust = |name: &str, alone| {
-            cluster.step(name, &TrustAuthority { certificate: certificate.clone(), alone })
+            cluster.step(
+                name,
+                &TrustAuthority { certificate: certificate.clone(), alone, endorsement: endorsement.clone() },
+            )
         };
         members.iter().try_for_each(|member| trust(&member.name, false))?;
         for member in &mut members {
@@ -62,6 +75,50 @@ pub(super) fn rotate(cluster: &Cluster<'_>, directory: &Path) -> Result<Rotation
     }
     rotation.members = members;
     Ok(rotation)
+}
+
+/// Returns the current authority's endorsement of the new one in `next`. Refuses unless every member will trust the new one.
+fn authorize(
+    cluster: &Cluster<'_>,
+    directory: &Path,
+    next: &Path,
+    file: &Path,
+) -> Result<Option<String>, Refusal> {
+    let key = cert::show(&next.join("ca.crt"))?.key;
+    let public_key =
+        limited::read_to_string(next.join("ca.key")).ok().and_then(|pem| rcgen::KeyPair::from_pem(&pem).ok());
+    let public_key = public_key.context("could not read the key of the new authority")?.public_key_pem();
+    // The current authority may be lost or expired.
+    let endorsement = cert::signed_for(&key.to_string(), directory, &public_key, 1).ok();
+    let endorser =
+        endorsement.as_ref().and_then(|_| cert::show(&directory.join("ca.crt")).ok()).map(|it| it.key);
+    let will_trust = |state: &CredentialState| {
+        state.authorities.iter().any(|trusted| *trusted == key || Some(*trusted) == endorser)
+            || state.accepted_authorities.as_ref().is_none_or(|accepted| accepted.contains(&key))
+    };
+    let mut refusing: Vec<&str> =
+        cluster.reachable().filter(|(_, state)| !will_trust(state)).map(|(name, _)| name).collect();
+    if refusing.extract_if(.., |name| *name == cluster.config.node.name).count() > 0 {
+        accept(file, key)?;
+    }
+    if refusing.is_empty() {
+        return Ok(endorsement);
+    }
+    Err(Refusal::refused(format!(
+        "{} does not hold the key of the current authority: run this command on the host that has it; if it is lost, run \
+         `pgfo rotate authority --accept {key}` as root on {}, and then this command again",
+        directory.display(),
+        refusing.join(", ")
+    )))
+}
+
+/// Lets the member with the configuration `file` accept a new authority. Returns whether it did not before.
+pub(super) fn accept(file: &Path, key: Fingerprint) -> anyhow::Result<bool> {
+    let (is_new, place) =
+        (accepted_authority(file) != Some(key), acceptance_file(&std::path::absolute(file)?));
+    let written = write_whole(&place, format!("{key}\n").as_bytes(), 0o644);
+    written.with_context(|| format!("could not write {}; run this command as root", place.display()))?;
+    Ok(is_new)
 }
 
 /// Creates the new authority, unless an interrupted run has left a usable one. Returns its certificate.

@@ -27,6 +27,7 @@ pub(super) struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     pub(super) fn inspect(config: &'a Config, timeout: Duration, is_dry_run: bool) -> Result<Self, Refusal> {
+        crate::require_data_member(config)?;
         let list = member::members(config).map_err(|why| Refusal::from(&why))?;
         if list.find(&config.node.name).is_none() {
             let me = &config.node.name;
@@ -41,7 +42,7 @@ impl<'a> Cluster<'a> {
                 false => invited.push(listed.member.name.clone()),
             }
         }
-        let states = call_all(config, &joined, &InspectCredentials {}, timeout)?;
+        let states = call_all(config, &joined, &InspectCredentials {}, timeout.min(ATTEMPT_TIMEOUT))?;
         let members = states.into_iter().map(|(name, state)| (name.to_owned(), state)).collect();
         Ok(Self { config, timeout, is_dry_run, primary: list.primary, members, invited })
     }

@@ -5,12 +5,13 @@ mod certificate;
 mod cluster;
 mod password;
 
-use super::report::Report;
+use super::report::{Key, Report};
 use super::{host, load};
 use cluster::Cluster;
-use pgfo_config::read_duration;
+use pgfo_config::{Config, read_duration};
 use pgfo_core::Nanos;
-use pgfo_host::exit::Exit;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_peer::Fingerprint;
 use pgfo_set_up::files::AUTHORITY;
 use pgfo_system::finding::Check;
 use std::path::PathBuf;
@@ -56,17 +57,35 @@ enum RotateCommand {
         #[arg(long, value_name = "DIR", default_value = AUTHORITY)]
         authority: PathBuf,
     },
-    /// Replaces a lost or leaked certificate authority, and the certificates of all members. The previous authority is not needed.
+    /// Replaces the certificate authority, and the certificates of all members. Without the current authority's key, root on each
+    /// other member must accept the new one.
     Authority {
-        /// Directory for the new certificate authority. An authority in it is overwritten.
+        /// Directory of the current certificate authority, which the new one replaces.
         #[arg(long, value_name = "DIR", default_value = AUTHORITY)]
         authority: PathBuf,
+        /// Only lets this member accept the new authority with this key, which the command on another member has printed.
+        #[arg(long, value_name = "KEY")]
+        accept: Option<Fingerprint>,
     },
+}
+
+/// Changes the role's password, and returns the notes for the operator.
+pub(super) fn password(config: &Config, timeout: Duration) -> Result<Vec<String>, Refusal> {
+    Ok(password::rotate(&Cluster::inspect(config, timeout, false)?)?.notes)
 }
 
 /// Runs the command.
 pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
     let config = load(&args.config)?;
+    let mut report = Report::new(args.json, args.dry_run, &[Key::Changed]);
+    if let RotateCommand::Authority { accept: Some(key), .. } = args.command {
+        report.changed = !args.dry_run && authority::accept(&args.config, key)?;
+        let verb = if args.dry_run { "would accept" } else { "accepts" };
+        report
+            .lines
+            .push(format!("{} {verb} the certificate authority with the key {key}", config.node.name));
+        return report.finish(Ok(Exit::Ok));
+    }
     let rotated =
         Cluster::inspect(&config, Duration::from_nanos(args.timeout.0), args.dry_run).and_then(|cluster| {
             match &args.command {
@@ -74,10 +93,13 @@ pub fn run(args: &RotateArgs) -> anyhow::Result<Exit> {
                 RotateCommand::Certificate { names, all, authority } => {
                     certificate::rotate(&cluster, names, *all, authority)
                 }
-                RotateCommand::Authority { authority } => authority::rotate(&cluster, authority),
+                RotateCommand::Authority { authority, .. } => {
+                    authority::rotate(&cluster, authority, &args.config)
+                }
             }
         });
-    let mut report = Report::new(args.json, args.dry_run, &[]);
+    report.changed =
+        !args.dry_run && rotated.as_ref().err().is_none_or(|refusal| refusal.exit == Exit::Unknown);
     match rotated {
         Ok(rotation) => rotation.describe(&mut report),
         Err(refusal) => {

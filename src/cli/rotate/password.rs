@@ -15,7 +15,8 @@ pub(super) fn rotate(cluster: &Cluster<'_>) -> Result<Rotation, Refusal> {
             Ok(state) => {
                 state.password_files.clone().map_err(|why| Refusal::refused(format!("{name}: {why}")))?
             }
-            Err(CallError::Unreachable) => {
+            // The connection to a host that has just lost its power looks open for a while.
+            Err(CallError::Unreachable | CallError::TimedOut) => {
                 rotation.notes.push(format!(
                     "{name} fetches the password from the other members when its daemon connects"
                 ));

@@ -8,18 +8,21 @@ pub(crate) mod sync;
 use assembly::{Assembly, BODY_BYTES_MAX, split};
 use pgfo_actors::Envelope;
 use pgfo_api::call::{Call, CallError};
+use pgfo_api::sync::ReadSnapshot;
+use pgfo_core::MemberView;
 use pgfo_events::{Capability, MemberId};
 use pgfo_peer::{CallFrame, PeerHandle, SendOutcome};
 use pgfo_system::control::ControlError;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
+use slog::{Logger, info};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 /// How many calls of other members are served at once.
@@ -50,6 +53,8 @@ struct Shared {
     awaited: RefCell<BTreeMap<(MemberId, u64), oneshot::Sender<Replied>>>,
     assembly: RefCell<Assembly>,
     serving: Arc<Semaphore>,
+    view: watch::Receiver<MemberView>,
+    logger: Logger,
 }
 
 impl Calls {
@@ -58,15 +63,43 @@ impl Calls {
         drop(self.0.handlers.take());
     }
 
-    pub(crate) fn new(me: MemberId, peers: PeerHandle<Envelope>) -> Self {
+    pub(crate) fn new(
+        view: watch::Receiver<MemberView>,
+        peers: PeerHandle<Envelope>,
+        logger: Logger,
+    ) -> Self {
+        let me = view.borrow().me();
         Self(Rc::new(Shared {
             me,
+            view,
+            logger,
             peers,
             handlers: RefCell::default(),
             awaited: RefCell::default(),
             assembly: RefCell::default(),
             serving: Arc::new(Semaphore::new(SERVED_MAX)),
         }))
+    }
+
+    /// Returns whether `member` is another member, and a witness. Such a member gets no configuration and changes none (K5).
+    pub(crate) fn is_other_witness(&self, member: MemberId) -> bool {
+        member != self.0.me && self.0.view.borrow().settings.is_witness(member)
+    }
+
+    pub(crate) fn name_of(&self, member: MemberId) -> String {
+        self.0.view.borrow().settings.name(member).to_owned()
+    }
+
+    /// Answers the hosts that ask for the configuration before they have a daemon.
+    pub(crate) async fn serve_visitors(self) {
+        let mut requests = self.0.peers.configuration_requests();
+        while let Some((member, reply)) = requests.recv().await {
+            info!(self.0.logger, "a joining host reads the configuration"; "caller" => self.name_of(member));
+            let request = Request { name: ReadSnapshot::NAME.to_owned(), body: json!(ReadSnapshot {}) };
+            // The host may have stopped waiting.
+            _ = reply.send(json!(self.perform(member, request).await).to_string().into_bytes());
+        }
+        std::future::pending().await
     }
 
     /// Registers the handler of a call. It receives the calling member, and runs on the actors' thread, so it must not block.
@@ -122,8 +155,8 @@ impl Calls {
     }
 
     /// Takes a frame from another member. The requests of a removed member are refused (K4).
-    pub(crate) fn receive(&self, from: MemberId, is_removed: bool, frame: CallFrame) {
-        let (id, is_reply) = (frame.id, frame.is_reply);
+    pub(crate) fn receive(&self, from: MemberId, frame: CallFrame) {
+        let (id, is_reply, is_removed) = (frame.id, frame.is_reply, self.0.view.borrow().has_left(from));
         let Some(body) = self.0.assembly.borrow_mut().add(from, frame) else { return };
         if is_reply {
             if let Some(caller) = self.0.awaited.borrow_mut().remove(&(from, id)) {
@@ -153,7 +186,13 @@ impl Calls {
 
     async fn perform(&self, from: MemberId, request: Request) -> Replied {
         let handler = self.0.handlers.borrow().get(request.name.as_str()).cloned();
-        handler.ok_or(CallError::Unsupported)?(from, request.body).await
+        let handler = handler.ok_or(CallError::Unsupported)?;
+        if from != self.0.me {
+            let caller = (self.name_of(from), self.is_other_witness(from));
+            permission::admit(&request.name, &request.body, caller, &self.0.logger)
+                .map_err(CallError::Refused)?;
+        }
+        handler(from, request.body).await
     }
 
     async fn send(&self, to: MemberId, id: u64, is_reply: bool, body: &[u8]) -> Result<(), CallError> {

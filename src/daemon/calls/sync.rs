@@ -12,7 +12,6 @@ use pgfo_set_up::transfer::{
     needed_logins, sections,
 };
 use pgfo_system::control::ControlError;
-use pgfo_system::limited;
 use slog::{Logger, info, warn};
 use std::path::PathBuf;
 use std::sync::{Mutex, TryLockError};
@@ -22,18 +21,27 @@ static APPLYING: Mutex<()> = Mutex::new(());
 const STREAMING: &str = "SELECT host(client_addr), usename FROM pg_stat_replication \
  WHERE pid IN (SELECT pid FROM pg_stat_activity WHERE datid IS NULL)";
 
-/// `file` is this member's `pgfo.toml`.
-pub(crate) async fn read(config: Config, file: PathBuf) -> Result<Snapshot, ControlError> {
+/// Returns the primary's configuration. A witness gets only what its own daemon needs.
+pub(crate) async fn read(config: Config, for_witness: bool) -> Result<Snapshot, ControlError> {
     blocking(move || {
-        let (name, server) = (&config.node.name, open(postgres(&config)?)?.1);
-        let mut snapshot = Snapshot::read(name, &server, &LocalFiles).map_err(failed)?;
+        let (name, overrides) = (&config.node.name, config.overrides.clone());
+        // `pgfo clone` reports missing sections, and `pgfo config sync` needs none.
+        let sections = sections::extract(config.file_text().as_bytes(), &config.cluster.name, name).ok();
+        if for_witness {
+            let (sections, overrides) =
+                (sections.as_deref().map(sections::for_witness), overrides.for_witness());
+            return Ok(Snapshot { member: name.clone(), sections, overrides, ..Snapshot::default() });
+        }
+        let server = open(postgres(&config)?)?.1;
+        let snapshot = Snapshot::read(name, &server, &LocalFiles).map_err(failed)?;
         if is_standby(&server).map_err(failed)? {
             return Err(ControlError::new("not-primary", format!("{name} is not the primary"), "try again"));
         }
-        // `pgfo clone` reports missing sections, and `pgfo config sync` needs none.
-        let text = limited::read(&file).ok();
-        snapshot.sections = text.and_then(|text| sections::extract(&text, &config.cluster.name, name).ok());
-        Ok(snapshot)
+        let paths = config.hooks.commands.iter().flat_map(|(hook, command)| {
+            command.paths().into_iter().map(|path| (PathBuf::from(path), hook.path().to_owned()))
+        });
+        let files_of_hooks = paths.filter(|(path, _)| path.is_file()).collect();
+        Ok(Snapshot { sections, overrides, files_of_hooks, ..snapshot })
     })
     .await
 }

@@ -2,10 +2,12 @@
 
 use crate::certificate::Peers;
 use anyhow::{Context as _, ensure};
+use pgfo_api::credentials::TrustAuthority;
 use pgfo_config::Config;
 use pgfo_host::credential_files::{self as files, off_thread};
 use pgfo_peer::tls::{self, REPLACEMENT_MARK};
 use pgfo_peer::{Fingerprint, TlsMaterial, TlsPaths};
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -68,17 +70,26 @@ pub(super) async fn install(
     Ok(installed)
 }
 
-/// Trusts `authority` beside the current authorities, or `alone`. The file is marked for as long as it holds both.
+/// Trusts an authority beside the current ones, or alone. The CA file is marked for as long as it holds both. `file` is the configuration.
 pub(super) async fn trust(
     config: Config,
+    file: PathBuf,
     peers: &Peers,
-    authority: String,
-    alone: bool,
+    call: TrustAuthority,
 ) -> anyhow::Result<()> {
+    let TrustAuthority { certificate: authority, alone, endorsement } = call;
+    let key =
+        tls::only_key_in(authority.as_bytes()).context("the new authority is not a single certificate")?;
+    let is_trusted = peers.tls().is_some_and(|tls| tls.authorities().contains(&key));
     off_thread(move || {
         let paths = paths(&config)?;
         let before =
             String::from_utf8_lossy(&tls::read(&paths.ca)?).replace(&format!("{REPLACEMENT_MARK}\n"), "");
+        let is_endorsed = |it: String| tls::is_endorsed(before.as_bytes(), it.as_bytes(), key, &config.cluster.name);
+        ensure!(
+            is_trusted || endorsement.is_some_and(is_endorsed) || files::accepted_authority(&file) == Some(key),
+            "its current authority has not endorsed the new one: run `pgfo rotate authority --accept {key}` there as root"
+        );
         let after = match alone {
             true => authority,
             false if before.contains(&authority) => format!("{REPLACEMENT_MARK}\n{before}"),

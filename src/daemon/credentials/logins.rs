@@ -26,7 +26,7 @@ impl Logins {
     pub(super) fn of(config: &Config) -> anyhow::Result<Self> {
         let members = config.membership.members().iter().filter(|m| !m.removed);
         let mut all: Vec<ConnInfo> = members
-            .filter_map(|m| Some(parse(m.conninfo.as_ref()?.expose())))
+            .filter_map(|m| Some(parse(&settings::login(config, m.conninfo.as_ref()?))))
             .collect::<anyhow::Result<_>>()?;
         let role = all.first().context("no member has a conninfo")?.user().to_owned();
         ensure!(

@@ -1,8 +1,8 @@
 //! This member's credentials. The daemon stores the members' keys, exchanges them with the other members, fetches a password that
 //! it has missed, and serves the calls of `pgfo rotate`. No secret is logged or recorded.
 
+pub(crate) mod access;
 mod certificates;
-
 mod logins;
 mod password;
 
@@ -23,6 +23,7 @@ use pgfo_events::MemberId;
 use pgfo_host::credential_files::{self as files, KEYS, PASSWORD, off_thread};
 use pgfo_peer::tls::key_in;
 use pgfo_peer::{KeyList, unix_now};
+use pgfo_set_up::role;
 use pgfo_system::control::ControlError;
 use pgfo_system::finding::{Check, Finding};
 use slog::{Logger, info, warn};
@@ -53,9 +54,16 @@ pub(crate) fn stored_keys(config: &Config, logger: &Logger) -> KeyList {
     load_or_default(config, KEYS, logger)
 }
 
+/// Returns whether this member is a witness with a database role of its own.
+const fn has_own_role(config: &Config) -> bool {
+    config.postgres.is_none() && config.access.is_some()
+}
+
 /// The parts of the daemon that [`Credentials`] uses.
 pub(crate) struct CredentialParts {
     pub(crate) config: watch::Receiver<Config>,
+    /// The configuration file.
+    pub(crate) file: std::path::PathBuf,
     pub(crate) peers: Peers,
     pub(crate) calls: Calls,
     pub(crate) controller: Option<Addr<PostgresController>>,
@@ -129,13 +137,15 @@ impl Credentials {
 
     /// Keeps the keys and the password up to date for as long as the daemon runs.
     pub(crate) async fn run(self: Rc<Self>) {
-        let mut keys = self.parts.peers.keys();
+        let (mut keys, mut config) = (self.parts.peers.keys(), self.parts.config.clone());
         loop {
+            let has_own_role = has_own_role(&config.borrow());
             let is_stored = self.store_keys().await.is_ok();
             let is_current = self.update_password().await;
             tokio::select! {
                 Ok(()) = keys.changed() => self.offers_due.send_replace(()),
                 () = self.due.notified() => {}
+                true = async { config.wait_for(|it| self::has_own_role(it) != has_own_role).await.is_ok() } => {}
                 () = tokio::time::sleep(RETRY_INTERVAL), if !(is_stored && is_current) => {}
             }
         }
@@ -177,12 +187,30 @@ impl Credentials {
     /// K3: exchanges the keys with a member, and notes whether it has a newer password.
     pub(crate) async fn exchange_with(&self, member: MemberId) -> Result<(), CallError> {
         let theirs = self.parts.calls.ask(member, &self.offer(), CALL_TIMEOUT).await?;
-        self.parts.peers.change_keys(|keys| keys.merge(&theirs.keys));
-        self.generations.borrow_mut().insert(member, theirs.password_generation);
-        if theirs.password_generation > self.generation.get() {
-            self.due.notify_one();
+        self.merge_keys(member, theirs.keys);
+        // K5: a witness could pass on a password of its own choice.
+        if !self.parts.calls.is_other_witness(member) {
+            self.generations.borrow_mut().insert(member, theirs.password_generation);
+            if theirs.password_generation > self.generation.get() || has_own_role(&self.parts.config.borrow())
+            {
+                self.due.notify_one();
+            }
         }
         Ok(())
+    }
+
+    /// K5: a witness speaks only for its own key.
+    fn merge_keys(&self, from: MemberId, theirs: KeyList) {
+        let caller = self.parts.calls.name_of(from);
+        let theirs = if self.parts.calls.is_other_witness(from) { theirs.only_of(&caller) } else { theirs };
+        let has_changed = self.parts.peers.change_keys(|keys| {
+            let before = keys.clone();
+            keys.merge(&theirs);
+            *keys != before
+        });
+        if has_changed {
+            info!(self.parts.logger, "a member passed on a change of the members' keys"; "caller" => caller);
+        }
     }
 
     /// Exchanges the keys with all members at once. One that does not respond receives them later.
@@ -198,11 +226,11 @@ impl Credentials {
         }
     }
 
-    /// Returns the connected member with the newest password, if that is newer than this member's.
-    fn member_with_newer_password(&self) -> Option<MemberId> {
+    /// Returns the connected member with the newest password, if that is newer than this member's or this member `lacks` one.
+    fn member_with_newer_password(&self, lacks: bool) -> Option<MemberId> {
         let generations = self.generations.borrow();
         let connected = generations.iter().filter(|(member, _)| self.parts.peers.says(**member, |_| true));
-        let newer = connected.filter(|(_, generation)| **generation > self.generation.get());
+        let newer = connected.filter(|(_, generation)| lacks || **generation > self.generation.get());
         newer.max_by_key(|(_, generation)| **generation).map(|(member, _)| *member)
     }
 
@@ -213,11 +241,18 @@ impl Credentials {
             if config.shadow {
                 return Ok(());
             }
-            if let Some(member) = self.member_with_newer_password() {
+            let (of, has_own_role) = (config.clone(), has_own_role(&config));
+            let lacks = has_own_role && off_thread(move || Logins::of(&of)?.password()).await.is_err();
+            if let Some(member) = self.member_with_newer_password(lacks) {
                 let fetched = self.parts.calls.ask(member, &FetchPassword {}, CALL_TIMEOUT).await;
-                state
-                    .install(&config, fetched.context("could not fetch the password from another member")?)
-                    .await?;
+                let Password { generation, password, is_of_witness } =
+                    fetched.context("could not fetch the password from another member")?;
+                anyhow::ensure!(
+                    is_of_witness == has_own_role,
+                    "the members do not agree on this member's role yet"
+                );
+                state.install(&config, generation, password).await?;
+                self.parts.readiness.send_modify(|_| {});
             }
             state.alter_role(&config).await?;
             state.update_receiver(&config, self.parts.controller.as_ref()).await
@@ -239,8 +274,8 @@ impl Credentials {
 
     /// Registers the handlers of the calls.
     pub(crate) fn serve(self: &Rc<Self>) {
-        self.handle(async |this, theirs: ExchangeKeys| {
-            this.parts.peers.change_keys(|keys| keys.merge(&theirs.keys));
+        self.handle_from(async |this, from, theirs: ExchangeKeys| {
+            this.merge_keys(from, theirs.keys);
             if theirs.password_generation > this.generation.get() {
                 this.offers_due.send_replace(());
             }
@@ -279,9 +314,9 @@ impl Credentials {
             this.changed.notify_one();
             Ok(key)
         });
-        self.handle(async |this, TrustAuthority { certificate, alone }| {
-            let _turn = this.next_key.lock().await;
-            certificates::trust(this.config(), &this.parts.peers, certificate, alone).await?;
+        self.handle(async |this, call: TrustAuthority| {
+            let (_turn, alone) = (this.next_key.lock().await, call.alone);
+            certificates::trust(this.config(), this.parts.file.clone(), &this.parts.peers, call).await?;
             info!(this.parts.logger, "a new certificate authority is trusted"; "alone" => alone);
             this.changed.notify_one();
             Ok(())
@@ -294,10 +329,14 @@ impl Credentials {
             changed.map(|()| state.generation)
         });
         // It takes no lock, because two members may fetch from each other. The files are never older than the generation.
-        self.handle(async |this, FetchPassword {}| {
+        self.handle_from(async |this, from, FetchPassword {}| {
             let (config, generation) = (this.config(), this.generation.get());
-            let password = off_thread(move || Logins::of(&config)?.password()).await?;
-            Ok(Password { generation, password })
+            let is_of_witness = config.access.is_some() && this.parts.calls.is_other_witness(from);
+            let mut password = off_thread(move || Logins::of(&config)?.password()).await?;
+            if is_of_witness {
+                password = role::password_of_witness(&this.parts.calls.name_of(from), &password);
+            }
+            Ok(Password { generation, password, is_of_witness })
         });
     }
 
@@ -305,21 +344,33 @@ impl Credentials {
         self: &Rc<Self>,
         handler: impl AsyncFn(&Rc<Self>, C) -> anyhow::Result<C::Reply> + Copy + 'static,
     ) {
+        self.handle_from(async move |this, _, call| handler(this, call).await);
+    }
+
+    /// Like [`Self::handle`], for a handler that depends on the caller.
+    fn handle_from<C: Call>(
+        self: &Rc<Self>,
+        handler: impl AsyncFn(&Rc<Self>, MemberId, C) -> anyhow::Result<C::Reply> + Copy + 'static,
+    ) {
         let this = Rc::clone(self);
-        self.parts.calls.serve(move |_, call| {
+        self.parts.calls.serve(move |from, call| {
             let this = Rc::clone(&this);
             let refusal =
                 |why| ControlError::new("rotation", format!("{why:#}"), "then run the command again");
-            async move { handler(&this, call).await.map_err(refusal) }
+            async move { handler(&this, from, call).await.map_err(refusal) }
         });
     }
 
     async fn inspect(&self) -> anyhow::Result<CredentialState> {
-        let config = self.config();
-        let (tls_files, password_files) = off_thread(move || {
+        let (config, file) = (self.config(), self.parts.file.clone());
+        let (tls_files, password_files, accepted) = off_thread(move || {
             let text = |why: anyhow::Error| format!("{why:#}");
             let password_files = Logins::of(&config).and_then(|logins| logins.writable_files());
-            Ok((certificates::writable_files(&config).map_err(text), password_files.map_err(text)))
+            Ok((
+                certificates::writable_files(&config).map_err(text),
+                password_files.map_err(text),
+                files::accepted_authority(&file),
+            ))
         })
         .await?;
         let is_unfinished = self.password.try_lock().map_or(true, |state| state.is_unfinished());
@@ -327,6 +378,7 @@ impl Credentials {
         Ok(CredentialState {
             keys: self.parts.peers.keys().borrow().clone(),
             authorities: self.parts.peers.tls().map(|tls| tls.authorities().to_vec()).unwrap_or_default(),
+            accepted_authorities: Some(Vec::from_iter(accepted)),
             tls_files,
             password_files,
             password_generation: self.generation.get(),

@@ -1,12 +1,12 @@
 //! Changes the role's password on the primary, and installs it on every member. Each step is stored first, so that a daemon
 //! continues after an interruption.
 
+use super::access;
 use super::logins::{Logins, parse};
 use crate::settings;
 use actix::Addr;
 use anyhow::{Context as _, bail};
 use pgfo_actors::{PostgresController, UsePassfile};
-use pgfo_api::credentials::Password;
 use pgfo_config::Config;
 use pgfo_host::credential_files::{self as files, PASSWORD, off_thread};
 use pgfo_peer::unix_now;
@@ -65,7 +65,11 @@ impl PasswordState {
         let mut failure = None;
         for connector in settings::local(config)?.iter().chain([&current]) {
             match set_role_password(connector, own.user(), &password, until()).await {
-                Ok(()) => return self.install(config, Password { generation, password }).await,
+                Ok(()) => {
+                    // A witness that fetches its password finds it in effect.
+                    access::change_witness_passwords(config, &password).await?;
+                    return self.install(config, generation, password).await;
+                }
                 Err(unknown @ OperationError::Unknown(_)) => return Err(unknown.into()),
                 Err(failed) => failure = failure.or(Some(failed)),
             }
@@ -73,7 +77,7 @@ impl PasswordState {
         // An earlier attempt may have succeeded, and this member may be a standby by now.
         match (accepts_login(&next, until()).await, accepts_login(&current, until()).await) {
             (Some(true), Some(false)) => {
-                return self.install(config, Password { generation, password }).await;
+                return self.install(config, generation, password).await;
             }
             (Some(_), Some(_)) => self.advance(config, Self { next: None, ..self.clone() }).await?,
             _ => {}
@@ -81,10 +85,15 @@ impl PasswordState {
         bail!("could not change the password: {}", failure.context("no login was tried")?)
     }
 
-    /// Writes a newer password to the password files.
-    pub(super) async fn install(&mut self, config: &Config, new: Password) -> anyhow::Result<()> {
-        let (Password { generation, password }, of) = (new, config.clone());
-        if generation <= self.generation {
+    /// Writes a password to the password files, unless they have a newer one.
+    pub(super) async fn install(
+        &mut self,
+        config: &Config,
+        generation: u64,
+        password: String,
+    ) -> anyhow::Result<()> {
+        let of = config.clone();
+        if generation < self.generation {
             return Ok(());
         }
         off_thread(move || Logins::of(&of)?.store(&password)).await?;

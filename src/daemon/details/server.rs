@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 use pgfo_api::details::{PendingValue, ServerDetails};
-use pgfo_config::{MASK, Postgres};
+use pgfo_config::Postgres;
 use pgfo_postgres::{ConnInfo, Connector, Environment, Link, is_secret_setting};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -70,7 +70,7 @@ impl Connection {
         self.settings = Some((loaded_at, settings.clone()));
         let Settings { has_restore_command, mut pending_restart } = settings;
         for (_, value) in pending_restart.iter_mut().filter(|(name, _)| is_secret_setting(name)) {
-            *value = PendingValue { old_value: MASK.to_owned(), new_value: MASK.to_owned() };
+            *value = PendingValue::hidden();
         }
         Ok(ServerDetails { has_restore_command, pending_restart, ..details })
     }

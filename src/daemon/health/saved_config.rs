@@ -1,5 +1,4 @@
-//! Notices that the configuration file was saved with an error, so that the daemon would not start again, or with
-//! changes that the daemon has not loaded.
+//! Notices that the configuration file was saved with an error, or with changes that the daemon has not loaded.
 
 use pgfo_config::{Applies, Change, Config, diff};
 use pgfo_system::finding::{Check, Finding};
@@ -36,12 +35,12 @@ pub(crate) struct SavedConfig {
 }
 
 impl SavedConfig {
-    /// Starts with the file that the daemon has just loaded.
-    pub(crate) fn loaded(path: &Path) -> Self {
+    /// The first call examines the file, because the daemon may have started with the last valid configuration instead.
+    pub(crate) fn new(path: &Path) -> Self {
         Self {
             path: path.to_owned(),
-            valid: modified(path),
-            suspect: None,
+            valid: None,
+            suspect: Some((modified(path), Instant::now())),
             reported: None,
             checked_at: Instant::now(),
             running: None,
@@ -88,7 +87,7 @@ fn modified(path: &Path) -> Modified {
 /// Returns the version of the file, and its finding unless it is the version `valid`.
 fn examine(path: &Path, valid: Modified, running: &Config) -> (Modified, Option<Finding>) {
     let version = modified(path);
-    if version == valid {
+    if version == valid && valid.is_some() {
         return (version, None);
     }
     match Config::load(path) {
@@ -98,7 +97,8 @@ fn examine(path: &Path, valid: Modified, running: &Config) -> (Modified, Option<
 }
 
 fn invalid(errors: &dyn std::fmt::Display) -> Finding {
-    let what = format!("the saved configuration is invalid, so the daemon would not start again: {errors}");
+    let what =
+        format!("the saved configuration is invalid, so this member keeps its last valid one: {errors}");
     let remedy = "correct that, and run `systemctl reload pgfo` there";
     Finding::new(Check::Reload, what, remedy)
 }
@@ -160,8 +160,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("pgfo.toml");
         std::fs::write(&path, "[cluster").unwrap();
-        let mut saved = SavedConfig::loaded(&path);
-        assert_eq!(examine(&path, saved.valid, &config("")).1, None, "an unchanged file is not parsed");
+        let mut saved = SavedConfig::new(&path);
+        assert_eq!(examine(&path, modified(&path), &config("")).1, None, "an unchanged file is not parsed");
         let earlier = Some(SystemTime::UNIX_EPOCH);
         let (version, errors) = examine(&path, earlier, &config(""));
         assert!(errors.is_some());

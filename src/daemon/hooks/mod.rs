@@ -201,7 +201,7 @@ impl HookParts {
         };
         while config.wait_for(is_wanted).await.is_ok() {
             tokio::time::sleep(HEALTH_INTERVAL).await;
-            let (mut status, assessment) = self.api.assessed_status();
+            let (mut status, assessment) = self.api.assessed_status(false);
             status.faults.retain(|fault| health::counts(fault) && !assessment.expected.contains(fault));
             let is_planned = status.faults.is_empty() && !assessment.expected.is_empty();
             let health = if status.health == Health::Degraded && status.faults.is_empty() {
@@ -259,7 +259,7 @@ impl HookParts {
     }
 
     fn check_for_incident(&self, runner: &Rc<Runner>, watch: &mut incident::Watch) {
-        let (status, assessment) = self.api.assessed_status();
+        let (status, assessment) = self.api.assessed_status(false);
         let others = {
             let view = self.view.borrow();
             let reached =

@@ -47,6 +47,14 @@ pub(crate) struct Description {
     pub(crate) may_differ: Vec<String>,
 }
 
+impl Description {
+    /// Returns the description for a witness.
+    pub(super) fn concealed(mut self) -> Self {
+        self.inventory.properties.iter_mut().for_each(pgfo_postgres::inventory::Property::conceal);
+        self
+    }
+}
+
 /// The result of a query, and the time at which it was known to be current.
 struct Cached<T> {
     current_at: Instant,

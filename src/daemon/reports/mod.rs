@@ -108,6 +108,19 @@ sections! {
     incident: Option<IncidentReport>,
 }
 
+impl MemberReport {
+    /// Removes what a witness may not read: PostgreSQL's configuration, and the addresses of clients.
+    fn conceal(&mut self) {
+        self.vip_clients = Section::default();
+        if let Some(host) = self.host.get() {
+            self.host.set(Rc::new(Description::clone(host).concealed()));
+        }
+        if let Some(details) = self.details.get() {
+            self.details.set(Rc::new(Details::clone(details).concealed()));
+        }
+    }
+}
+
 /// Gives a member the changed sections of the caller's report.
 #[derive(Serialize, Deserialize)]
 struct Share(MemberReport);
@@ -182,7 +195,10 @@ impl Reports {
         let sent = Rc::clone(self.0.sent.borrow_mut().entry(member).or_default());
         let mut sent = sent.lock().await;
         let own = self.of(self.0.me);
-        if let Some(changes) = own.since(&sent).filter(|_| member != self.0.me) {
+        if let Some(mut changes) = own.since(&sent).filter(|_| member != self.0.me) {
+            if self.0.calls.is_other_witness(member) {
+                changes.conceal();
+            }
             let reply = self.0.calls.ask(member, &Share(changes), DELIVERY_TIMEOUT).await;
             self.0.older.borrow_mut().insert(member, reply == Err(CallError::Unsupported));
             reply?;

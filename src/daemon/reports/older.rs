@@ -44,17 +44,20 @@ impl Reports {
             if this.of(from).details.get().is_none_or(|details| details.http_url.is_none()) {
                 actix::spawn(this.clone().fetch_older_details(from));
             }
-            std::future::ready(Ok(this
-                .of(this.0.me)
-                .details
-                .get()
-                .map(|it| Details::clone(it))
-                .unwrap_or_default()))
+            let details = this.of(this.0.me).details.get().map(|it| Details::clone(it)).unwrap_or_default();
+            std::future::ready(Ok(if this.0.calls.is_other_witness(from) {
+                details.concealed()
+            } else {
+                details
+            }))
         });
-        self.0.calls.serve(move |_, Describe { age_max }| {
-            let describer = Rc::clone(&describer);
+        let calls = self.0.calls.clone();
+        self.0.calls.serve(move |from, Describe { age_max }| {
+            let (describer, is_witness) = (Rc::clone(&describer), calls.is_other_witness(from));
             async move {
-                Ok(Described { description: describer.description(age_max).await?, digest: String::new() })
+                let description = describer.description(age_max).await?;
+                let description = if is_witness { description.concealed() } else { description };
+                Ok(Described { description, digest: String::new() })
             }
         });
     }

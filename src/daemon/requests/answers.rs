@@ -18,15 +18,18 @@ use actix::Addr;
 use pgfo_actors::{GetLog, GetView, Observer, Sequencer};
 use pgfo_api::call::Call as _;
 use pgfo_api::comparison::Compare;
+use pgfo_api::details::PendingValue;
+use pgfo_api::incidents::ReadIncident;
 use pgfo_api::matrix::MeasureMatrix;
 use pgfo_api::monitoring::Monitoring;
 use pgfo_api::reload::ReloadRequest;
+use pgfo_api::timelines::GetTimelineHistory;
 use pgfo_config::Config;
 use pgfo_core::{MemberView, Nanos};
 use pgfo_events::Observation;
 use pgfo_events::rejoin::RejoinReport;
 use pgfo_peer::KeyList;
-use pgfo_system::control::{ControlError, Incoming, Replier, Request};
+use pgfo_system::control::{ControlError, Incoming, Replier, Request, Subscriber};
 use serde_json::{Value, json};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -75,16 +78,39 @@ impl Around {
     }
 }
 
+/// Returns whether the HTTP server needs a request. None of them changes the cluster, or returns configuration.
+pub(crate) fn is_for_http(request: &Request) -> bool {
+    match request {
+        Request::Monitoring => true,
+        Request::Routing { subscriber } | Request::SubscriberReport { subscriber, .. } => {
+            *subscriber == Subscriber::Http
+        }
+        Request::Call { name, .. } => [GetTimelineHistory::NAME, ReadIncident::NAME].contains(&name.as_str()),
+        _ => false,
+    }
+}
+
 /// Answers requests until the socket is closed. The loop awaits nothing but the next request, so that the status is answered
 /// while the sequencer hangs.
 pub(crate) async fn answer(
     mut asked: mpsc::Receiver<Incoming>,
+    admits: fn(&Request) -> bool,
     sequencer: Addr<Sequencer>,
     daemon: Observer,
-    around: Around,
+    around: Rc<Around>,
 ) {
-    let around = Rc::new(around);
     while let Some(Incoming { request, reply, .. }) = asked.recv().await {
+        if !admits(&request) {
+            end(
+                reply,
+                Err(ControlError::new(
+                    "forbidden",
+                    "this socket is only for the HTTP server",
+                    "run the command as root",
+                )),
+            );
+            continue;
+        }
         let sequencer = sequencer.clone();
         let changes = !matches!(
             request,
@@ -206,8 +232,12 @@ pub(crate) async fn answer(
                 let around = around.clone();
                 actix::spawn(async move {
                     let incidents = around.incidents.history().await;
-                    let (status, assessment) = around.api.assessed_status();
-                    let members = around.details.members();
+                    let is_public =
+                        around.config.borrow().http.as_ref().is_some_and(|http| !http.has_authentication());
+                    let (status, assessment) = around.api.assessed_status(is_public);
+                    let mut members = around.details.members();
+                    let pending = members.iter_mut().flat_map(|member| member.pending_restart.values_mut());
+                    pending.filter(|_| is_public).for_each(|value| *value = PendingValue::hidden());
                     end(reply, Ok(json!(Monitoring { status, assessment, incidents, members })));
                 });
             }

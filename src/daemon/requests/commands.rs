@@ -6,11 +6,12 @@ use super::{
     acknowledge, adoption, exclusion, forced_adoption, membership, pause, rejoin, restart, switchover,
 };
 use crate::calls::Calls;
+use crate::calls::permission::not_from_witness;
 use crate::certificate::Peers;
 use crate::comparison::Comparer;
 use crate::tasks::start_checks::StartChecks;
 use actix::Addr;
-use pgfo_actors::{GetView, Sequencer};
+use pgfo_actors::{GetView, Sequencer, is_allowed_on_witness};
 use pgfo_api::requests::{Done, Receipt};
 use pgfo_config::Config;
 use pgfo_core::{MemberView, Nanos};
@@ -47,6 +48,19 @@ impl Commands {
 
     /// Checks a command, and returns its requests for the core. It changes nothing.
     pub(super) async fn prepare(&self, command: &Command) -> Result<Prepared, ControlError> {
+        let prepared = self.requests_of(command).await?;
+        if self.config.borrow().postgres.is_some() {
+            return Ok(prepared);
+        }
+        // The other members would drop the request.
+        let view = self.view().await?;
+        match prepared.requests.iter().all(|request| is_allowed_on_witness(&view, view.me(), request)) {
+            true => Ok(prepared),
+            false => Err(not_from_witness()),
+        }
+    }
+
+    async fn requests_of(&self, command: &Command) -> Result<Prepared, ControlError> {
         let config = &self.config.borrow().clone();
         if config.shadow {
             return Err(shadow_refusal());

@@ -13,6 +13,7 @@ use crate::requests::commands::Commands;
 use crate::requests::registry::Requests;
 use crate::settings;
 use crate::status::{LastRefresh, Status};
+use crate::tasks::http::server_directory;
 use anyhow::Context as _;
 use pgfo_actors::{GetLog, spawn_vital};
 use pgfo_config::Config;
@@ -49,7 +50,12 @@ pub(crate) async fn serve(
     if config.this_member().address != address {
         listening = listen::listening(&config);
     }
-    last_role::remove(&config.node.run_directory).context("could not remove the previous daemon's role")?;
+    let run_directories =
+        Vec::from_iter(server_directory().into_iter().chain([config.node.run_directory.clone()]));
+    run_directories
+        .iter()
+        .try_for_each(|dir| last_role::remove(dir))
+        .context("could not remove the previous daemon's role")?;
     cache_addresses(&config, logger.clone());
     let keeper = start_keeper(&config, recovery.log.clone(), logger.clone())?;
     let (parts, mut inputs) = Parts::start(&config, path, listening, recovery, &logger).await?;
@@ -83,7 +89,7 @@ pub(crate) async fn serve(
     // Handlers hold the event log, which flushes its last records only when it is dropped.
     parts.calls.close();
     if let Some(role) = parts.publisher.last_role()
-        && let Err(why) = last_role::save(&config.node.run_directory, role)
+        && let Err(why) = run_directories.iter().try_for_each(|dir| last_role::save(dir, role.clone()))
     {
         warn!(logger, "could not save the role for an HTTP server that starts before the next daemon"; "why" => %why);
     }
@@ -141,7 +147,7 @@ fn serve_control_socket(
     config: &Config,
     api: Daemon,
     path: &Path,
-) -> anyhow::Result<ControlServer> {
+) -> anyhow::Result<Vec<ControlServer>> {
     let (server, asked) = ControlServer::start(path)
         .with_context(|| format!("could not listen on the control socket {}", path.display()))?;
     link_to_control(&config.log.directory, path, &parts.logger);
@@ -157,9 +163,31 @@ fn serve_control_socket(
         start_checks: parts.start_checks.clone(),
         reloads: parts.reloads.clone(),
     };
-    let answering = answers::answer(asked, parts.sequencer.clone(), parts.observer(Actor::Daemon), around);
-    spawn_vital("control socket", &parts.logger, answering);
-    Ok(server)
+    let (around, mut servers) = (Rc::new(around), vec![server]);
+    let answer = |asked, admits| {
+        let answering = answers::answer(
+            asked,
+            admits,
+            parts.sequencer.clone(),
+            parts.observer(Actor::Daemon),
+            around.clone(),
+        );
+        spawn_vital("control socket", &parts.logger, answering);
+    };
+    answer(asked, |_| true);
+    // A failover must not depend on the HTTP server. The status reports a server that does not subscribe.
+    match server_directory().map(|directory| ControlServer::start_for_group(&directory.join(CONTROL_SOCKET)))
+    {
+        Some(Ok((server, asked))) => {
+            servers.push(server);
+            answer(asked, answers::is_for_http);
+        }
+        Some(Err(why)) => {
+            warn!(parts.logger, "could not create the socket for the HTTP server"; "why" => %why)
+        }
+        None => {}
+    }
+    Ok(servers)
 }
 
 fn start_requests(parts: &Parts) -> anyhow::Result<Requests> {

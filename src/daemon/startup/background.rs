@@ -2,6 +2,7 @@
 
 use super::parts::{EventSources, Parts, PostgresInputs};
 use crate::certificate;
+use crate::credentials::access::AccessTask;
 use crate::handle::Daemon;
 use crate::health::components::{OwnParts, check_units};
 use crate::health::saved_config::SavedConfig;
@@ -74,8 +75,9 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     let beating = beat(parts.interval.subscribe(), parts.log.clone(), ticking, parts.prober.clone());
     spawn_vital("heartbeat", logger, beating);
     let heard = parts.observer(Actor::PeerLink);
-    let (calls, view) = (parts.calls.clone(), parts.view.clone());
-    let on_call = move |member, frame| calls.receive(member, view.borrow().has_left(member), frame);
+    let calls = parts.calls.clone();
+    let on_call = move |member, frame| calls.receive(member, frame);
+    spawn_vital("joining hosts", logger, parts.calls.clone().serve_visitors());
     let (exchange, reports) = (parts.exchange.clone(), parts.reports.clone());
     let on_connection = move |member| {
         reports.note_connection(member);
@@ -104,6 +106,13 @@ fn inform_members(parts: &Parts, config: &Config) {
         it.exchange_with(to).await
     });
     if !config.shadow {
+        spawn_vital(
+            "settings",
+            &parts.logger,
+            overrides::report(parts.configured.subscribe(), parts.findings.clone()),
+        );
+    }
+    if !config.shadow && config.postgres.is_some() {
         let sources = (parts.calls.clone(), parts.configured.subscribe());
         let offer = async |(calls, config): &(_, _), to| overrides::offer(calls, config, to).await;
         spread(parts, "overrides", parts.configured.subscribe(), sources, offer);
@@ -186,7 +195,7 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
         config: parts.configured.subscribe(),
         guard: parts.guard.clone(),
         refused_reload: parts.refused_reload.subscribe(),
-        saved_config: SavedConfig::loaded(&parts.path),
+        saved_config: SavedConfig::new(&parts.path),
         upkeep: keeper.trouble(),
         storage: StorageWatch::default(),
         poolers: parts.poolers_seen.subscribe(),
@@ -270,6 +279,15 @@ pub(super) fn maintain_postgres(
     let gap = Rc::new(gap);
     gap.serve(&parts.calls);
     spawn_vital("WAL archive check", logger, async move { _ = tokio::join!(gap.run(), gap.prove()) });
+
+    let access = Rc::new(AccessTask::new(
+        configured.subscribe(),
+        parts.view.clone(),
+        parts.findings.clone(),
+        logger.clone(),
+    ));
+    access.serve(&parts.calls);
+    spawn_vital("access rules and roles", logger, access.run());
 
     let (names, slot_names) = watch::channel(std::collections::BTreeSet::new());
     let slots = MemberSlots {

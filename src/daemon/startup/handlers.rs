@@ -6,6 +6,7 @@ use crate::calls::sync;
 use crate::reports::host::Describer;
 use crate::reports::refresh::Refresher;
 use crate::requests::restart::query_limits;
+use crate::tasks::leave;
 use pgfo_api::call::Ping;
 use pgfo_api::http_endpoint::{FindHttp, HttpEndpoint};
 use pgfo_api::restart::QueryLimits;
@@ -52,11 +53,15 @@ pub(super) fn register(parts: &Parts) {
     let config = parts.configured.subscribe();
     parts.calls.serve(move |_, FindHttp {}| std::future::ready(Ok(HttpEndpoint::of(&config.borrow()))));
     parts.comparer.serve();
+    let config = parts.configured.subscribe();
+    parts.calls.serve(move |_, call| std::future::ready(leave::serve(&call, &config.borrow())));
 }
 
 fn register_sync(parts: &Parts) {
-    let (config, path) = (parts.configured.subscribe(), parts.path.clone());
-    parts.calls.serve(move |_, ReadSnapshot {}| sync::read(config.borrow().clone(), path.clone()));
+    let (config, calls) = (parts.configured.subscribe(), parts.calls.clone());
+    parts.calls.serve(move |from, ReadSnapshot {}| {
+        sync::read(config.borrow().clone(), calls.is_other_witness(from))
+    });
     let (config, logger) = (parts.configured.subscribe(), parts.logger.clone());
     parts
         .calls

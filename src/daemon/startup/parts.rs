@@ -146,7 +146,8 @@ impl Parts {
         let (peers, peer_events) =
             PeerLink::start::<Envelope>(link).context("could not listen for the other members")?;
 
-        let calls = Calls::new(config.membership.me(), peers.clone());
+        let (view_in, published_view) = watch::channel(view.clone());
+        let calls = Calls::new(published_view.clone(), peers.clone(), logger.clone());
         let (wal_store, wal_store_orders) = mpsc::unbounded_channel();
         let (orders_in, orders) = mpsc::channel(ORDERS_MAX);
         let (reloads_in, reloads) = mpsc::channel(ORDERS_MAX);
@@ -188,7 +189,7 @@ impl Parts {
                 shadow: config.shadow.then_some(taken),
             },
         };
-        let (view_in, view) = watch::channel(view);
+        let view = published_view;
         let records = DurableRecords::new(next);
         let sequencer_config = SequencerConfig {
             log: log.clone(),
@@ -231,6 +232,7 @@ impl Parts {
         let configured = watch::Sender::new(config.clone());
         let readiness = watch::Sender::new(settings::readiness_config(config)?);
         let credentials = Credentials::new(CredentialParts {
+            file: path.clone(),
             config: configured.subscribe(),
             peers: peers.clone(),
             calls: calls.clone(),

@@ -55,6 +55,7 @@ impl Running<'_> {
         let mut hang_up = signal(SignalKind::hangup()).context("SIGHUP")?;
         let mut reported: Option<Instant> = None;
         let mut config = self.config.clone();
+        keep_as_last_valid(&config, &self.parts.path, logger);
         let mut members = MemberChanges::new(self.parts, &config);
         loop {
             tokio::select! {
@@ -68,7 +69,10 @@ impl Running<'_> {
                     }
                     continue;
                 }
-                Some((offered, reply)) = offers.recv() => {
+                Some((offered, caller, reply)) = offers.recv() => {
+                    if config.overrides.merged(&offered) != config.overrides {
+                        info!(logger, "a member asks for a change"; "request" => "offer-overrides", "caller" => caller);
+                    }
                     // The caller may have stopped waiting.
                     _ = reply.send(self.adopt_overrides(&mut config, offered, logger).await);
                     continue;
@@ -148,6 +152,7 @@ impl Running<'_> {
                     }
                 }
                 (*config, reloaded) = (new, result);
+                keep_as_last_valid(config, &self.parts.path, logger);
             }
             Err(error) => {
                 let refused = NotApplied::new("the configuration was not reloaded", &error);
@@ -179,16 +184,18 @@ impl Running<'_> {
         offered: Overrides,
         logger: &Logger,
     ) -> Result<(), String> {
-        let (merged, directory) = (config.overrides.merged(offered), config.log.directory.clone());
+        let (merged, directory) = (config.overrides.merged(&offered), config.log.directory.clone());
+        let newest = merged.clone();
         let storing = tokio::task::spawn_blocking(move || {
             // A damaged file is replaced.
             let stored = Overrides::read(&directory).unwrap_or_default();
-            if stored.merged(merged) == stored { Ok(()) } else { stored.merged(merged).store(&directory) }
+            let newest = stored.merged(&newest);
+            if newest == stored { Ok(()) } else { newest.store(&directory).map(drop) }
         });
         let stored = storing.await.map_err(std::io::Error::other).and_then(|stored| stored);
         let mut result = stored.context("could not store it next to the event log");
         // The replication mode comes first, so that it does not depend on the guard.
-        for overrides in [Overrides { timing: config.overrides.timing, ..merged }, merged] {
+        for overrides in [Overrides { timing: config.overrides.timing, ..merged.clone() }, merged] {
             if result.is_ok() && overrides != config.overrides {
                 result = self.apply_overrides(config, overrides, logger).await;
             }
@@ -214,11 +221,14 @@ impl Running<'_> {
         overrides: Overrides,
         logger: &Logger,
     ) -> anyhow::Result<()> {
-        let new = config.with_overrides(overrides);
-        let readiness = settings::readiness_config(&new)?;
+        let new = config.with_overrides(&overrides);
+        let (readiness, poolers) = (settings::readiness_config(&new)?, settings::poolers(&new)?);
         self.apply(config, &new, &reload_changes(config, &new)?, logger).await?;
         if let Some(fault) = new.preset_conflict().filter(|_| overrides.timing != config.overrides.timing) {
             warn!(logger, "{}; {}", fault.problem, fault.remedy);
+        }
+        if new.poolers != config.poolers {
+            self.parts.driven.send_replace(poolers);
         }
         *config = new;
         self.parts.readiness.send_replace(readiness);
@@ -282,6 +292,16 @@ impl Running<'_> {
         self.parts.record_settings(new).await;
         Ok(())
     }
+}
+
+/// Stores the copy of the file on another thread, because its disk may hang.
+fn keep_as_last_valid(config: &Config, path: &std::path::Path, logger: &Logger) {
+    let (config, path, logger) = (config.clone(), path.to_owned(), logger.clone());
+    tokio::task::spawn_blocking(move || {
+        if let Err(why) = config.store_as_last_valid(&path) {
+            info!(logger, "could not keep a copy of the configuration, which would replace an invalid file"; "why" => %why);
+        }
+    });
 }
 
 /// Sends the result of a reload once the status agrees with it, so that the operator's next command shows the same.

@@ -1,6 +1,7 @@
 //! The status of the cluster as this member sees it. Reading it uses only memory. A refresh is a separate, bounded step.
 
 mod checks;
+mod public;
 mod report;
 mod snapshot;
 
@@ -195,9 +196,13 @@ impl StatusSource for Status {
         report::status(&snapshot, &config, &self.inputs(&snapshot.view, &config))
     }
 
-    fn read_assessed(&self) -> (StatusReport, Assessment) {
-        let (snapshot, config) = (self.snapshot(), self.config.borrow());
-        let (view, inputs) = (&snapshot.view, self.inputs(&snapshot.view, &config));
+    fn read_assessed(&self, is_public: bool) -> (StatusReport, Assessment) {
+        let (mut snapshot, config) = (self.snapshot(), self.config.borrow());
+        let mut inputs = self.inputs(&snapshot.view, &config);
+        if is_public {
+            public::conceal(&mut snapshot.view, &mut inputs);
+        }
+        let view = &snapshot.view;
         let status = report::status(&snapshot, &config, &inputs);
         let notices = self.notices.seen(&view.settings, Instant::now());
         let assessment = assess(view, &status, &inputs, &notices, os::wall_now());

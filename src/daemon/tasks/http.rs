@@ -4,9 +4,12 @@
 use crate::routing::Publisher;
 use crate::subscribers::Expected;
 use anyhow::Context as _;
+use pgfo_actors::sleep_about;
 use pgfo_api::reload::NotApplied;
 use pgfo_config::Config;
+use pgfo_host::credential_files::off_thread;
 use pgfo_host::http_lock::HttpLock;
+use pgfo_host::http_settings::ServerSettings;
 use pgfo_set_up::systemd;
 use pgfo_system::control::{Subscriber, SubscriberProblem};
 use pgfo_system::finding::{Check, Finding, Findings};
@@ -22,10 +25,20 @@ use tokio::time::{sleep, timeout};
 
 /// `pgfo.service` sets this variable to a file. `pgfo-http.path` starts the server's unit whenever that file is written.
 const TRIGGER_VARIABLE: &str = "PGFO_HTTP_TRIGGER";
+/// `pgfo.service` sets this variable to the directory that the daemon shares with the server.
+const DIRECTORY_VARIABLE: &str = "PGFO_HTTP_DIRECTORY";
+/// The interval at which the server is given its renewed files.
+const REREAD: Duration = Duration::from_secs(5);
 /// The configuration file of the packaged units.
 const PACKAGED_CONFIG: &str = "/etc/pgfo/pgfo.toml";
 /// The delay before the next attempt to start the server.
 const RETRY: Duration = Duration::from_secs(1);
+
+/// Returns the directory of a server that runs as a user of its own, if systemd has created one.
+pub(crate) fn server_directory() -> Option<PathBuf> {
+    let directory = std::env::var_os(DIRECTORY_VARIABLE).filter(|_| systemd::runs_this_process());
+    directory.map(PathBuf::from).filter(|directory| directory.is_dir())
+}
 
 pub(crate) struct HttpKeeper {
     /// The configuration file.
@@ -88,26 +101,64 @@ impl HttpKeeper {
 
     /// Tells the subscribers about each accepted reload, and starts the unit in case the reload has added `[http]`.
     async fn follow_reloads(&self, trigger: Option<&Path>) {
-        let mut config = self.config.clone();
+        let (mut config, mut before) = (self.config.clone(), None);
         loop {
-            let (http, hint) = {
-                let config = config.borrow_and_update();
-                (config.http.clone(), loopback_hint(&config))
-            };
-            self.findings.set("http.listen", Vec::from_iter(hint));
-            if let Some(trigger) = trigger.filter(|_| http.is_some())
+            let now = config.borrow_and_update().clone();
+            let is_renewed = self.hand_over(&now).await;
+            let is_reloaded = before.replace(now.http.clone()).is_some_and(|before| {
+                // A server that reads the file itself would apply a section that the daemon has refused.
+                self.refused_reload.borrow().is_none() || before != now.http
+            });
+            if is_reloaded || is_renewed {
+                self.publisher.reloads.send_modify(|count| *count += 1);
+            }
+            self.findings.set("http.listen", Vec::from_iter(loopback_hint(&now)));
+            if let Some(trigger) = trigger.filter(|_| now.http.is_some())
                 && let Err(why) = tokio::fs::write(trigger, "").await
             {
                 warn!(self.logger, "could not ask systemd to start the HTTP server"; "why" => %why);
             }
-            if config.changed().await.is_err() {
-                return;
-            }
-            // The server reads the file itself, so it would apply a section that the daemon has refused.
-            if self.refused_reload.borrow().is_none() || config.borrow().http != http {
-                self.publisher.reloads.send_modify(|count| *count += 1);
+            let renewing = async {
+                while now.http.is_some() && server_directory().is_some() {
+                    sleep_about(REREAD).await;
+                    if self.hand_over(&now).await {
+                        self.publisher.reloads.send_modify(|count| *count += 1);
+                    }
+                }
+                std::future::pending().await
+            };
+            tokio::select! {
+                changed = config.changed() => if changed.is_err() { return },
+                () = renewing => {}
             }
         }
+    }
+
+    /// Gives a server that runs as a user of its own its settings, and returns whether they have changed.
+    async fn hand_over(&self, config: &Config) -> bool {
+        let Some(directory) = server_directory() else { return false };
+        let config = config.clone();
+        let handing = off_thread(move || {
+            // A server of an earlier release keeps its user when it executes the new program.
+            let is_privileged = HttpLock::is_held(&config.node.run_directory)?;
+            Ok((ServerSettings::hand_over(&config, &directory)?, is_privileged))
+        });
+        let (has_changed, finding) = match handing.await {
+            Ok((has_changed, is_privileged)) => {
+                let what = "the HTTP server runs as the daemon's user, and so can read this member's key";
+                let remedy = "run `systemctl restart pgfo-http` there while that member is a standby";
+                (has_changed, is_privileged.then(|| Finding::new(Check::Privileges, what, remedy)))
+            }
+            Err(why) => {
+                let what = format!("the daemon could not give the HTTP server its settings: {why:#}");
+                (
+                    false,
+                    Some(Finding::new(Check::Http, what, "check the free space in /run, and restart pgfo")),
+                )
+            }
+        };
+        self.findings.set("HTTP settings", Vec::from_iter(finding));
+        has_changed
     }
 
     /// Starts the server whenever it is configured and no process holds its lock.

@@ -8,6 +8,7 @@ pub(super) mod guard;
 pub(super) mod health_checks;
 pub(super) mod history;
 pub(super) mod http;
+pub(super) mod leave;
 pub(super) mod member_slots;
 pub(super) mod own_settings;
 pub(super) mod places;

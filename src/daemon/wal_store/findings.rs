@@ -30,10 +30,10 @@ impl LoginChecks {
     pub(crate) async fn run(mut self) {
         let mut retries = 0;
         loop {
-            let members = self.config.borrow_and_update().membership.members().to_vec();
+            let config = self.config.borrow_and_update().clone();
             let (mut found, mut is_known) = (Vec::new(), true);
-            for member in members.iter().filter(|member| !member.removed) {
-                match try_login(member).await {
+            for member in config.membership.members().iter().filter(|member| !member.removed) {
+                match try_login(&config, member).await {
                     Ok(()) => {}
                     Err(Refused::ForGood { words, remedy }) => {
                         let what = format!("the WAL store could not stream from {}: {words}", member.name);
@@ -61,9 +61,9 @@ impl LoginChecks {
     }
 }
 
-async fn try_login(member: &Member) -> Result<(), Refused> {
+async fn try_login(config: &Config, member: &Member) -> Result<(), Refused> {
     let Some(text) = &member.conninfo else { return Ok(()) };
-    let connector = connector(text.expose())
+    let connector = connector(&crate::settings::login(config, text))
         .map_err(|why| Refused::ForGood { words: why.to_string(), remedy: why.remedy() })?;
     // The name differs from the member's, so that this connection never counts as a synchronous standby.
     match connector.open_replication("pgfo", Instant::now() + LOGIN_TIMEOUT).await {

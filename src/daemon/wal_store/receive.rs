@@ -411,7 +411,7 @@ impl StoreTask {
         let member = config.membership.members().get(usize::from(winner.primary.0));
         let text = member.and_then(|member| member.conninfo.as_ref());
         let text = text.ok_or_else(|| LinkError::unusable("it has no conninfo in the configuration"))?;
-        connector(text.expose()).map_err(|why| LinkError::unusable(&why.to_string()))
+        connector(&crate::settings::login(&config, text)).map_err(|why| LinkError::unusable(&why.to_string()))
     }
 
     /// Puts the store on the winner's history, and returns the position from which it needs WAL.

@@ -21,7 +21,7 @@ pub(super) async fn respond(source: &Source) -> Response {
     // The reason for a missing answer is on `/status`.
     let monitoring = source.monitoring().await.ok();
     let (config, role) = (&source.config, source.role.borrow());
-    let text = own_series(&config.cluster.name, &config.node.name, &role, monitoring.as_deref());
+    let text = own_series(&config.cluster, &config.member, &role, monitoring.as_deref());
     response::complete(StatusCode::OK, CONTENT_TYPE, text + &patroni::metrics(source))
 }
 

@@ -136,7 +136,10 @@ async fn respond(scene: watch::Receiver<Scene>, request: &Parts) -> Response {
 
 async fn frame(scene: &Scene) -> Frame {
     let mut frame = match &scene.member {
-        Some(member) => Frame::of(member, monitoring(member).await.as_ref()),
+        Some(member) => Frame::of(
+            &pgfo_host::http_settings::ServerSettings::of(member),
+            monitoring(member).await.as_ref(),
+        ),
         None => Frame { state: json!({}), history: Some(IncidentHistory::default()) },
     };
     frame.state["demo"] = json!(scene);

@@ -8,7 +8,7 @@ use hyper::body::Bytes;
 use hyper::header::HeaderValue;
 use pgfo_api::incidents::IncidentHistory;
 use pgfo_api::monitoring::Monitoring;
-use pgfo_config::Config;
+use pgfo_host::http_settings::ServerSettings;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::task::spawn_local;
@@ -28,15 +28,15 @@ pub(super) struct Frame {
 }
 
 impl Frame {
-    pub(super) fn of(config: &Config, answer: Result<&Monitoring, &String>) -> Self {
-        let mut state = json!({ "version": env!("CARGO_PKG_VERSION"), "member": config.node.name });
+    pub(super) fn of(config: &ServerSettings, answer: Result<&Monitoring, &String>) -> Self {
+        let mut state = json!({ "version": env!("CARGO_PKG_VERSION"), "member": config.member });
         match answer {
             Ok(monitoring) => {
                 state["status"] = json!(monitoring.status);
                 state["assessment"] = json!(monitoring.assessment);
                 state["upstreams"] = upstreams(monitoring);
                 state["vip"] = vip(monitoring);
-                state["lease_ms"] = json!(config.lease.duration.as_millis());
+                state["lease_ms"] = json!(config.lease_ms);
             }
             Err(why) => state["error"] = json!(why),
         }

@@ -2,8 +2,9 @@
 
 use pgfo_api::details::{ServerDetails, SyncRole};
 use pgfo_api::member_state::{Condition, MemberState};
-use pgfo_config::{Config, NO_LOAD_BALANCE, TagValue};
+use pgfo_config::{NO_LOAD_BALANCE, TagValue};
 use pgfo_events::Answer;
+use pgfo_host::http_settings::ServerSettings;
 use pgfo_host::subscription::LocalRole;
 use pgfo_system::os;
 
@@ -31,13 +32,13 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub(super) fn now(config: &Config, role: &LocalRole) -> Self {
+    pub(super) fn now(config: &ServerSettings, role: &LocalRole) -> Self {
         let (now, wall, known) = (os::boot_now(), os::wall_now(), role.member());
         let seconds = |at| wall.0.saturating_sub_unsigned(now.nanos_since(at)) / 1_000_000_000;
         Self {
-            scope: config.cluster.name.clone(),
-            name: config.node.name.clone(),
-            is_witness: config.postgres.is_none(),
+            scope: config.cluster.clone(),
+            name: config.member.clone(),
+            is_witness: config.is_witness,
             postmaster_runs: role.postgres_is_running(),
             daemon_is_connected: role.is_connected(),
             daemon_is_current: known.is_current(now),

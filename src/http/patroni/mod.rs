@@ -29,7 +29,7 @@ pub(super) fn metrics(source: &Source) -> String {
 pub(super) async fn respond(source: &Source, request: &Parts) -> Option<Response> {
     let path = request.uri.path();
     if let Some(check) = Check::of(path) {
-        source.last_check.note(&source.config.node.run_directory);
+        source.last_check.note(&source.config.run_directory);
         let member = member(source);
         let passes = check.passes(&member, &Query::parse(request.uri.query().unwrap_or_default()));
         let code = if passes { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
@@ -44,7 +44,7 @@ pub(super) async fn respond(source: &Source, request: &Parts) -> Option<Response
         "/cluster" => source.monitoring().await.and_then(|it| cluster::members(&it, is_paused())),
         "/config" => source.monitoring().await.and_then(|it| cluster::config(&it)),
         "/history" => {
-            let history = source.history.get(&source.control_socket(), &source.config.node.name).await;
+            let history = source.history.get(&source.control_socket(), &source.config.member).await;
             history.map(|history| history.iter().map(cluster::history_row).collect())
         }
         _ => return None,
@@ -64,7 +64,14 @@ pub(super) fn first_segment(path: &str) -> &str {
 }
 
 fn member(source: &Source) -> Member {
-    Member::now(&source.config, &source.role.borrow())
+    let mut member = Member::now(&source.config, &source.role.borrow());
+    if let Some(server) = member.known.server.as_mut().filter(|_| !source.requires_login.get()) {
+        std::sync::Arc::make_mut(server)
+            .pending_restart
+            .values_mut()
+            .for_each(|value| *value = pgfo_api::details::PendingValue::hidden());
+    }
+    member
 }
 
 #[cfg(test)]

@@ -382,12 +382,15 @@ impl Builder {
     }
 }
 
-/// Returns the statements that leave the role `pgfo` with the privileges that `pgfo init` gives it.
+/// Returns the statements that leave the role `pgfo` with the privileges of a setup by hand, in which it also logs in locally.
 fn grants(primary: &Node) -> Result<String> {
-    let major = primary.query_one("SELECT current_setting('server_version_num')::int / 10000")?;
-    let major =
-        major.parse().map_err(|_| DemoError::State(format!("invalid PostgreSQL version {major:?}")))?;
-    Ok(format!("ALTER ROLE {ROLE} NOSUPERUSER;\n{}", pgfo_set_up::role::statements(major, true).join("\n")))
+    // Before PostgreSQL 15, only a superuser can run ALTER SYSTEM.
+    if primary.query_one("SELECT current_setting('server_version_num')::int < 150000")? == "t" {
+        return Ok(format!("ALTER ROLE {ROLE} SUPERUSER;"));
+    }
+    let page = include_str!("../../../docs/privileges.md");
+    let block = page.split("```sql\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap_or_default();
+    Ok(format!("ALTER ROLE {ROLE} NOSUPERUSER;\n{}", block.replace("CREATE ROLE", "ALTER ROLE")))
 }
 
 /// Creates the cluster's certificate authority and every member's certificate.

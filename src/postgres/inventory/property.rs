@@ -32,6 +32,11 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// Returns whether the values come from PostgreSQL's configuration files.
+    pub const fn is_configured(self) -> bool {
+        matches!(self, Self::Setting | Self::File | Self::Hba | Self::Ident | Self::Unknown)
+    }
+
     /// Returns the key by which messages and `config.may_differ` refer to a property.
     pub fn key(self, name: &str) -> String {
         match self {
@@ -106,6 +111,21 @@ impl Property {
     pub fn new(kind: Kind, name: impl Into<String>, value: Value) -> Self {
         let name = name.into();
         Self { kind, name, value, pending: None, needs_restart: false, default: None, is_harmless: false }
+    }
+
+    /// Replaces PostgreSQL's configuration with digests, which still show where members differ.
+    pub fn conceal(&mut self) {
+        if !self.kind.is_configured() {
+            return;
+        }
+        if matches!(self.kind, Kind::Hba | Kind::Ident) {
+            self.name = format!("rule {}", digest(self.name.as_bytes()));
+        }
+        for value in
+            [Some(&mut self.value), self.pending.as_mut(), self.default.as_mut()].into_iter().flatten()
+        {
+            *value = Value::identified("(hidden)", digest(value.identity().as_bytes()));
+        }
     }
 
     /// Returns the value after a restart.

@@ -49,6 +49,14 @@ pub(super) const QUERIES: &[Query] = &[
          'pg_stat_file(text, boolean)', 'pg_read_binary_file(text)', 'pg_read_binary_file(text, bigint, bigint, \
          boolean)']) name WHERE NOT has_function_privilege(name, 'EXECUTE') HAVING count(*) > 0",
     ),
+    // A cluster that was set up by hand has no such comment, and its daemons usually need the privileges locally.
+    Query::new(
+        Check::Privileges,
+        "SELECT 'the role pgfo, which the members and the witnesses share, can read files and run commands on every data member', \
+         'run `pgfo harden`' FROM pg_roles WHERE rolname = 'pgfo' AND NOT pg_is_in_recovery() \
+         AND shobj_description(oid, 'pg_authid') = 'made by pgfo init' \
+         AND (has_function_privilege(oid, 'pg_reload_conf()', 'EXECUTE') OR pg_has_role(oid, 'pg_read_server_files', 'USAGE'))",
+    ),
     Query::new(
         Check::PasswordEnds,
         "SELECT format('the password of role %I is valid only until %s: password authentication fails after that', \

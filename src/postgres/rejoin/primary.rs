@@ -8,6 +8,12 @@ use super::{Job, names::Names};
 use crate::Link;
 use pgfo_events::{Lsn, SystemId, Timeline};
 use std::path::Path;
+use std::time::{Duration, Instant};
+
+const MAY_CHECKPOINT: &str =
+    "SELECT current_setting('is_superuser')::bool OR current_setting('server_version_num')::int >= 150000";
+const CHECKPOINT_WAIT_MAX: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The number of bytes of a WAL file that one query fetches. They arrive as hex text of twice that size.
 const PART_BYTES: u64 = 4 << 20;
@@ -151,7 +157,19 @@ impl<'t> Primary<'t> {
 
     /// Runs a checkpoint. After a promotion, the control file shows the previous timeline until the next checkpoint.
     pub(super) fn checkpoint(&self) -> Result<(), RejoinError> {
-        self.rows("CHECKPOINT").map(drop)
+        if self.value(MAY_CHECKPOINT)? == "t" {
+            return self.rows("CHECKPOINT").map(drop);
+        }
+        // PostgreSQL 14 has no such privilege. The primary's daemon runs a checkpoint after the promotion.
+        let until = Instant::now() + CHECKPOINT_WAIT_MAX;
+        while self.parsed::<u32>("SELECT timeline_id FROM pg_control_checkpoint()")? != self.position()?.0.0 {
+            if Instant::now() >= until {
+                let why = "the primary has completed no checkpoint since its promotion: run CHECKPOINT there as a superuser";
+                return Err(RejoinError::Refused(why.to_owned()));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
     }
 
     /// Creates a replication slot that reserves WAL immediately, unless the slot exists. A temporary slot is dropped when this

@@ -18,8 +18,9 @@ const NEVER_READ: &str =
 const MISSING_FUNCTIONS: &str = "SELECT f FROM unnest(ARRAY['pg_ls_dir(text, boolean, boolean)', 'pg_stat_file(text, boolean)', \
     'pg_read_binary_file(text)', 'pg_read_binary_file(text, bigint, bigint, boolean)']) f \
     WHERE NOT has_function_privilege(f, 'EXECUTE')";
-/// Returns whether the role may run `CHECKPOINT`, and whether `full_page_writes` is on.
-const FOR_REWIND: &str = "SELECT current_setting('is_superuser')::bool OR EXISTS (SELECT FROM pg_roles \
+/// Returns whether the role can get a checkpoint, and whether `full_page_writes` is on.
+const FOR_REWIND: &str = "SELECT current_setting('is_superuser')::bool \
+    OR current_setting('server_version_num')::int < 150000 OR EXISTS (SELECT FROM pg_roles \
     WHERE rolname = 'pg_checkpoint' AND pg_has_role(oid, 'USAGE')), current_setting('full_page_writes')::bool";
 
 /// A session with the source.

@@ -10,6 +10,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use pgfo_events::StartCheck;
 use pgfo_postgres::format::values::{alter_system, literal};
 use pgfo_postgres::{ConnInfo, Connector, Postmaster, check_start, write_raw_bytes};
+use pgfo_system::links;
 use pgfo_system::os::{if_there, write_whole_for};
 use rustix::process::Signal;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -21,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const LOAD_TIME: &str = "SELECT pg_conf_load_time()";
 /// A postmaster starts with an invalid `pg_ident.conf`, so its trial start does not validate that file.
 const MAY_READ_IDENT: &str = "SELECT has_table_privilege(to_regclass('pg_ident_file_mappings'), 'SELECT')";
-const IDENT_ERRORS: &str = "SELECT format('pg_ident.conf, line %s: %s', line_number, error) FROM pg_ident_file_mappings WHERE error IS NOT NULL";
+const IDENT_ERRORS: &str = "SELECT format('line %s of pg_ident.conf; the view pg_ident_file_mappings shows why', line_number) FROM pg_ident_file_mappings WHERE error IS NOT NULL";
 
 /// The running server whose configuration changes.
 pub struct Running<'a> {
@@ -135,9 +136,7 @@ fn roll_back(
     for (file, old) in &before[..done.files] {
         result = result.and(match old {
             Some(old) => write(&plan.target, file, old),
-            None => {
-                std::fs::remove_file(file).with_context(|| format!("could not remove {}", file.display()))
-            }
+            None => crate::files::remove(file),
         });
     }
     let Some(Running { server, .. }) = running else { return result };
@@ -209,8 +208,8 @@ fn log_in(target: &Target, connector: &Connector, replication: bool) -> anyhow::
 /// Replaces a file atomically. A symbolic link to it and its mode are preserved, and so is its owner if this process is root's.
 fn write(target: &Target, file: &Path, text: &[u8]) -> anyhow::Result<()> {
     let written = || -> std::io::Result<()> {
-        let file = if_there(file.canonicalize())?.unwrap_or_else(|| file.to_path_buf());
-        let old = if_there(std::fs::metadata(&file))?;
+        let file = if_there(links::real_path(file))?.unwrap_or_else(|| file.to_path_buf());
+        let old = if_there(pgfo_system::limited::open(&file))?.map(|(_, metadata)| metadata);
         let owner = target.new_owner();
         make_dirs(file.parent().unwrap_or(&file), owner)?;
         let owner = owner.map(|new| old.as_ref().map_or((new.uid, new.gid), |old| (old.uid(), old.gid())));
@@ -222,8 +221,9 @@ fn write(target: &Target, file: &Path, text: &[u8]) -> anyhow::Result<()> {
 fn make_dirs(dir: &Path, owner: Option<Owner>) -> std::io::Result<()> {
     let missing: Vec<&Path> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
     for dir in missing.into_iter().rev() {
-        std::fs::DirBuilder::new().mode(0o700).create(dir)?;
-        owner.map_or(Ok(()), |owner| std::os::unix::fs::lchown(dir, Some(owner.uid), Some(owner.gid)))?;
+        let dir = links::resolve(dir, links::Purpose::Entry)?;
+        std::fs::DirBuilder::new().mode(0o700).create(&dir.held)?;
+        owner.map_or(Ok(()), |it| std::os::unix::fs::lchown(&dir.held, Some(it.uid), Some(it.gid)))?;
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! The logins that pgfo and replication need on a member, and the `pg_hba.conf` rule that decides each of them.
 
+use crate::network;
 use pgfo_config::Config;
 use pgfo_postgres::format::auth_file::{Rule, unquoted};
 use pgfo_postgres::{ConnInfo, Environment};
@@ -34,7 +35,10 @@ pub fn needed_logins(config: &Config) -> Vec<Login> {
     let Some(info) = config.this_member().conninfo.as_ref().and_then(|own| parsed(own.expose())) else {
         return logins;
     };
-    for member in config.membership.members().iter().filter(|m| !m.removed && m.name != config.node.name) {
+    // With `[access]`, the daemon itself keeps the rules for the roles of the witnesses.
+    let members =
+        config.membership.members().iter().filter(|m| m.conninfo.is_some() || config.access.is_none());
+    for member in members.filter(|m| !m.removed && m.name != config.node.name) {
         for address in addresses(member.address.host()) {
             logins.push(login(&info, address, false));
             logins.extend(member.conninfo.is_some().then(|| login(&info, address, true)));
@@ -81,9 +85,8 @@ impl Login {
         })?;
         let Some(client) = self.address else { return Some((database && user, word(3)?.to_owned())) };
         let address = word(3)?;
-        let (network, bits) = address.split_once('/').unwrap_or((address, ""));
-        let is_inside = match network.parse::<IpAddr>() {
-            Ok(network) => contains(network, bits.parse().ok()?, client)?,
+        let is_inside = match address.split('/').next()?.parse::<IpAddr>() {
+            Ok(_) => network::contains(address, client).then_some(true)?,
             // Host names, `samehost` and `samenet` depend on the state of the network.
             Err(_) => address == "all",
         };
@@ -95,9 +98,7 @@ impl Login {
         let (database, user) = (self.database.as_deref().unwrap_or("replication"), &self.user);
         match self.address {
             None => format!("local {database} {user} {method}"),
-            Some(ip) => {
-                format!("host {database} {user} {ip}/{} {method}", if ip.is_ipv4() { 32 } else { 128 })
-            }
+            Some(ip) => format!("host {database} {user} {} {method}", network::single(ip)),
         }
     }
 }
@@ -111,19 +112,6 @@ fn names(token: &str, name: &str) -> Option<bool> {
     let token = unquoted(token);
     // A regular expression may match.
     if token.starts_with('/') { Some(false) } else { (token == name).then_some(true) }
-}
-
-/// Returns the bits of an address, aligned to the left.
-fn number(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
-        IpAddr::V6(address) => address.to_bits(),
-    }
-}
-
-fn contains(network: IpAddr, bits: u32, client: IpAddr) -> Option<bool> {
-    let common = (number(network) ^ number(client)).leading_zeros();
-    (network.is_ipv4() == client.is_ipv4() && common >= bits).then_some(true)
 }
 
 #[cfg(test)]

@@ -439,6 +439,14 @@ impl Plan {
             for (name, command) in sections::commands(primary.sections.as_deref().unwrap_or_default()) {
                 difference.missing.extend(after.of_command(&name, &command)?);
             }
+            for (file, hook) in &primary.files_of_hooks {
+                difference.missing.extend((!self.target.test("-r", file)?).then(|| {
+                    format!(
+                        "the file {}, which {hook} uses, is missing or unreadable: copy it from the primary",
+                        file.display()
+                    )
+                }));
+            }
             difference.notes.extend(note);
         } else if !difference.settings.is_empty() {
             // What the member already lacks is no reason to refuse another change.

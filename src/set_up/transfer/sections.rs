@@ -28,6 +28,13 @@ pub fn extract(file: &[u8], cluster: &str, member: &str) -> anyhow::Result<Strin
     Ok(table.to_string())
 }
 
+/// Returns the sections without those that can hold a secret, or that only data members use.
+pub fn for_witness(sections: &str) -> String {
+    let mut table: Table = sections.parse().unwrap_or_default();
+    table.retain(|section, _| !OF_DATA_MEMBERS.contains(&section) && !["hooks", "pooler"].contains(&section));
+    table.to_string()
+}
+
 /// Returns whether the sections have a pooler's connection string or a command. Both can hold a password.
 pub fn may_hold_secret(sections: &str) -> bool {
     ["conninfo", "_command", "[hooks]"].iter().any(|key| sections.contains(key))

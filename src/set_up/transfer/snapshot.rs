@@ -8,7 +8,7 @@ use crate::files::CONFIG;
 use crate::marked;
 use crate::settings::ALIKE;
 use anyhow::{Context as _, bail};
-use pgfo_config::Sharing;
+use pgfo_config::{Overrides, Sharing};
 use pgfo_postgres::format::auth_file::AuthFile;
 use pgfo_postgres::format::files::Files;
 use pgfo_postgres::{Connector, MANAGED_SETTINGS, SettingScope, SyncMarker};
@@ -88,6 +88,10 @@ pub struct Snapshot {
     pub extensions: BTreeMap<String, bool>,
     /// The cluster-wide sections of `pgfo.toml`, or `None` if the file could not be read.
     pub sections: Option<String>,
+    /// The values that commands have set for the cluster. Only a daemon sends them.
+    pub overrides: Overrides,
+    /// The files that the hooks name and that this member has, each with the key of a hook.
+    pub files_of_hooks: BTreeMap<PathBuf, String>,
     /// The locations of `postgresql.conf`, `pg_hba.conf` and `pg_ident.conf`.
     pub files: [PathBuf; 3],
     /// PostgreSQL's `server_version_num`, or 0 from a member that does not send it.

@@ -67,6 +67,13 @@ impl ControlServer {
         Self::start_with(path, ControlTiming::default())
     }
 
+    /// Like [`ControlServer::start`], but the socket's group may connect too.
+    pub fn start_for_group(path: &Path) -> Result<(Self, mpsc::Receiver<Incoming>), SocketError> {
+        let started = Self::start(path)?;
+        let shared = std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o660));
+        shared.map(|()| started).map_err(|cause| SocketError::Io { path: path.to_owned(), cause })
+    }
+
     /// Like [`ControlServer::start`], with custom timeouts.
     pub fn start_with(
         path: &Path,

@@ -72,6 +72,10 @@ checks! {
     FileSettings = "file-settings", Fault, FailoverWouldFail, NoSwitchover;
     Monitor = "monitor", Fault, FailoverWouldFail, NoSwitchover;
     Rewind = "rewind", Hint, FailoverWouldFail, Ignored;
+    /// The cluster has more privileges than it needs.
+    Privileges = "privileges", Hint, FailoverWouldFail, Ignored;
+    /// The daemon could not update pgfo's rules in `pg_hba.conf`, or the roles of the witnesses.
+    Access = "access", Fault, LoginRefused, Noted;
     PasswordEnds = "password-ends", Hint, FailoverWouldFail, Ignored;
 
     // The settings of the local PostgreSQL.

@@ -36,6 +36,17 @@ pub(super) fn special_case(check: Check, what: &str) -> Check {
     }
 }
 
+/// Returns a beginning with which any text describes the special case `check`. It is empty for the other checks.
+pub fn of(check: Check) -> String {
+    match check {
+        Check::LocalUnreached => format!("{LOCAL_UNREACHED}: "),
+        Check::CommitsWait => format!("{COMMITS_WAIT}: "),
+        Check::PromotionCommand => "promote_command or validation_command cannot run: ".to_owned(),
+        Check::HealthHook => format!("hooks.health {HOOK_FAILED}: "),
+        _ => String::new(),
+    }
+}
+
 /// Returns the text of a finding about a failed query on the member `name`.
 pub fn cannot_query(name: &str, why: &str) -> String {
     format!("this member cannot query PostgreSQL on {name}: {why}")

@@ -1,13 +1,14 @@
-//! `pgfo init --undo`: restores this host to its state before pgfo. Event logs are kept as evidence.
+//! Removes pgfo's setup from this host, for `pgfo init --undo` and `pgfo leave`. Event logs are kept as evidence.
 
-use super::{InitArgs, Plan};
 use crate::pipe::say;
+use crate::plan::Plan;
 use crate::report::Report;
+use crate::wait::{Progress, poll};
 use crate::{host, member};
 use anyhow::Context as _;
 use pgfo_api::check::CHECK_DIRECTORY;
-use pgfo_config::{Config, Overrides, Postgres, copy_members, keep_members, read_members};
-use pgfo_host::credential_files::{KEYS, PASSWORD, places};
+use pgfo_config::{Config, Overrides, Postgres, copy_members, keep_members, last_valid_places, read_members};
+use pgfo_host::credential_files::{KEYS, PASSWORD, acceptance_file, places};
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::http_lock::HttpLock;
 use pgfo_host::unit;
@@ -17,22 +18,46 @@ use pgfo_set_up::conf_file::{self, AUTO_CONF};
 use pgfo_set_up::files::{self, AUTHORITY, CONFIG, PASSWORDS, TLS_DIR};
 use pgfo_set_up::instance::{self, Instance};
 use pgfo_set_up::layout::Programs;
+use pgfo_set_up::marked::{self, BlockPosition};
 use pgfo_set_up::settings::{self, Server};
 use pgfo_set_up::{role, systemd};
 use pgfo_system::os::write_whole_for;
+use pgfo_system::{links, restore_command};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// These slots would retain WAL for standbys that have left.
-const DROP_SLOTS: &str = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active AND slot_name LIKE 'pgfo\\_%'";
+const OWN_SLOTS: &str =
+    "FROM pg_replication_slots WHERE slot_type = 'physical' AND slot_name LIKE 'pgfo\\_%' AND NOT temporary";
+/// How long a server waits for its standbys to stop using their slots, when all members leave.
+const RELEASED_WITHIN: Duration = Duration::from_secs(30);
 
-pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
+/// Why pgfo leaves this host.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Departure {
+    /// The host is no longer part of a cluster.
+    Alone,
+    /// All members leave, and replication goes on.
+    Together,
+}
+
+/// `consent` says whether this is a dry run, and whether the operator has already agreed.
+pub(crate) fn undo(force: bool, consent: (bool, bool), report: &mut Report) -> Result<(), Refusal> {
     let Some(config) = host::configured()? else {
         say(&format!("{CONFIG} does not exist, so this host is not a member: nothing to do"));
         return Ok(());
     };
-    alone(&config, args.force)?;
+    alone(&config, force)?;
+    remove(&config, Departure::Alone, consent, report)
+}
+
+pub(super) fn remove(
+    config: &Config,
+    departure: Departure,
+    consent: (bool, bool),
+    report: &mut Report,
+) -> Result<(), Refusal> {
     let data_dir = config.postgres.as_ref().map(|postgres| postgres.data_directory.clone());
     let found = match &data_dir {
         Some(dir) => instance::chosen(&instance::running()?, Some(dir))?,
@@ -44,19 +69,19 @@ pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> 
         (None, Some(postgres)) => stopped_server(postgres)?,
         (None, None) => None,
     };
-    let log = &config.log.directory;
+    let (log, is_alone) = (&config.log.directory, departure == Departure::Alone);
     let aside = aside(log);
     let mut plan = Plan::default();
     plan.add("Stop pgfo. PostgreSQL is not stopped, but is no longer guarded.", Vec::new());
-    // Without the certificate authority, the remaining members could not invite new ones.
     let listed = read_members(log).context("could not read the member list")?;
-    let others =
-        listed.is_some_and(|list| list.members.iter().any(|m| !m.removed && m.name != config.node.name));
-    let mut removed = vec![PASSWORDS, TLS_DIR];
+    let others = || listed.iter().flat_map(|list| &list.members).filter(|m| m.name != config.node.name);
+    // A standby logs in to its primary with the password.
+    let mut removed = if is_alone || data_dir.is_none() { vec![PASSWORDS, TLS_DIR] } else { vec![TLS_DIR] };
     if Path::new(AUTHORITY).exists() {
-        match others {
+        // Without the certificate authority, the remaining members could not invite new ones.
+        match others().any(|m| !m.removed) {
             true => plan.add(
-                "Keep the certificate authority for the remaining members; copy it to one of them:",
+                "Keep the certificate authority, which remaining members need; copy it to one of them:",
                 vec![AUTHORITY.to_owned()],
             ),
             false => removed.push(AUTHORITY),
@@ -65,17 +90,11 @@ pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> 
     removed.push(CONFIG);
     plan.add("Remove:", removed.iter().map(|path| (*path).to_owned()).collect());
     plan.add("Keep the event log as:", vec![aside.display().to_string()]);
+    // Clients have come to depend on these settings, and the lines that they replaced are those of an unused instance on a host that joined.
+    let keeps_settings =
+        !is_alone || config.file.has_other_members() || others().any(|m| m.conninfo.is_some());
     if let Some(server) = &server {
-        let files = [&server.config_file, &server.hba_file].map(|file| file.display().to_string());
-        plan.add("Remove pgfo's lines from:", files.into());
-        match (server.in_recovery, &found) {
-            (true, _) => {}
-            (false, Some(_)) => plan.add("Drop pgfo's database role and its idle replication slots.", Vec::new()),
-            (false, None) => plan.add(
-                "PostgreSQL is not running, so pgfo's database role and slots remain. To remove them later, run:",
-                vec![format!("{DROP_SLOTS};"), format!("DROP OWNED BY {0}; DROP ROLE {0};", role::ROLE)],
-            ),
-        }
+        plan_for_server(&mut plan, server, found.is_some(), departure, keeps_settings)?;
     }
     if data_dir.as_deref().is_some_and(SyncMarker::exists) {
         plan.add(
@@ -89,7 +108,7 @@ pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> 
             vec![AWAITED_SLOTS.to_owned()],
         );
     }
-    if !plan.confirm(args, report)? {
+    if !plan.confirm(consent, report)? {
         return Ok(());
     }
     stop()?;
@@ -98,23 +117,34 @@ pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> 
     files::remove(&Path::new(CHECK_DIRECTORY).join(format!("{}.sock", config.cluster.name)))?;
     if let Some(data) = &data_dir {
         end_quorum_commit(data)?;
+        release_standby(data).context("could not reset primary_slot_name and restore_command")?;
         if config.failover.synchronize_slots {
             replace_settings(data, &[AWAITED_SLOTS], "")
                 .with_context(|| format!("could not reset {AWAITED_SLOTS}"))?;
         }
     }
     if let Some(server) = &server {
-        settings::take_back(server)?;
-        if let Some(instance) = &found {
-            clean(instance, server)?;
+        // This reload ends quorum commit at once, before the standbys reconnect.
+        found.iter().try_for_each(|instance| instance.ask("SELECT pg_reload_conf()").map(drop))?;
+        found.iter().try_for_each(|instance| drop_slots(instance, departure))?;
+        match (is_alone, keeps_settings) {
+            (true, false) => settings::take_back(server)?,
+            (true, true) => files::edit(&server.hba_file, &[], BlockPosition::Top)?,
+            (false, _) => {}
         }
+        found.iter().try_for_each(|instance| drop_roles(instance, server, departure))?;
     }
     if log.exists() {
-        std::fs::rename(log, &aside).with_context(|| format!("could not move {}", log.display()))?;
+        let held = |path| links::resolve(path, links::Purpose::Entry);
+        let moved = held(log).and_then(|log| std::fs::rename(&log.held, &held(&aside)?.held));
+        moved.with_context(|| format!("could not move {}", log.display()))?;
     }
     keep_members(log, None).context("could not remove the member list")?;
     Overrides::default().store(log).context("could not remove the overrides")?;
-    [KEYS, PASSWORD].iter().flat_map(|name| places(log, name)).try_for_each(|path| files::remove(&path))?;
+    let state = [KEYS, PASSWORD].into_iter().flat_map(|name| places(log, name));
+    let of_config =
+        last_valid_places(Path::new(CONFIG)).into_iter().chain([acceptance_file(Path::new(CONFIG))]);
+    state.chain(of_config).try_for_each(|path| files::remove(&path))?;
     if let Some(data) = &data_dir {
         files::remove(&data.join(seal::MARK_FILE))?;
         copy_members(data, None).context("could not remove the member list")?;
@@ -122,9 +152,51 @@ pub(super) fn undo(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> 
     for path in removed {
         files::remove(Path::new(path))?;
     }
-    say(
-        "pgfo's setup was removed from this host; settings that require a restart revert at the next restart of PostgreSQL",
-    );
+    say(match keeps_settings {
+        true => "pgfo's setup was removed from this host",
+        false => {
+            "pgfo's setup was removed from this host; settings that require a restart revert at the next restart of PostgreSQL"
+        }
+    });
+    Ok(())
+}
+
+fn plan_for_server(
+    plan: &mut Plan,
+    server: &Server,
+    runs: bool,
+    departure: Departure,
+    keeps_settings: bool,
+) -> anyhow::Result<()> {
+    let own = marked::lines(&conf_file::read_if_there(&server.config_file)?.unwrap_or_default());
+    let file = server.config_file.display();
+    match keeps_settings {
+        _ if own.is_empty() => {}
+        true => plan
+            .add(format!("Keep these settings in {file}, because clients and standbys may need them:"), own),
+        false => plan.add(
+            format!("Remove these settings from {file}; clients on other hosts may need listen_addresses:"),
+            own,
+        ),
+    }
+    if departure == Departure::Alone {
+        plan.add("Remove pgfo's lines from:", vec![server.hba_file.display().to_string()]);
+    }
+    let drop_slots = format!("SELECT pg_drop_replication_slot(slot_name) {OWN_SLOTS};");
+    match (runs, departure) {
+        (true, Departure::Alone) if !server.in_recovery => {
+            plan.add("Drop pgfo's database roles and replication slots. A standby that still uses them stops streaming.", Vec::new());
+        }
+        (true, _) => plan.add("Drop pgfo's replication slots, and stream without one.", Vec::new()),
+        (false, _) if server.in_recovery => plan.add(
+            "PostgreSQL is not running, so pgfo's slots remain. To remove them later, run:",
+            vec![drop_slots],
+        ),
+        (false, _) => plan.add(
+            "PostgreSQL is not running, so pgfo's database role and slots remain. To remove them later, run:",
+            vec![drop_slots, format!("DROP OWNED BY {0}; DROP ROLE {0};", role::ROLE)],
+        ),
+    }
     Ok(())
 }
 
@@ -152,7 +224,7 @@ fn alone(config: &Config, force: bool) -> Result<(), Refusal> {
     match others.is_empty() || left || force && hears_none {
         true => Ok(()),
         false => Err(Refusal::refused(format!(
-            "{me} is still in a cluster with {}: run `pgfo member remove {me}` on one of those members first{}",
+            "{me} is still in a cluster with {}: run `pgfo member remove {me}` on one of those members first, or `pgfo leave` to take pgfo off all members{}",
             others.join(", "),
             if hears_none {
                 "; if you have done that, or if they no longer exist, repeat this command with --force"
@@ -224,30 +296,72 @@ fn stopped_server(postgres: &Postgres) -> anyhow::Result<Option<Server>> {
     }))
 }
 
-fn clean(instance: &Instance, server: &Server) -> Result<(), Refusal> {
-    if !server.in_recovery {
-        instance.ask(DROP_SLOTS)?;
-    } else {
+/// Removes pgfo's slot from the settings of a standby, and gives it the operator's `restore_command` back.
+fn release_standby(data_dir: &Path) -> anyhow::Result<()> {
+    let text = conf_file::read_if_there(&data_dir.join(AUTO_CONF))?.unwrap_or_default();
+    let value = |wanted: &str| {
+        conf_file::lines(&text).filter_map(conf_file::parse).filter(|(name, _)| name == wanted).last()
+    };
+    if value("primary_slot_name").is_some_and(|(_, slot)| slot.starts_with("pgfo_")) {
+        replace_settings(data_dir, &["primary_slot_name"], "")?;
+    }
+    if let Some((name, command)) =
+        value("restore_command").filter(|(_, command)| restore_command::is_pgfos(command))
+    {
+        let own =
+            restore_command::original(&command).filter(|_| !restore_command::is_of_other_file(&command));
+        replace_settings(
+            data_dir,
+            &[&name],
+            &own.map(|own| conf_file::line(&name, &own) + "\n").unwrap_or_default(),
+        )?;
+    }
+    Ok(())
+}
+
+fn drop_slots(instance: &Instance, departure: Departure) -> Result<(), Refusal> {
+    if departure == Departure::Together {
+        let released = poll(RELEASED_WITHIN, || {
+            let used = instance.ask(&format!("SELECT slot_name {OWN_SLOTS} AND active"))?.concat().join(", ");
+            Ok(if used.is_empty() { Progress::Done(()) } else { Progress::Pending(used) })
+        });
+        if let Err(Refusal { why, .. }) = released {
+            say(&format!(
+                "a standby streams again only once pgfo has left it too, because its slot is dropped: {why}"
+            ));
+        }
+    }
+    instance.ask(&format!(
+        "SELECT pg_terminate_backend(active_pid, 5000) {OWN_SLOTS} AND active; SELECT pg_drop_replication_slot(slot_name) {OWN_SLOTS}"
+    ))?;
+    Ok(())
+}
+
+/// Drops the roles that pgfo has created, except for those that the standbys still need, and reloads.
+fn drop_roles(instance: &Instance, server: &Server, departure: Departure) -> Result<(), Refusal> {
+    if server.in_recovery && departure == Departure::Alone {
         say(
             "PostgreSQL on this host is read-only: to use it as a standalone server, run SELECT pg_promote()",
         );
     }
+    // A standby replicates its roles from the primary.
     let made = format!(
-        "SELECT 1 FROM pg_roles WHERE rolname = '{}' AND shobj_description(oid, 'pg_authid') = '{}'",
-        role::ROLE,
+        "SELECT quote_ident(rolname) FROM pg_roles WHERE shobj_description(oid, 'pg_authid') = '{}' AND NOT pg_is_in_recovery()",
         role::COMMENT
     );
-    // A standby replicates its roles from the primary.
-    let drop_role = match !server.in_recovery && !instance.ask(&made)?.is_empty() {
-        // The session may have logged in as that role, and a role cannot drop itself. OID 10 is the first superuser.
-        true => format!(
+    let mut roles = instance.ask(&made)?.concat();
+    roles.retain(|name| {
+        departure == Departure::Alone || ![role::ROLE, role::LOCAL_ROLE].contains(&name.as_str())
+    });
+    let drops = match roles.join(", ") {
+        none if none.is_empty() => none,
+        // The session may have logged in as one of them, and a role cannot drop itself. OID 10 is the first superuser.
+        roles => format!(
             "SELECT set_config('session_authorization', rolname, false) FROM pg_roles WHERE oid = 10; \
-             BEGIN; SET LOCAL synchronous_commit = local; DROP OWNED BY {0}; DROP ROLE {0}; COMMIT;",
-            role::ROLE
+             BEGIN; SET LOCAL synchronous_commit = local; DROP OWNED BY {roles}; DROP ROLE {roles}; COMMIT;"
         ),
-        false => String::new(),
     };
-    instance.ask(&format!("{drop_role} SELECT pg_reload_conf();"))?;
+    instance.ask(&format!("{drops} SELECT pg_reload_conf();"))?;
     Ok(())
 }
 

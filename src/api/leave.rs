@@ -1,0 +1,21 @@
+//! The call with which `pgfo leave` takes pgfo off another host.
+
+use super::call::Call;
+use serde::{Deserialize, Serialize};
+
+/// Makes a member run `pgfo leave --this-host` as root. The reply comes before that command has begun.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Leave {
+    pub dry_run: bool,
+}
+
+impl Call for Leave {
+    const NAME: &'static str = "leave";
+    type Reply = Leaving;
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Leaving {
+    /// Whether a load balancer has recently checked the member.
+    pub gets_health_checks: bool,
+}

@@ -1,0 +1,190 @@
+//! `pgfo leave`: takes pgfo off all members, and leaves plain streaming replication.
+//!
+//! The primary goes first. Its daemon pauses the cluster when it stops, and that pause lasts, so no standby takes over.
+
+mod this_host;
+
+pub(crate) use this_host::undo;
+
+use super::call::{call, call_all};
+use super::pipe::say;
+use super::plan::agreed;
+use super::report::{Key, Report};
+use super::wait::{Progress, poll};
+use super::{ask, host, require_data_member};
+use anyhow::Context as _;
+use pgfo_api::leave::Leave;
+use pgfo_api::status::{State, StatusReport};
+use pgfo_config::Config;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_postgres::{ConnInfo, Connector, Environment};
+use pgfo_set_up::files::CONFIG;
+use pgfo_set_up::network::{self, Reach};
+use pgfo_set_up::transfer::Server;
+use pgfo_system::control::Request;
+use std::time::Duration;
+use this_host::Departure;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const GONE_WITHIN: Duration = Duration::from_secs(90);
+/// The standbys that stream without a slot of pgfo, once no such slot is left.
+const STREAMING: &str = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' \
+    AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'physical' AND slot_name LIKE 'pgfo\\_%')";
+
+/// Arguments of `pgfo leave`.
+#[derive(clap::Args, Debug)]
+#[command(
+    after_help = "Exit codes: 0 done; 5 refused, and nothing was changed; 6 unfinished, run it with --this-host on the remaining members; 7 \
+         the daemon is unreachable."
+)]
+pub struct LeaveArgs {
+    /// Continues although clients find the primary through pgfo's virtual address or health checks, which end.
+    #[arg(long)]
+    end_routing: bool,
+    /// Takes pgfo off this host only, once it has left the primary. Use it to finish an interrupted run.
+    #[arg(long, conflicts_with = "end_routing")]
+    this_host: bool,
+    /// Does not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+    /// Checks all members and lists the changes without making them.
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs the command.
+pub fn run(args: &LeaveArgs) -> anyhow::Result<Exit> {
+    let mut report = Report::interactive(args.json, args.dry_run, Key::ALL);
+    let done = host::only_root("pgfo leave").and_then(|()| match host::configured()? {
+        None => {
+            say(&format!("{CONFIG} does not exist, so this host is not a member: nothing to do"));
+            Ok(())
+        }
+        Some(config) if args.this_host => leave_host(&config, (args.dry_run, args.yes), &mut report),
+        Some(config) => leave_all(args, &config, &mut report),
+    });
+    report.finish(done.map(|()| Exit::Ok))
+}
+
+fn status(config: &Config) -> Result<StatusReport, Refusal> {
+    let answer = ask(config, &Request::Status).map_err(|why| Refusal::from(&why))?;
+    Ok(serde_json::from_value(answer)
+        .context("the daemon runs a different pgfo version than this command")?)
+}
+
+fn leave_host(
+    config: &Config,
+    consent @ (dry_run, _): (bool, bool),
+    report: &mut Report,
+) -> Result<(), Refusal> {
+    // The primary would lose its lease without the votes of the others. A daemon that is down has no vote to lose.
+    poll(if dry_run { Duration::ZERO } else { GONE_WITHIN }, || {
+        let Ok(status) = status(config) else { return Ok(Progress::Done(())) };
+        let is_primary = |name: &String| status.announced.as_ref() == Some(name) && *name != status.member;
+        Ok(match status.members.iter().find(|it| is_primary(&it.name) && it.state != State::NoHeartbeat) {
+            Some(primary) => Progress::Pending(format!(
+                "pgfo still runs on the primary {}: run `pgfo leave` there",
+                primary.name
+            )),
+            None => Progress::Done(()),
+        })
+    })?;
+    this_host::remove(config, Departure::Together, consent, report)
+}
+
+fn leave_all(args: &LeaveArgs, config: &Config, report: &mut Report) -> Result<(), Refusal> {
+    require_data_member(config)?;
+    let status = status(config)?;
+    let primary =
+        status.primary.clone().ok_or_else(|| Refusal::refused("there is no primary: see `pgfo status`"))?;
+    let members: Vec<_> = config.membership.members().iter().filter(|it| !it.removed).collect();
+    let mut names: Vec<&str> = members.iter().map(|it| it.name.as_str()).collect();
+    let mut routing =
+        Vec::from_iter(config.vip.as_ref().map(|vip| format!("the virtual address {}", vip.address.ip)));
+    for (name, reply) in call_all(config, &names, &Leave { dry_run: true }, CALL_TIMEOUT)? {
+        let refusal = |why| {
+            Refusal::refused(format!(
+                "{name} cannot take part, because {why}; or run `pgfo member remove {name}` first"
+            ))
+        };
+        routing.extend(
+            reply.map_err(refusal)?.gets_health_checks.then(|| format!("the health checks of {name}")),
+        );
+    }
+    let is_standby =
+        |name: &str| name != primary && members.iter().any(|it| it.name == name && it.conninfo.is_some());
+    if let Some(stopped) =
+        status.members.iter().find(|it| is_standby(&it.name) && it.state != State::Streaming)
+    {
+        let name = &stopped.name;
+        return Err(Refusal::refused(format!(
+            "{name} does not stream: repair it as `pgfo status` says, or run `pgfo member remove {name}`"
+        )));
+    }
+    if !routing.is_empty() && !args.end_routing {
+        return Err(Refusal::refused(format!(
+            "clients may depend on {}, which would end: point them at {primary} itself, and run this command with --end-routing",
+            routing.join(" and ")
+        )));
+    }
+    report.add(format!(
+        "Stop pgfo and remove its setup on {}. No standby takes over afterwards.",
+        names.join(", ")
+    ));
+    report.add(format!("Keep {primary} as the primary. Its standbys stream without slots, and commits no longer wait for them."));
+    report.add(
+        "Keep PostgreSQL's settings and rules, and the role pgfo with its password in /etc/pgfo/pgpass.",
+    );
+    report.print_changes();
+    if args.dry_run {
+        return Ok(());
+    }
+    agreed(args.yes)?;
+    report.changed = true;
+    let unfinished = |why: String| Refusal {
+        exit: Exit::Unknown,
+        why: format!(
+            "{why}; `journalctl -u pgfo-leave` on a member shows its progress, and `pgfo leave --this-host` there finishes it"
+        ),
+    };
+    // Each of the other members waits for the primary.
+    names.sort_by_key(|name| *name == primary);
+    for name in names.iter().filter(|name| **name != config.node.name) {
+        call(config, name, &Leave { dry_run: false }, CALL_TIMEOUT)?
+            .map_err(|why| unfinished(format!("{name}: {why}")))?;
+    }
+    let mut local = Report::default();
+    leave_host(config, (false, true), &mut local).map_err(|refusal| unfinished(refusal.why))?;
+    let direct = members
+        .iter()
+        .filter(|it| is_standby(&it.name) && it.upstream.as_ref().is_none_or(|it| *it == primary))
+        .count();
+    let conninfo = members
+        .iter()
+        .find(|it| it.name == primary)
+        .and_then(|it| it.conninfo.as_ref())
+        .context("the primary has no conninfo")?;
+    let connector = ConnInfo::parse(conninfo.expose(), &Environment::of_process())
+        .and_then(Connector::new)
+        .context("invalid conninfo")?;
+    poll(GONE_WITHIN, || {
+        let runs = |member: &&&pgfo_config::Member| {
+            network::probe(member.address.host(), member.address.port()) == Reach::Open
+        };
+        Ok(match members.iter().find(runs) {
+            Some(member) => Progress::Pending(format!("pgfo still runs on {}", member.name)),
+            None if Server::open(&connector)?.column(STREAMING)?.len() < direct => {
+                Progress::Pending(format!("{primary} still has a slot of pgfo, or lacks a standby"))
+            }
+            None => Progress::Done(()),
+        })
+    })
+    .map_err(|refusal| unfinished(refusal.why))?;
+    say(&format!(
+        "pgfo has left all members, and the standbys stream from {primary}; you can remove the package now"
+    ));
+    Ok(())
+}

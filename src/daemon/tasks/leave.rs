@@ -1,0 +1,30 @@
+//! Serves the call of `pgfo leave`. The daemon may not change systemd's units, so it asks systemd to run that part as root.
+
+use super::health_checks::last_checked;
+use pgfo_api::leave::{Leave, Leaving};
+use pgfo_config::Config;
+use pgfo_set_up::files::{self, CONFIG};
+use pgfo_set_up::systemd;
+use pgfo_system::control::ControlError;
+use std::time::Duration;
+
+/// `pgfo.service` sets this variable to a file. `pgfo-leave.path` starts its unit whenever that file is written.
+const TRIGGER_VARIABLE: &str = "PGFO_LEAVE_TRIGGER";
+/// A load balancer checks a member far more often than this.
+const CHECKED_WITHIN: Duration = Duration::from_secs(60);
+
+pub(crate) fn serve(call: &Leave, config: &Config) -> Result<Leaving, ControlError> {
+    let refusal =
+        |why: String| ControlError::new("cannot-leave", why, "see \"Remove pgfo\" in installation.md");
+    let trigger = std::env::var_os(TRIGGER_VARIABLE).filter(|_| systemd::runs_this_process());
+    let trigger =
+        trigger.ok_or_else(|| refusal("the packaged pgfo.service does not run its daemon".to_owned()))?;
+    if !files::is_generated(config.file_text()) {
+        return Err(refusal(format!("its {CONFIG} was not written by pgfo")));
+    }
+    if !call.dry_run {
+        std::fs::write(trigger, "").map_err(|why| refusal(format!("it could not ask systemd: {why}")))?;
+    }
+    let age = last_checked(config).and_then(|at| at.elapsed().ok());
+    Ok(Leaving { gets_health_checks: age.is_some_and(|age| age < CHECKED_WITHIN) })
+}

@@ -1,0 +1,60 @@
+//! The package of an earlier release is upgraded, and `pgfo harden` reduces its privileges. `make upgrade-test` runs this test.
+
+use crate::hosts::{self, Hosts};
+use crate::least_privilege::assert_least_privilege;
+use crate::quick_start::MADE;
+use crate::support::{HEALTHY_WITHIN, carry, invite, postmaster, refused, upgrade};
+
+#[test]
+#[ignore = "needs an earlier release: run `make upgrade-test`"]
+fn an_existing_cluster_is_hardened_while_it_runs() {
+    if !hosts::possible() {
+        return;
+    }
+    let (dir, old) = (tempfile::tempdir().unwrap(), std::env::var("PGFO_OLD_PACKAGE").unwrap());
+    let hosts = Hosts::boot(&["node1", "node2", "witness1", "node4"], old.as_ref());
+    for host in MADE {
+        hosts.run(host, "dpkg -i pgfo_*.deb");
+    }
+    hosts.run("node1", "pgfo init --cluster main --address 10.0.0.1 --yes");
+    invite(&hosts, "node2", "");
+    hosts.run("node1", "pgfo invite witness1 --address 10.0.0.9 --witness > witness1.invite");
+    carry(&hosts, "node1", "witness1");
+    hosts.run("witness1", "pgfo join witness1.invite; cp /etc/pgfo/pgpass former");
+    upgrade(&hosts, "node2", dir.path());
+    refused(&hosts, "node2", "pgfo harden --yes", 5, "upgrade it first");
+    upgrade(&hosts, "node1", dir.path());
+    hosts.copy(&hosts::package(dir.path(), Some("99")), "witness1", "/root/newer.deb");
+    hosts.run("witness1", "dpkg -i newer.deb");
+    hosts.await_run(
+        "witness1",
+        "given a hint",
+        "pgfo status > status && grep 'pgfo harden' status",
+        HEALTHY_WITHIN,
+    );
+
+    let state = || {
+        (
+            ["node1", "node2"].map(|host| postmaster(&hosts, host)),
+            hosts.run("node1", "pgfo status --json | jq .term"),
+        )
+    };
+    let before = state();
+    hosts.run("node2", "pgfo harden --dry-run --json | jq -e '.changed == false and .changes != []'");
+    hosts.run("node2", "pgfo harden --yes --json | jq -e .changed");
+    hosts.run("node1", "pgfo harden --yes --json | jq -e '.changed == false'");
+    for host in MADE {
+        hosts.await_run(
+            host,
+            "hardened",
+            "pgfo status > status && ! grep 'pgfo harden' status",
+            HEALTHY_WITHIN,
+        );
+    }
+    assert_eq!(state(), before);
+    let former = "PGPASSFILE=former psql -w -h 10.0.0.1 -U pgfo postgres -c ''";
+    refused(&hosts, "witness1", former, 2, "password authentication failed");
+    assert_least_privilege(&hosts);
+    hosts.run("node1", "pgfo switchover");
+    hosts.await_run("witness1", "healthy", "pgfo status", HEALTHY_WITHIN);
+}
