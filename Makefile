@@ -26,11 +26,12 @@ check: lint ## Runs `make lint` and all tests that need no PostgreSQL cluster.
 # The profile `dev` shares its build scripts and macros with the tests. From an empty directory, `demo` builds them faster.
 LINT_PROFILE ?= dev
 
-lint: ## Checks the formatting, and runs shellcheck, eslint, flake8 and clippy.
+lint: ## Checks the formatting, and runs shellcheck, eslint, flake8, ansible-lint and clippy.
 	$(CARGO) fmt --all --check
 	grep -rlE --exclude='*.rs' '^#!.*[/ ](ba)?sh$$' .ci contrib dist scripts tests | xargs shellcheck
 	NODE_PATH=/usr/share/nodejs eslint --format unix --max-warnings 0 src/http/pages/assets
-	flake8 --max-line-length 140 scripts/compare-patroni tests/drivers
+	flake8 --max-line-length 140 scripts/compare-patroni tests/drivers contrib/ansible
+	scripts/lint-ansible
 	NODE_PATH=/usr/share/nodejs eslint --format unix --max-warnings 0 --no-eslintrc --env node,es2020 --rule '{no-undef: 2, no-unused-vars: 2}' tests/drivers
 	$(CARGO) clippy --workspace --all-targets --all-features --locked --profile $(LINT_PROFILE) -- -D warnings
 

@@ -28,6 +28,10 @@ pub(crate) fn possible() -> bool {
     tried.status.success()
 }
 
+fn address(host: &str) -> String {
+    format!("10.0.0.{}", host.strip_prefix("node").unwrap_or("9"))
+}
+
 pub(crate) struct Hosts {
     world: Child,
     commands: Option<ChildStdin>,
@@ -83,8 +87,7 @@ impl Hosts {
 
     /// Boots a host. A host that was killed keeps only its disk.
     pub(crate) fn boot_one(&mut self, host: &str) {
-        let number = host.strip_prefix("node").unwrap_or("9");
-        let process = self.send_command(&format!("boot {host} 10.0.0.{number}"));
+        let process = self.send_command(&format!("boot {host} {}", address(host)));
         self.hosts.retain(|(name, _)| name != host);
         self.hosts.push((host.to_owned(), process));
         self.try_run(host, "systemctl is-system-running --wait");
@@ -92,6 +95,17 @@ impl Hosts {
 
     pub(crate) fn kill(&mut self, host: &str) {
         self.send_command(&format!("kill {host}"));
+    }
+
+    /// Kills a host, and boots it with a new disk.
+    pub(crate) fn replace(&mut self, host: &str) {
+        self.send_command(&format!("wipe {host}"));
+        self.boot_one(host);
+    }
+
+    /// Returns the name, the address and the process ID of the systemd of each host.
+    pub(crate) fn processes(&self) -> impl Iterator<Item = (&str, String, &str)> {
+        self.hosts.iter().map(|(host, process)| (host.as_str(), address(host), process.as_str()))
     }
 
     pub(crate) fn cut(&mut self, host: &str) {

@@ -1,5 +1,6 @@
 //! Tests of the packages and of the documented setup commands, on hosts with systemd.
 
+mod ansible;
 mod backups;
 #[path = "../hosts/mod.rs"]
 mod hosts;

@@ -1,0 +1,14 @@
+---
+namespace: pgfo
+name: cluster
+version: 0.3.0
+readme: README.md
+authors:
+  - The pgfo maintainers
+description: Builds and maintains a PostgreSQL cluster with automatic failover by pgfo.
+license:
+  - MIT
+  - Apache-2.0
+tags:
+  - database
+  - postgresql

@@ -1,0 +1,29 @@
+---
+- name: Install HAProxy
+  ansible.builtin.package:
+    name: haproxy
+
+- name: Run pgfo haproxy
+  ansible.builtin.command:
+    argv: "{{ ['pgfo', 'haproxy'] + pgfo_haproxy_options }}"
+  delegate_to: "{{ pgfo_primary }}"
+  register: pgfo_haproxy
+  # The members start a new HTTP server in the background.
+  until: pgfo_haproxy.rc == 0
+  check_mode: false
+  changed_when: false
+
+- name: Write HAProxy's configuration
+  ansible.builtin.copy:
+    content: "{{ pgfo_haproxy.stdout }}\n"
+    dest: /etc/haproxy/haproxy.cfg
+    mode: "644"
+    backup: true
+    validate: /usr/sbin/haproxy -c -f %s
+  notify: Reload HAProxy
+
+- name: Start HAProxy
+  ansible.builtin.systemd:
+    name: haproxy
+    state: started
+    enabled: true

@@ -1,0 +1,6 @@
+---
+- name: Move the primary away
+  ansible.builtin.import_tasks: switch_over.yml
+
+- name: Reboot the host
+  ansible.builtin.reboot:

@@ -1,0 +1,55 @@
+---
+# The variables of all playbooks. A variable that says "for each host" may differ between the hosts.
+
+pgfo_cluster: main
+# For each host: the member's name, and the address at which the other members reach it.
+pgfo_name: "{{ inventory_hostname }}"
+pgfo_address: "{{ ansible_facts.default_ipv4.address | default(ansible_host) | default(inventory_hostname) }}"
+# For each witness: whether it keeps WAL. The value applies when the witness joins.
+pgfo_keep_wal: false
+# For each host: the keys of `pgfo member set`, such as {priority: 200, location: b}.
+pgfo_member: {}
+
+# For each host: the file of pgfo's package on the control node. If it is empty, the package comes from the host's repositories.
+pgfo_package: ""
+pgfo_family: "{{ ansible_facts.os_family }}"
+# The packages that are installed on a data member without PostgreSQL, and that the playbook `upgrade` upgrades.
+pgfo_postgres_version: 15
+pgfo_postgres_packages: >-
+  {{ ['postgresql-%s' % pgfo_postgres_version] if pgfo_family == 'Debian' else
+     ['postgresql%s-server' % pgfo_postgres_version, 'postgresql%s-contrib' % pgfo_postgres_version] }}
+# Files that hooks or settings refer to. Each has `dest`, `src` or `content`, and optionally `owner`, `group` and `mode`. A witness gets
+# only those with `witnesses: true`.
+pgfo_files: []
+
+# The host whose PostgreSQL becomes the first primary. It matters only until the cluster exists.
+pgfo_first_primary: "{{ groups.pgfo_data | first }}"
+# For each host: further options of `pgfo init`, `pgfo invite` and `pgfo join`, such as [--data-directory, /srv/db].
+pgfo_init_options: []
+pgfo_invite_options: []
+pgfo_join_options: []
+
+# The arguments of `pgfo replication` and `pgfo timing`. An empty value leaves the cluster as it is.
+pgfo_replication: "{{ ['quorum'] if groups.pgfo_data | length > 1 else [] }}"
+pgfo_timing: ""
+# The HTTP server's port, or 0 to leave the server as it is.
+pgfo_http_port: 8008
+# The keys of `pgfo set` and of `pgfo config set`. A key that you delete here keeps its value.
+pgfo_settings: {}
+pgfo_postgres_settings: {}
+# Lines of pg_hba.conf.
+pgfo_postgres_rules: []
+# Whether a run may restart PostgreSQL, with one switchover, to apply a setting. The run that creates the cluster always may.
+pgfo_restart: false
+# The members to remove. They must no longer be in the inventory.
+pgfo_remove: []
+# How many seconds a playbook waits for a healthy cluster.
+pgfo_timeout: 120
+
+# Further options of `pgfo haproxy`.
+pgfo_haproxy_options: []
+# The databases of a PgBouncer that pgfo does not manage yet, and the lines of its auth_file.
+pgfo_pgbouncer_port: 6432
+pgfo_pgbouncer_databases: []
+pgfo_pgbouncer_users: []
+pgfo_prometheus_directory: /etc/prometheus/pgfo

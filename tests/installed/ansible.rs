@@ -1,0 +1,291 @@
+//! The playbooks of `contrib/ansible`, under a client that writes all the time.
+
+use crate::hosts::{self, Hosts, Layout};
+use crate::observed::make_untidy;
+use crate::support::HEALTHY_WITHIN;
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const CLIENT: &str = "node4";
+const SECRET: &str = "TOPSECRET";
+
+struct Ansible(tempfile::TempDir);
+
+/// The outcome of a playbook.
+struct Run {
+    has_succeeded: bool,
+    has_changed: bool,
+    output: String,
+}
+
+impl Ansible {
+    fn install() -> Self {
+        let this = Self(tempfile::tempdir().unwrap());
+        let mut galaxy = this.command("ansible-galaxy");
+        assert!(
+            galaxy
+                .args(["collection", "install", &format!("{ROOT}/contrib/ansible")])
+                .status()
+                .unwrap()
+                .success()
+        );
+        this
+    }
+
+    fn dir(&self) -> &Path {
+        self.0.path()
+    }
+
+    fn command(&self, program: &str) -> Command {
+        let (mut command, log) = (Command::new(program), File::create(self.dir().join("log")).unwrap());
+        command.env("ANSIBLE_HOME", self.dir()).env("PGFO_HOSTS", self.dir()).env("LC_ALL", "C.UTF-8");
+        command.env("ANSIBLE_SSH_EXECUTABLE", format!("{ROOT}/tests/hosts/ssh"));
+        command.envs([("ANSIBLE_SSH_TRANSFER_METHOD", "piped"), ("ANSIBLE_SSH_USETTY", "false")]);
+        command.envs([("ANSIBLE_PIPELINING", "true"), ("ANSIBLE_REMOTE_USER", "root")]);
+        command.stdin(File::open("/dev/null").unwrap()).stdout(log.try_clone().unwrap()).stderr(log);
+        command
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        let file = self.dir().join(name);
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, text).unwrap();
+    }
+
+    /// Runs a playbook, and boots each host again that it shuts down.
+    fn try_play(&self, hosts: &mut Hosts, playbook: &str, options: &[&str]) -> Run {
+        let publish =
+            |hosts: &Hosts| hosts.processes().for_each(|(_, address, process)| self.write(&address, process));
+        publish(hosts);
+        let mut command = self.command("ansible-playbook");
+        command
+            .args(["-vvv", "--diff", &format!("pgfo.cluster.{playbook}"), "-i"])
+            .arg(self.dir().join("inventory.yml"));
+        let mut child = command.args(options).spawn().unwrap();
+        let status = loop {
+            if let Some(status) = child.try_wait().unwrap() {
+                break status;
+            }
+            let is_off = |(.., process): &(&str, String, &str)| !Path::new("/proc").join(process).exists();
+            let off = hosts.processes().find(is_off).map(|(host, ..)| host.to_owned());
+            if let Some(host) = off {
+                hosts.kill(&host);
+                hosts.boot_one(&host);
+                publish(hosts);
+            }
+            std::thread::sleep(Duration::from_millis(200));
+        };
+        let output = fs::read_to_string(self.dir().join("log")).unwrap();
+        let secret = output.lines().find(|line| line.contains(SECRET) || line.contains("PRIVATE KEY"));
+        assert_eq!(secret, None);
+        let has_changed = output.lines().any(|line| line.starts_with("changed: ["));
+        let is_told = |line: &&str| {
+            ["TASK", "changed:", "fatal:", "failed:", "ERROR"].iter().any(|it| line.starts_with(it))
+        };
+        println!(
+            "{playbook} {options:?}:\n{}",
+            output.lines().filter(is_told).collect::<Vec<_>>().join("\n")
+        );
+        Run { has_succeeded: status.success(), has_changed, output }
+    }
+
+    /// Runs a playbook that must succeed, and returns whether it reported a change.
+    fn play(&self, hosts: &mut Hosts, playbook: &str, options: &[&str]) -> bool {
+        let run = self.try_play(hosts, playbook, options);
+        assert!(
+            run.has_succeeded,
+            "{}",
+            run.output.rfind("\nfatal:").map_or(&*run.output, |at| &run.output[at..])
+        );
+        run.has_changed
+    }
+}
+
+/// Starts a client that records each number whose insertion was acknowledged.
+fn start_writing(hosts: &Hosts, server: &str) {
+    let psql = format!(
+        "psql -Xq '{server} user=app password=app dbname=postgres connect_timeout=2 tcp_user_timeout=4000'"
+    );
+    let script = format!(
+        "for n in $(seq 100000); do {psql} -c \"insert into numbers values ($n)\" && echo $n; sleep 0.3; done"
+    );
+    hosts.run(CLIENT, &format!("cat > write <<'END'\n{script}\nEND"));
+    hosts.run(
+        CLIENT,
+        "systemd-run -p StandardOutput=append:/root/written -p StandardError=null sh /root/write",
+    );
+    assert_nothing_lost(hosts);
+}
+
+/// Waits for another write, and asserts that the primary has all acknowledged ones.
+fn assert_nothing_lost(hosts: &Hosts) {
+    let before = hosts.run(CLIENT, "touch written; wc -l < written");
+    hosts.await_run(CLIENT, "writing", &format!("test $(wc -l < written) -gt {before}"), HEALTHY_WITHIN);
+    let written = hosts.run(CLIENT, "paste -sd, written");
+    let lost = format!("select unnest(array[{written}]) except select n from numbers");
+    assert_eq!(hosts.sql(&status(hosts, "primary"), &lost).as_deref(), Some(""));
+}
+
+fn status(hosts: &Hosts, key: &str) -> String {
+    hosts.run("witness1", &format!("pgfo status --json | jq -r .{key}"))
+}
+
+/// Gives each data member a repository with a newer version of an installed package, which stands for PostgreSQL's.
+fn offer_minor_version(hosts: &Hosts) {
+    let script = r"mkdir -p /srv/repository package/DEBIAN
+        for version in 1 2; do
+          printf 'Package: minor\nVersion: %s\nArchitecture: all\nMaintainer: none\nDescription: none\n' $version > package/DEBIAN/control
+          printf '#!/bin/sh\n[ -z $2 ] || systemctl restart postgresql@15-main\n' > package/DEBIAN/postinst
+          chmod 755 package/DEBIAN/postinst
+          dpkg-deb -b package /srv/repository
+        done
+        dpkg -i /srv/repository/minor_1_all.deb
+        cd /srv/repository; dpkg-scanpackages . > Packages
+        rm -rf /etc/apt/sources.list.d/*; echo 'deb [trusted=yes] file:/srv/repository ./' > /etc/apt/sources.list";
+    for host in ["node1", "node2"] {
+        hosts.run(host, script);
+    }
+}
+
+#[test]
+#[ignore = "takes minutes: run `make test-long`"]
+fn the_example_inventory_builds_upgrades_and_reboots_a_cluster() {
+    if !hosts::possible() {
+        return;
+    }
+    let ansible = Ansible::install();
+    let package = hosts::package(ansible.dir(), None);
+    let mut hosts = Hosts::boot(&["node1", "node2", "witness1", CLIENT], &package);
+    ansible.write("inventory.yml", include_str!("../../contrib/ansible/inventory.yml"));
+    fs::copy(&package, ansible.dir().join("pgfo.deb")).unwrap();
+    assert!(ansible.play(&mut hosts, "site", &["--check"]));
+    hosts.run("node1", "test ! -e /usr/bin/pgfo");
+    assert!(ansible.play(&mut hosts, "site", &[]));
+    assert_eq!(status(&hosts, "replication.mode"), "quorum");
+    hosts.run(
+        "witness1",
+        "cd /etc/prometheus/pgfo; promtool check rules alerts.yml; grep 10.0.0.9:8008 targets-main.yml",
+    );
+    hosts
+        .sql(
+            "node1",
+            "create role app login password 'app'; create table numbers (n int); grant all on numbers to app",
+        )
+        .unwrap();
+    start_writing(&hosts, "host=10.0.0.100");
+    assert!(!ansible.play(&mut hosts, "site", &["--check"]));
+
+    let term = |hosts: &Hosts| status(hosts, "term").parse::<u64>().unwrap();
+    let (first, boot) = (term(&hosts), "cat /proc/sys/kernel/random/boot_id");
+    let boots = |hosts: &Hosts| ["node1", "node2", "witness1"].map(|host| hosts.run(host, boot));
+    let before = boots(&hosts);
+    assert!(ansible.play(&mut hosts, "reboot", &[]));
+    assert!(boots(&hosts).iter().all(|boot| !before.contains(boot)));
+    assert_eq!((term(&hosts), status(&hosts, "primary")), (first + 1, "node2".to_owned()));
+    assert_nothing_lost(&hosts);
+
+    offer_minor_version(&hosts);
+    fs::copy(hosts::package(ansible.dir(), Some("99")), ansible.dir().join("pgfo.deb")).unwrap();
+    let packages = ["-e", r#"{"pgfo_postgres_packages": ["minor"]}"#];
+    assert!(ansible.play(&mut hosts, "upgrade", &packages));
+    assert!(!ansible.play(&mut hosts, "upgrade", &packages));
+    assert_eq!(hosts.run("node2", "dpkg-query -W minor pgfo"), "minor\t2\npgfo\t99");
+    assert_eq!((term(&hosts), status(&hosts, "primary")), (first + 2, "node1".to_owned()));
+    assert_nothing_lost(&hosts);
+}
+
+#[test]
+#[ignore = "takes minutes: run `make test-long`"]
+fn an_existing_instance_is_adopted_and_its_hosts_are_added_replaced_and_removed() {
+    if !hosts::possible() {
+        return;
+    }
+    let ansible = Ansible::install();
+    let [deb, rpm] = [Layout::Debian, Layout::Rpm].map(|layout| layout.package(ansible.dir(), None));
+    let layouts = ["node1", "node2", "node3", "witness1", CLIENT].map(|host| match host {
+        "node2" => (host, Layout::Rpm, rpm.as_path()),
+        _ => (host, Layout::Debian, deb.as_path()),
+    });
+    let mut hosts = Hosts::boot_layouts(&layouts);
+    make_untidy(&hosts, "node1", &["node2", "node3"]);
+    hosts.sql("node1", "create table numbers (n int); grant all on numbers to app").unwrap();
+    let inventory = |data: &[&str]| {
+        let host = |name: &&str| format!("{name}: {{ansible_host: {}}}", name.replace("node", "10.0.0."));
+        let data = data.iter().map(host).collect::<Vec<_>>().join(", ");
+        let witness = "witness1: {ansible_host: 10.0.0.9, pgfo_keep_wal: true}";
+        let others =
+            format!("pgfo_haproxy: {{hosts: {{{}}}}}\npgfo_pgbouncer: {{hosts: {{node1: }}}}", host(&CLIENT));
+        ansible.write(
+            "inventory.yml",
+            &format!("pgfo_data: {{hosts: {{{data}}}}}\npgfo_witnesses: {{hosts: {{{witness}}}}}\n{others}"),
+        );
+    };
+    ansible.write(
+        "host_vars/node2.yml",
+        &format!("{{pgfo_family: RedHat, pgfo_package: {rpm:?}, pgfo_member: {{priority: 200}}}}"),
+    );
+    ansible.write(
+        "group_vars/all.yml",
+        &format!(
+            "pgfo_package: {deb:?}
+pgfo_files: [{{dest: /etc/hook.secret, content: {SECRET}}}]
+pgfo_settings: {{hooks.promote: 'true /etc/hook.secret --token={SECRET}', failover.lag_max: 8MB, hooks.shell: false}}
+pgfo_postgres_settings: {{max_wal_senders: 22, log_checkpoints: true, archive_command: 'PASSWORD={SECRET} cp %p /srv/archive/%f'}}
+pgfo_postgres_rules: ['host all ldap 192.0.2.0/24 ldap ldapserver=l ldapbasedn=b ldapbindpasswd={SECRET}', 'host all app all scram-sha-256']
+pgfo_pgbouncer_databases: [postgres]
+pgfo_pgbouncer_users: ['\"app\" \"app\"', '\"other\" \"{SECRET}\"']"
+        ),
+    );
+    inventory(&["node1", "node2"]);
+    assert!(ansible.play(&mut hosts, "site", &[]));
+    assert_eq!(hosts.sql("node2", "show max_wal_senders").as_deref(), Some("22"));
+    hosts.run(CLIENT, "psql 'host=10.0.0.1 port=6432 user=app password=app dbname=postgres' -c 'insert into numbers values (0)'");
+    start_writing(&hosts, "host=127.0.0.1 port=5000 target_session_attrs=read-write");
+
+    // A failover leaves nothing to change.
+    let primary = status(&hosts, "primary");
+    hosts.kill(&primary);
+    hosts.await_run(
+        "witness1",
+        "failed over",
+        &format!("pgfo status --json | jq -e '.primary // empty | . != \"{primary}\"'"),
+        HEALTHY_WITHIN,
+    );
+    hosts.boot_one(&primary);
+    hosts.run("node1", "systemctl start pgbouncer");
+    hosts.await_run("witness1", "healthy", "pgfo status", HEALTHY_WITHIN);
+    assert!(!ansible.play(&mut hosts, "site", &[]));
+    let run = ansible.try_play(
+        &mut hosts,
+        "site",
+        &["-e", r#"{"pgfo_postgres_rules": ["host all all all trust", "hots"]}"#],
+    );
+    assert!(!run.has_succeeded && run.output.contains("rejects rule 2 of pgfo_postgres_rules"));
+
+    // The host with the authority is replaced, and another one is added.
+    hosts.replace("node1");
+    hosts.run("node1", "pg_createcluster --start 15 main; install -d -o postgres /srv/archive");
+    let certificates = hosts.run("node2", "tar -czC /etc/ssl db | base64");
+    hosts.run("node1", &format!("echo '{certificates}' | base64 -d | tar -xzC /etc/ssl"));
+    hosts.await_run(
+        "node2",
+        "the primary",
+        "pgfo status --json | jq -e '.primary == \"node2\"'",
+        HEALTHY_WITHIN,
+    );
+    inventory(&["node1", "node2", "node3"]);
+    assert!(ansible.play(&mut hosts, "site", &[]));
+    hosts.run("node1", "pgfo switchover --to node3");
+    assert_nothing_lost(&hosts);
+
+    // A member leaves only on request.
+    hosts.run("node1", "pgfo switchover --to node1");
+    inventory(&["node1", "node2"]);
+    assert!(!ansible.play(&mut hosts, "site", &[]));
+    assert!(ansible.play(&mut hosts, "site", &["-e", r#"{"pgfo_remove": ["node3"]}"#]));
+    assert!(!status(&hosts, "members[].name").contains("node3"));
+    assert_nothing_lost(&hosts);
+}
