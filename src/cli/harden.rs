@@ -1,6 +1,7 @@
 //! `pgfo harden`: gives a cluster of an earlier release the privileges of a new one, while it runs.
 
 use super::call::{call, call_all};
+use super::overrides::access::{self, CALL_TIMEOUT, data_members};
 use super::overrides::set;
 use super::pipe::say;
 use super::report::{Change, Key, Report};
@@ -10,11 +11,7 @@ use pgfo_api::call::CallError;
 use pgfo_api::credentials::{AccessState, RestrictRole, UpdateAccess};
 use pgfo_config::{Config, TomlText};
 use pgfo_host::exit::{Exit, Refusal};
-use pgfo_set_up::network;
 use std::collections::BTreeSet;
-use std::time::Duration;
-
-const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Arguments of `pgfo harden`.
 #[derive(clap::Args, Debug)]
@@ -46,12 +43,6 @@ pub fn run(args: &HardenArgs) -> anyhow::Result<Exit> {
     let mut report = Report::interactive(args.json, args.dry_run, Key::ALL);
     let done = harden(args, &config, &mut report);
     report.finish(done)
-}
-
-/// The data members that have joined.
-fn data_members(config: &Config) -> Vec<&str> {
-    let members = config.membership.members().iter().filter(|it| !it.removed && it.conninfo.is_some());
-    members.map(|member| member.name.as_str()).collect()
 }
 
 /// Returns the state of each data member. One that was only invited may be missing.
@@ -157,19 +148,9 @@ fn networks(
         (None, written) if written.is_empty() => all(|state| state.subnets.clone()),
         (None, written) => written,
     };
-    // Only PostgreSQL knows which addresses `samenet` and `samehost` cover.
-    let admits =
-        |ip| networks.iter().any(|network| network::contains(network, ip) || network.starts_with("same"));
-    let mut clients =
-        states.iter().flat_map(|(name, state)| state.other_clients.iter().map(move |ip| (name, *ip)));
-    if let Some((name, ip)) = clients.find(|(_, ip)| !admits(*ip)) {
-        let options: String =
-            networks.iter().chain([&network::single(ip)]).map(|it| [" --network ", it].concat()).collect();
-        return Err(Refusal::refused(format!(
-            "the role pgfo is connected to {name} from {ip}, which is no member's address: give that client a role of its own, or run \
-             `pgfo harden{options}`"
-        )));
-    }
+    access::require_admitted(&networks, states, |all| {
+        format!("pgfo harden --network {}", all.join(" --network "))
+    })?;
     Ok(networks)
 }
 

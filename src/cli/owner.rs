@@ -3,6 +3,7 @@
 
 use anyhow::Context as _;
 use pgfo_system::os::as_user;
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -11,7 +12,12 @@ use std::process::Command;
 /// Returns a command that runs this program as the owner of a data directory, and that owner's uid. Returns `None` if no change
 /// of user is needed or the directory does not exist.
 pub(crate) fn this_program(data_dir: &Path) -> anyhow::Result<Option<(Command, u32)>> {
-    let data = std::fs::metadata(data_dir).ok();
+    let data = match pgfo_system::links::real_path(data_dir) {
+        Err(why) if why.kind() == ErrorKind::PermissionDenied && rustix::process::geteuid().is_root() => {
+            return Err(why.into());
+        }
+        real => real.and_then(std::fs::metadata).ok(),
+    };
     let Some(data) = data.filter(|data| rustix::process::geteuid().is_root() && data.uid() != 0) else {
         return Ok(None);
     };

@@ -76,7 +76,12 @@ fn postmaster(pid: i32) -> Option<Instance> {
     }
     let data_dir = fs::read_link(proc.join("cwd")).ok()?;
     let meta = fs::metadata(&data_dir).ok()?;
-    if cwd_inode(pid).ok()? != (meta.dev(), meta.ino()) {
+    // Root runs this process's programs as its owner, so the owner must not be one that the process can choose.
+    let status = pgfo_system::limited::read_to_string(proc.join("status")).ok()?;
+    let real =
+        |key| status.lines().find_map(|line| line.strip_prefix(key)?.split_whitespace().next()?.parse().ok());
+    let owner = Owner { uid: real("Uid:")?, gid: real("Gid:")? };
+    if cwd_inode(pid).ok()? != (meta.dev(), meta.ino()) || meta.uid() != owner.uid {
         return None;
     }
     let text = pgfo_system::limited::read_to_string(data_dir.join("postmaster.pid")).ok()?;
@@ -93,7 +98,7 @@ fn postmaster(pid: i32) -> Option<Instance> {
             dir if dir.is_empty() || dir.starts_with('@') => PathBuf::from(dir),
             dir => data_dir.join(dir),
         },
-        owner: Owner { uid: meta.uid(), gid: meta.gid() },
+        owner,
         unit: unit_of(pid).ok().flatten(),
         data_dir,
     })

@@ -9,7 +9,7 @@ pub const ROLE: &str = "pgfo";
 pub const LOCAL_ROLE: &str = "pgfo_local";
 /// The group of the witnesses' roles. It has no privilege.
 pub const WITNESSES: &str = "pgfo_witnesses";
-/// The comment on the roles. An undo drops a role only if it has this comment.
+/// The comment on the roles. An undo drops a role only if its comment begins like this.
 pub const COMMENT: &str = "made by pgfo init";
 /// Keeps a password's verifier out of the server's log, and the commit from waiting for a standby.
 const BEGIN: &str = "SET log_statement = none; SET log_min_duration_statement = -1; SET log_min_error_statement = panic; \
@@ -81,6 +81,11 @@ pub fn local_statements(role: &str, exists: bool) -> Vec<String> {
 pub fn set_password(role: &str, password: &str) -> String {
     let secret = postgres_protocol::password::scram_sha_256(password.as_bytes());
     format!("ALTER ROLE \"{role}\" PASSWORD '{secret}';")
+}
+
+/// Returns the comment on a witness's role. It tells which password the role has, without revealing it.
+pub fn comment_for(password: &str) -> String {
+    format!("{COMMENT}, with password {}", digest(format!("pgfo comment\n{password}").as_bytes()))
 }
 
 /// Returns the statement that marks a role as pgfo's.

@@ -114,9 +114,10 @@ fn drift_is_reported_at_once_and_blocks_a_switchover_until_it_is_resolved() {
         "pg_ident.conf differs: `staff alice postgres` is missing on node1",
         rule,
     ];
-    for member in cluster.nodes() {
-        assert_status(&cluster, member.name(), 1, &expected);
+    for member in ["node1", "node2"] {
+        assert_status(&cluster, member, 1, &expected);
     }
+    assert_status(&cluster, "witness1", 1, &["statement_timeout differs: (hidden)", "pg_hba.conf differs"]);
     let (code, table) = run(node1, &["config", "diff"]);
     println!("{table}");
     let has_row = |row: [&str; 4]| table.lines().any(|line| line.split_whitespace().eq(row));

@@ -167,7 +167,8 @@ fn the_examples_of_the_manual_use_commands_and_options_that_exist() {
             if let Some(part) = rest.first().filter(|part| subcommands(&known).contains(part)) {
                 known = help(&[name, part]);
             }
-            let used = rest.join(" ");
+            // The options in a quoted value are those of another program.
+            let used = rest.join(" ").split('\'').step_by(2).collect::<String>();
             assert!(options(&used).is_subset(&options(&known)), "{}: {line}", path.display());
             checked += 1;
         }

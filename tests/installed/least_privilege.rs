@@ -31,6 +31,14 @@ pub(crate) fn assert_least_privilege(hosts: &Hosts) {
     refused(hosts, "node4", &format!("{AS_MEMBER} -c ''"), 2, "pg_hba.conf rejects connection");
     hosts.run("node4", "ip address del 10.0.1.4/32 dev eth0");
 
+    hosts.run("node4", &format!("{AS_MEMBER} -c 'select pg_sleep(600)' >/dev/null 2>&1 &"));
+    let narrowed = "pgfo set access.networks=10.0.0.0/30 --dry-run 2>&1 | grep 'run `pgfo set access.networks=10.0.0.0/30,10.0.0.4/32`'";
+    hosts.await_run("node1", "kept from locking out a client", narrowed, HEALTHY_WITHIN);
+    hosts.run("node1", "pgfo set access.networks=10.0.0.0/30,10.0.0.4/32 --dry-run");
+    hosts
+        .sql("node1", "select pg_terminate_backend(pid) from pg_stat_activity where client_addr = '10.0.0.4'")
+        .unwrap();
+
     let password = passwords.lines().find_map(|line| line.split_once(":pgfo:")).unwrap().1;
     hosts.run("witness1", &format!("! grep -r {password} /etc/pgfo /var/lib/pgfo"));
     let as_witness = "install -m 600 /etc/pgfo/pgpass own; PGPASSFILE=own psql -XAtw -h 10.0.0.1 -U pgfo_w_witness1 postgres -c";
@@ -38,9 +46,13 @@ pub(crate) fn assert_least_privilege(hosts: &Hosts) {
     for statement in ["select pg_ls_dir('.')", "select * from pg_hba_file_rules", "show primary_conninfo"] {
         refused(hosts, "witness1", &format!("{as_witness} \"{statement}\""), 1, "ERROR");
     }
-    for command in
-        ["set failover.lag_max=1MB", "member remove node2", "rotate password", "config diff", "timing fast"]
-    {
+    for command in [
+        "set failover.lag_max=1MB",
+        "member remove node2",
+        "rotate password",
+        "config sync --yes",
+        "timing fast",
+    ] {
         refused(hosts, "witness1", &format!("pgfo {command}"), 5, "data member");
     }
 }
@@ -73,6 +85,12 @@ fn check_settings(hosts: &mut Hosts) {
         HEALTHY_WITHIN,
     );
     hosts.run("node1", &format!("{set} | jq -e .changed; {set} | jq -e '.changed == false'"));
+    // An open transaction of the witness's role does not hold up the change of its password.
+    let holding = "PGPASSFILE=own psql -h 10.0.0.1 -U pgfo_w_witness1 postgres -c \"begin; alter role current_user password 'x'; select pg_sleep(600)\"";
+    hosts.run("witness1", &format!("{holding} >/dev/null 2>&1 &"));
+    let holds =
+        format!("{} -XAtc 'select wait_event from pg_stat_activity' | grep PgSleep", hosts.psql("node1"));
+    hosts.await_run("node1", "locked by the witness", &holds, HEALTHY_WITHIN);
     hosts.run("node1", "pgfo rotate password");
     hosts.boot_one("node2");
     await_healthy(hosts);
@@ -99,6 +117,7 @@ fn check_broken_file(hosts: &mut Hosts) {
     hosts.boot_one("node2");
     let streams = "pgfo status --json | jq -e '.members[1].state == \"streaming\" and any(.faults[]; .kind == \"reload-refused\")'";
     hosts.await_run("node2", "running with a broken file", streams, HEALTHY_WITHIN);
+    refused(hosts, "node1", "pgfo leave --yes --end-routing", 5, "pgfo.toml is invalid");
     hosts.run("node2", &format!("sed -i '$d' {CONFIG}; systemctl reload pgfo"));
     await_healthy(hosts);
 }

@@ -13,7 +13,7 @@
   roles:
     - pgfo.cluster.survey
     - role: pgfo.cluster.clients
-      when: pgfo_primary | length > 0
+      when: pgfo_primary | length > 0 or not ansible_check_mode
 
 - name: Check the cluster
   hosts: pgfo_data:pgfo_witnesses

@@ -95,6 +95,20 @@ fn leave_host(
     this_host::remove(config, Departure::Together, consent, report)
 }
 
+/// Without its physical slot, a standby can neither advance nor drop its copy of a failover slot.
+fn require_no_failover_slots(primary: &Connector) -> Result<(), Refusal> {
+    let slots = Server::open(primary)?.column(
+        "SELECT slot_name::text FROM pg_replication_slots s WHERE to_jsonb(s) @> '{\"failover\": true}'",
+    )?;
+    match slots.join(", ") {
+        none if none.is_empty() => Ok(()),
+        slots => Err(Refusal::refused(format!(
+            "the standbys' copies of the failover slots {slots} would keep WAL for ever: drop these slots, or switch off their option \
+             `failover`, and wait until the standbys have dropped the copies"
+        ))),
+    }
+}
+
 fn leave_all(args: &LeaveArgs, config: &Config, report: &mut Report) -> Result<(), Refusal> {
     require_data_member(config)?;
     let status = status(config)?;
@@ -130,6 +144,17 @@ fn leave_all(args: &LeaveArgs, config: &Config, report: &mut Report) -> Result<(
             routing.join(" and ")
         )));
     }
+    let conninfo = members
+        .iter()
+        .find(|it| it.name == primary)
+        .and_then(|it| it.conninfo.as_ref())
+        .context("the primary has no conninfo")?;
+    let connector = ConnInfo::parse(conninfo.expose(), &Environment::of_process())
+        .and_then(Connector::new)
+        .context("invalid conninfo")?;
+    if config.failover.synchronize_slots {
+        require_no_failover_slots(&connector)?;
+    }
     report.add(format!(
         "Stop pgfo and remove its setup on {}. No standby takes over afterwards.",
         names.join(", ")
@@ -162,14 +187,6 @@ fn leave_all(args: &LeaveArgs, config: &Config, report: &mut Report) -> Result<(
         .iter()
         .filter(|it| is_standby(&it.name) && it.upstream.as_ref().is_none_or(|it| *it == primary))
         .count();
-    let conninfo = members
-        .iter()
-        .find(|it| it.name == primary)
-        .and_then(|it| it.conninfo.as_ref())
-        .context("the primary has no conninfo")?;
-    let connector = ConnInfo::parse(conninfo.expose(), &Environment::of_process())
-        .and_then(Connector::new)
-        .context("invalid conninfo")?;
     poll(GONE_WITHIN, || {
         let runs = |member: &&&pgfo_config::Member| {
             network::probe(member.address.host(), member.address.port()) == Reach::Open

@@ -30,6 +30,9 @@ use std::time::{Duration, SystemTime};
 /// These slots would retain WAL for standbys that have left.
 const OWN_SLOTS: &str =
     "FROM pg_replication_slots WHERE slot_type = 'physical' AND slot_name LIKE 'pgfo\\_%' AND NOT temporary";
+const OF_SLOT_SYNC: [&str; 2] = [AWAITED_SLOTS, "sync_replication_slots"];
+/// PostgreSQL refuses to drop these slots on a standby. The column exists from version 17.
+const SLOT_COPIES: &str = "SELECT slot_name FROM pg_replication_slots s WHERE pg_is_in_recovery() AND to_jsonb(s) @> '{\"synced\": true}'";
 /// How long a server waits for its standbys to stop using their slots, when all members leave.
 const RELEASED_WITHIN: Duration = Duration::from_secs(30);
 
@@ -80,6 +83,10 @@ pub(super) fn remove(
     if Path::new(AUTHORITY).exists() {
         // Without the certificate authority, the remaining members could not invite new ones.
         match others().any(|m| !m.removed) {
+            // The daemon can start this command, and must not be able to destroy the authority.
+            _ if !is_alone => {
+                plan.add("Keep the certificate authority, which you can delete:", vec![AUTHORITY.to_owned()])
+            }
             true => plan.add(
                 "Keep the certificate authority, which remaining members need; copy it to one of them:",
                 vec![AUTHORITY.to_owned()],
@@ -104,9 +111,19 @@ pub(super) fn remove(
     }
     if config.failover.synchronize_slots && data_dir.is_some() {
         plan.add(
-            "Reset this setting, so that logical decoding waits for no standby:",
-            vec![AWAITED_SLOTS.to_owned()],
+            "Reset these settings, so that logical decoding waits for no standby:",
+            OF_SLOT_SYNC.map(str::to_owned).into(),
         );
+        let copies = found
+            .iter()
+            .map(|instance| instance.ask(SLOT_COPIES))
+            .collect::<Result<Vec<_>, _>>()?
+            .concat()
+            .concat();
+        if !copies.is_empty() {
+            let what = "These copies of failover slots would keep WAL for ever. Afterwards, stop PostgreSQL and delete them in pg_replslot:";
+            plan.add(what, copies);
+        }
     }
     if !plan.confirm(consent, report)? {
         return Ok(());
@@ -119,8 +136,8 @@ pub(super) fn remove(
         end_quorum_commit(data)?;
         release_standby(data).context("could not reset primary_slot_name and restore_command")?;
         if config.failover.synchronize_slots {
-            replace_settings(data, &[AWAITED_SLOTS], "")
-                .with_context(|| format!("could not reset {AWAITED_SLOTS}"))?;
+            replace_settings(data, &OF_SLOT_SYNC, "")
+                .context("could not end the synchronization of slots")?;
         }
     }
     if let Some(server) = &server {
@@ -346,7 +363,7 @@ fn drop_roles(instance: &Instance, server: &Server, departure: Departure) -> Res
     }
     // A standby replicates its roles from the primary.
     let made = format!(
-        "SELECT quote_ident(rolname) FROM pg_roles WHERE shobj_description(oid, 'pg_authid') = '{}' AND NOT pg_is_in_recovery()",
+        "SELECT quote_ident(rolname) FROM pg_roles WHERE shobj_description(oid, 'pg_authid') LIKE '{}%' AND NOT pg_is_in_recovery()",
         role::COMMENT
     );
     let mut roles = instance.ask(&made)?.concat();

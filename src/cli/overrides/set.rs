@@ -134,6 +134,7 @@ pub(crate) fn change(
     preview.require_no_obstacle()?;
     require_same_files(&preview)?;
     require_usable_address(config, &overrides)?;
+    super::access::require_same_clients(config, &config.with_overrides(&overrides))?;
     report.set("would_change", !changed.is_empty());
     report.lines.push(match (changed.is_empty(), dry_run) {
         (true, _) => "Nothing has to change.".to_owned(),

@@ -58,11 +58,20 @@ pub fn run(args: &PgbouncerArgs) -> anyhow::Result<Exit> {
     let config = load_to_act(&args.target.config)?;
     let mut report = Report::new(args.json, args.dry_run, Key::ALL);
     let Some(pooler) = config.poolers.first() else {
-        let why = "pgfo.toml has no [[pooler]] section: add one with PgBouncer's address on every member";
+        let why =
+            "pgfo.toml has no [[pooler]] section: run `pgfo set pooler=HOST:PORT` with PgBouncer's address";
         return report.finish(Err(Refusal::refused(why)));
     };
+    // The daemon's user owns the overrides, so they must not choose where root writes.
+    let (ini, pattern) = (std::path::absolute(&args.ini)?, PathBuf::from(pooler.file_of("member")));
+    let is_near =
+        pattern.starts_with(ini.parent().unwrap_or(&ini)) && pattern.iter().all(|part| part != "..");
+    if !is_near && config.overrides.settings.get("pooler").is_some_and(|it| it.value.is_some()) {
+        let why = "`pgfo set` has put pooler.config_file outside the directory of --ini: move it there, or set it in pgfo.toml";
+        return report.finish(Err(Refusal::refused(why)));
+    }
     let wanted = wanted_files(args, &config, pooler, &mut report)?;
-    let main = args.place(&std::path::absolute(&args.ini)?);
+    let main = args.place(&ini);
     // A database's entry may contain a password, so the new files are as private as the main file.
     let (owner, mode) = (Owner::of(&main)?, std::fs::metadata(&main)?.mode() & 0o666);
     for (path, text) in wanted {

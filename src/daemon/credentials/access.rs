@@ -33,7 +33,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const FAILURES_REPORTED: u32 = 3;
 const SERVER: &str =
     "SELECT current_setting('hba_file'), pg_is_in_recovery(), current_setting('is_superuser'), session_user";
-const CLIENTS: &str = "SELECT DISTINCT host(client_addr) FROM pg_stat_activity WHERE usename = 'pgfo'";
+const CLIENTS: &str =
+    "SELECT DISTINCT host(client_addr) FROM pg_stat_activity WHERE usename ~ '^pgfo($|_w_)'";
 const HAS_EXCESS: &str = "SELECT current_setting('server_version_num')::int / 10000 \
     WHERE has_function_privilege('pgfo', 'pg_reload_conf()', 'EXECUTE') OR pg_has_role('pgfo', 'pg_read_server_files', 'USAGE')";
 
@@ -62,71 +63,58 @@ impl Session {
         let rows = self.0.rows(sql, Instant::now() + QUERY_TIMEOUT).await?;
         Ok(rows.into_iter().map(|row| row.into_iter().map(Option::unwrap_or_default).collect()).collect())
     }
-
-    /// Creates, changes and drops the roles of the witnesses. A `new_password` of the members' role changes theirs too. Returns whether
-    /// there was anything to do.
-    async fn update_roles(&self, config: &Config, new_password: Option<&str>) -> anyhow::Result<bool> {
-        let Some(access) = &config.access else { return Ok(false) };
-        let group = format!("SELECT oid FROM pg_roles WHERE rolname = '{WITNESSES}'");
-        let existing = format!(
-            "SELECT rolname, rolreplication FROM pg_roles WHERE oid IN (SELECT member FROM pg_auth_members WHERE roleid = ({group}))"
-        );
-        let (mut existing, mut statements) = (self.rows(&existing).await?, Vec::new());
-        if self.rows(&group).await?.is_empty() {
-            statements.extend([format!("CREATE ROLE {WITNESSES};"), role::mark(WITNESSES)]);
-        }
-        let of = config.clone();
-        let password = match new_password {
-            Some(password) => password.to_owned(),
-            None => off_thread(move || Logins::of(&of)?.password()).await?,
-        };
-        for witness in config.membership.members().iter().filter(|it| !it.removed && it.conninfo.is_none()) {
-            let (name, streams) =
-                (role::of_witness(&witness.name), access.wal_witnesses.contains(&witness.name));
-            let attribute = if streams { "REPLICATION" } else { "NOREPLICATION" };
-            let found = existing.extract_if(.., |row| row[0] == name).next();
-            match &found {
-                None => {
-                    statements.extend([
-                        format!("CREATE ROLE \"{name}\" LOGIN {attribute} IN ROLE {WITNESSES};"),
-                        role::mark(&name),
-                    ]);
-                }
-                Some(row) if (row[1] == "t") != streams => {
-                    statements.push(format!("ALTER ROLE \"{name}\" {attribute};"))
-                }
-                Some(_) => {}
-            }
-            if found.is_none() || new_password.is_some() {
-                statements
-                    .push(role::set_password(&name, &role::password_of_witness(&witness.name, &password)));
-            }
-        }
-        // A removed witness votes until its removal is settled, but it needs no login for that.
-        let removed = config.membership.members().iter().filter(|it| it.removed || it.conninfo.is_some());
-        for name in removed
-            .map(|it| role::of_witness(&it.name))
-            .filter(|name| existing.iter().any(|row| row[0] == *name))
-        {
-            statements.push(format!(
-                "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{name}'; DROP OWNED BY \"{name}\"; \
-                 DROP ROLE \"{name}\";"
-            ));
-        }
-        if statements.is_empty() {
-            return Ok(false);
-        }
-        self.rows(&role::script(statements)).await.map(|_| true)
-    }
 }
 
-/// Gives the witnesses' roles the passwords that belong to a new password of the members' role.
-pub(super) async fn change_witness_passwords(config: &Config, password: &str) -> anyhow::Result<()> {
-    if config.access.is_some() {
-        let changing = async { Session::open(config).await?.update_roles(config, Some(password)).await };
-        changing.await.context("could not change the passwords of the witnesses")?;
+/// Creates, changes and drops the roles of the witnesses on the primary. Returns whether there was anything to do.
+pub(super) async fn update_roles(config: &Config) -> anyhow::Result<bool> {
+    let Some(access) = &config.access else { return Ok(false) };
+    let session = Session::open(config).await?;
+    let group = format!("SELECT oid FROM pg_roles WHERE rolname = '{WITNESSES}'");
+    let existing = format!(
+        "SELECT rolname, rolreplication, shobj_description(oid, 'pg_authid') FROM pg_roles \
+         WHERE oid IN (SELECT member FROM pg_auth_members WHERE roleid = ({group}))"
+    );
+    let (existing, mut scripts) = (session.rows(&existing).await?, Vec::new());
+    if session.rows(&group).await?.is_empty() {
+        scripts.push(vec![format!("CREATE ROLE {WITNESSES};"), role::mark(WITNESSES)]);
     }
-    Ok(())
+    let of = config.clone();
+    let shared = off_thread(move || Logins::of(&of)?.password()).await?;
+    for member in config.membership.members() {
+        let (name, streams) = (role::of_witness(&member.name), access.wal_witnesses.contains(&member.name));
+        let (password, found) =
+            (role::password_of_witness(&member.name, &shared), existing.iter().find(|row| row[0] == name));
+        let (comment, attribute) =
+            (role::comment_for(&password), if streams { "REPLICATION" } else { "NOREPLICATION" });
+        let terminate = |which| {
+            format!("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{name}'{which};")
+        };
+        let mut script = match (found, !member.removed && member.conninfo.is_none()) {
+            (None, false) => continue,
+            // A removed witness votes until its removal is settled, but it needs no login for that.
+            (Some(_), false) => {
+                scripts.push(vec![terminate(""), format!("ALTER ROLE \"{name}\" NOLOGIN;")]);
+                scripts.push(vec![format!("DROP OWNED BY \"{name}\"; DROP ROLE \"{name}\";")]);
+                continue;
+            }
+            (None, true) => vec![format!("CREATE ROLE \"{name}\" IN ROLE {WITNESSES};")],
+            (Some(row), true) if (row[1] == "t") == streams && row[2] == comment => continue,
+            // A transaction of the role can lock the role's own row.
+            (Some(_), true) => vec![terminate(" AND backend_xid IS NOT NULL")],
+        };
+        script.push(format!(
+            "ALTER ROLE \"{name}\" LOGIN {attribute}; COMMENT ON ROLE \"{name}\" IS '{comment}';"
+        ));
+        script.push(role::set_password(&name, &password));
+        scripts.push(script);
+    }
+    // Each script has its own session, so that a failure for one role does not affect the others.
+    let mut outcome = Ok(!scripts.is_empty());
+    for script in scripts {
+        let done = async { Session::open(config).await?.rows(&role::script(script)).await }.await;
+        outcome = outcome.and_then(|has_changed| done.map(|_| has_changed));
+    }
+    outcome.context("could not update the roles of the witnesses")
 }
 
 impl AccessTask {
@@ -186,9 +174,6 @@ impl AccessTask {
         let session = Session::open(&config).await?;
         let server = <[String; 4]>::try_from(session.rows(SERVER).await?.concat()).ok();
         let [hba_file, in_recovery, is_superuser, user] = server.context("PostgreSQL returned no result")?;
-        if in_recovery == "f" && session.update_roles(&config, None).await? {
-            info!(self.logger, "updated the roles of the witnesses");
-        }
         let of = config.clone();
         let clients = session.rows(CLIENTS).await?.concat();
         let (access, has_changed, subnets, other_clients) = off_thread(move || {
@@ -209,6 +194,9 @@ impl AccessTask {
         if has_changed {
             session.rows("SELECT pg_reload_conf()").await?;
             info!(self.logger, "updated pgfo's rules in pg_hba.conf");
+        }
+        if in_recovery == "f" && update_roles(&config).await? {
+            info!(self.logger, "updated the roles of the witnesses");
         }
         let members = config.membership.members().iter().filter(|it| !it.removed && config.access.is_some());
         Ok(AccessState {

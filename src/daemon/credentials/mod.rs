@@ -323,7 +323,11 @@ impl Credentials {
         });
         self.handle(async |this, ChangePassword { above }| {
             let mut state = this.password.lock().await;
-            let changed = state.change(&this.config(), above).await;
+            let mut changed = state.change(&this.config(), above).await;
+            // A witness that fetches its password finds it in effect.
+            if changed.is_ok() {
+                changed = access::update_roles(&this.config()).await.map(drop);
+            }
             this.publish(&state);
             this.due.notify_one();
             changed.map(|()| state.generation)

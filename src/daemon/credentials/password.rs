@@ -1,7 +1,6 @@
 //! Changes the role's password on the primary, and installs it on every member. Each step is stored first, so that a daemon
 //! continues after an interruption.
 
-use super::access;
 use super::logins::{Logins, parse};
 use crate::settings;
 use actix::Addr;
@@ -65,11 +64,7 @@ impl PasswordState {
         let mut failure = None;
         for connector in settings::local(config)?.iter().chain([&current]) {
             match set_role_password(connector, own.user(), &password, until()).await {
-                Ok(()) => {
-                    // A witness that fetches its password finds it in effect.
-                    access::change_witness_passwords(config, &password).await?;
-                    return self.install(config, generation, password).await;
-                }
+                Ok(()) => return self.install(config, generation, password).await,
                 Err(unknown @ OperationError::Unknown(_)) => return Err(unknown.into()),
                 Err(failed) => failure = failure.or(Some(failed)),
             }

@@ -54,7 +54,11 @@ pub(super) fn register(parts: &Parts) {
     parts.calls.serve(move |_, FindHttp {}| std::future::ready(Ok(HttpEndpoint::of(&config.borrow()))));
     parts.comparer.serve();
     let config = parts.configured.subscribe();
-    parts.calls.serve(move |_, call| std::future::ready(leave::serve(&call, &config.borrow())));
+    parts.calls.serve(move |_, call| {
+        let config = config.borrow().clone();
+        let serving = tokio::task::spawn_blocking(move || leave::serve(&call, &config));
+        async { serving.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic())) }
+    });
 }
 
 fn register_sync(parts: &Parts) {

@@ -22,6 +22,8 @@ pub(crate) fn serve(call: &Leave, config: &Config) -> Result<Leaving, ControlErr
     if !files::is_generated(config.file_text()) {
         return Err(refusal(format!("its {CONFIG} was not written by pgfo")));
     }
+    // Root does not use the last valid configuration.
+    Config::load(CONFIG.as_ref()).map_err(|_| refusal(format!("its {CONFIG} is invalid")))?;
     if !call.dry_run {
         std::fs::write(trigger, "").map_err(|why| refusal(format!("it could not ask systemd: {why}")))?;
     }

@@ -1,4 +1,10 @@
 ---
+- name: Make sure that the cluster has a primary
+  ansible.builtin.assert:
+    that: pgfo_primary | length > 0
+    fail_msg: No host of this run is the primary. See `pgfo status` on a member, and run without --limit.
+    quiet: true
+
 - name: Set up HAProxy
   ansible.builtin.include_tasks: haproxy.yml
   when: "'pgfo_haproxy' in group_names"

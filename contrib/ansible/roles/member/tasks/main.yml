@@ -24,3 +24,8 @@
 
 - name: Apply the settings
   ansible.builtin.import_tasks: settings.yml
+
+# A restart may have moved the primary.
+- name: Ask the members again
+  ansible.builtin.include_role:
+    name: pgfo.cluster.survey

@@ -4,3 +4,5 @@
 
 - name: Reboot the host
   ansible.builtin.reboot:
+    # The default command needs D-Bus.
+    reboot_command: systemctl reboot
