@@ -119,7 +119,11 @@ fn entries(output: &str) -> Vec<Entry> {
         // The content of a message may look like a severity, so the first one counts.
         let after = |levels: &[&str]| {
             let (at, level) = LEVELS.iter().filter_map(|level| Some((line.find(level)?, *level))).min()?;
-            levels.contains(&level).then(|| without_content(line[at + level.len()..].trim()))
+            let text = line[at + level.len()..].trim();
+            // A hint quotes only what would be valid.
+            levels
+                .contains(&level)
+                .then(|| if level == "HINT:  " { text.to_owned() } else { without_content(text) })
         };
         // The postmaster reports some errors under its own name, without a severity.
         if let Some(text) =

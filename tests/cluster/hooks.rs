@@ -167,14 +167,14 @@ fn hooks_and_events_follow_the_primary() {
     };
     cluster.wait_until("the hook's output", within(10), recorded).unwrap();
     std::fs::remove_file(one.dir().join("fail")).unwrap();
-    let (exit, said) = pgfo(witness, &["hook", "retry", "switchover", "--member", "node1"]);
+    let (exit, said) = pgfo(two, &["hook", "retry", "switchover", "--member", "node1"]);
     assert_eq!(exit, 0, "{said}");
     received(&cluster, one, "switchover", ("previous_primary", "node2"));
     await_hook_fault(&cluster, witness, None);
     std::fs::write(one.dir().join("fail"), "").unwrap();
     assert_eq!(pgfo(one, &["hook", "test", "switchover"]).0, 1);
     await_hook_fault(&cluster, witness, Some("hooks.switchover failed for the event test"));
-    assert_eq!(pgfo(witness, &["hook", "clear", "switchover", "--member", "node1"]).0, 0);
+    assert_eq!(pgfo(two, &["hook", "clear", "switchover", "--member", "node1"]).0, 0);
     await_hook_fault(&cluster, witness, None);
     assert_eq!(pgfo(one, &["hook", "retry", "switchover"]).0, 5, "the failure is forgotten");
 

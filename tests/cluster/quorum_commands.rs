@@ -106,7 +106,8 @@ fn planned_work_stalls_no_commit_and_only_the_override_loses_one() {
     expect(witness, &[&overrides[..], &["--dry-run", "--json"]].concat(), 0, &["\"may_lose_commits\":true"]);
     assert!(node1.is_in_recovery().unwrap());
 
-    expect(witness, &overrides, 0, &["Acknowledged commits may be lost", "node1 is the primary"]);
+    expect(witness, &overrides, 5, &["run the command on a data member"]);
+    expect(node1, &overrides, 0, &["Acknowledged commits may be lost", "node1 is the primary"]);
     assert_eq!(node1.query_one("SELECT to_regclass('only_on_node2') IS NULL").unwrap(), "t");
     node1.query("CREATE TABLE after_the_override ()").unwrap();
     support::finish(cluster);

@@ -178,9 +178,11 @@ fn a_rejoin_is_asked_for_and_watched_from_another_member() {
     assert_eq!((code, &said(&lines, "plan")["method"]), (0, &"rewind".into()), "{lines:?}");
     assert_eq!(old.query_one("SELECT count(*) FROM lost").unwrap(), "3", "a dry run changes nothing");
 
+    assert_eq!(rejoin(witness, &["node1"]).0, 5, "a witness may not discard data");
+
     let checkpointer = hold_rewinds(primary);
     let (seen, (code, lines)) = std::thread::scope(|scope| {
-        let asked = scope.spawn(|| rejoin(witness, &["node1"]));
+        let asked = scope.spawn(|| rejoin(primary, &["node1"]));
         let seen = await_held(&cluster, primary, "node1");
         support::signal(checkpointer, Signal::CONT);
         (seen, asked.join().unwrap())

@@ -52,7 +52,7 @@ fn a_loss_beyond_the_limit_waits_for_the_operator_and_is_shown_until_acknowledge
     );
     assert_eq!(old.query_one("SELECT count(*) FROM orders").unwrap(), "5000");
 
-    let (code, lines) = rejoin(witness, &["node1", "--rebuild"]);
+    let (code, lines) = rejoin(cluster.node("node2"), &["node1", "--rebuild"]);
     let result = said(&lines, "result");
     assert_eq!((code, &result["method"]), (0, &"base-backup".into()), "{lines:?}");
     wait_followed(&cluster, primary, &["node1"], within(20));

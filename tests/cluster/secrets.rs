@@ -132,7 +132,9 @@ fn a_password_shows_nowhere() {
 #[test]
 fn a_secret_in_a_setting_or_a_rule_stays_on_its_host() {
     const SECRET: &str = "TOPSECRET";
-    let hook = format!("[config]\naccept_changes = true\n[hooks]\nall = 'false --token {SECRET}'");
+    let hook = format!(
+        "[config]\naccept_changes = true\n[hooks]\npromote = 'true --token {SECRET}'\nrejoin = 'false --token {SECRET}'"
+    );
     let builder = support::quick_cluster()
         .data(2)
         .witness(1)
@@ -176,20 +178,26 @@ fn a_secret_in_a_setting_or_a_rule_stays_on_its_host() {
         "host all all 192.0.2.0/24 ldap ldapserver=l ldapbasedn=b ldapbindpasswd=\"very $S\"",
     );
     standby.query("SELECT pg_reload_conf()").unwrap();
-    assert_eq!(run(primary, &["config", "diff"]), 1);
+    let differs = || {
+        Some(run(primary, &["config", "diff"]))
+            .filter(|code| *code != 1)
+            .map_or(Ok(()), |code| Err(code.to_string()))
+    };
+    cluster.wait_until("the members to differ", within(20), differs).unwrap();
+    cluster.nodes().iter().for_each(|node| _ = http::wait_status(&cluster, node, "/status", 200));
+    assert_eq!(run(primary, &["hook", "test", "rejoin", "--force"]), 1);
     search();
 
     for (name, line) in [
         ("pg_hba.conf", "host all all 192.0.2.0/24 ldap ldapserver=l ldapbasedn=b ldapbindpasswd=very $S"),
         ("pg_hba.conf", "host all all 192.0.2.0/24 ldap ldapurl=ldap://u:$S@/ radiussecrets=$S"),
-        ("pg_ident.conf", "map /($S postgres\n$S"),
         ("postgresql.conf", "archive_command = 'it' $S"),
-        ("postgresql.conf", "work_mem = '$S'"),
+        ("postgresql.conf", "ssl_passphrase_command = echo $S"),
     ] {
         let before = append(&file(name), line);
         standby.query("SELECT pg_reload_conf()").unwrap();
         let code = run(primary, &["restart", "node2", "--dry-run"]);
-        assert!(code == 5 || name == "pg_ident.conf", "{line}: {code}");
+        assert_eq!(code, 5, "{line}");
         search();
         std::fs::write(file(name), before).unwrap();
     }

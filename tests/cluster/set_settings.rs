@@ -70,7 +70,7 @@ fn a_setting_is_checked_changed_and_applied_on_every_member() {
         (show("work_mem"), show("app.note")),
         (["9MB"; 2].map(String::from), [odd; 2].map(String::from))
     );
-    await_said(&cluster, node2, mark, "on witness1");
+    await_said(&cluster, node2, mark, "on node1");
     await_said(&cluster, node2, mark, "(hidden)");
     expect(node2, &["config", "reset", "work_mem", "app.note", "search_path"], 0, "4MB");
 
@@ -100,7 +100,7 @@ fn a_setting_is_checked_changed_and_applied_on_every_member() {
     assert!(!written()[0].contains("shared_preload_libraries"));
     expect(witness, &["restart", "--all", "--dry-run"], 0, "node1 would be restarted by a switchover");
 
-    support::signal(node2.daemon_pid().unwrap(), pgfo_lab::testbed::Signal::TERM);
+    node2.stop_daemon().unwrap();
     let is_missed = || match run(node1, &["config", "set", "work_mem=7MB", "--dry-run", "--no-check"]) {
         (1, _) => Ok(()),
         (_, text) => Err(text),
@@ -114,7 +114,6 @@ fn a_setting_is_checked_changed_and_applied_on_every_member() {
     expect(node1, &["set", "failover.lag_max=lots"], 5, "failover.lag_max");
     expect(node1, &["set", "failover.lag_max=7MB", "--json"], 0, r#""changed":true"#);
     expect(node1, &["set", "failover.lag_max=7MB", "--json"], 0, r#""changed":false"#);
-    node2.kill_daemon().unwrap();
     node2.start_daemon().unwrap();
     let has_it = || match run(node2, &["daemon", "--check"]) {
         (0, text) if text.contains(r#"lag_max = "7MB""#) => Ok(()),

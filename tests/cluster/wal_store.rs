@@ -135,8 +135,7 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
     // It recovers when the former primary has caught up, also if it has missed a timeline, and keeps only the current segment.
     second.kill_postmaster().unwrap();
     await_primary_above(&cluster, status.term.0, false, within(20));
-    first.start_postgres().unwrap();
-    first.start_daemon().unwrap();
+    support::boot(first);
     await_synchronous(&cluster, second, "node1 witness1");
     await_status(&cluster, second, full, false);
     let pruned = || if segments(witness) == 1 { Ok(()) } else { Err(segments(witness).to_string()) };
@@ -202,8 +201,7 @@ fn the_witness_sets_aside_the_commits_that_an_election_has_lost() {
     witness.kill_daemon().unwrap();
     std::fs::rename(&store, &away).unwrap();
     witness.start_daemon().unwrap();
-    second.start_postgres().unwrap();
-    second.start_daemon().unwrap();
+    support::boot(second);
     let config = second.config_file();
     let adopt = ["adopt", "node2", "--accept-data-loss", "--config", config.to_str().unwrap()];
     let adopted = || match support::pgfo(second, &adopt) {

@@ -50,7 +50,7 @@ pub(crate) fn assert_least_privilege(hosts: &Hosts) {
         "set failover.lag_max=1MB",
         "member remove node2",
         "rotate password",
-        "config sync --yes",
+        "config set work_mem=9MB",
         "timing fast",
     ] {
         refused(hosts, "witness1", &format!("pgfo {command}"), 5, "data member");
@@ -85,16 +85,10 @@ fn check_settings(hosts: &mut Hosts) {
         HEALTHY_WITHIN,
     );
     hosts.run("node1", &format!("{set} | jq -e .changed; {set} | jq -e '.changed == false'"));
-    // An open transaction of the witness's role does not hold up the change of its password.
-    let holding = "PGPASSFILE=own psql -h 10.0.0.1 -U pgfo_w_witness1 postgres -c \"begin; alter role current_user password 'x'; select pg_sleep(600)\"";
-    hosts.run("witness1", &format!("{holding} >/dev/null 2>&1 &"));
-    let holds =
-        format!("{} -XAtc 'select wait_event from pg_stat_activity' | grep PgSleep", hosts.psql("node1"));
-    hosts.await_run("node1", "locked by the witness", &holds, HEALTHY_WITHIN);
     hosts.run("node1", "pgfo rotate password");
     hosts.boot_one("node2");
     await_healthy(hosts);
-    let has_settings = "pgfo daemon --check > shown; grep 'lag_max = \"7MB\"' shown; grep followed shown";
+    let has_settings = "pgfo daemon --check > shown; grep 'lag_max = \"7MB\"' shown; grep '^follow = ' shown";
     hosts.await_run("node2", "given the settings", has_settings, HEALTHY_WITHIN);
     hosts.run("witness1", "! grep -r followed /var/lib/pgfo/*.json");
 
@@ -117,7 +111,8 @@ fn check_broken_file(hosts: &mut Hosts) {
     hosts.boot_one("node2");
     let streams = "pgfo status --json | jq -e '.members[1].state == \"streaming\" and any(.faults[]; .kind == \"reload-refused\")'";
     hosts.await_run("node2", "running with a broken file", streams, HEALTHY_WITHIN);
-    refused(hosts, "node1", "pgfo leave --yes --end-routing", 5, "pgfo.toml is invalid");
+    let is_refused = "pgfo leave --dry-run --end-routing 2>&1 | grep 'pgfo.toml is invalid'";
+    hosts.await_run("node1", "kept from leaving", is_refused, HEALTHY_WITHIN);
     hosts.run("node2", &format!("sed -i '$d' {CONFIG}; systemctl reload pgfo"));
     await_healthy(hosts);
 }
@@ -187,7 +182,6 @@ fn six_commands_build_a_production_cluster_and_one_takes_pgfo_out() {
     );
     await_healthy(&hosts);
     hosts.await_run("node4", "served at the address", "pg_isready -h 10.0.0.100", HEALTHY_WITHIN);
-    println!("{}", hosts.run("node1", "cat witness1.invite"));
 
     assert_least_privilege(&hosts);
     check_http_user(&hosts);

@@ -55,6 +55,14 @@ fn an_existing_cluster_is_hardened_while_it_runs() {
     let former = "PGPASSFILE=former psql -w -h 10.0.0.1 -U pgfo postgres -c ''";
     refused(&hosts, "witness1", former, 2, "password authentication failed");
     assert_least_privilege(&hosts);
+    // An open transaction of the witness's role does not hold up the change of its password.
+    let holding = "PGPASSFILE=own psql -h 10.0.0.1 -U pgfo_w_witness1 postgres -c \"begin; alter role current_user password 'x'; select pg_sleep(600)\"";
+    hosts.run("witness1", &format!("{holding} >/dev/null 2>&1 &"));
+    let holds =
+        format!("{} -XAtc 'select wait_event from pg_stat_activity' | grep PgSleep", hosts.psql("node1"));
+    hosts.await_run("node1", "locked by the witness", &holds, HEALTHY_WITHIN);
+    hosts.run("node1", "pgfo rotate password");
+    hosts.await_run("witness1", "healthy", "pgfo status", HEALTHY_WITHIN);
     hosts.run("node1", "pgfo switchover");
     hosts.await_run("witness1", "healthy", "pgfo status", HEALTHY_WITHIN);
 }

@@ -31,8 +31,12 @@ fn each_kind_of_error_is_named_and_the_server_keeps_running() {
     let occupied = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = format!("port = {}", occupied.local_addr().unwrap().port());
     for (file, line, naming) in [
-        ("postgresql.conf", "work_mem = '64mb'", "\"work_mem\": \"64mb\""),
-        ("postgresql.auto.conf", "shared_buffers = '64mb'", "\"shared_buffers\": \"64mb\""),
+        (
+            "postgresql.conf",
+            "work_mem = '64mb'",
+            "\"work_mem\": (hidden) (Valid units for this parameter are \"B\"",
+        ),
+        ("postgresql.auto.conf", "shared_buffers = '64mb'", "\"shared_buffers\": (hidden)"),
         ("postgresql.conf", "include 'absent.conf'", "absent.conf"),
         ("postgresql.auto.conf", "shared_preload_libraries = 'pg_stat_statments'", "pg_stat_statments"),
         ("postgresql.conf", "wal_level = minimal", "max_wal_senders"),
@@ -42,7 +46,7 @@ fn each_kind_of_error_is_named_and_the_server_keeps_running() {
         ("postgresql.conf", "logging_collector = on\nlog_directory = '/absent/log'", "log_directory"),
         ("postgresql.conf", "shared_buffers = '8000GB'", "shared_buffers"),
         ("postgresql.conf", "max_replication_slots = 0", "max_replication_slots"),
-        ("pg_hba.conf", "host all all 127.0.0.1/32 trus", "invalid authentication method \"trus\""),
+        ("pg_hba.conf", "host all all 127.0.0.1/32 trus", "pg_hba.conf\" is invalid"),
     ] {
         assert_fails(&check_with(&cluster, &data.join(file), line), naming);
     }

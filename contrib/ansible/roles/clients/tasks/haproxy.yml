@@ -13,13 +13,24 @@
   check_mode: false
   changed_when: false
 
+- name: Keep HAProxy's former configuration
+  ansible.builtin.copy:
+    src: /etc/haproxy/haproxy.cfg
+    dest: /etc/haproxy/haproxy.cfg.before-pgfo
+    remote_src: true
+    force: false
+    mode: "600"
+  diff: false
+  when: not ansible_check_mode
+
 - name: Write HAProxy's configuration
   ansible.builtin.copy:
     content: "{{ pgfo_haproxy.stdout }}\n"
     dest: /etc/haproxy/haproxy.cfg
     mode: "644"
-    backup: true
     validate: /usr/sbin/haproxy -c -f %s
+  # The former file may hold a password.
+  diff: false
   notify: Reload HAProxy
 
 - name: Start HAProxy

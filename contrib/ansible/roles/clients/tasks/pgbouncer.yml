@@ -14,6 +14,16 @@
     path: /etc/pgbouncer/pgfo
   register: pgfo_managed
 
+- name: Keep PgBouncer's former configuration
+  ansible.builtin.copy:
+    src: /etc/pgbouncer/pgbouncer.ini
+    dest: /etc/pgbouncer/pgbouncer.ini.before-pgfo
+    remote_src: true
+    force: false
+    mode: "600"
+  diff: false
+  when: not pgfo_managed.stat.exists and not ansible_check_mode
+
 - name: Write PgBouncer's first configuration
   ansible.builtin.copy:
     content: |
@@ -30,7 +40,7 @@
       auth_file = /etc/pgbouncer/userlist.txt
     dest: /etc/pgbouncer/pgbouncer.ini
     mode: "644"
-    backup: true
+  diff: false
   when: pgfo_pgbouncer_databases | length > 0 and not pgfo_managed.stat.exists
   notify: Restart PgBouncer
 
