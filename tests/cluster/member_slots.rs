@@ -91,3 +91,24 @@ fn a_standby_that_was_down_during_a_failover_streams_again() {
     assert_eq!(old.query_one(names).unwrap(), "backup_tool chosen_name pgfo_node2");
     support::finish(cluster);
 }
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn the_slot_of_the_last_standby_that_used_one_is_dropped() {
+    let cluster = support::healthy(support::quick_cluster().data(2).witness(1));
+    let [primary, standby] = ["node1", "node2"].map(|name| cluster.node(name));
+    let configure = |statement| {
+        standby.query(statement).unwrap();
+        standby.query("SELECT pg_reload_conf()").unwrap();
+    };
+    primary.query("SELECT pg_create_physical_replication_slot('pgfo_node2', true)").unwrap();
+    configure("ALTER SYSTEM SET primary_slot_name = 'pgfo_node2'");
+    let is_known = || match std::fs::read_to_string(primary.dir().join("log/member-slots.json")) {
+        Ok(saved) if saved.contains("pgfo_node2") => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    cluster.wait_until("the primary to know the slot", within(45), is_known).unwrap();
+    configure("ALTER SYSTEM RESET primary_slot_name");
+    await_true(&cluster, primary, "the slot to be dropped", "SELECT count(*) = 0 FROM pg_replication_slots");
+    support::finish(cluster);
+}

@@ -40,6 +40,13 @@ struct Saved {
     kept: BTreeSet<String>,
 }
 
+impl Saved {
+    /// Forgets a member's slot. If pgfo has named it, it is dropped once it is unused, because nothing else would advance it.
+    fn forget(&mut self, member: &str) {
+        self.kept.extend(self.names.remove(member).filter(|slot| *slot == default_name(member)));
+    }
+}
+
 pub(crate) struct MemberSlots {
     pub(crate) config: watch::Receiver<Config>,
     pub(crate) view: watch::Receiver<MemberView>,
@@ -128,7 +135,11 @@ impl MemberSlots {
         }
         let config = self.config.borrow().clone();
         let me = config.me();
-        state.saved.names.retain(|name, _| data_members(&config).any(|(_, m)| m.name == *name));
+        let mut former: Vec<String> = state.saved.names.keys().cloned().collect();
+        former.retain(|name| data_members(&config).all(|(_, m)| m.name != *name));
+        for member in former {
+            state.saved.forget(&member);
+        }
         state.links.retain(|member, link| [me, winner.primary].contains(member) && !link.is_closed());
         let local = self.slots_of(me, state).await.context("could not read the local replication slots")?;
         if local.in_recovery == (winner.primary == me) {
@@ -287,7 +298,7 @@ impl MemberSlots {
             state.read_at.insert(id, (loaded, name.is_none().then(|| Instant::now() + RETRY_INTERVAL)));
             match name.as_deref().map(valid_slot_name) {
                 Some(Some(name)) => _ = state.saved.names.insert(member, name.to_owned()),
-                Some(None) => _ = state.saved.names.remove(&member),
+                Some(None) => state.saved.forget(&member),
                 None => {}
             }
         }
