@@ -6,7 +6,9 @@ import json
 import os
 import pwd
 import re
+from contextlib import contextmanager
 from pathlib import Path
+from typing import Iterator
 
 from ansible_collections.pgfo.cluster.plugins.module_utils.program import PROGRAM, Module
 
@@ -39,6 +41,20 @@ def with_block(text: bytes, rules: list[str]) -> bytes:
     return text[:at] + block + text[at:]
 
 
+@contextmanager
+def as_postgres() -> Iterator[None]:
+    """Keeps root from following a link in a directory of the user postgres."""
+    user = pwd.getpwnam("postgres")
+    os.setegid(user.pw_gid)
+    os.seteuid(user.pw_uid)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(0)
+
+
+@as_postgres()
 def replace(file: Path, text: bytes) -> None:
     new = file.with_name(f"{file.name}.new")
     with open(new, "wb") as stream:
@@ -51,16 +67,10 @@ def replace(file: Path, text: bytes) -> None:
 
 def main() -> None:
     module = Module(rules={"type": "list", "elements": "str", "required": True, "no_log": True})
-    # Root must not follow a link in a directory of the user postgres.
-    user = pwd.getpwnam("postgres")
-    os.chdir("/")
-    os.initgroups(user.pw_name, user.pw_gid)
-    os.setgid(user.pw_gid)
-    os.setuid(user.pw_uid)
-    os.environ["HOME"] = user.pw_dir
+    os.setgroups([])
 
     def output(*command: str) -> str:
-        code, stdout, stderr = module.run_command(list(command), expand_user_and_vars=False)
+        code, stdout, stderr = module.run_command(["runuser", "-u", "postgres", "--", *command], cwd="/", expand_user_and_vars=False)
         if code != 0:
             module.refuse(f"{command[0]} failed: {stderr.strip()}")
         return str(stdout)
@@ -72,7 +82,8 @@ def main() -> None:
         return output(f"{local['bin_directory']}/psql", "-XAtw", "-d", local["conninfo"], "-c", sql).strip()
 
     file = Path(query("SHOW hba_file")).resolve()
-    old = file.read_bytes()
+    with as_postgres():
+        old = file.read_bytes()
     new = with_block(old, module.params["rules"])
     if new != old and not module.check_mode:
         replace(file, new)

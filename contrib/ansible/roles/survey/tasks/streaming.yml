@@ -6,7 +6,7 @@
   vars:
     pgfo_seen: "{{ (pgfo_status.stdout or '{}') | from_json }}"
   until: >-
-    pgfo_seen.primary | default(none) and not pgfo_seen.out_of_touch
+    pgfo_seen.primary | default(none) is string and not pgfo_seen.out_of_touch
     and pgfo_seen.faults | selectattr('kind', 'in', ['not-heard', 'cannot-vote', 'postgres-down', 'not-streaming']) | length == 0
     and pgfo_seen.members | selectattr('role', '==', 'standby') | rejectattr('state', '==', 'streaming') | length == 0
   retries: "{{ pgfo_timeout | int // 2 }}"
