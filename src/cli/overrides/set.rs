@@ -134,7 +134,16 @@ pub(crate) fn change(
     preview.require_no_obstacle()?;
     require_same_files(&preview)?;
     require_usable_address(config, &overrides)?;
-    super::access::require_same_clients(config, &config.with_overrides(&overrides))?;
+    let next = config.with_overrides(&overrides);
+    super::access::require_same_clients(config, &next)?;
+    require_fit_for_all(&preview, &next, &changed)?;
+    if let Some(vip) = config
+        .vip
+        .as_ref()
+        .filter(|now| next.vip.as_ref().is_none_or(|next| next.address.ip != now.address.ip))
+    {
+        report.warnings.push(format!("clients can no longer connect to {}", vip.address.ip));
+    }
     report.set("would_change", !changed.is_empty());
     report.lines.push(match (changed.is_empty(), dry_run) {
         (true, _) => "Nothing has to change.".to_owned(),
@@ -152,6 +161,26 @@ pub(crate) fn change(
 
 fn settings<'a>(replies: &'a Replies<'_>) -> impl Iterator<Item = (&'a str, &'a MemberSettings)> {
     replies.answered().filter_map(|(member, it)| Some((member.name.as_str(), it.settings.as_ref()?)))
+}
+
+/// Refuses a changed value that is valid, but with which some of the members could not work.
+fn require_fit_for_all(preview: &Replies<'_>, next: &Config, changed: &[&str]) -> Result<(), Refusal> {
+    let may_stream = |name: &str| next.access.iter().flat_map(|it| &it.wal_witnesses).any(|it| it == name);
+    let lacking = settings(preview).find(|(name, it)| it.keeps_wal && !may_stream(name));
+    if let Some((name, _)) = lacking.filter(|_| changed.contains(&"access.wal_witnesses")) {
+        return Err(Refusal::refused(format!(
+            "{name} keeps WAL, and could no longer stream: list it in access.wal_witnesses too"
+        )));
+    }
+    let listen = next.http.as_ref().map(|http| http.listen).filter(|_| changed.contains(&"http.listen"));
+    match listen.filter(|it| !it.ip().is_unspecified() && !it.ip().is_loopback()) {
+        Some(listen) => Err(Refusal::refused(format!(
+            "only one host can listen on {}: set http.listen=0.0.0.0:{}, or set the key in each member's pgfo.toml",
+            listen.ip(),
+            listen.port()
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Refuses a hook that uses a file which only some members have.

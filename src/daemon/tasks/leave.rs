@@ -23,7 +23,9 @@ pub(crate) fn serve(call: &Leave, config: &Config) -> Result<Leaving, ControlErr
         return Err(refusal(format!("its {CONFIG} was not written by pgfo")));
     }
     // Root does not use the last valid configuration.
-    Config::load(CONFIG.as_ref()).map_err(|_| refusal(format!("its {CONFIG} is invalid")))?;
+    Config::load(CONFIG.as_ref()).map_err(|_| {
+        ControlError::new("cannot-leave", format!("its {CONFIG} is invalid"), "correct that file")
+    })?;
     if !call.dry_run {
         std::fs::write(trigger, "").map_err(|why| refusal(format!("it could not ask systemd: {why}")))?;
     }
