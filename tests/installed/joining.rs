@@ -86,10 +86,10 @@ fn passwords_and_rpm_layout(hosts: &Hosts) {
     hosts.run("node1", "pgfo member remove node2");
     assert!(changes(hosts, "node2", "pgfo init --undo --yes --force"));
     assert!(!changes(hosts, "node2", "pgfo init --undo --yes"));
-    hosts.run("node2", "! grep 'pgfo init --undo' /pgdata/postgresql.conf /pgdata/pg_hba.conf");
+    hosts.run("node2", "grep ^listen_addresses /pgdata/postgresql.conf; ! grep pgfo /pgdata/pg_hba.conf");
     hosts.run("node1", "pgfo init --undo --yes");
     let roles =
-        "PGPASSWORD=p:w psql -U postgres -Atc \"select count(*) from pg_roles where rolname = 'pgfo'\"";
+        "PGPASSWORD=p:w psql -U postgres -Atc \"select count(*) from pg_roles where rolname ~ '^pgfo'\"";
     assert_eq!(hosts.run("node1", roles), "0");
 }
 
@@ -235,7 +235,8 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
         "node1",
         "sed -i '/ rep all /d; / app all /d' /etc/postgresql/15/main/pg_hba.conf; pgfo init --undo --yes",
     );
-    assert_eq!(hosts.run("node1", files), before);
+    // Only the rules are taken back, because the clients of a cluster depend on its settings.
+    assert_eq!(hosts.run("node1", files).lines().last(), before.lines().last());
     assert_eq!(
         hosts.sql("node1", "select count(*) from pg_roles where rolname = 'pgfo'").as_deref(),
         Some("0")
