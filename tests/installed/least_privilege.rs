@@ -57,6 +57,32 @@ pub(crate) fn assert_least_privilege(hosts: &Hosts) {
     }
 }
 
+/// The user postgres chooses the working directory of its processes, and owns the overrides.
+fn check_root_is_not_misled(hosts: &Hosts) {
+    let impostor = r#"install -d -o postgres /srv/bin; install /bin/sleep /srv/bin/postgres
+        printf '#!/bin/sh\nid -u >> /tmp/ran\n' > /srv/bin/psql; chmod 755 /srv/bin/psql; cd /tmp
+        runuser -u postgres -- sh -c 'printf "%s\nx\n0\n5431\n/tmp\n" $$ > postmaster.pid; exec /srv/bin/postgres 60' >/dev/null 2>&1 &"#;
+    hosts.run("node1", impostor);
+    hosts.await_run(
+        "node1",
+        "running the impostor",
+        "test /proc/$(head -1 /tmp/postmaster.pid)/exe -ef /srv/bin/postgres",
+        HEALTHY_WITHIN,
+    );
+    assert!(
+        !hosts
+            .try_run("node1", "pgfo init --address 10.0.0.1 --data-directory /tmp --dry-run")
+            .status
+            .success()
+    );
+    hosts.run("node1", "test ! -e /tmp/ran; kill $(head -1 /tmp/postmaster.pid)");
+
+    hosts.run("node1", r#"pgfo set 'pooler=[{address="10.0.0.4:6432", config_file="/root/%a"}]'"#);
+    refused(hosts, "node1", "pgfo pgbouncer", 5, "outside the directory of --ini");
+    hosts.run("node1", "pgfo set --reset pooler");
+    await_healthy(hosts);
+}
+
 fn check_http_user(hosts: &Hosts) {
     assert_eq!(hosts.run("node1", "ps -o user:16= -p $(systemctl show -P MainPID pgfo-http)"), "pgfo-http");
     for script in
@@ -184,6 +210,7 @@ fn six_commands_build_a_production_cluster_and_one_takes_pgfo_out() {
     hosts.await_run("node4", "served at the address", "pg_isready -h 10.0.0.100", HEALTHY_WITHIN);
 
     assert_least_privilege(&hosts);
+    check_root_is_not_misled(&hosts);
     check_http_user(&hosts);
     refused(&hosts, "node1", "pgfo set access.wal_witnesses=witnes1", 5, "witness1 keeps WAL");
     refused(&hosts, "node1", "pgfo set http.listen=10.0.0.1:8008", 5, "set http.listen=0.0.0.0:8008");
