@@ -51,6 +51,12 @@ fn serve(mut command: Command) -> anyhow::Result<u8> {
         .and_then(Pid::from_raw)
         .context("the child process has an invalid PID")?;
     loop {
+        // An inherited child may have exited before the handler was installed.
+        if let Some(status) = reap(child)? {
+            let code =
+                status.exit_status().or_else(|| status.terminating_signal().map(|signal| 128 + signal));
+            return Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(Exit::Internal.code()));
+        }
         let mut fds: Vec<PollFd<'_>> = [&ended]
             .into_iter()
             .chain(reported.iter().map(|(reader, _)| reader))
@@ -60,16 +66,11 @@ fn serve(mut command: Command) -> anyhow::Result<u8> {
         drop(fds);
         for (reader, signal) in &reported {
             if drained(reader)? {
-                // A child that has just exited is reaped below.
+                // A child that has just exited is reaped in the next round.
                 let _gone = kill_process(child, *signal);
             }
         }
         drained(&ended)?;
-        if let Some(status) = reap(child)? {
-            let code =
-                status.exit_status().or_else(|| status.terminating_signal().map(|signal| 128 + signal));
-            return Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(Exit::Internal.code()));
-        }
     }
 }
 

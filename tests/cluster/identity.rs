@@ -107,11 +107,7 @@ fn a_standby_whose_daemon_sees_none_of_its_processes_is_not_promoted() {
     let standby = cluster.node("node2");
     let said = complaints(&cluster, standby);
     assert!(said.contains("PID namespace") && said.contains("shareProcessNamespace"), "{said}");
-    // A child that has just exited is a zombie for a moment.
-    let reaped = || {
-        if has_zombies(standby.daemon_pid().unwrap()) { Err("it has a zombie".to_owned()) } else { Ok(()) }
-    };
-    cluster.wait_until("the daemon to reap its children", within(20), reaped).unwrap();
+    assert!(!has_zombies(standby.daemon_pid().unwrap()));
     is_passed_over(&cluster, "node2");
     finish(&cluster);
 }
