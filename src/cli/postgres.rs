@@ -126,7 +126,7 @@ fn unit_for(args: &PostgresArgs, postgres: &Postgres) -> anyhow::Result<Option<S
     if !systemd::is_there() {
         return Ok(None);
     }
-    let units = Units::of(postgres, &std::path::absolute(&args.target.config)?);
+    let file = std::path::absolute(&args.target.config)?;
     Ok(match args.what {
         What::Stop if postgres.stop_command.is_none() => {
             // Without D-Bus, only root can ask systemd, but every user can read the postmaster's control group.
@@ -134,7 +134,9 @@ fn unit_for(args: &PostgresArgs, postgres: &Postgres) -> anyhow::Result<Option<S
             unit_of(postmaster.pid()).context("could not find PostgreSQL's systemd unit")?
         }
         What::Start if postgres.start_command.is_none() && rustix::process::geteuid().is_root() => {
-            units.discover()?.into_iter().next().map(|service| service.name)
+            // L9: without a unit that runs the guard's check, this command runs it.
+            let mut services = Units::of(postgres, &file).discover()?.into_iter();
+            services.find(|service| service.lacks_guard(&file).is_none()).map(|service| service.name)
         }
         _ => None,
     })

@@ -143,8 +143,42 @@ fn check_broken_file(hosts: &mut Hosts) {
     await_healthy(hosts);
 }
 
+/// A former primary whose unit has lost the guard stays read-only, whichever command the operator tries.
+fn check_former_primary(hosts: &mut Hosts) {
+    let (unit, units) = ("postgresql@15-main", "pgfo pgfo-guard postgresql");
+    let drop_in = format!("/etc/systemd/system/{unit}.service.d/zz.conf");
+    hosts.run(
+        "node1",
+        &format!("systemctl disable {units} {unit}; printf '[Service]\\nExecStartPre=\\n' > {drop_in}; sync"),
+    );
+    hosts.run("node1", "echo manual > /etc/postgresql/15/main/start.conf");
+    hosts.kill("node1");
+    hosts.await_run(
+        "node2",
+        "the primary",
+        "pgfo status --json | jq -e '.primary == \"node2\"'",
+        HEALTHY_WITHIN,
+    );
+    hosts.boot_one("node1");
+    refused(hosts, "node1", "pgfo leave --this-host --yes", 5, "start pgfo and PostgreSQL");
+    hosts.run("node1", "pgfo postgres start");
+    assert_eq!(hosts.sql("node1", "select pg_is_in_recovery()").as_deref(), Some("t"));
+    hosts.run(
+        "node1",
+        &format!("pgfo postgres stop; rm {drop_in}; echo auto > /etc/postgresql/15/main/start.conf"),
+    );
+    hosts.run(
+        "node1",
+        &format!("systemctl daemon-reload; systemctl enable postgresql pgfo; systemctl start pgfo {unit}"),
+    );
+    await_healthy(hosts);
+    hosts.run("node1", "pgfo switchover --to node1");
+    await_healthy(hosts);
+}
+
 fn check_leave(hosts: &mut Hosts) {
     refused(hosts, "node2", "pgfo leave --yes", 5, "--end-routing");
+    refused(hosts, "witness1", "pgfo leave --this-host --dry-run", 6, "has not left the primary node1");
     let before = ["node1", "node2"].map(|host| postmaster(hosts, host));
     hosts.run("node2", "pgfo leave --yes --end-routing --json | jq -e .changed");
     assert_eq!(["node1", "node2"].map(|host| postmaster(hosts, host)), before);
@@ -222,5 +256,6 @@ fn six_commands_build_a_production_cluster_and_one_takes_pgfo_out() {
     );
     check_settings(&mut hosts);
     check_broken_file(&mut hosts);
+    check_former_primary(&mut hosts);
     check_leave(&mut hosts);
 }

@@ -11,17 +11,18 @@ use super::pipe::say;
 use super::plan::agreed;
 use super::report::{Key, Report};
 use super::wait::{Progress, poll};
-use super::{ask, host, require_data_member};
+use super::{ask, connect, host, require_data_member};
 use anyhow::Context as _;
 use pgfo_api::leave::Leave;
 use pgfo_api::status::{State, StatusReport};
 use pgfo_config::Config;
 use pgfo_host::exit::{Exit, Refusal};
-use pgfo_postgres::{ConnInfo, Connector, Environment};
+use pgfo_postgres::guard::seal::SEAL_FILE;
+use pgfo_postgres::{ConnInfo, Connector, Environment, Postmaster};
 use pgfo_set_up::files::CONFIG;
 use pgfo_set_up::network::{self, Reach};
 use pgfo_set_up::transfer::Server;
-use pgfo_system::control::Request;
+use pgfo_system::control::{ClientError, Request};
 use std::time::Duration;
 use this_host::Departure;
 
@@ -80,19 +81,36 @@ fn leave_host(
     consent @ (dry_run, _): (bool, bool),
     report: &mut Report,
 ) -> Result<(), Refusal> {
-    // The primary would lose its lease without the votes of the others. A daemon that is down has no vote to lose.
     poll(if dry_run { Duration::ZERO } else { GONE_WITHIN }, || {
-        let Ok(status) = status(config) else { return Ok(Progress::Done(())) };
-        let is_primary = |name: &String| status.announced.as_ref() == Some(name) && *name != status.member;
-        Ok(match status.members.iter().find(|it| is_primary(&it.name) && it.state != State::NoHeartbeat) {
-            Some(primary) => Progress::Pending(format!(
-                "pgfo still runs on the primary {}: run `pgfo leave` there",
-                primary.name
-            )),
+        // A daemon that is down has no vote to lose.
+        if matches!(connect(config), Err(ClientError::NotRunning { .. })) {
+            return require_known_role(config).map(Progress::Done);
+        }
+        // The primary would lose its lease without the votes of the others. Only its pause shows that it has stopped cleanly.
+        let status = status(config)?;
+        let has_left = |name: &String| {
+            status.paused.as_ref() == Some(name)
+                && status.members.iter().any(|it| it.name == *name && it.state == State::NoHeartbeat)
+        };
+        Ok(match status.announced.as_ref().filter(|name| **name != status.member && !has_left(name)) {
+            Some(primary) => {
+                Progress::Pending(format!("pgfo has not left the primary {primary}: run `pgfo leave` there"))
+            }
             None => Progress::Done(()),
         })
     })?;
     this_host::remove(config, Departure::Together, consent, report)
+}
+
+/// L9: refuses to take the guard from a stopped instance that would start writable. Another member may have taken over.
+fn require_known_role(config: &Config) -> Result<(), Refusal> {
+    let data_dir = config.postgres.as_ref().map(|postgres| &postgres.data_directory);
+    match data_dir.filter(|dir| Postmaster::open(dir).is_err() && !dir.join(SEAL_FILE).exists()) {
+        Some(_) => Err(Refusal::refused(
+            "PostgreSQL is stopped, and another member may have taken over from it: start pgfo and PostgreSQL, and run this command again",
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Without its physical slot, a standby can neither advance nor drop its copy of a failover slot.

@@ -128,7 +128,7 @@ pub(super) fn remove(
     if !plan.confirm(consent, report)? {
         return Ok(());
     }
-    stop()?;
+    stop(departure)?;
     // A server that the daemon started exits when its lock file is gone. It would otherwise call this host the primary for good.
     files::remove(&HttpLock::path(&config.node.run_directory))?;
     files::remove(&Path::new(CHECK_DIRECTORY).join(format!("{}.sock", config.cluster.name)))?;
@@ -253,9 +253,13 @@ fn alone(config: &Config, force: bool) -> Result<(), Refusal> {
 }
 
 /// Stops pgfo in an order that keeps PostgreSQL running: the daemon pauses the cluster, disarms the guard and exits.
-fn stop() -> Result<(), Refusal> {
+fn stop(departure: Departure) -> Result<(), Refusal> {
+    // Other members could take over from a primary whose daemon exits without its pause.
+    let needs_pause =
+        departure == Departure::Together && systemd::run(&["is-active", "pgfo.service"]).is_ok();
     systemd::run(&["disable", "--now", "pgfo.service"])?;
-    if systemd::run(&["show", "-P", "Result", "pgfo.service"])? == "timeout" {
+    let result = systemd::run(&["show", "-P", "Result", "pgfo.service"])?;
+    if result == "timeout" || needs_pause && result != "success" {
         // The guard is still armed, and would stop PostgreSQL when the lease expires.
         systemd::run(&["enable", "--now", "pgfo.service"])?;
         let why = "the daemon could not shut down cleanly, and the guard would have stopped PostgreSQL, so pgfo was started \
