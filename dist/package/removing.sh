@@ -5,8 +5,8 @@ prepare_removal() {
   if [ -e /etc/pgfo/pgfo.toml ] && systemctl --quiet is-enabled pgfo.service 2>/dev/null; then
     cat >&2 <<'END'
 pgfo: warning: this host is still set up as a member. PostgreSQL keeps pgfo's settings and replication slots, which no daemon maintains
-any more: commits may wait for ever for a standby that fails, and its slot keeps WAL. Unless you are about to install pgfo again, do so
-now, and run `pgfo leave` for the whole cluster, or `pgfo member remove` and `pgfo init --undo` for this host.
+any more: commits may wait for ever for a standby that fails, and its slot keeps WAL. To remove pgfo for good, install the package
+again and start pgfo. Then run `pgfo leave` for the whole cluster, or `pgfo member remove` and `pgfo init --undo` for this host.
 END
   fi
   if [ -d /run/systemd/system ]; then

@@ -64,7 +64,7 @@ pub use keys::{
 pub use last_valid::last_valid_places;
 pub use listed::{copy_members, keep_members, members_file, members_stored_at, read_members};
 pub use membership::{MEMBERS_MAX, Membership};
-pub use overrides::{FileChoices, Override, Overrides, TomlText, is_for_witness};
+pub use overrides::{FileChoices, Override, Overrides, TomlText};
 pub use peer_address::PeerAddress;
 pub use replication::check_synchronous_name;
 pub use schema::{Config, LOG_AGE_MIN, LOG_SIZE_MIN};
@@ -166,9 +166,9 @@ impl Config {
         self.membership.this_member()
     }
 
-    /// Returns whether a member is a witness. An unknown member has no more rights than one.
-    pub fn is_witness(&self, member: MemberId) -> bool {
-        self.membership.members().get(usize::from(member.0)).is_none_or(|it| it.conninfo.is_none())
+    /// Returns whether this member is a witness with a database role of its own.
+    pub const fn has_own_role(&self) -> bool {
+        self.postgres.is_none() && self.access.is_some()
     }
 
     /// Returns the virtual address that this member holds while it is the primary. A witness ignores `[vip]`.

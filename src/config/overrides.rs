@@ -27,7 +27,7 @@ impl std::fmt::Debug for TomlText {
 }
 
 /// Returns whether a witness receives a key. The others can hold secrets, and a witness does not need them.
-pub fn is_for_witness(key: &str) -> bool {
+fn is_for_witness(key: &str) -> bool {
     ["access.", "http.", "vip."].iter().any(|section| key.starts_with(section)) || key == "config.may_differ"
 }
 

@@ -48,8 +48,7 @@ pub(crate) fn connector(text: &str) -> Result<Connector, ConnInfoError> {
 
 /// Returns the connection string with which this member logs in to another one. With `[access]`, a witness has a role of its own.
 pub(crate) fn login(config: &Config, conninfo: &Conninfo) -> String {
-    let own_role = config.postgres.is_none() && config.access.is_some();
-    match ConnInfo::parameters_of(conninfo.expose()).ok().filter(|_| own_role) {
+    match ConnInfo::parameters_of(conninfo.expose()).ok().filter(|_| config.has_own_role()) {
         Some(mut parameters) => {
             parameters.insert("user".to_owned(), role::of_witness(&config.node.name));
             ConnInfo::of_parameters(&parameters)

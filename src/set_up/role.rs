@@ -120,6 +120,8 @@ mod tests {
         assert_eq!((of_witness("w1").as_str(), of_witness(&"w".repeat(63)).len()), ("pgfo_w_w1", 39));
         assert_eq!(password_of_witness("w1", "p"), "41ce5454115fcf13f56e507c5c1c9e34");
         let password = new_password();
-        assert!(password.len() == LENGTH && !set_password(ROLE, &password).contains(&password));
+        assert!(password.len() == LENGTH && password != new_password());
+        let statement = set_password(ROLE, &password);
+        assert!(statement.contains("PASSWORD 'SCRAM-SHA-256$") && !statement.contains(&password));
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The data members that have joined.
+/// Returns the data members that have not been removed.
 pub(crate) fn data_members(config: &Config) -> Vec<&str> {
     let members = config.membership.members().iter().filter(|it| !it.removed && it.conninfo.is_some());
     members.map(|member| member.name.as_str()).collect()
@@ -22,11 +22,8 @@ pub(crate) fn require_admitted(
     command: fn(&[String]) -> String,
 ) -> Result<(), Refusal> {
     // Only PostgreSQL knows which addresses `samenet` and `samehost` cover.
-    let admits = |ip| {
-        networks
-            .iter()
-            .any(|network| network::contains(network, ip) || network.starts_with("same") || network == "all")
-    };
+    let admits =
+        |ip| networks.iter().any(|network| network::contains(network, ip) || network.starts_with("same"));
     let mut clients =
         states.iter().flat_map(|(name, state)| state.other_clients.iter().map(move |ip| (name, *ip)));
     let Some((name, ip)) = clients.find(|(_, ip)| !admits(*ip)) else { return Ok(()) };

@@ -6,7 +6,7 @@ use crate::report::Report;
 use crate::{Target, load, require_data_member, vip};
 use pgfo_api::call::CallError;
 use pgfo_api::overrides::MemberSettings;
-use pgfo_config::{Config, Override, Overrides, TomlText, settable_key};
+use pgfo_config::{Config, Override, TomlText, Vip, settable_key};
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_peer::unix_now;
 use serde_json::json;
@@ -133,8 +133,8 @@ pub(crate) fn change(
     let preview = Replies::collect(config, Some(&overrides))?;
     preview.require_no_obstacle()?;
     require_same_files(&preview)?;
-    require_usable_address(config, &overrides)?;
     let next = config.with_overrides(&overrides);
+    require_usable_address(config, &next)?;
     super::access::require_same_clients(config, &next)?;
     require_fit_for_all(&preview, &next, &changed)?;
     if let Some(vip) = config
@@ -201,17 +201,12 @@ fn require_same_files(preview: &Replies<'_>) -> Result<(), Refusal> {
 }
 
 /// Refuses a new virtual address that this host could not serve, or that is in use. Only root can test that.
-fn require_usable_address(config: &Config, overrides: &Overrides) -> Result<(), Refusal> {
-    let is_new =
-        |new: &pgfo_config::Vip| config.vip.as_ref().is_none_or(|old| old.address.ip != new.address.ip);
-    match config
-        .with_overrides(overrides)
-        .vip
+fn require_usable_address(config: &Config, next: &Config) -> Result<(), Refusal> {
+    let is_new = |new: &&Vip| config.vip.as_ref().is_none_or(|old| old.address.ip != new.address.ip);
+    next.vip
+        .as_ref()
         .filter(|new| is_new(new) && rustix::process::geteuid().is_root())
-    {
-        Some(new) => vip::require_free(&new),
-        None => Ok(()),
-    }
+        .map_or(Ok(()), vip::require_free)
 }
 
 fn show(replies: &Replies<'_>, report: &mut Report) -> Exit {

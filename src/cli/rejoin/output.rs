@@ -212,6 +212,8 @@ mod tests {
         let loss = Loss { from: "0/3000060".to_owned(), ..Loss::default() };
         let news = News::Result(Outcome { loss: Some(loss), ..Outcome::default() });
         assert!(json_line(&news, &["0/3000060".to_owned()], false).contains(r#""unacknowledged":true"#));
-        assert!(!json_line(&news, &["0/5000000".to_owned()], false).contains("unacknowledged"));
+        let mut unmarked = json!(news);
+        unmarked["result"]["changed"] = false.into();
+        assert_eq!(json_line(&news, &["0/5000000".to_owned()], false), unmarked.to_string());
     }
 }

@@ -54,11 +54,6 @@ pub(crate) fn stored_keys(config: &Config, logger: &Logger) -> KeyList {
     load_or_default(config, KEYS, logger)
 }
 
-/// Returns whether this member is a witness with a database role of its own.
-const fn has_own_role(config: &Config) -> bool {
-    config.postgres.is_none() && config.access.is_some()
-}
-
 /// The parts of the daemon that [`Credentials`] uses.
 pub(crate) struct CredentialParts {
     pub(crate) config: watch::Receiver<Config>,
@@ -139,13 +134,13 @@ impl Credentials {
     pub(crate) async fn run(self: Rc<Self>) {
         let (mut keys, mut config) = (self.parts.peers.keys(), self.parts.config.clone());
         loop {
-            let has_own_role = has_own_role(&config.borrow());
+            let has_own_role = config.borrow().has_own_role();
             let is_stored = self.store_keys().await.is_ok();
             let is_current = self.update_password().await;
             tokio::select! {
                 Ok(()) = keys.changed() => self.offers_due.send_replace(()),
                 () = self.due.notified() => {}
-                true = async { config.wait_for(|it| self::has_own_role(it) != has_own_role).await.is_ok() } => {}
+                true = async { config.wait_for(|it| it.has_own_role() != has_own_role).await.is_ok() } => {}
                 () = tokio::time::sleep(RETRY_INTERVAL), if !(is_stored && is_current) => {}
             }
         }
@@ -191,7 +186,7 @@ impl Credentials {
         // K5: a witness could pass on a password of its own choice.
         if !self.parts.calls.is_other_witness(member) {
             self.generations.borrow_mut().insert(member, theirs.password_generation);
-            if theirs.password_generation > self.generation.get() || has_own_role(&self.parts.config.borrow())
+            if theirs.password_generation > self.generation.get() || self.parts.config.borrow().has_own_role()
             {
                 self.due.notify_one();
             }
@@ -241,7 +236,7 @@ impl Credentials {
             if config.shadow {
                 return Ok(());
             }
-            let (of, has_own_role) = (config.clone(), has_own_role(&config));
+            let (of, has_own_role) = (config.clone(), config.has_own_role());
             let lacks = has_own_role && off_thread(move || Logins::of(&of)?.password()).await.is_err();
             if let Some(member) = self.member_with_newer_password(lacks) {
                 let fetched = self.parts.calls.ask(member, &FetchPassword {}, CALL_TIMEOUT).await;
