@@ -224,13 +224,16 @@ pub(super) fn step(
     }
 }
 
-/// Returns whether the refusal may be temporary, because the standby was restarted a moment ago.
+/// Returns whether the refusal may be temporary, because the standby or its daemon was started a moment ago.
 const fn may_pass(why: NoSwitchover) -> bool {
     matches!(
         why,
         NoSwitchover::NoOtherStandby
             | NoSwitchover::NotStreaming { .. }
-            | NoSwitchover::NotElectable { why: Unelectable::PostgresDown | Unelectable::Unsettled, .. }
+            | NoSwitchover::NotElectable {
+                why: Unelectable::PostgresDown | Unelectable::Unsettled | Unelectable::LineageUnknown,
+                ..
+            }
     )
 }
 

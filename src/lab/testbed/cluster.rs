@@ -169,7 +169,8 @@ impl Cluster {
     /// Waits until every running daemon's status is healthy, with the same primary and a term of at least 1. Returns the first
     /// daemon's status.
     pub fn wait_healthy(&self, deadline: Deadline) -> Result<Status> {
-        self.wait_agreed("all daemons to be healthy and agree", deadline, Status::is_restored)
+        let is_ready = |status: &Status| status.is_restored() && status.knows_every_history();
+        self.wait_agreed("all daemons to be healthy and agree", deadline, is_ready)
     }
 
     /// Like [`Self::wait_healthy`], and waits until `confirming` members are synchronous standbys and the primary reports that each

@@ -2,7 +2,7 @@
 
 use super::error::{DemoError, Result};
 use super::sandbox::tail;
-use pgfo_events::Term;
+use pgfo_events::{Term, Unelectable};
 use serde_json::Value;
 use std::process::Output;
 
@@ -58,6 +58,12 @@ impl Status {
     pub fn is_restored(&self) -> bool {
         let only_losses = |faults: &Vec<Value>| faults.iter().all(|fault| fault["kind"] == "commits-lost");
         self.exit_code == 0 || self.exit_code == 1 && self.raw["faults"].as_array().is_some_and(only_losses)
+    }
+
+    /// Returns whether every standby has learned its timeline history. In a new cluster, that takes another heartbeat.
+    pub fn knows_every_history(&self) -> bool {
+        let unknown = pgfo_story::unelectable(&Unelectable::LineageUnknown);
+        self.raw["members"].as_array().into_iter().flatten().all(|it| it["unelectable_because"] != unknown)
     }
 
     /// Returns a short summary of this status, for an error message.
