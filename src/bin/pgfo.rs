@@ -35,6 +35,12 @@ enum Command {
     /// lacks. --copy-command runs as the user `postgres`, and cannot be combined with --from. A delayed standby is never
     /// promoted.
     Join(pgfo_cli::join::JoinArgs),
+    /// Runs a whole member in the foreground, without root or systemd, as in a container.
+    ///
+    /// The command creates the cluster or joins it, and then runs PostgreSQL and the daemon. On SIGTERM or SIGINT, a primary
+    /// switches over before it stops. The first member initializes its database with the variables and scripts of the official
+    /// PostgreSQL image.
+    Supervise(Box<pgfo_cli::supervise::SuperviseArgs>),
     /// Runs the pgfo daemon of a member, either next to PostgreSQL or as a witness.
     Daemon(pgfo_cli::daemon::DaemonArgs),
     /// Shows the state of the cluster. Exits with 0 if healthy, 1 if degraded, 2 without a primary, 7 if the daemon is
@@ -197,6 +203,7 @@ fn main() -> ExitCode {
     let serves = match &cli.command {
         Command::Daemon(args) => !args.check,
         Command::Guard(args) => args.serves(),
+        Command::Supervise(_) => true,
         _ => false,
     };
     match if serves { pgfo_cli::first_process::run_as_first_process() } else { Ok(None) } {
@@ -215,6 +222,7 @@ fn main() -> ExitCode {
             args,
             &pgfo_cli::daemon::Service { check: pgfo_daemon::check, run: pgfo_daemon::run },
         ),
+        Command::Supervise(args) => Ok(pgfo_cli::supervise::run(args)),
         Command::Status(args) => pgfo_cli::status::run(args),
         Command::Check(args) => Ok(pgfo_cli::check::run(args)),
         Command::Replay(args) => args.with_default_log().and_then(|args| {

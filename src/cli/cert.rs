@@ -143,13 +143,9 @@ pub fn ca(args: &CaArgs) -> anyhow::Result<Made> {
     certificate_name("member", &args.cluster)?;
     let (certificate, key) = (args.out.join("ca.crt"), args.out.join("ca.key"));
     prepare(&args.out, &[&certificate, &key], args.force)?;
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     // A random number distinguishes this authority from an earlier one of the same cluster. Verifiers look up issuers by name,
     // and would otherwise report a bad signature instead of an unknown authority.
-    let number: u32 = rand::random();
-    params.distinguished_name = subject(&format!("pgfo {} CA {number:08x}", args.cluster), &args.cluster);
+    let mut params = authority_parameters(&args.cluster, rand::random());
     let not_after = validity(&mut params, SystemTime::now(), args.days, None);
     let pair = KeyPair::generate().context("could not generate a key")?;
     let signed = params.self_signed(&pair).context("could not sign the CA certificate")?;
@@ -248,23 +244,53 @@ fn sign(
         "{} has expired: create a new one with \"pgfo cert ca --force\"",
         ca_crt.display()
     );
-    let dns_name = certificate_name(member, &cluster)?;
-    let mut params =
-        CertificateParams::new(vec![dns_name]).context("could not use the member's name in a certificate")?;
-    for address in addresses {
-        params.subject_alt_names.push(alternative_name(address)?);
-    }
-    params.distinguished_name = subject(member, &cluster);
-    params.is_ca = IsCa::ExplicitNoCa;
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages =
-        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    params.use_authority_key_identifier_extension = true;
+    let mut params = member_parameters(member, &cluster, addresses)?;
     let expires = validity(&mut params, now, days, Some(ca_expires));
     let issuer = Issuer::from_ca_cert_pem(&String::from_utf8_lossy(&ca_pem), signer)
         .with_context(|| format!("cannot use {}", ca_crt.display()))?;
     let signed = params.signed_by(key, &issuer).context("could not sign the member's certificate")?;
     Ok((signed.pem(), expires))
+}
+
+fn authority_parameters(cluster: &str, number: u32) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.distinguished_name = subject(&format!("pgfo {cluster} CA {number:08x}"), cluster);
+    params
+}
+
+fn member_parameters(member: &str, cluster: &str, addresses: &[String]) -> anyhow::Result<CertificateParams> {
+    let dns_name = certificate_name(member, cluster)?;
+    let mut params =
+        CertificateParams::new(vec![dns_name]).context("could not use the member's name in a certificate")?;
+    for address in addresses {
+        params.subject_alt_names.push(alternative_name(address)?);
+    }
+    params.distinguished_name = subject(member, cluster);
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    params.use_authority_key_identifier_extension = true;
+    Ok(params)
+}
+
+/// Returns the certificates of an authority and of a member, for keys that the caller has. Both are valid for `days`.
+pub(super) fn for_keys(
+    (cluster, authority): (&str, KeyPair),
+    (member, key): (&str, &KeyPair),
+    days: u32,
+) -> anyhow::Result<(String, String)> {
+    let number = authority.der_bytes().first_chunk().copied().map_or(0, u32::from_be_bytes);
+    let (mut ca, mut own) = (authority_parameters(cluster, number), member_parameters(member, cluster, &[])?);
+    let now = SystemTime::now();
+    validity(&mut ca, now, days, None);
+    validity(&mut own, now, days, None);
+    let certificate = ca.self_signed(&authority).context("could not sign the CA certificate")?;
+    let signed =
+        own.signed_by(key, &Issuer::new(ca, authority)).context("could not sign the member's certificate")?;
+    Ok((certificate.pem(), signed.pem()))
 }
 
 /// Reads the first certificate in `file`.

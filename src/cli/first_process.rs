@@ -1,7 +1,7 @@
 //! The first process of a container inherits every orphaned process there and has to reap it. An unreaped process keeps its
 //! PID, and PostgreSQL does not restart while its `postmaster.pid` names that PID.
 //!
-//! A daemon or guard that is the first process therefore runs its actual work in a child. The first process only reaps orphans
+//! A daemon, guard or supervisor that is the first process therefore runs its actual work in a child. The first process only reaps orphans
 //! and forwards signals. The child remains the parent of its own children.
 
 use anyhow::Context as _;

@@ -34,7 +34,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Recover from a failure", &["rejoin", "acknowledge", "adopt"]),
     ("Analyze a failover", &["explain", "replay", "incident"]),
     ("Simulate and measure", &["simulate", "sweep", "demo", "bench"]),
-    ("Run the services", &["daemon", "guard", "http", "vip"]),
+    ("Run the services", &["supervise", "daemon", "guard", "http", "vip"]),
 ];
 
 /// Returns the top-level command with a help text that lists its subcommands by task.

@@ -1,13 +1,14 @@
 //! The steps that `pgfo init` and `pgfo join` share: writing pgfo's files on this host and starting pgfo.
 
+use super::home::Home;
 use super::wait::{Progress, poll};
 use super::{ask, load_file};
 use pgfo_api::status::StatusReport;
 use pgfo_config::{Config, ConfigWriter, Http, PeerAddress, VipAddress};
 use pgfo_events::ListedMember;
 use pgfo_host::exit::Refusal;
-use pgfo_set_up::files::{self, CONFIG, FIRST_LINE, Owner, PASSWORDS, TLS_DIR, USER};
-use pgfo_set_up::{role, systemd};
+use pgfo_set_up::files::{self, CONFIG, FIRST_LINE};
+use pgfo_set_up::systemd;
 use pgfo_system::control::Request;
 use serde::Deserialize as _;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
@@ -61,11 +62,6 @@ pub(super) fn own_address(address: &str) -> Result<PeerAddress, Refusal> {
     }
 }
 
-/// Returns the connection string with which every host reaches a member's PostgreSQL.
-pub(super) fn conninfo(host: &str, port: u16) -> String {
-    format!("host={host} port={port} user={} dbname=postgres passfile={PASSWORDS}", role::ROLE)
-}
-
 /// Returns this host's configuration, if one exists that pgfo wrote.
 ///
 /// # Errors
@@ -99,6 +95,7 @@ beyond the limit it has no primary until the old one is back or you run `pgfo ad
 
 /// Returns the text of the configuration.
 pub(super) fn config_text(
+    home: &Home,
     cluster: &str,
     member: &str,
     beside: Option<&Beside>,
@@ -106,14 +103,26 @@ pub(super) fn config_text(
     members: &[ListedMember],
 ) -> String {
     let mut file = ConfigWriter::default();
-    file.comment(FIRST_LINE)
-        .comment("All settings are described in man pgfo and /usr/share/doc/pgfo/configuration.md");
+    let (supervised, text) = (home.supervised.as_ref(), |path: &Path| path.to_string_lossy().into_owned());
+    file.comment(if supervised.is_some() {
+        "Written by `pgfo supervise` at its first start."
+    } else {
+        FIRST_LINE
+    })
+    .comment("All settings are described in man pgfo and /usr/share/doc/pgfo/configuration.md");
     file.section("[cluster]").key("name", cluster).section("[node]").key("name", member);
+    if let Some(supervised) = supervised {
+        file.key("run_directory", text(&supervised.run_directory))
+            .key("listen", supervised.listen.to_string());
+        file.section("[log]").key("directory", text(&home.state.join(cluster)));
+    }
     if let Some(beside) = beside {
         file.section("[postgres]").key("conninfo", beside.conninfo.as_str());
-        file.key("data_directory", beside.data_dir.to_string_lossy().into_owned());
-        file.key("bin_directory", beside.bin_dir.to_string_lossy().into_owned());
-        file.section("[rejoin]").key("mode", "rewind");
+        file.key("data_directory", text(&beside.data_dir)).key("bin_directory", text(&beside.bin_dir));
+        if let Some(supervised) = supervised {
+            file.key("start_command", supervised.start_command.as_str());
+        }
+        file.section("[rejoin]").key("mode", if supervised.is_some() { "rebuild" } else { "rewind" });
         file.section("[failover]").comment(LAG_MAX_COMMENT).key("lag_max", "16MB");
         if beside.delayed {
             file.key("priority", 0);
@@ -128,8 +137,9 @@ pub(super) fn config_text(
             file.section("[config]").key("accept_changes", true);
         }
     }
-    file.section("[tls]").key("ca", format!("{TLS_DIR}/ca.crt"));
-    file.key("certificate", format!("{TLS_DIR}/{member}.crt")).key("key", format!("{TLS_DIR}/{member}.key"));
+    let tls = home.tls.display();
+    file.section("[tls]").key("ca", format!("{tls}/ca.crt"));
+    file.key("certificate", format!("{tls}/{member}.crt")).key("key", format!("{tls}/{member}.key"));
     if let Some(http) = http {
         file.http(http);
     }
@@ -153,26 +163,6 @@ pub(super) fn replace_conninfo(before: &str, after: &str) -> anyhow::Result<()> 
     files::change(Path::new(CONFIG), |text| {
         String::from_utf8_lossy(text).replace(&line(before), &line(after)).into_bytes()
     })
-}
-
-/// Writes the member's certificate and key, and the CA certificate.
-pub(super) fn write_certificates(member: &str, ca: &str, certificate: &str, key: &str) -> anyhow::Result<()> {
-    let owner = Owner::named(USER)?;
-    let dir = Path::new(TLS_DIR);
-    files::make_dir(Path::new("/etc/pgfo"), 0o755, Owner::ROOT)?;
-    files::make_dir(dir, 0o700, owner)?;
-    files::write(&dir.join("ca.crt"), ca, 0o644, owner)?;
-    files::write(&dir.join(format!("{member}.key")), key, 0o600, owner)?;
-    files::write(&dir.join(format!("{member}.crt")), certificate, 0o644, owner)
-}
-
-/// Writes the password of this member's database role, and that for local logins if there is one.
-pub(super) fn write_passwords(role: &str, password: &str, local: Option<&str>) -> anyhow::Result<()> {
-    let local = local.map(|password| format!("*:*:*:{}:{password}\n", role::LOCAL_ROLE)).unwrap_or_default();
-    let text = format!(
-        "# Written by pgfo: the password of the database role {role}.\n*:*:*:{role}:{password}\n{local}"
-    );
-    files::write(Path::new(PASSWORDS), &text, 0o600, Owner::named(USER)?)
 }
 
 /// Starts the daemon and the guard, and enables them at boot.

@@ -1,6 +1,7 @@
 //! `pgfo invite`: adds a member without a vote, and prints the invitation file with which its host joins.
 
 use super::call::call;
+use super::home::Home;
 use super::init::CERTIFICATE_DAYS;
 use super::member::{self, with_port};
 use super::overrides::set;
@@ -9,6 +10,7 @@ use super::wait::{Progress, poll};
 use super::{Target, cert, harden, host, keys, load_to_act, pipe, require_data_member};
 use anyhow::Context as _;
 use pgfo_api::credentials::InspectCredentials;
+use pgfo_api::membership::Members;
 use pgfo_config::{Config, PeerAddress, TomlText, read_duration, read_members};
 use pgfo_core::Nanos;
 use pgfo_events::{ListedMember, MemberList};
@@ -101,7 +103,8 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
     let address = with_port(&args.address);
     let address = PeerAddress::parse(&address).map_err(|why| format!("the address {address:?} {why}"))?;
     require_key(&args.authority)?;
-    let password = stored_password(role::ROLE).ok_or_else(|| {
+    let home = Home::packaged();
+    home.password(role::ROLE).ok_or_else(|| {
         let why =
             "this cluster was not set up by `pgfo init`, so the password of its database role is not known";
         let page = "/usr/share/doc/pgfo/members.md";
@@ -121,7 +124,7 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         }
         // Only a new invitation takes the privilege away, so that a repeated command cannot stop a WAL store.
         if args.keep_wal {
-            let_stream(&config, args, report)?;
+            let_stream(&config, (name, args.keep_wal), args.dry_run, report)?;
         }
         if args.dry_run {
             return Ok(None);
@@ -133,17 +136,9 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         return Ok(Some(Invitation { about, ..without_secrets(args, &config, list)? }));
     }
     let port = args.postgres_port.or_else(|| own_port(&config)).unwrap_or(5432);
-    let wanted = ListedMember {
-        name: name.clone(),
-        conninfo: (!args.witness).then(|| host::conninfo(address.host(), port)),
-        address: address.to_string(),
-        location: args.location.clone(),
-        // The member gets its vote once it has joined.
-        votes: false,
-        priority: None,
-        upstream: None,
-        removed: false,
-    };
+    let conninfo = (!args.witness).then(|| home.conninfo(address.host(), port));
+    let wanted =
+        ListedMember { location: args.location.clone(), ..member::newcomer(name, &address, conninfo) };
     // Sign before changing anything, because the name may be invalid in a certificate.
     let signed = cert::signed(name, &args.authority, &[], CERTIFICATE_DAYS).map_err(|e| format!("{e:#}"))?;
     require_trusted(&config, &args.authority)?;
@@ -168,7 +163,7 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         ));
     }
     report.add(format!("Issue a key for {name}, which replaces that of any earlier invitation."));
-    let_stream(&config, args, report)?;
+    let_stream(&config, (name, args.keep_wal), args.dry_run, report)?;
     if args.dry_run {
         report.print_changes();
         pipe::say(&format!("{name} can be invited; nothing was changed"));
@@ -177,28 +172,43 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
     report.changed = true;
     // Set the key first, so that a former host of this name is never admitted again.
     keys::invite(&config, name, &signed.certificate, valid_for, known.is_some())?;
-    let after = member::change(&config, &before, wanted, AGREED_WITHIN)?;
-    let list = written_list(&config, after.edition)?;
-    if config.access.is_some() {
-        harden::await_admitted(&config, after.primary.as_deref().unwrap_or_default(), name)?;
-    }
-    let invitation = without_secrets(args, &config, list)?;
+    let list = enlist(&config, &before, wanted)?;
+    let invitation = with_passwords(&home, without_secrets(args, &config, list)?)?;
     let invitation = Invitation {
         ca: pgfo_system::limited::read_to_string(args.authority.join("ca.crt"))
             .context("could not read the CA certificate")?,
         certificate: signed.certificate,
         key: signed.key,
-        password: if invitation.role() == role::ROLE {
-            password
-        } else {
-            role::password_of_witness(name, &password)
-        },
-        local_password: stored_password(role::LOCAL_ROLE)
-            .filter(|_| invitation.access.is_local_role_separate),
         ..invitation
     };
     member::await_votes(&config, AGREED_WITHIN);
     Ok(Some(invitation))
+}
+
+/// Gives the member list the entry `wanted`, and returns that list once the primary's PostgreSQL admits the member.
+pub(super) fn enlist(config: &Config, before: &Members, wanted: ListedMember) -> Result<MemberList, Refusal> {
+    let name = wanted.name.clone();
+    let after = member::change(config, before, wanted, AGREED_WITHIN)?;
+    let list = written_list(config, after.edition)?;
+    if config.access.is_some() {
+        harden::await_admitted(config, after.primary.as_deref().unwrap_or_default(), &name)?;
+    }
+    Ok(list)
+}
+
+/// Adds the passwords that the invited member needs.
+pub(super) fn with_passwords(home: &Home, invitation: Invitation) -> anyhow::Result<Invitation> {
+    let password =
+        home.password(role::ROLE).with_context(|| format!("could not read {}", home.passwords.display()))?;
+    Ok(Invitation {
+        password: if invitation.role() == role::ROLE {
+            password
+        } else {
+            role::password_of_witness(&invitation.member, &password)
+        },
+        local_password: home.password(role::LOCAL_ROLE).filter(|_| invitation.access.is_local_role_separate),
+        ..invitation
+    })
 }
 
 fn require_key(authority: &Path) -> Result<(), Refusal> {
@@ -265,20 +275,24 @@ fn own_instance(config: &Config) -> anyhow::Result<Option<instance::Instance>> {
 }
 
 /// Lists a witness among those whose roles may stream WAL, or removes the name from that list.
-fn let_stream(config: &Config, args: &InviteArgs, report: &mut Report) -> Result<(), Refusal> {
-    let Some(access) =
-        config.access.as_ref().filter(|it| it.wal_witnesses.contains(&args.name) != args.keep_wal)
+pub(super) fn let_stream(
+    config: &Config,
+    (witness, keeps_wal): (&String, bool),
+    dry_run: bool,
+    report: &mut Report,
+) -> Result<(), Refusal> {
+    let Some(access) = config.access.as_ref().filter(|it| it.wal_witnesses.contains(witness) != keeps_wal)
     else {
         return Ok(());
     };
     let mut names: Vec<String> =
-        access.wal_witnesses.iter().filter(|name| **name != args.name).cloned().collect();
-    names.extend(args.keep_wal.then(|| args.name.clone()));
-    let verb = if args.keep_wal { "Allow" } else { "Forbid" };
-    report.add(format!("{verb} the role of {} to stream WAL (access.wal_witnesses).", args.name));
+        access.wal_witnesses.iter().filter(|name| *name != witness).cloned().collect();
+    names.extend(keeps_wal.then(|| witness.clone()));
+    let verb = if keeps_wal { "Allow" } else { "Forbid" };
+    report.add(format!("{verb} the role of {witness} to stream WAL (access.wal_witnesses)."));
     let wanted = [("access.wal_witnesses", Some(TomlText::of_list(&names)))].into();
-    set::change(config, wanted, args.dry_run, &mut Report::default())?;
-    report.changed |= !args.dry_run;
+    set::change(config, wanted, dry_run, &mut Report::default())?;
+    report.changed |= !dry_run;
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! The steps of `pgfo invite`, `pgfo join` and `pgfo member` that concern a member's key.
 
 use super::call::call;
-use super::host;
+use super::home::Home;
 use anyhow::Context as _;
 use pgfo_api::call::CallError;
 use pgfo_api::credentials::SetKey;
@@ -74,7 +74,7 @@ pub(super) fn has_used(config: &Config, invitation: &Invitation) -> bool {
     installed == Some(key) || keys.is_ok_and(|keys| keys.is_retired(&invitation.member, key))
 }
 
-fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
+pub(super) fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -139,7 +139,7 @@ pub(super) fn take_over(config: &Config, invitation: &Invitation) -> Result<(), 
         return Ok(());
     }
     let Invitation { member, ca, certificate, key, .. } = invitation;
-    host::write_certificates(member, ca, certificate, key)?;
+    Home::packaged().write_certificates(member, ca, certificate, key)?;
     systemd::run(&["try-reload-or-restart", "pgfo.service"])?;
     Ok(())
 }

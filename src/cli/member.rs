@@ -285,16 +285,25 @@ fn added(add: &AddArgs, members: &Members) -> Result<ListedMember, Refusal> {
         let why = format!("{} is already a member: use `pgfo member set` to change it", add.name);
         return Err(Refusal { exit: Exit::Refused, why });
     }
+    let conninfo = add.conninfo.clone().filter(|_| !add.witness);
     Ok(ListedMember {
-        name: add.name.clone(),
-        address: with_port(&add.address),
-        conninfo: add.conninfo.clone().filter(|_| !add.witness),
         location: add.location.clone(),
+        ..newcomer(&add.name, &with_port(&add.address), conninfo)
+    })
+}
+
+/// Returns the entry of a new member. It gets its vote once it has joined.
+pub(crate) fn newcomer(name: &str, address: &impl ToString, conninfo: Option<String>) -> ListedMember {
+    ListedMember {
+        name: name.to_owned(),
+        address: address.to_string(),
+        conninfo,
+        location: "default".to_owned(),
         votes: false,
         priority: None,
         upstream: None,
         removed: false,
-    })
+    }
 }
 
 fn set(member: &mut ListedMember, change: &str) -> Result<(), String> {

@@ -15,7 +15,6 @@ use pgfo_set_up::transfer::{
 };
 use pgfo_system::limited;
 use pgfo_system::os::if_there;
-use rustix::process::{getegid, geteuid};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
@@ -85,10 +84,9 @@ impl Member<'_> {
         let remote = config.this_member().conninfo.as_ref().map(|own| parsed(own.expose())).transpose()?;
         let local = local.hosts().first().context("postgres.conninfo names no server")?;
         let host = remote.as_ref().and_then(|remote| remote.hosts().first()).unwrap_or(local);
-        let this_user = Owner { uid: geteuid().as_raw(), gid: getegid().as_raw() };
         let owner = if_there(Owner::of(data_dir))
             .with_context(|| format!("could not examine {}", data_dir.display()))?;
-        let owner = owner.unwrap_or(this_user);
+        let owner = owner.unwrap_or_else(Owner::of_process);
         let target = Target::find(data_dir, &postgres.bin_directory, owner)?;
         let target = Target { member: config.node.name.clone(), ..target };
         let socket_dir = local.is_socket().then_some(local.name.as_str());

@@ -1,5 +1,6 @@
 //! The timing presets: named sets of values for the timing keys. A key that is set in the file takes precedence over the preset.
 
+use super::keys::Lease;
 use super::schema::Config;
 use super::shown::Toml;
 use super::table::{Key, Table, Unset, literal};
@@ -28,6 +29,17 @@ impl Preset {
     pub fn value(self, key: &str) -> Option<Nanos> {
         presets(key).map(|values| values[self as usize])
     }
+
+    /// Returns [`Config::tolerated_stall`] for a file that sets no timing key.
+    pub fn tolerated_stall(self) -> Nanos {
+        let value = |key| self.value(key).unwrap_or_default();
+        let lease = Lease { duration: value("lease.duration") };
+        tolerated_stall(&lease, value("fencing.reserve"), value("heartbeat.interval"))
+    }
+}
+
+const fn tolerated_stall(lease: &Lease, reserve: Nanos, interval: Nanos) -> Nanos {
+    Nanos(lease.counted().0.saturating_sub(reserve.0.saturating_add(interval.0)))
 }
 
 impl Config {
@@ -78,8 +90,7 @@ impl Config {
 
     /// Returns the longest stall of the primary's host or network that cannot end its lease.
     pub const fn tolerated_stall(&self) -> Nanos {
-        let needed = self.fencing.reserve.0.saturating_add(self.heartbeat.interval.0);
-        Nanos(self.lease.counted().0.saturating_sub(needed))
+        tolerated_stall(&self.lease, self.fencing.reserve, self.heartbeat.interval)
     }
 }
 

@@ -28,7 +28,8 @@ pub(crate) fn listening(config: &Config) -> Listening {
 /// Returns the listen address that this member has if its address is `own`.
 pub(crate) fn listening_as(config: &Config, own: &PeerAddress) -> Listening {
     if let Some(address) = config.node.listen {
-        let because = (address.to_string() != own.to_string())
+        let covers_own = address.ip().is_unspecified() && address.port() == own.port();
+        let because = (!covers_own && address.to_string() != own.to_string())
             .then(|| format!("node.listen is set, and the other members connect to {own}"));
         return Listening { address, because };
     }

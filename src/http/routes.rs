@@ -17,6 +17,10 @@ pub(super) async fn respond(source: &Rc<Source>, request: &Parts) -> Response {
     }
     match patroni::first_segment(request.uri.path()) {
         "/metrics" => metrics::respond(source).await,
+        "/redundancy" => match source.monitoring().await.and_then(|it| it.redundancy()) {
+            Ok(()) => response::text(StatusCode::OK, "The cluster could lose any one member."),
+            Err(why) => response::text(StatusCode::SERVICE_UNAVAILABLE, &why),
+        },
         "/status" => match source.monitoring().await {
             Ok(monitoring) => response::json(StatusCode::OK, &json!(monitoring.status)),
             Err(why) => response::text(StatusCode::SERVICE_UNAVAILABLE, &why),
@@ -28,4 +32,5 @@ pub(super) async fn respond(source: &Rc<Source>, request: &Parts) -> Response {
 /// Returns whether the request is a health check. Its status code needs no authentication, and it overtakes other requests.
 pub(super) fn is_health_check(request: &Parts) -> bool {
     patroni::is_health_check(request.uri.path())
+        || patroni::first_segment(request.uri.path()) == "/redundancy"
 }

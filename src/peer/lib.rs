@@ -39,4 +39,4 @@ pub use link::{PeerHandle, PeerLink, PeerStatus, SendOutcome, StartError};
 pub use tls::{TlsFileError, TlsMaterial, TlsPaths};
 pub use tls_fault::{FaultSide, TlsFault, TlsFaultKind};
 pub use trial::connect_to;
-pub use visit::{ConfigurationRequest, Visitor};
+pub use visit::{ConfigurationRequest, Visitor, reply_to_question};

@@ -1,4 +1,5 @@
-//! Connects a host to a member before that host has a daemon. It presents its invitation, or reads the configuration.
+//! Connects a host to a member before that host has a daemon. It presents its invitation, reads the configuration, or asks the
+//! member's supervisor.
 
 use crate::frame;
 use crate::handshake::{self, Hello, HelloExtensions, ProcessNonce, Refusal};
@@ -14,6 +15,7 @@ use tokio::time::timeout;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(40);
+const QUESTION_BYTES_MAX: usize = 1 << 20;
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// A member that asks for the configuration, and the channel for the reply.
@@ -27,6 +29,26 @@ pub struct Visitor<'a> {
 }
 
 impl Visitor<'_> {
+    async fn connect(&self, member: &str, address: &str) -> anyhow::Result<BoxedDuplex> {
+        let (name, stream) = (tls::server_name(member, self.cluster)?, TcpStream::connect(address).await?);
+        Ok(Box::new(self.material.connector.connect(name, stream).await?))
+    }
+
+    /// Sends one question to the supervisor of `member` at `address`, and returns its reply.
+    pub async fn ask(
+        &self,
+        (member, address): (&str, &str),
+        question: &[u8],
+        within: Duration,
+    ) -> anyhow::Result<Vec<u8>> {
+        let mut stream = timeout(HANDSHAKE_TIMEOUT, self.connect(member, address)).await??;
+        stream.write_all(&frame::wrap(question, QUESTION_BYTES_MAX)?).await?;
+        stream.flush().await?;
+        let mut reply = Vec::new();
+        timeout(within, frame::read_body(&mut stream, REPLY_BYTES_MAX, &mut reply)).await??;
+        Ok(reply)
+    }
+
     async fn present(
         &self,
         (member, address): (&str, &str),
@@ -43,9 +65,7 @@ impl Visitor<'_> {
             extensions: HelloExtensions::default(),
         };
         let presenting = async {
-            let (name, stream) =
-                (tls::server_name(member, self.cluster)?, TcpStream::connect(address).await?);
-            let mut stream: BoxedDuplex = Box::new(self.material.connector.connect(name, stream).await?);
+            let mut stream = self.connect(member, address).await?;
             let refusal = handshake::present(&mut stream, &hello, purpose).await?;
             Ok((stream, refusal))
         };
@@ -93,4 +113,18 @@ pub(crate) fn answer(
             anyhow::Ok(stream.shutdown().await?)
         }));
     }
+}
+
+/// Replies to the one question of [`Visitor::ask`] on `stream`, if the visitor has a certificate of the cluster's authority.
+pub async fn reply_to_question(
+    material: &TlsMaterial,
+    stream: TcpStream,
+    reply: impl AsyncFnOnce(Vec<u8>) -> anyhow::Result<Vec<u8>>,
+) -> anyhow::Result<()> {
+    let (mut stream, mut question) =
+        (timeout(HANDSHAKE_TIMEOUT, material.acceptor.accept(stream)).await??, Vec::new());
+    timeout(HANDSHAKE_TIMEOUT, frame::read_body(&mut stream, QUESTION_BYTES_MAX, &mut question)).await??;
+    let reply = frame::wrap(&reply(question).await?, REPLY_BYTES_MAX)?;
+    timeout(REPLY_TIMEOUT, stream.write_all(&reply)).await??;
+    Ok(timeout(REPLY_TIMEOUT, stream.shutdown()).await??)
 }

@@ -40,6 +40,10 @@ pub struct Owner {
 impl Owner {
     pub const ROOT: Self = Self { uid: 0, gid: 0 };
 
+    pub fn of_process() -> Self {
+        Self { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() }
+    }
+
     /// Returns the owner of an existing path.
     pub fn of(path: &Path) -> io::Result<Self> {
         fs::metadata(path).map(|meta| Self { uid: meta.uid(), gid: meta.gid() })
@@ -63,13 +67,20 @@ impl Owner {
 
     /// Returns a command that runs `program` as this user.
     pub fn command(self, program: &Path) -> Command {
-        as_user(self.uid, self.gid, program)
+        // Only root may set its groups, even to those that it has.
+        let is_this_user = self.uid != 0 && self == Self::of_process();
+        if is_this_user { Command::new(program) } else { as_user(self.uid, self.gid, program) }
     }
 }
 
-/// Returns the password of a role that a setup command or a rotation wrote. A pooler's console may have another one.
+/// Returns the password of a role from the packaged password file.
 pub fn stored_password(role: &str) -> Option<String> {
-    let text = pgfo_system::limited::read_to_string(PASSWORDS).ok()?;
+    password_in(Path::new(PASSWORDS), role)
+}
+
+/// Returns the password of a role that a setup command or a rotation wrote. A pooler's console may have another one.
+pub fn password_in(file: &Path, role: &str) -> Option<String> {
+    let text = pgfo_system::limited::read_to_string(file).ok()?;
     text.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
         let mut fields = line.rsplitn(4, ':');
         let (password, user, database) = (fields.next()?, fields.next()?, fields.next()?);

@@ -1,6 +1,6 @@
 //! Finds the PostgreSQL instances on this host by their processes, and queries them as a superuser.
 
-use super::files::{Owner, PASSWORDS, USER};
+use super::files::{Owner, USER};
 use super::login::{self, Login};
 use anyhow::{Context as _, bail};
 use pgfo_postgres::{ConnInfo, unit_of};
@@ -38,6 +38,8 @@ pub struct Instance {
     pub owner: Owner,
     /// The systemd unit that runs the instance.
     pub unit: Option<String>,
+    /// The superuser as which the owner logs in, unless it has the owner's name.
+    pub superuser: Option<String>,
 }
 
 /// Returns the instances that run directly on this host. Instances in containers are excluded.
@@ -100,6 +102,7 @@ fn postmaster(pid: i32) -> Option<Instance> {
         },
         owner,
         unit: unit_of(pid).ok().flatten(),
+        superuser: None,
         data_dir,
     })
 }
@@ -180,6 +183,7 @@ impl Instance {
         command.args(["-F", &VALUE_ENDS.to_string(), "-R", &ROW_ENDS.to_string()]);
         command.arg("-p").arg(self.port.to_string()).arg("-h").arg(&self.socket_dir);
         login.apply(&mut command);
+        command.envs(self.superuser.iter().map(|name| ("PGUSER", name)));
         command.env("PGAPPNAME", "pgfo").env("PGCONNECT_TIMEOUT", "10").env("LC_ALL", "C").current_dir("/");
         command.env("PGCLIENTENCODING", "UTF8");
         let asking = || format!("could not query the PostgreSQL instance in {}", self.data_dir.display());
@@ -218,12 +222,14 @@ impl Instance {
 #[error("{0}")]
 pub struct NoLogin(String);
 
-/// Returns the connection string for the daemon, which logs in as `role` or else as its operating system user.
-pub fn daemon_conninfo(socket_dir: &Path, port: u16, role: Option<&str>) -> String {
-    let (socket, port) = (socket_dir.to_string_lossy(), port.to_string());
+/// Returns the connection string for the daemon, which logs in as `role` with the file `passwords`, or else as its operating
+/// system user.
+pub fn daemon_conninfo(socket_dir: &Path, port: u16, role: Option<&str>, passwords: &Path) -> String {
+    let (socket, port, passwords) =
+        (socket_dir.to_string_lossy(), port.to_string(), passwords.to_string_lossy());
     let user = role.unwrap_or(USER);
     let parameters = [("host", &*socket), ("port", &port), ("user", user), ("dbname", "postgres")];
-    ConnInfo::of_parameters(parameters.into_iter().chain(role.map(|_| ("passfile", PASSWORDS))))
+    ConnInfo::of_parameters(parameters.into_iter().chain(role.map(|_| ("passfile", &*passwords))))
 }
 
 /// Selects the instance with the given data directory, or the only running instance if no directory is given.

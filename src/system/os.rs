@@ -197,11 +197,18 @@ pub fn wall_now() -> WallNanos {
     WallNanos(t.tv_sec * 1_000_000_000 + t.tv_nsec)
 }
 
-/// Reads the kernel's boot identity.
+/// A supervisor sets this variable to a new random number at each start. Containers share the kernel's boot ID, but the start of a
+/// container is its boot: no process of the member survives it.
+pub const BOOT_VARIABLE: &str = "PGFO_BOOT";
+
+/// Returns the identity of this boot of the host, or of this start of the supervisor.
 pub fn boot_id() -> io::Result<BootId> {
-    let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-    let hex: String = text.trim().chars().filter(|c| *c != '-').collect();
-    u128::from_str_radix(&hex, 16).map(BootId).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
+    let read = |text: &str| {
+        u128::from_str_radix(&text.trim().replace('-', ""), 16)
+            .map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
+    };
+    let supervisor = std::env::var(BOOT_VARIABLE).map_or(Ok(0), |text| read(&text))?;
+    Ok(BootId(read(&std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?)? ^ supervisor))
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! Tests of the packages and of the documented setup commands, on hosts with systemd.
+//! Tests of the packages and of the documented setup commands, on hosts with systemd, and of the supervisor.
 
 mod ansible;
 mod backups;
+mod containers;
 #[path = "../hosts/mod.rs"]
 mod hosts;
 mod joining;
@@ -12,6 +13,7 @@ mod once;
 mod packages;
 mod quick_start;
 mod rolling_upgrade;
+mod supervisor;
 mod support;
 mod units;
 mod vip;

@@ -3,11 +3,13 @@
 mod text;
 
 use super::call::call;
+use super::member_hosts::{MemberHost, MemberHosts};
 use super::servers::{self, Server};
 use super::{Target, load, pipe};
+use anyhow::Context as _;
 use pgfo_api::call::CallError;
 use pgfo_api::http_endpoint::{FindHttp, HttpEndpoint};
-use pgfo_config::{Config, PeerAddress};
+use pgfo_config::{Config, HTTP_PORT, PeerAddress, Preset};
 use pgfo_host::exit::{Exit, Refusal};
 use std::io::Write as _;
 use std::time::Duration;
@@ -30,16 +32,29 @@ pub struct HaproxyArgs {
     /// Uses this HTTP server for a member instead of asking its daemon, as in node2=https://10.0.0.2:8008. Can be repeated.
     #[arg(long, value_name = "MEMBER=URL", value_parser = member_url)]
     http_url: Vec<(String, HttpEndpoint)>,
+    /// Takes the data members from this list of `pgfo supervise`, with the ports 5432 and 8008, and asks no daemon.
+    #[arg(long, value_name = "LIST", conflicts_with_all = ["http_url", "config"])]
+    members: Option<MemberHosts>,
+    /// With --members: the timing preset of the cluster.
+    #[arg(long, value_name = "default|fast|tolerant", requires = "members")]
+    timing: Option<Preset>,
 }
 
 /// Prints the configuration, or nothing if HAProxy could not find every possible primary with it.
 pub fn run(args: &HaproxyArgs) -> anyhow::Result<Exit> {
-    let config = load(&args.target.config)?;
-    let servers = servers::of(&config)?;
     anyhow::ensure!(
         args.options.read_write_port != args.options.read_only_port,
         "--read-write-port and --read-only-port must differ"
     );
+    if let Some(hosts) = &args.members {
+        let members = hosts.0.iter().map(supervised).collect::<Option<Vec<_>>>().filter(|it| !it.is_empty());
+        let stall_ms = args.timing.unwrap_or(Preset::Default).tolerated_stall().as_millis();
+        let members = members.context("--members names no member")?;
+        write!(pipe::stdout(), "{}", text::configuration("pgfo", &members, stall_ms, &args.options))?;
+        return Ok(Exit::Ok);
+    }
+    let config = load(&args.target.config)?;
+    let servers = servers::of(&config)?;
     for (name, _) in &args.http_url {
         let is_known = servers.iter().any(|server| server.member == *name);
         anyhow::ensure!(
@@ -71,6 +86,16 @@ pub fn run(args: &HaproxyArgs) -> anyhow::Result<Exit> {
         )?;
     }
     Ok(exit)
+}
+
+fn supervised(MemberHost { name, address }: &MemberHost) -> Option<Checked> {
+    let server = Server { member: name.clone(), address: servers::address(address.host(), 5432)? };
+    Some(Checked {
+        server,
+        check: servers::address(address.host(), HTTP_PORT)?,
+        tls: false,
+        is_wildcard: true,
+    })
 }
 
 type Answer = Result<Option<HttpEndpoint>, CallError>;

@@ -26,7 +26,7 @@ pub(super) struct Choices {
     policy: Option<ReplicationPolicy>,
     /// Timing preset: `fast` for bare metal on a LAN, or `tolerant` for noisy clouds and WANs.
     #[arg(long, value_name = "default|fast|tolerant", conflicts_with = "undo")]
-    timing: Option<Preset>,
+    pub(super) timing: Option<Preset>,
 }
 
 impl Choices {
@@ -74,23 +74,23 @@ impl Choices {
         };
         std::iter::once(mode).chain(self.timing.map(|preset| format!("Use the timing preset \"{preset}\".")))
     }
+}
 
-    /// Returns the sections for the configuration file. It has none for the defaults.
-    pub(super) fn sections(&self, replication: Replication) -> String {
-        let (mut file, default) = (ConfigWriter::default(), Replication::default());
-        if replication.is_quorum() {
-            file.section("\n[replication]").key("mode", replication.mode.to_string());
-            if replication.standbys != default.standbys {
-                file.key("standbys", i64::from(replication.standbys));
-            }
-            file.key("policy", replication.policy.to_string());
+/// Returns the sections for the configuration file. It has none for the defaults.
+pub(crate) fn sections(replication: Replication, preset: Option<Preset>) -> String {
+    let (mut file, default) = (ConfigWriter::default(), Replication::default());
+    if replication.is_quorum() {
+        file.section("\n[replication]").key("mode", replication.mode.to_string());
+        if replication.standbys != default.standbys {
+            file.key("standbys", i64::from(replication.standbys));
         }
-        let mut timing = ConfigWriter::default();
-        if let Some(preset) = self.timing.filter(|preset| *preset != Preset::Default) {
-            timing.section("\n[timing]").key("preset", preset.to_string());
-        }
-        file.finish() + &timing.finish()
+        file.key("policy", replication.policy.to_string());
     }
+    let mut timing = ConfigWriter::default();
+    if let Some(preset) = preset.filter(|preset| *preset != Preset::Default) {
+        timing.section("\n[timing]").key("preset", preset.to_string());
+    }
+    file.finish() + &timing.finish()
 }
 
 fn check_name(member: &str) -> Result<(), Refusal> {
@@ -154,11 +154,11 @@ mod tests {
         let (replication, policy) = (Some(ReplicationMode::Quorum), Some(ReplicationPolicy::Strict));
         let choices = Choices { replication, standbys: Some(2), policy, timing: Some(Preset::Fast) };
         let wanted = choices.replication().unwrap();
-        let config = Config::example("a:1", "b:1", &choices.sections(wanted));
+        let config = Config::example("a:1", "b:1", &sections(wanted, choices.timing));
         assert_eq!((config.replication, config.timing.preset), (wanted, Preset::Fast));
         assert!(choices.check("a", Some(&config)).is_ok() && choices.check("walreceiver", None).is_err());
         let refusal = choices.check("a", Some(&Config::example("a:1", "b:1", ""))).unwrap_err();
         assert!(refusal.why.contains("`pgfo replication`"), "{}", refusal.why);
-        assert_eq!(Choices { timing: None, ..choices }.sections(Replication::default()), "");
+        assert_eq!(sections(Replication::default(), None), "");
     }
 }

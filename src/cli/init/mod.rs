@@ -1,12 +1,14 @@
 //! `pgfo init`: makes the host of a running PostgreSQL the first member of a new cluster. It lists all changes before it makes
 //! them, and can undo them.
 
-mod choices;
+pub(crate) mod choices;
+pub(crate) mod roles;
 
 use super::consent::{self, Consent};
+use super::home::Home;
 use super::host::{self, Beside, config_text, own_address};
 use super::http_option::{self, HttpOption};
-use super::member::with_port;
+use super::member::{self, with_port};
 use super::overrides::set;
 use super::pipe::say;
 use super::plan::Plan;
@@ -27,6 +29,7 @@ use pgfo_set_up::network::{self, Reach};
 use pgfo_set_up::settings::{self, Changes, Server, SetupOptions};
 use pgfo_set_up::{role, systemd};
 use pgfo_system::finding::Check;
+use roles::Roles;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -94,15 +97,11 @@ struct HostState {
     instance: Instance,
     server: Server,
     changes: Changes,
-    /// Whether the database role exists.
-    role: bool,
-    /// The statements that create the superuser for the daemon's local login, unless it exists or `postgres` serves as one.
-    local_statements: Vec<String>,
     /// The networks that a repeated command changes for the whole cluster.
     new_networks: Option<Vec<String>>,
     access: Access,
     vip: Option<VipAddress>,
-    password: Option<String>,
+    roles: Roles,
     has_authority: bool,
     has_config: bool,
     runs: bool,
@@ -157,7 +156,7 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
         true => choices::ask(&found.member.name, &choices::cautions(&found.instance)?)?,
         false => args.choices.replication().unwrap_or_default(),
     };
-    found.apply(accepts, http.as_ref(), &args.choices.sections(replication))?;
+    found.apply(accepts, http.as_ref(), &choices::sections(replication, args.choices.timing))?;
     let config = load(Path::new(CONFIG))?;
     let me = &found.member.name;
     host::await_report(&config, LEADS_WITHIN, |report| match report.primary.as_ref() == Some(me) {
@@ -304,34 +303,17 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
     if !changes.is_empty() {
         require_valid_files(&instance)?;
     }
-    let member = ListedMember {
-        conninfo: Some(host::conninfo(address.host(), instance.port)),
-        address: address.to_string(),
-        name,
-        location: "default".to_owned(),
-        votes: true,
-        priority: None,
-        upstream: None,
-        removed: false,
-    };
+    let conninfo = Home::packaged().conninfo(address.host(), instance.port);
+    let member = ListedMember { votes: true, ..member::newcomer(&name, &address, Some(conninfo)) };
     if before.is_none() {
         test_own_ports(&member, &address)?;
     }
-    let is_superuser =
-        |role: &str| instance.ask(&format!("SELECT rolsuper FROM pg_roles WHERE rolname = '{role}'"));
-    let local_statements = match access.local_login() {
-        Some(role) if is_superuser(role)? == [["t"]] && files::stored_password(role).is_some() => Vec::new(),
-        Some(role) => role::local_statements(role, role == role::ROLE || !is_superuser(role)?.is_empty()),
-        None => Vec::new(),
-    };
     Ok(HostState {
         cluster: args.cluster.clone(),
-        role: !is_superuser(role::ROLE)?.is_empty(),
-        local_statements,
+        roles: Roles::inspect(&Home::packaged(), &instance, server.major, &access)?,
         new_networks,
         access,
         vip: args.vip,
-        password: files::stored_password(role::ROLE),
         // The operator may keep the authority of a running cluster elsewhere.
         has_authority: has_authority(&args.cluster)? || before.is_some(),
         has_config: before.is_some(),
@@ -379,10 +361,6 @@ fn has_authority(cluster: &str) -> Result<bool, Refusal> {
 }
 
 impl HostState {
-    fn has_role(&self) -> bool {
-        self.role && self.password.is_some()
-    }
-
     fn plan(&self) -> Plan {
         let mut plan = Plan { restart: self.changes.needs_restart(), ..Plan::default() };
         let Self { changes, member, instance, .. } = self;
@@ -395,17 +373,18 @@ impl HostState {
                 changes.clients.clone(),
             );
         }
-        if !self.has_role() {
-            let password = if self.role { "with a new password" } else { "with a generated password" };
+        if !self.roles.has_role() {
+            let password =
+                if self.roles.exists { "with a new password" } else { "with a generated password" };
             plan.add(
                 format!("Set up a database role for the members, {password} in {PASSWORDS}:"),
-                role::statements(self.server.major, self.role),
+                role::statements(self.server.major, self.roles.exists),
             );
         }
-        if !self.local_statements.is_empty() {
+        if !self.roles.local_statements.is_empty() {
             let what =
                 format!("Set up a role for the daemon's local login, because {USER} needs a password there:");
-            plan.add(what, self.local_statements.clone());
+            plan.add(what, self.roles.local_statements.clone());
         }
         if let Some(networks) = &self.new_networks {
             plan.add("Admit the members from these networks (access.networks):", networks.clone());
@@ -445,35 +424,12 @@ impl HostState {
         plan
     }
 
-    fn set_up_roles(&self) -> anyhow::Result<()> {
-        if self.has_role() && self.local_statements.is_empty() {
-            return Ok(());
-        }
-        let password = self.password.clone().unwrap_or_else(role::new_password);
-        let local = self.access.is_local_role_separate;
-        let local =
-            local.then(|| files::stored_password(role::LOCAL_ROLE).unwrap_or_else(role::new_password));
-        let mut statements = Vec::new();
-        if !self.has_role() {
-            statements.extend(role::statements(self.server.major, self.role));
-            statements.push(role::set_password(role::ROLE, &password));
-            statements.extend((!self.role).then(|| role::mark(role::ROLE)));
-        }
-        statements.extend(self.local_statements.clone());
-        statements.extend(
-            local
-                .iter()
-                .flat_map(|it| [role::set_password(role::LOCAL_ROLE, it), role::mark(role::LOCAL_ROLE)]),
-        );
-        host::write_passwords(role::ROLE, &password, local.as_deref())?;
-        self.instance.ask(&role::script(statements)).map(drop)
-    }
-
     fn apply(&self, accept_changes: bool, http: Option<&Http>, sections: &str) -> Result<(), Refusal> {
         let Self { changes, member, instance, .. } = self;
         self.units.try_drop_in()?;
-        files::make_dir(Path::new("/etc/pgfo"), 0o755, Owner::ROOT)?;
-        self.set_up_roles()?;
+        let home = Home::packaged();
+        home.create()?;
+        self.roles.set_up(&home, instance)?;
         changes.write()?;
         if !self.has_authority {
             let out = PathBuf::from(AUTHORITY);
@@ -493,12 +449,13 @@ impl HostState {
             let signed = cert::signed(&member.name, Path::new(AUTHORITY), &[], CERTIFICATE_DAYS)?;
             let ca = pgfo_system::limited::read_to_string(Path::new(AUTHORITY).join("ca.crt"))
                 .context("could not read the CA certificate")?;
-            host::write_certificates(&member.name, &ca, &signed.certificate, &signed.key)?;
+            home.write_certificates(&member.name, &ca, &signed.certificate, &signed.key)?;
             let beside = Beside {
                 conninfo: instance::daemon_conninfo(
                     &instance.socket_dir,
                     instance.port,
                     self.access.local_login(),
+                    &home.passwords,
                 ),
                 data_dir: instance.data_dir.clone(),
                 bin_dir: instance.bin_dir.clone(),
@@ -507,8 +464,14 @@ impl HostState {
                 vip: self.vip,
                 networks: Some(self.access.networks.clone()),
             };
-            let text =
-                config_text(&self.cluster, &member.name, Some(&beside), http, std::slice::from_ref(member));
+            let text = config_text(
+                &home,
+                &self.cluster,
+                &member.name,
+                Some(&beside),
+                http,
+                std::slice::from_ref(member),
+            );
             files::write(Path::new(CONFIG), &(text + sections), 0o644, Owner::ROOT)?;
         }
         renew(instance, changes, self.runs)?;

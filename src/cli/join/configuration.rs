@@ -2,6 +2,7 @@
 
 use super::place::{Data, LocalInstallation};
 use crate::consent::Consent;
+use crate::home::Home;
 use crate::pipe::say;
 use crate::report::{Change, Report};
 use crate::{difference, keys};
@@ -21,7 +22,7 @@ use rustix::process::Signal;
 use std::path::Path;
 
 /// The primary's configuration, and what this host needs to take it over.
-pub(super) struct PrimaryConfiguration {
+pub(crate) struct PrimaryConfiguration {
     snapshot: Snapshot,
     sharing: Sharing,
     member: String,
@@ -30,7 +31,7 @@ pub(super) struct PrimaryConfiguration {
 }
 
 impl PrimaryConfiguration {
-    pub(super) fn read(
+    pub(crate) fn read(
         primary: &Source,
         invitation: &Invitation,
         configured: Option<&Config>,
@@ -172,22 +173,23 @@ impl PrimaryConfiguration {
     }
 
     /// Writes `pgfo.toml`, which is `own` with the primary's cluster-wide sections.
-    pub(super) fn write_config(&self, own: &str) -> Result<(), Refusal> {
+    pub(super) fn write_config(&self, home: &Home, own: &str) -> Result<(), Refusal> {
+        let (file, owner) = (&home.config, home.administrator());
         let Some(theirs) = &self.snapshot.sections else {
-            return Ok(files::write(Path::new(CONFIG), own, 0o644, Owner::ROOT)?);
+            return Ok(files::write(file, own, 0o644, owner)?);
         };
         let (text, changed) = sections::merged(own, theirs, |key| key == "config.accept_changes")?;
-        let primary = &self.snapshot.member;
-        Config::parse(Path::new(CONFIG), &text).map_err(|errors| {
+        let (primary, name) = (&self.snapshot.member, file.display());
+        Config::parse(file, &text).map_err(|errors| {
             Refusal::refused(format!(
-                "the sections of {CONFIG} on {primary} are not valid for this release: {errors}"
+                "the sections of {name} on {primary} are not valid for this release: {errors}"
             ))
         })?;
         if !changed.is_empty() {
-            say(&format!("copied these sections of {CONFIG} from {primary}: {}", changed.join(", ")));
+            say(&format!("copied these sections of {name} from {primary}: {}", changed.join(", ")));
         }
         let is_secret = sections::may_hold_secret(theirs);
-        let (mode, gid) = if is_secret { (0o640, Owner::named(USER)?.gid) } else { (0o644, 0) };
-        Ok(files::write(Path::new(CONFIG), &text, mode, Owner { uid: 0, gid })?)
+        let (mode, gid) = if is_secret { (0o640, home.user()?.gid) } else { (0o644, owner.gid) };
+        Ok(files::write(file, &text, mode, Owner { gid, ..owner })?)
     }
 }

@@ -1,13 +1,14 @@
 //! `pgfo join`: makes this host the member that an invitation names. It writes the member's files, copies the data, starts
 //! PostgreSQL and pgfo, and finally gives the member its vote. After any interruption, the next run continues.
 
-mod configuration;
+pub(crate) mod configuration;
 mod paths;
 mod place;
 mod port;
 
 use super::clone::CopyArgs;
 use super::consent::{self, Consent};
+use super::home::Home;
 use super::host::{self, Beside, config_text, own_address};
 use super::http_option::{self, HttpOption};
 use super::init::renew;
@@ -160,16 +161,22 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
         return Ok(());
     }
     report.changed = true;
-    files::make_dir(Path::new("/etc/pgfo"), 0o755, Owner::ROOT)?;
+    let home = Home::packaged();
+    home.create()?;
     if !invitation.password.is_empty() {
-        host::write_passwords(
-            &invitation.role(),
-            &invitation.password,
-            invitation.local_password.as_deref(),
-        )?;
+        home.write_passwords(&invitation.role(), &invitation.password, invitation.local_password.as_deref())?;
     }
     if configured.is_none() {
-        write_config(args, &invitation, place.as_ref(), http.as_ref(), &primary)?;
+        let beside = place.as_ref().map(|place| Beside {
+            conninfo: place.conninfo.clone(),
+            data_dir: place.data_dir.clone(),
+            bin_dir: place.bin_dir.clone(),
+            delayed: args.copy.delay.is_some(),
+            accept_changes: primary.is_accepted(&args.consent),
+            vip: None,
+            networks: None,
+        });
+        write_config(&home, &invitation, beside.as_ref(), http.as_ref(), &primary)?;
     }
     let mut config = load(Path::new(CONFIG))?;
     keys::take_over(&config, &invitation)?;
@@ -187,7 +194,8 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
         postgres_port = Some(instance.port);
     }
     let was_here = place.is_some_and(|place| !matches!(place.data, Data::Empty(_)));
-    become_member(args, &config, listed, was_here, postgres_port)?;
+    become_member(&home, &config, Duration::from_nanos(args.timeout.0), was_here, postgres_port)?;
+    advise(&config);
     // The member has joined, so a test that cannot run does not fail the command.
     if !args.skip_network_test
         && let Err(failure) = paths::test_own_postgres(&config, report)
@@ -202,18 +210,17 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
 
 /// Writes the member's own files. The configuration is written last, because the next run takes it as proof that the other
 /// files exist.
-fn write_config(
-    args: &JoinArgs,
+pub(super) fn write_config(
+    home: &Home,
     invitation: &Invitation,
-    place: Option<&LocalInstallation>,
+    beside: Option<&Beside>,
     http: Option<&Http>,
     primary: &PrimaryConfiguration,
 ) -> Result<(), Refusal> {
     let Invitation { cluster, member, members, ca, certificate, key, .. } = invitation;
-    host::write_certificates(member, ca, certificate, key)?;
-    let owner = Owner::named(USER)?;
-    let log = Path::new(STATE_DIR).join(cluster);
-    files::make_dir(Path::new(STATE_DIR), 0o700, owner)?;
+    home.write_certificates(member, ca, certificate, key)?;
+    let (owner, log) = (home.user()?, home.state.join(cluster));
+    files::make_dir(&home.state, 0o700, owner)?;
     files::make_dir(&log, 0o700, owner)?;
     // The overrides of an earlier cluster on this host could have a higher edition.
     let overrides = primary.overrides().store(&log).context("could not write the overrides")?;
@@ -223,21 +230,12 @@ fn write_config(
             .and_then(|file| std::os::unix::fs::lchown(&file.held, Some(owner.uid), Some(owner.gid)));
         changed.with_context(|| format!("could not change the owner of {}", file.display()))?;
     }
-    let beside = place.map(|place| Beside {
-        conninfo: place.conninfo.clone(),
-        data_dir: place.data_dir.clone(),
-        bin_dir: place.bin_dir.clone(),
-        delayed: args.copy.delay.is_some(),
-        accept_changes: primary.is_accepted(&args.consent),
-        vip: None,
-        networks: None,
-    });
     // The member's own vote counts once it has joined.
     let soon =
         members.members.iter().map(|m| ListedMember { votes: m.votes || m.name == *member, ..m.clone() });
-    let text = config_text(cluster, member, beside.as_ref(), http, &soon.collect::<Vec<_>>());
+    let text = config_text(home, cluster, member, beside, http, &soon.collect::<Vec<_>>());
     let store = "\n# In quorum mode, this witness keeps the WAL that a data member lacks.\n[wal_store]\nsize_max = \"1GB\"\n";
-    primary.write_config(&(text + if invitation.keep_wal { store } else { "" }))
+    primary.write_config(home, &(text + if invitation.keep_wal { store } else { "" }))
 }
 
 /// Finds the existing or future data directory, checks the primary's configuration, and writes pgfo's own. A dry run
@@ -306,7 +304,7 @@ fn data_member(
     Ok(Some(place))
 }
 
-fn sources(invitation: &Invitation) -> anyhow::Result<Sources> {
+pub(super) fn sources(invitation: &Invitation) -> anyhow::Result<Sources> {
     let members = invitation.members.members.iter().filter(|m| !m.removed);
     let mut with_postgres = Vec::new();
     for (name, conninfo) in members.filter_map(|m| Some((m.name.clone(), m.conninfo.as_ref()?))) {
@@ -398,15 +396,14 @@ fn registered(config: &Config, me: &str) -> Result<Members, Refusal> {
 }
 
 /// Waits until the member is operational, and then gives it its vote. `was_here` means that the data existed before this run.
-fn become_member(
-    args: &JoinArgs,
+pub(super) fn become_member(
+    home: &Home,
     config: &Config,
-    listed: &ListedMember,
+    within: Duration,
     was_here: bool,
     postgres_port: Option<u16>,
 ) -> Result<(), Refusal> {
-    let me = &listed.name;
-    let within = Duration::from_nanos(args.timeout.0);
+    let me = &config.node.name;
     say("waiting for the member to come online …");
     let mut takes_part = |report: &StatusReport| {
         let own =
@@ -414,7 +411,7 @@ fn become_member(
         if report.primary.is_none() {
             return Err("no primary is reachable".to_owned());
         }
-        match listed.conninfo.is_none() || own.state == State::Streaming {
+        match config.postgres.is_none() || own.state == State::Streaming {
             true => Ok(()),
             false => Err(format!("the state of the local PostgreSQL is \"{}\"", own.state.label())),
         }
@@ -422,9 +419,8 @@ fn become_member(
     if was_here && host::await_report(config, FOLLOWS_WITHIN.min(within), &mut takes_part).is_err() {
         // The data of a standby that was offline may need a rejoin. A new copy needs none, but may replay WAL from the archive
         // for a long time.
-        let program = std::env::current_exe().context("could not determine the path of this program")?;
-        let rejoined = Command::new(program)
-            .args(["rejoin", "--implicit"])
+        let rejoined = home
+            .pgfo(&["rejoin", "--implicit"])?
             .stdout(pipe::for_child())
             .status()
             .context("could not run `pgfo rejoin`")?;
@@ -433,7 +429,7 @@ fn become_member(
         }
     }
     host::await_report(config, within, takes_part)?;
-    if let Some(postgres) = &config.postgres {
+    if let Some(postgres) = config.postgres.as_ref().filter(|_| home.supervised.is_none()) {
         // L11: PostgreSQL runs now, so systemd knows which unit owns it.
         Units::of(postgres, Path::new(CONFIG)).install_or_refuse()?;
     }
@@ -469,6 +465,16 @@ fn become_member(
         let directory = store.directory.display();
         say(&format!("In quorum mode, {me} keeps WAL in {directory}: see `pgfo replication`."));
     }
+    if voters == 2 && home.supervised.is_none() {
+        say(
+            "With two voters, no standby can take over when a host fails: invite a third member or a witness.",
+        );
+    }
+    Ok(())
+}
+
+/// Reminds the operator of the routing that does not know this member yet.
+fn advise(config: &Config) {
     if config.postgres.is_some() && config.http.is_some() {
         say(
             "If you use a load balancer, add this member to it: `pgfo haproxy` prints the new configuration.",
@@ -477,10 +483,4 @@ fn become_member(
     if config.postgres.is_some() && !config.poolers.is_empty() {
         say("Each PgBouncer needs a file for this member: run `pgfo pgbouncer` on its host.");
     }
-    if voters == 2 {
-        say(
-            "With two voters, no standby can take over when a host fails: invite a third member or a witness.",
-        );
-    }
-    Ok(())
 }

@@ -8,7 +8,7 @@ use pgfo_host::unit::Units;
 use pgfo_postgres::guard::seal;
 use pgfo_postgres::program_major;
 use pgfo_set_up::access::Access;
-use pgfo_set_up::files::{Owner, USER};
+use pgfo_set_up::files::{Owner, PASSWORDS, USER};
 use pgfo_set_up::instance::{self, Instance};
 use pgfo_set_up::layout::{self, Programs};
 use pgfo_set_up::sources::Source;
@@ -214,6 +214,7 @@ fn find(search: &Search<'_>) -> Result<Found, Refusal> {
             Path::new("/var/run/postgresql"),
             search.port,
             search.access.local_login(),
+            Path::new(PASSWORDS),
         ),
         local_role: search.access.local_role,
         unit,
@@ -287,7 +288,7 @@ fn of_running(search: &Search<'_>, instance: Instance) -> Result<LocalInstallati
         local_role,
         data_dir: instance.data_dir.clone(),
         bin_dir: instance.bin_dir.clone(),
-        conninfo: instance::daemon_conninfo(&instance.socket_dir, instance.port, role),
+        conninfo: instance::daemon_conninfo(&instance.socket_dir, instance.port, role, Path::new(PASSWORDS)),
         unit,
         tablespaces: primary.tablespaces.clone(),
         data: if ours { Data::Streams(instance) } else { Data::Empty(Some(instance)) },

@@ -1,0 +1,55 @@
+//! A list of members and their hosts, as a container's environment gives it.
+
+use super::member::with_port;
+use pgfo_config::{PeerAddress, is_name};
+use std::str::FromStr;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct MemberHost {
+    pub(crate) name: String,
+    /// The address of the member's daemon.
+    pub(crate) address: PeerAddress,
+}
+
+/// Entries of the form `NAME` or `NAME=HOST[:PORT]`, between commas or white space.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MemberHosts(pub(crate) Vec<MemberHost>);
+
+impl FromStr for MemberHosts {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let entries = text.split(|c: char| c == ',' || c.is_whitespace()).filter(|entry| !entry.is_empty());
+        let read = |entry: &str| {
+            let (name, host) = entry.split_once('=').unwrap_or((entry, entry));
+            if !is_name(name) {
+                return Err(format!(
+                    "{name:?} is not a valid member name: write NAME or NAME=HOST[:PORT], with letters, digits, \"-\", \"_\" and \".\""
+                ));
+            }
+            let address = PeerAddress::parse(&with_port(host)).and_then(|it| {
+                if it.port() < u16::MAX { Ok(it) } else { Err("leaves no port for the supervisor") }
+            });
+            let address = address.map_err(|why| format!("the address {host:?} of {name} {why}"))?;
+            Ok(MemberHost { name: name.to_owned(), address })
+        };
+        entries.map(read).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_read_as_people_write_it() {
+        let MemberHosts(hosts) = " a, b=db.example.com\r\n c=[fd00::1]:7000,".parse().unwrap();
+        let read: Vec<String> = hosts.iter().map(|it| format!("{} {}", it.name, it.address)).collect();
+        assert_eq!(read, ["a a:7654", "b db.example.com:7654", "c [fd00::1]:7000"]);
+        for (wrong, words) in
+            [("a:5432", "NAME=HOST[:PORT]"), ("a=", "no valid host"), ("a=b:65535", "supervisor")]
+        {
+            assert!(wrong.parse::<MemberHosts>().unwrap_err().contains(words), "{wrong}");
+        }
+    }
+}

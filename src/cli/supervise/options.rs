@@ -1,0 +1,172 @@
+//! The options of the supervisor. Each has a variable, because a container is configured by its environment.
+
+use crate::member_hosts::{MemberHost, MemberHosts};
+use anyhow::Context as _;
+use pgfo_config::{
+    HTTP_PORT, Preset, Replication, ReplicationMode, ReplicationPolicy, is_name, read_duration,
+};
+use pgfo_core::Nanos;
+use pgfo_host::exit::Refusal;
+use pgfo_set_up::conf_file;
+use std::path::{Path, PathBuf};
+
+const VALUE_BYTES_MAX: u64 = 64 << 10;
+/// The settings by which the members and the daemon reach PostgreSQL.
+const OWN_SETTINGS: [&str; 7] = [
+    "port",
+    "listen_addresses",
+    "unix_socket_directories",
+    "data_directory",
+    "config_file",
+    "hba_file",
+    "ident_file",
+];
+
+/// Arguments of `pgfo supervise`.
+#[derive(clap::Args, Clone, Debug)]
+#[command(
+    after_help = "The cluster's secret is in the variable PGFO_SECRET, or in the file that PGFO_SECRET_FILE names.\n\nExit codes: 0 \
+         stopped by a signal, or nothing is left to remove; 2 invalid options; 5 refused; 70 failed."
+)]
+pub struct SuperviseArgs {
+    /// The data members, as in `node1,node2=db2.example.com:7654`. A name without a host is its own host. The first member
+    /// creates the cluster.
+    #[arg(long, env = "PGFO_MEMBERS", value_name = "LIST")]
+    pub(super) members: MemberHosts,
+    /// The witnesses, in the same form. They keep WAL in quorum mode.
+    #[arg(long, env = "PGFO_WITNESSES", value_name = "LIST")]
+    pub(super) witnesses: Option<MemberHosts>,
+    /// Name of this member. The default is the host name.
+    #[arg(long, env = "PGFO_NAME", value_name = "NAME")]
+    pub(super) name: Option<String>,
+    /// Name of the cluster.
+    #[arg(long, env = "PGFO_CLUSTER", value_name = "NAME", default_value = "main")]
+    pub(super) cluster: String,
+    /// Replication mode of a new cluster. `strict` and `quorum` are quorum commit with the policies `strict` and `available`.
+    #[arg(long, env = "PGFO_REPLICATION", value_name = "strict|quorum|asynchronous", default_value = "strict",
+        value_parser = replication)]
+    pub(super) replication: Replication,
+    /// Timing preset of a new cluster.
+    #[arg(long, env = "PGFO_TIMING", value_name = "default|fast|tolerant")]
+    pub(super) timing: Option<Preset>,
+    /// How long a stop may take. Keep it below the time after which the platform kills the process.
+    #[arg(long, env = "PGFO_STOP_TIMEOUT", value_name = "TIME", default_value = "9s", value_parser = read_duration)]
+    pub(super) stop_timeout: Nanos,
+    /// Sets a parameter of PostgreSQL at each start. Can be repeated.
+    #[arg(short = 'c', long = "set", value_name = "NAME=VALUE", value_parser = setting)]
+    pub(super) settings: Vec<String>,
+    /// Port of this member's PostgreSQL.
+    #[arg(long, env = "PGPORT", value_name = "PORT", default_value_t = 5432, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(super) port: u16,
+    /// Port of this member's HTTP server.
+    #[arg(long, env = "PGFO_HTTP_PORT", value_name = "PORT", default_value_t = HTTP_PORT,
+        value_parser = clap::value_parser!(u16).range(1..))]
+    pub(super) http_port: u16,
+    /// Directory that keeps all of this member's data.
+    #[arg(long, env = "PGFO_VOLUME", value_name = "DIR", default_value = "/var/lib/postgresql")]
+    pub(super) volume: PathBuf,
+    /// Data directory, which must be inside the volume. The default is MAJOR/docker there.
+    #[arg(long, env = "PGDATA", value_name = "DIR")]
+    pub(super) data_directory: Option<PathBuf>,
+    /// Directory of PostgreSQL's programs. The default is that of `initdb` on the PATH, or the one that `pg_config` names.
+    #[arg(long, env = "PGFO_BIN_DIRECTORY", value_name = "DIR")]
+    pub(super) bin_directory: Option<PathBuf>,
+    /// Directory for the sockets, on a tmpfs. The default is /dev/shm/pgfo-CLUSTER-NAME.
+    #[arg(long, env = "PGFO_RUN_DIRECTORY", value_name = "DIR")]
+    pub(super) run_directory: Option<PathBuf>,
+    /// Directory of the scripts that initialize a new database.
+    #[arg(
+        long,
+        env = "PGFO_INIT_SCRIPTS",
+        value_name = "DIR",
+        default_value = "/docker-entrypoint-initdb.d"
+    )]
+    pub(super) init_scripts: PathBuf,
+    /// Runs no member. Asks the running members to remove every member that is not listed, after a switchover if necessary.
+    #[arg(long)]
+    pub(super) prune: bool,
+}
+
+impl SuperviseArgs {
+    pub(super) fn all(&self) -> impl Iterator<Item = &MemberHost> {
+        self.members.0.iter().chain(self.witnesses.iter().flat_map(|witnesses| &witnesses.0))
+    }
+
+    /// Checks the lists, and returns the member that creates the cluster.
+    pub(super) fn first(&self) -> Result<&MemberHost, Refusal> {
+        if !is_name(&self.cluster) {
+            return Err(format!("PGFO_CLUSTER: {:?} is not a valid name", self.cluster).into());
+        }
+        for (index, member) in self.all().enumerate() {
+            let is_same = |other: &&MemberHost| {
+                other.name.eq_ignore_ascii_case(&member.name) || other.address == member.address
+            };
+            if let Some(other) = self.all().take(index).find(is_same) {
+                let why = format!("{} and {} have the same name or address", other.name, member.name);
+                return Err(format!("{why}: list each member once in PGFO_MEMBERS or PGFO_WITNESSES").into());
+            }
+        }
+        self.members
+            .0
+            .first()
+            .ok_or_else(|| "PGFO_MEMBERS is empty: list the data members there".to_owned().into())
+    }
+
+    /// Returns this member's entry.
+    pub(super) fn me(&self) -> Result<&MemberHost, Refusal> {
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let name = self.name.as_deref().unwrap_or_else(|| host.split('.').next().unwrap_or_default());
+        self.all().find(|member| member.name == name).ok_or_else(|| {
+            format!(
+                "{name:?} is neither in PGFO_MEMBERS nor in PGFO_WITNESSES: add it there, or set PGFO_NAME to this member's name. \
+                 With the Helm chart, change the number of members with `helm upgrade --reuse-values --set replicas=N`"
+            )
+            .into()
+        })
+    }
+}
+
+fn replication(text: &str) -> Result<Replication, String> {
+    let quorum = Replication { mode: ReplicationMode::Quorum, ..Replication::default() };
+    match text.trim() {
+        "strict" => Ok(Replication { policy: ReplicationPolicy::Strict, ..quorum }),
+        "quorum" => Ok(quorum),
+        "asynchronous" => Ok(Replication::default()),
+        _ => Err("write strict, quorum or asynchronous".to_owned()),
+    }
+}
+
+/// Returns the line of a configuration file for `NAME=VALUE`.
+fn setting(text: &str) -> Result<String, String> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
+    let name = name.trim().replace('-', "_").to_ascii_lowercase();
+    if !conf_file::is_name(&name) {
+        Err(format!("{name:?} is not the name of a parameter"))
+    } else if OWN_SETTINGS.contains(&name.as_str()) {
+        Err(format!("the supervisor determines {name}: omit it, and use PGPORT for the port"))
+    } else {
+        Ok(conf_file::line(&name, value))
+    }
+}
+
+/// Returns the value of a variable, or the content of the file that the variable with the suffix `_FILE` names. An empty value
+/// counts as none.
+pub(super) fn variable(name: &str) -> Result<Option<String>, Refusal> {
+    let get = |name: &str| match std::env::var(name) {
+        Err(std::env::VarError::NotUnicode(_)) => Err(format!("{name} is not valid UTF-8")),
+        value => Ok(value.ok().filter(|value| !value.is_empty())),
+    };
+    match (get(name)?, get(&format!("{name}_FILE"))?) {
+        (Some(_), Some(_)) => {
+            Err(format!("both {name} and {name}_FILE are set: set only one of them").into())
+        }
+        (value, None) => Ok(value),
+        (None, Some(file)) => {
+            let text = pgfo_system::limited::read_argument(Path::new(&file), VALUE_BYTES_MAX)
+                .context("it cannot be read")
+                .and_then(|bytes| pgfo_system::text::decode(&bytes).map_err(|why| anyhow::anyhow!("{why}")))
+                .map_err(|why| format!("{name}_FILE names {file}, but {why:#}"))?;
+            Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned()).filter(|text| !text.is_empty()))
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Brings the member up: creates the cluster or joins it, and starts the daemon and PostgreSQL. Each step continues after an
+//! interruption.
+
+use super::create;
+use super::exchange::{Question, Reply};
+use super::note::note;
+use super::supervisor::{Server, Supervisor, exists};
+use super::volume::create_private;
+use crate::join::configuration::PrimaryConfiguration;
+use crate::report::Report;
+use crate::{host, join};
+use anyhow::Context as _;
+use pgfo_config::Config;
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_postgres::Postmaster;
+use pgfo_postgres::rejoin::{RejoinState, rejoin_state};
+use pgfo_set_up::files;
+use pgfo_set_up::invitation::Invitation;
+use pgfo_system::control_file::ControlFile;
+use std::time::{Duration, Instant};
+
+/// This file exists from a member's invitation until it has its vote.
+const JOINING: &str = "joining";
+const RETRY_MIN: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(3);
+/// A reason for waiting is logged again after this time.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
+/// How long one attempt waits for a daemon or a standby.
+const ATTEMPT_MAX: Duration = Duration::from_secs(60);
+
+pub(super) fn run(supervisor: &Supervisor) -> Result<(), Refusal> {
+    let (home, identity) = (&supervisor.home, &supervisor.peers.identity);
+    let existing = supervisor.config()?;
+    existing.iter().try_for_each(|config| require_same(supervisor, config))?;
+    home.write_certificates(&supervisor.me.name, &identity.ca, &identity.certificate, &identity.key)?;
+    if existing.is_none() {
+        set_up(supervisor)?;
+    }
+    let (config, joining) = (crate::load(&home.config)?, home.state.join(JOINING));
+    let had_data = supervisor.server.as_ref().map(Server::has_data).transpose()?.unwrap_or(false);
+    if let Some(server) = supervisor.server.as_ref().filter(|_| joining.exists()) {
+        retry(true, || copy(supervisor, server, &config))?;
+    }
+    supervisor.processes.start_daemon();
+    retry(true, || host::await_report(&config, ATTEMPT_MAX, |_| Ok(())))?;
+    if let Some(server) = &supervisor.server {
+        retry(true, || start_postgres(supervisor, server, &config))?;
+    }
+    // The daemon's log shows why it cannot reach the others.
+    retry(false, || renew_membership(supervisor, &config))?;
+    if exists(&joining)? {
+        retry(true, || join::become_member(home, &config, ATTEMPT_MAX, had_data, None))?;
+        files::remove(&joining)?;
+    }
+    Ok(())
+}
+
+/// Repeats an attempt until it succeeds, or fails for a reason that only the operator can remove.
+fn retry<T>(is_logged: bool, mut attempt: impl FnMut() -> Result<T, Refusal>) -> Result<T, Refusal> {
+    let (mut pause, mut logged) = (RETRY_MIN, None::<(String, Instant)>);
+    loop {
+        match attempt() {
+            Err(Refusal { exit, why }) if exit != Exit::Usage => {
+                if is_logged
+                    && logged
+                        .as_ref()
+                        .is_none_or(|(last, at)| *last != why || at.elapsed() > REMINDER_INTERVAL)
+                {
+                    note(&why);
+                    logged = Some((why, Instant::now()));
+                }
+            }
+            outcome => return outcome,
+        }
+        std::thread::sleep(pause);
+        pause = (pause * 5 / 4).min(RETRY_MAX);
+    }
+}
+
+/// Refuses options that contradict the volume's configuration, which is written only once.
+fn require_same(supervisor: &Supervisor, config: &Config) -> Result<(), Refusal> {
+    let describe = |name: &str, cluster: &str, is_witness: bool| {
+        format!("the {} {name} of the cluster {cluster}", if is_witness { "witness" } else { "data member" })
+    };
+    let has = describe(&config.node.name, &config.cluster.name, config.postgres.is_none());
+    let wants = describe(&supervisor.me.name, &supervisor.args.cluster, supervisor.server.is_none());
+    if has != wants {
+        return Err(Refusal::refused(format!(
+            "the volume belongs to {has}, but this is {wants}: give each member its own volume"
+        )));
+    }
+    let differs = config.node.run_directory != supervisor.run_directory
+        || config.postgres.as_ref().zip(supervisor.beside()).is_some_and(|(has, wants)| {
+            (&has.data_directory, &has.bin_directory, has.conninfo.expose())
+                != (&wants.data_dir, &wants.bin_dir, &*wants.conninfo)
+        });
+    if differs {
+        return Err(Refusal::refused(format!(
+            "{} has another port, data directory, run directory or version of PostgreSQL than this start: restore the earlier \
+             settings",
+            supervisor.home.config.display()
+        )));
+    }
+    Ok(())
+}
+
+/// C1: asks the other members for an invitation. Returns `None` if every one of them answers that it knows no cluster.
+fn ask_all(supervisor: &Supervisor) -> Result<Option<(Invitation, bool)>, Refusal> {
+    let (question, mut reasons) = (Question::Join(supervisor.listed()), Vec::new());
+    for member in supervisor.args.all().filter(|member| **member != supervisor.me) {
+        match supervisor.peers.ask(member, &question) {
+            Reply::Invited { invitation, is_new } => return Ok(Some((*invitation, is_new))),
+            Reply::NoCluster => {}
+            other => reasons.push(other.reason(&member.name)),
+        }
+    }
+    if reasons.is_empty() {
+        Ok(None)
+    } else {
+        Err(Refusal::refused(format!("waiting for the other members: {}", reasons.join("; "))))
+    }
+}
+
+/// Writes the configuration of a member that has none.
+fn set_up(supervisor: &Supervisor) -> Result<(), Refusal> {
+    let first = supervisor.args.first()?;
+    supervisor.server.iter().try_for_each(|server| create::discard_unfinished(supervisor, server))?;
+    let is_joined = retry(true, || match ask_all(supervisor)? {
+        Some((invitation, _)) => accept(supervisor, invitation).map(|()| true),
+        None if *first == supervisor.me => Ok(false),
+        None => Err(Refusal::refused(format!("waiting for {} to create the cluster", first.name))),
+    })?;
+    supervisor.server.iter().filter(|_| !is_joined).try_for_each(|server| create::run(supervisor, server))
+}
+
+fn accept(supervisor: &Supervisor, invitation: Invitation) -> Result<(), Refusal> {
+    let identity = &supervisor.peers.identity;
+    let (ca, certificate, key) = (identity.ca.clone(), identity.certificate.clone(), identity.key.clone());
+    let invitation = Invitation { ca, certificate, key, ..invitation };
+    let sources = join::sources(&invitation)?;
+    let primary = sources.primary().map_err(Refusal::refused)?;
+    if let Some(server) = &supervisor.server {
+        if primary.major != server.major {
+            let why = format!(
+                "{} runs PostgreSQL {}, but this is version {}",
+                primary.name, primary.major, server.major
+            );
+            return Err(format!("{why}: give all members the same major version").into());
+        }
+        let control = ControlFile::read(&server.data_dir);
+        if server.has_data()? && !control.is_ok_and(|it| it.system_id().0.to_string() == primary.system_id) {
+            let why = format!("{} has data that does not belong to the cluster", server.data_dir.display());
+            return Err(format!("{why}: give this member an empty volume").into());
+        }
+    }
+    let configuration = PrimaryConfiguration::read(primary, &invitation, None, &mut Report::default())?;
+    note(format!("joining the cluster {}, whose primary is {}", invitation.cluster, primary.name));
+    begin_joining(supervisor, &invitation)?;
+    join::write_config(
+        &supervisor.home,
+        &invitation,
+        supervisor.beside().as_ref(),
+        Some(&supervisor.http()),
+        &configuration,
+    )
+}
+
+fn begin_joining(Supervisor { home, .. }: &Supervisor, invitation: &Invitation) -> anyhow::Result<()> {
+    files::write(&home.state.join(JOINING), "", 0o600, home.user()?)?;
+    home.write_passwords(&invitation.role(), &invitation.password, invitation.local_password.as_deref())
+}
+
+/// Joins again after a removal, or completes the creation of the cluster.
+fn renew_membership(supervisor: &Supervisor, config: &Config) -> Result<(), Refusal> {
+    match ask_all(supervisor)? {
+        Some((invitation, true)) => Ok(begin_joining(supervisor, &invitation)?),
+        Some((_, false)) => Ok(()),
+        None => {
+            // E10: a first member that was sealed before its first election is not adopted automatically.
+            let status = Supervisor::status(config)?;
+            let is_sealed = matches!(&status.members[..], [only] if only.sealed == Some(true));
+            if status.announced.is_none() && !is_sealed {
+                return Err(Refusal::refused("the first election has not ended"));
+            }
+            if status.announced.is_none() { step(supervisor, &["adopt", &config.node.name]) } else { Ok(()) }
+        }
+    }
+}
+
+fn rejoin_of(config: &Config) -> anyhow::Result<RejoinState> {
+    rejoin_state(&config.log.directory).context("could not read the rejoin state")
+}
+
+fn step(supervisor: &Supervisor, arguments: &[&str]) -> Result<(), Refusal> {
+    let status = supervisor.processes.step(&mut supervisor.home.pgfo(arguments)?)?;
+    let failed = || Refusal::refused(format!("`pgfo {}` failed, and is repeated", arguments.join(" ")));
+    status.success().then_some(()).ok_or_else(failed)
+}
+
+fn copy(supervisor: &Supervisor, server: &Server, config: &Config) -> Result<(), Refusal> {
+    if server.has_data()? && rejoin_of(config)? == RejoinState::Free {
+        return Ok(());
+    }
+    create_private(&server.data_dir)?;
+    step(supervisor, &["clone", "--keep-configuration"])
+}
+
+/// Starts PostgreSQL once. After that, the daemon restarts it (E12).
+fn start_postgres(supervisor: &Supervisor, server: &Server, config: &Config) -> Result<(), Refusal> {
+    if Postmaster::open(&server.data_dir).is_ok() {
+        return Ok(());
+    }
+    if rejoin_of(config)? != RejoinState::Free {
+        return Err(Refusal::refused("PostgreSQL starts when the rejoin has ended; see `pgfo status`"));
+    }
+    if !server.has_data()? {
+        create_private(&server.data_dir)?;
+        create::write_settings(supervisor, server)?;
+        return step(supervisor, &["rejoin", "--rebuild"]);
+    }
+    create::write_settings(supervisor, server)?;
+    step(supervisor, &["postgres", "start"])
+}

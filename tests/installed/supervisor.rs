@@ -1,0 +1,207 @@
+//! `pgfo supervise` as the first process of a container.
+
+use crate::containers::Containers;
+use crate::hosts;
+use rustix::process::Signal;
+use std::fs;
+
+const ALL: [&str; 3] = ["node1", "node2", "witness"];
+const SUPERVISE: [&str; 2] = ["pgfo", "supervise"];
+const VERSION_FILE: &str = "node1/15/docker/PG_VERSION";
+
+fn start_all(containers: &mut Containers, addresses: [u8; 3]) {
+    ALL.into_iter().zip(addresses).for_each(|(name, address)| containers.start(name, address));
+}
+
+fn await_primary(containers: &Containers, container: &str) {
+    containers.until("a primary", || {
+        let status = containers.json(container, "status");
+        (status["members"][0]["role"] == "primary").then_some(()).ok_or_else(|| status.to_string())
+    });
+}
+
+#[test]
+fn members_are_stopped_killed_and_moved_without_a_lost_commit() {
+    if !hosts::possible() {
+        return;
+    }
+    let mut containers = Containers::new("node1,node2", "witness");
+    start_all(&mut containers, [1, 2, 3]);
+    let (primary, term) = containers.await_ready(&ALL);
+    assert_eq!(primary, "node1");
+    let client = containers.client();
+    client.check(&containers);
+
+    containers.stop("node1");
+    assert!(
+        containers.log("node1").contains(&format!("node2 is the primary of term {}", term + 1)),
+        "{}",
+        containers.log("node1")
+    );
+    client.check(&containers);
+    assert!(containers.redundancy(2).is_err());
+
+    // The name server still has the previous address, so the members refuse the new container, and it is not ready.
+    containers.launch("node1", "node1", 11, &SUPERVISE);
+    containers.await_log("node1", "started streaming WAL");
+    assert!(containers.redundancy(11).is_err());
+    containers.publish("node1", 11);
+    assert_eq!(containers.await_ready(&ALL), ("node2".to_owned(), term + 1));
+
+    // Another process has the ID of the killed postmaster.
+    containers.kill("node2");
+    client.check(&containers);
+    let pid_file = containers.path("node2/15/docker/postmaster.pid");
+    let text = fs::read_to_string(&pid_file).unwrap();
+    fs::write(&pid_file, format!("1\n{}", text.split_once('\n').unwrap().1)).unwrap();
+    containers.start("node2", 12);
+    assert_eq!(containers.await_ready(&ALL).0, "node1");
+
+    // All members stop together, and each gets the address of another one.
+    ALL.iter().for_each(|name| containers.signal(name, Signal::INT));
+    ALL.iter().for_each(|name| assert_eq!(containers.wait(name), Some(0), "{}", containers.log(name)));
+    start_all(&mut containers, [12, 3, 11]);
+    containers.await_ready(&ALL);
+    client.check(&containers);
+    assert!(
+        !ALL.iter()
+            .any(|name| ["battery", "it's a password"].iter().any(|it| containers.log(name).contains(it)))
+    );
+}
+
+#[test]
+fn an_empty_volume_never_leads_to_a_second_cluster() {
+    if !hosts::possible() {
+        return;
+    }
+    let mut containers = Containers::new("node1,node2", "witness");
+    containers.start("node1", 1);
+    containers.start("node2", 2);
+    containers.await_log("node1", "waiting for the other members: witness: no answer");
+    let secret = containers.variables.insert("PGFO_SECRET_FILE", "/mnt/scripts/1.sql".to_owned()).unwrap();
+    containers.start("witness", 3);
+    containers.await_log("node1", "has another name, secret or PGFO_CLUSTER");
+    containers.stop("witness");
+    containers.variables.extend([("PGFO_SECRET_FILE", secret), ("PGFO_MEMBERS", "node2,node1".to_owned())]);
+    containers.start("witness", 3);
+    containers.await_log("node1", "its PGFO_MEMBERS begins with node2");
+    containers.stop("witness");
+    assert!(!containers.path(VERSION_FILE).exists());
+
+    // The scripts run again after a failure. The first one would fail if its table were left.
+    fs::write(containers.path("scripts/2.sh"), "docker_process_sql <<< 'SELECT 1 / 0'").unwrap();
+    containers.variables.insert("PGFO_MEMBERS", "node1,node2".to_owned());
+    containers.start("witness", 3);
+    assert_eq!(containers.wait("node1"), Some(70), "{}", containers.log("node1"));
+    fs::remove_file(containers.path("scripts/2.sh")).unwrap();
+    containers.start("node1", 1);
+    containers.await_ready(&ALL);
+    let client = containers.client();
+    client.check(&containers);
+
+    // The first member loses its volume while the only other data member is down.
+    containers.stop("node2");
+    client.check(&containers);
+    containers.kill("node1");
+    fs::remove_dir_all(containers.path("node1")).unwrap();
+    containers.start("node1", 1);
+    containers.await_log("node1", "witness: it is a witness of the cluster");
+    assert!(!containers.path(VERSION_FILE).exists());
+    containers.start("node2", 2);
+    assert_eq!(containers.await_ready(&ALL).0, "node2");
+    client.check(&containers);
+}
+
+#[test]
+fn a_volume_has_one_postmaster_and_one_member() {
+    if !hosts::possible() {
+        return;
+    }
+    let mut containers = Containers::new("node1", "");
+    // A process manager starts the supervisor again after it was killed.
+    let manager = "for _ in 1 2; do pgfo supervise -c work_mem=7MB & echo $! > /dev/shm/pid; wait; done";
+    containers.publish("node1", 1);
+    containers.launch("node1", "node1", 1, &["bash", "-c", manager]);
+    let client = containers.client();
+    client.check(&containers);
+    await_primary(&containers, "node1");
+    let shown = containers
+        .exec("node1", "psql -At -h /dev/shm/pgfo-main-node1 -U pgfo_local postgres -c 'SHOW work_mem'");
+    assert_eq!(shown.stdout, b"7MB\n", "{shown:?}");
+
+    assert!(containers.exec("node1", "pkill -KILL -f '^/mnt/pgfo daemon'").status.success());
+    containers.await_log("node1", "starting it again");
+    client.check(&containers);
+    assert!(containers.exec("node1", "kill -KILL $(cat /dev/shm/pid)").status.success());
+    containers.await_log("node1", "processes of an earlier supervisor");
+    await_primary(&containers, "node1");
+    client.check(&containers);
+
+    containers.variables.insert("PGFO_NAME", "node1".to_owned());
+    containers.launch("second", "node1", 2, &SUPERVISE);
+    containers.await_log("second", "another supervisor uses /var/lib/postgresql");
+    client.check(&containers);
+    assert!(!containers.exec("second", "pgrep -x postgres").status.success());
+    containers.publish("node1", 2);
+    containers.kill("node1");
+    await_primary(&containers, "second");
+    client.check(&containers);
+    containers.stop("second");
+
+    let mut refused = |name, value: &str, words: &str| {
+        let before = containers.variables.clone();
+        containers.variables.insert(name, value.to_owned());
+        containers.start("node1", 1);
+        assert!(
+            containers.wait("node1") > Some(0) && containers.log("node1").contains(words),
+            "{}",
+            containers.log("node1")
+        );
+        containers.variables = before;
+    };
+    refused("PGFO_CLUSTER", "other", "the volume belongs to the data member node1 of the cluster main");
+    refused("PGDATA", "/var/lib/postgresql/data", "the volume has data in /var/lib/postgresql/15/docker");
+    refused("PGPORT", "5433", "restore the earlier settings");
+    refused("PGFO_NAME", "node9", "is neither in PGFO_MEMBERS nor in PGFO_WITNESSES");
+    refused("PGFO_SECRET_FILE", "/dev/null", "at least 16 characters");
+
+    // Existing data becomes that of the first member. This data starts sealed, because it has been guarded before.
+    fs::remove_dir_all(containers.path("node1/pgfo")).unwrap();
+    pgfo_system::os::if_there(fs::remove_file(containers.path("node1/15/docker/standby.signal"))).unwrap();
+    containers.start("node1", 1);
+    client.check(&containers);
+}
+
+#[test]
+fn members_are_added_removed_and_added_again() {
+    if !hosts::possible() {
+        return;
+    }
+    let mut containers = Containers::new("node1,node2", "witness");
+    start_all(&mut containers, [1, 2, 3]);
+    containers.await_ready(&ALL);
+    let (client, four) = (containers.client(), ["node1", "node2", "node3", "witness"]);
+    // The new member has other ports, and no password for the superuser.
+    let before = containers.variables.clone();
+    containers
+        .variables
+        .extend([("PGFO_MEMBERS", "node1 node2 node3=node3:7000".to_owned()), ("PGPORT", "5433".to_owned())]);
+    containers.variables.remove("POSTGRES_PASSWORD");
+    containers.start("node3", 4);
+    containers.await_ready(&four);
+    let switched = containers.exec("node3", "pgfo switchover --to node3 -c $CONFIG");
+    assert!(switched.status.success(), "{switched:?}");
+    containers.await_ready(&four);
+
+    let of_node3 = std::mem::replace(&mut containers.variables, before);
+    containers.launch("prune", "prune", 5, &["pgfo", "supervise", "--prune"]);
+    assert_eq!(containers.wait("prune"), Some(0), "{}", containers.log("prune"));
+    containers.stop("node3");
+    containers.await_ready(&ALL);
+    client.check(&containers);
+
+    containers.variables = of_node3;
+    containers.start("node3", 4);
+    containers.await_ready(&four);
+    client.check(&containers);
+}
