@@ -2,10 +2,10 @@
 
 CARGO ?= cargo
 
-.PHONY: help setup demo deb rpm check lint doc test test-long test-drivers upgrade-test compare-patroni model campaign coverage mutants disturbances verify
+.PHONY: help setup demo deb rpm image check lint doc test test-long test-drivers test-containers upgrade-test compare-patroni model campaign coverage mutants disturbances verify
 
 help: ## Lists the targets.
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 17
 
 setup: ## Installs the missing test dependencies: PostgreSQL 14 to 18, systemd, the packaging tools, the linters, proxies and monitoring tools.
 	@scripts/setup tests
@@ -20,18 +20,27 @@ deb: ## Builds the Debian package and prints its path. This takes several minute
 rpm: ## Builds the RPM package and prints its path. This takes several minutes.
 	@CARGO="$(CARGO)" scripts/rpm
 
+# To use podman and another base: make image ENGINE=podman BUILD_ARGS='--build-arg BASE=docker.io/library/postgres:17-bookworm'
+ENGINE ?= docker
+IMAGE ?= pgfo
+BUILD_ARGS ?=
+
+image: ## Builds the container image. This takes several minutes.
+	$(ENGINE) build --file dist/container/Containerfile --tag $(IMAGE) $(BUILD_ARGS) .
+
 check: lint ## Runs `make lint` and all tests that need no PostgreSQL cluster.
 	@CARGO="$(CARGO)" scripts/test --without-postgres
 
 # The profile `dev` shares its build scripts and macros with the tests. From an empty directory, `demo` builds them faster.
 LINT_PROFILE ?= dev
 
-lint: ## Checks the formatting, and runs shellcheck, eslint, flake8, ansible-lint and clippy.
+lint: ## Checks the formatting, and runs shellcheck, eslint, flake8, ansible-lint, the container checks and clippy.
 	$(CARGO) fmt --all --check
 	grep -rlE --exclude='*.rs' '^#!.*[/ ](ba)?sh$$' .ci contrib dist scripts tests | xargs shellcheck
 	NODE_PATH=/usr/share/nodejs eslint --format unix --max-warnings 0 src/http/pages/assets
-	flake8 --max-line-length 140 scripts/compare-patroni tests/drivers contrib/ansible
+	flake8 --max-line-length 140 scripts/compare-patroni tests/containers tests/drivers contrib/ansible
 	scripts/lint-ansible
+	scripts/lint-containers
 	NODE_PATH=/usr/share/nodejs eslint --format unix --max-warnings 0 --no-eslintrc --env node,es2020 --rule '{no-undef: 2, no-unused-vars: 2}' tests/drivers
 	$(CARGO) clippy --workspace --all-targets --all-features --locked --profile $(LINT_PROFILE) -- -D warnings
 
@@ -46,6 +55,10 @@ test-long: ## Runs the long tests that `make test` omits.
 
 test-drivers: ## Installs four database drivers, and tests their documented settings. This needs root.
 	@CARGO="$(CARGO)" scripts/test-drivers
+
+# To play one part or case: make test-containers ONLY=compose, or ONLY=kubernetes/drain
+test-containers: ## Installs podman and Kubernetes, and tests the image with Compose and the Helm chart. This needs root.
+	@CARGO="$(CARGO)" scripts/test-containers $(ONLY)
 
 # To test another release: make upgrade-test OLD=COMMIT, or set PGFO_OLD_BINARY to its executable.
 OLD ?= 40734d8

@@ -1,0 +1,60 @@
+# Two databases, a witness that keeps WAL, and one port that leads to the primary. docs/containers.md is the guide.
+name: pgfo
+
+x-container: &container
+  image: ${PGFO_IMAGE:-pgfo}
+  # The service `secret` builds the image, which is in no registry.
+  pull_policy: never
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+
+x-member: &member
+  <<: *container
+  restart: unless-stopped
+  shm_size: 256mb
+  stop_grace_period: 30s
+  depends_on:
+    secret: { condition: service_completed_successfully }
+  environment:
+    PGFO_MEMBERS: node1,node2
+    PGFO_WITNESSES: witness
+    PGFO_SECRET_FILE: /run/secrets/pgfo/secret
+    PGFO_STOP_TIMEOUT: 25s
+    POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:-postgres}
+
+services:
+  # Generates the secret of the cluster at the first start, and exits.
+  secret:
+    <<: *container
+    build: { context: ., dockerfile: dist/container/Containerfile }
+    working_dir: /var/lib/postgresql
+    command: [sh, -c, "test -s secret || head -c 24 /dev/urandom | base64 > secret"]
+    volumes: ["secret:/var/lib/postgresql"]
+    network_mode: none
+
+  node1:
+    <<: *member
+    hostname: node1
+    volumes: ["node1:/var/lib/postgresql", "secret:/run/secrets/pgfo:ro"]
+
+  node2:
+    <<: *member
+    hostname: node2
+    volumes: ["node2:/var/lib/postgresql", "secret:/run/secrets/pgfo:ro"]
+
+  witness:
+    <<: *member
+    hostname: witness
+    volumes: ["witness:/var/lib/postgresql", "secret:/run/secrets/pgfo:ro"]
+
+  proxy:
+    <<: *member
+    command: [proxy]
+    ports: ["127.0.0.1:${PGFO_PORT:-5432}:5432"]
+
+volumes:
+  secret:
+  node1:
+  node2:
+  witness:
