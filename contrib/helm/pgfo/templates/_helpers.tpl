@@ -1,0 +1,84 @@
+{{/* The value of PGFO_MEMBERS. A member's address is its own Service, which keeps its IP address when the pod is replaced. */}}
+{{- define "pgfo.members" -}}
+{{- range $i := until (int .Values.replicas) -}}
+{{- $name := printf "%s-%d" $.Release.Name $i -}}
+{{ if $i }},{{ end }}{{ $name }}={{ $name }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}
+{{- end -}}
+{{- end }}
+
+{{- define "pgfo.selector" -}}
+app.kubernetes.io/name: pgfo
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "pgfo.database" -}}
+{{ include "pgfo.selector" . }}
+app.kubernetes.io/component: database
+{{- end }}
+
+{{- define "pgfo.proxy" -}}
+{{ include "pgfo.selector" . }}
+app.kubernetes.io/component: proxy
+{{- end }}
+
+{{/* The namespace and the labels of every object. */}}
+{{- define "pgfo.metadata" -}}
+namespace: {{ .Release.Namespace | quote }}
+labels:
+  {{- include "pgfo.selector" . | nindent 2 }}
+  app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{- define "pgfo.secretName" -}}
+{{ .Values.existingSecret | default .Release.Name }}
+{{- end }}
+
+{{/* The fields that all pods share. */}}
+{{- define "pgfo.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+# The members' names are fully qualified, so a lookup does not have to try the search domains first.
+dnsConfig:
+  options: [{name: ndots, value: "3"}]
+securityContext:
+  {{- $defaults := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+  {{- mergeOverwrite $defaults (.Values.podSecurityContext | default dict) | toYaml | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{ toJson . }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The fields that all containers share. */}}
+{{- define "pgfo.container" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* The variables with which a container identifies itself to the members. It needs the volume `secret`. */}}
+{{- define "pgfo.identity" -}}
+- name: PGFO_CLUSTER
+  value: {{ .Values.clusterName | default .Release.Name | quote }}
+- name: PGFO_SECRET_FILE
+  value: /run/secrets/pgfo/secret
+{{- end }}
+
+{{- define "pgfo.secretVolume" -}}
+- name: secret
+  secret:
+    secretName: {{ include "pgfo.secretName" . | quote }}
+    defaultMode: 0440
+{{- end }}

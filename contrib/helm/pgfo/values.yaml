@@ -1,0 +1,83 @@
+# The number of database pods, at least 3. Change it with `helm upgrade`, which also changes the member list. `kubectl scale` does not.
+replicas: 3
+
+# Build the image with `make image`, and push it to a registry that your nodes can reach.
+image:
+  repository: pgfo
+  tag: latest
+  pullPolicy: IfNotPresent
+  # The names of Secrets with the registry's credentials.
+  pullSecrets: []
+
+# The cluster's name, which is also the label `scope` of its metrics. The default is the release's name. Do not change it later.
+clusterName: ""
+# strict, quorum or asynchronous. Only `strict` never acknowledges a commit that exists on one member alone.
+replication: strict
+# default, fast or tolerant.
+timing: default
+
+# The name of a Secret with the keys `secret` (at least 16 characters, shared by the members) and `password` (the superuser's).
+# By default, the chart generates a Secret with the release's name, and keeps it after `helm uninstall`.
+# Set this value if you deploy with `helm template` or Argo CD, which would generate a different Secret each time.
+existingSecret: ""
+
+postgres:
+  # Settings of PostgreSQL, such as `shared_buffers: 1GB`. A change restarts the pods one at a time.
+  parameters: {}
+  # The remaining values apply only when the cluster is created.
+  user: postgres
+  database: postgres
+  initdbArgs: ""
+  # The files of /docker-entrypoint-initdb.d, such as `schema.sql: CREATE TABLE ...`.
+  initScripts: {}
+
+# Each database pod has one volume, which remains after scaling down and after `helm uninstall`.
+# Kubernetes does not allow changing these values later. To enlarge a volume, edit its claim.
+storage:
+  size: 10Gi
+  # An empty name selects the default storage class.
+  className: ""
+
+# The resources of a database pod. The files in /dev/shm count towards its memory.
+resources:
+  requests:
+    cpu: 250m
+    memory: 512Mi
+
+# With `required`, each database pod needs its own node. Use `preferred` to try the chart on fewer nodes.
+antiAffinity: required
+# Use topology.kubernetes.io/zone to place each database pod in another zone.
+topologyKey: kubernetes.io/hostname
+# The time in which a stopping primary has to switch over and shut down.
+terminationGracePeriodSeconds: 60
+# The annotations of the database pods.
+podAnnotations: {}
+
+# These values apply to all pods.
+nodeSelector: {}
+tolerations: []
+# Any user except root works. Set the three IDs to null if the platform assigns them.
+podSecurityContext:
+  runAsUser: 999
+  runAsGroup: 999
+  fsGroup: 999
+
+# The DNS domain of the Kubernetes cluster.
+clusterDomain: cluster.local
+
+# The Services RELEASE-primary and RELEASE-standbys lead to these HAProxy pods.
+proxy:
+  replicas: 2
+  serviceType: ClusterIP
+  resources:
+    requests:
+      cpu: 50m
+      memory: 64Mi
+
+# Each database pod serves /metrics on port 8008. These objects need the Prometheus Operator.
+metrics:
+  podMonitor: false
+  # The rules cover every scraped cluster, so enable them in only one release.
+  prometheusRule: false
+  # The labels by which your Prometheus selects both objects.
+  labels: {}
