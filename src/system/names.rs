@@ -14,6 +14,11 @@ use tokio::time::{Instant, timeout_at};
 const GRACE: Duration = Duration::from_millis(50);
 /// A name that no connection uses is resolved again after this time, because it may be needed when no name server responds.
 const OLD: Duration = Duration::from_secs(60);
+/// A lookup can hang for a minute while the name does not exist, as while its container is created again. A later lookup then finds
+/// the new address, so one begins after this time.
+const OVERTAKEN_AFTER: Duration = Duration::from_secs(1);
+/// The most lookups of one name at a time. Each occupies a thread until the name server responds.
+const LOOKUPS_MAX: usize = 64;
 
 static NAMES: Names = Names::new(|name| Ok((name, 0).to_socket_addrs()?.map(|a| a.ip()).collect()));
 
@@ -52,10 +57,10 @@ struct Names {
 #[derive(Default)]
 struct Entry {
     known: Vec<IpAddr>,
+    /// When the lookup that found them began.
     found_at: Option<Instant>,
-    /// The lookup in progress. There is at most one per name, because each lookup occupies a thread until the name server
-    /// responds.
-    under_way: Option<watch::Receiver<Outcome>>,
+    /// The lookups in progress, each with its beginning, the oldest first.
+    under_way: Vec<(Instant, watch::Receiver<Outcome>)>,
 }
 
 impl Names {
@@ -95,11 +100,14 @@ impl Names {
         entries.get(name).map(|e| e.known.clone()).unwrap_or_default()
     }
 
-    /// Starts a lookup, or joins the lookup that is in progress.
+    /// Starts a lookup, or joins a recent one that is in progress.
     fn begin(&'static self, name: &str) -> io::Result<watch::Receiver<Outcome>> {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = entries.entry(name.to_owned()).or_default();
-        if let Some(under_way) = &entry.under_way {
+        let (begun, is_full) = (Instant::now(), entry.under_way.len() >= LOOKUPS_MAX);
+        if let Some((_, under_way)) =
+            entry.under_way.last().filter(|(at, _)| is_full || begun - *at < OVERTAKEN_AFTER)
+        {
             return Ok(under_way.clone());
         }
         let (done, under_way) = watch::channel(None);
@@ -107,27 +115,33 @@ impl Names {
         // This is not a runtime's thread, because a runtime that shuts down would wait for the name server.
         std::thread::Builder::new().name("names".to_owned()).spawn(move || {
             let found = (self.lookup)(&name);
-            if self.end(&name, found, &done) {
+            if self.end(&name, begun, found, &done) {
                 self.save();
             }
         })?;
-        entry.under_way = Some(under_way.clone());
+        entry.under_way.push((begun, under_way.clone()));
         Ok(under_way)
     }
 
     /// Records the result of a lookup, and returns whether the name's addresses have changed.
-    fn end(&self, name: &str, found: io::Result<Vec<IpAddr>>, done: &watch::Sender<Outcome>) -> bool {
+    fn end(
+        &self,
+        name: &str,
+        begun: Instant,
+        found: io::Result<Vec<IpAddr>>,
+        done: &watch::Sender<Outcome>,
+    ) -> bool {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = entries.entry(name.to_owned()).or_default();
-        entry.under_way = None;
+        entry.under_way.retain(|(at, _)| *at != begun);
         let mut is_new = false;
         let outcome = found.map_err(|e| e.to_string()).map(|addresses| {
-            if !addresses.is_empty() {
+            if !addresses.is_empty() && entry.found_at <= Some(begun) {
                 // Name servers rotate the order of the addresses.
                 is_new = addresses.len() != entry.known.len()
                     || addresses.iter().any(|a| !entry.known.contains(a));
                 entry.known = addresses;
-                entry.found_at = Some(Instant::now());
+                entry.found_at = Some(begun);
             }
         });
         done.send_replace(Some(outcome));
@@ -220,8 +234,25 @@ mod tests {
             assert_eq!(ask("db1", 10_000).await, Ok(second.clone()));
         }
         assert!(begun.elapsed() < Duration::from_millis(900), "{:?}", begun.elapsed());
-        assert_eq!(ASKED.load(Ordering::Relaxed), before + 1, "at most one lookup of a name runs at a time");
+        assert_eq!(ASKED.load(Ordering::Relaxed), before + 1, "a recent lookup is shared");
         assert!(ask("db3", 100).await.unwrap_err().contains("did not respond"));
+    }
+
+    /// Podman's name server does not answer for a container that is being created again.
+    #[tokio::test]
+    async fn a_lookup_that_hangs_is_overtaken() {
+        static BEGUN: AtomicU8 = AtomicU8::new(0);
+        static NAMES: Names = Names::new(|_| {
+            if BEGUN.fetch_add(1, Ordering::Relaxed) == 0 {
+                loop {
+                    std::thread::park();
+                }
+            }
+            Ok(vec![IpAddr::from([10, 0, 0, 2])])
+        });
+        assert!(NAMES.addresses("db1", Instant::now() + OVERTAKEN_AFTER).await.is_err());
+        let found = NAMES.addresses("db1", Instant::now() + Duration::from_secs(10)).await;
+        assert_eq!(found, Ok(vec![IpAddr::from([10, 0, 0, 2])]));
     }
 
     /// After a power failure, a name server may come up long after the daemons.
