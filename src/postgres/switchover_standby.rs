@@ -63,7 +63,7 @@ pub async fn prospects(connector: Connector, deadline: Instant) -> Outcome<Prosp
     let row = session.row(FACTS, &[], deadline).await?;
     let limits = numbers(&mut session, ALIKE, deadline).await?;
     let in_files = match numbers(&mut session, AFTER_RESTART, deadline).await {
-        // Without the privilege to read the files, only the running values are known. `pgfo status` reports the missing
+        // Without the privilege to read the files, only the running values are known. The member's own daemon has the
         // privilege.
         Err(OperationError::Failed(_)) => Limits::new(),
         other => other?,

@@ -147,9 +147,14 @@ impl Plan {
     }
 }
 
-/// Asks the local daemon for a member's limits. It queries that member's PostgreSQL, so the member's release does not matter.
+/// Asks a member's daemon for its limits, because the restricted role cannot read another member's configuration files. The local
+/// daemon stands in for one of an earlier release.
 pub(super) fn limits(config: &Config, member: &str) -> Result<Result<MemberLimits, CallError>, Refusal> {
-    call(config, &config.node.name, &QueryLimits { member: member.to_owned() }, QUERY_TIMEOUT)
+    let ask = |daemon| call(config, daemon, &QueryLimits { member: member.to_owned() }, QUERY_TIMEOUT);
+    match ask(member)? {
+        Err(CallError::Unsupported | CallError::Unreachable) => ask(&config.node.name),
+        answer => Ok(answer),
+    }
 }
 
 /// Asks a member to check whether its PostgreSQL would start. That check compares a standby's limits last, so with

@@ -4,6 +4,7 @@ use super::switchover_checks::Seen;
 use crate::calls::Calls;
 use crate::settings;
 use pgfo_actors::postgres_of;
+use pgfo_api::restart::QueryLimits;
 use pgfo_api::switchover::{Check, ListUnlogged};
 use pgfo_config::Config;
 use pgfo_core::{MemberView, Nanos};
@@ -63,11 +64,17 @@ impl Facts {
             (at_primary, ask_each(&connectors, |member| candidates.contains(&member), observe).await)
         };
         let runs = |member| member == primary || postgres_of(view, member).is_some_and(|p| p.alive);
-        let ((at_primary, progress), prospects, unlogged) = tokio::join!(
+        let limits = QueryLimits { member: view.settings.name(primary).to_owned() };
+        let ((at_primary, progress), mut prospects, unlogged, limits) = tokio::join!(
             positions,
             ask_each(&connectors, runs, |instance| prospects(instance, deadline)),
             calls.ask(primary, &ListUnlogged {}, UNLOGGED_TIMEOUT + QUERY_TIMEOUT),
+            calls.ask(primary, &limits, QUERY_TIMEOUT),
         );
+        // The restricted role cannot read the configuration files of another member.
+        if let (Some(Ok(old)), Ok(limits)) = (prospects.get_mut(&primary), limits) {
+            old.limits_after_restart = limits.after_restart;
+        }
         let members = &config.membership;
         let upstreams = members.iter().filter_map(|(id, m)| Some((id, members.id_of(m.upstream.as_ref()?)?)));
         let unlogged = unlogged.map_err(|why| why.to_string());
