@@ -190,7 +190,8 @@ pub(super) fn enlist(config: &Config, before: &Members, wanted: ListedMember) ->
     let name = wanted.name.clone();
     let after = member::change(config, before, wanted, AGREED_WITHIN)?;
     let list = written_list(config, after.edition)?;
-    if config.access.is_some() {
+    // A primary that has lost its volume cannot admit itself. Its successor admits every member.
+    if config.access.is_some() && after.primary.as_ref() != Some(&name) {
         harden::await_admitted(config, after.primary.as_deref().unwrap_or_default(), &name)?;
     }
     Ok(list)

@@ -4,6 +4,7 @@ use crate::containers::Containers;
 use crate::hosts;
 use rustix::process::Signal;
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 
 const ALL: [&str; 3] = ["node1", "node2", "witness"];
 const SUPERVISE: [&str; 2] = ["pgfo", "supervise"];
@@ -48,6 +49,16 @@ fn members_are_stopped_killed_and_moved_without_a_lost_commit() {
     containers.publish("node1", 11);
     assert_eq!(containers.await_ready(&ALL), ("node2".to_owned(), term + 1));
 
+    // A mistyped secret retires no key.
+    containers.stop("witness");
+    let secret = containers.variables.insert("PGFO_SECRET_FILE", "/mnt/scripts/1.sql".to_owned()).unwrap();
+    containers.start("witness", 3);
+    containers.await_log("witness", "PGFO_SECRET differs from that of the last start");
+    containers.stop("witness");
+    containers.variables.insert("PGFO_SECRET_FILE", secret.clone());
+    containers.start("witness", 3);
+    containers.await_ready(&ALL);
+
     // Another process has the ID of the killed postmaster.
     containers.kill("node2");
     client.check(&containers);
@@ -57,10 +68,18 @@ fn members_are_stopped_killed_and_moved_without_a_lost_commit() {
     containers.start("node2", 12);
     assert_eq!(containers.await_ready(&ALL).0, "node1");
 
-    // All members stop together, and each gets the address of another one.
+    // All members stop together, and each gets the address of another one and a new secret.
     ALL.iter().for_each(|name| containers.signal(name, Signal::INT));
     ALL.iter().for_each(|name| assert_eq!(containers.wait(name), Some(0), "{}", containers.log(name)));
+    containers.variables.insert("PGFO_SECRET_FILE", "/mnt/scripts/1.sql".to_owned());
     start_all(&mut containers, [12, 3, 11]);
+    containers.await_ready(&ALL);
+    containers.stop("witness");
+    containers.variables.insert("PGFO_SECRET_FILE", secret);
+    containers.start("witness", 11);
+    assert!(containers.wait("witness") == Some(2) && containers.log("witness").contains("was replaced"));
+    containers.variables.insert("PGFO_SECRET_FILE", "/mnt/scripts/1.sql".to_owned());
+    containers.start("witness", 11);
     containers.await_ready(&ALL);
     client.check(&containers);
     assert!(
@@ -167,6 +186,11 @@ fn a_volume_has_one_postmaster_and_one_member() {
 
     // Existing data becomes that of the first member. This data starts sealed, because it has been guarded before.
     fs::remove_dir_all(containers.path("node1/pgfo")).unwrap();
+    // It has taken the place of an initialization that failed.
+    fs::create_dir(containers.path("node1/pgfo")).unwrap();
+    fs::write(containers.path("node1/pgfo/initializing"), "7000000000000000000").unwrap();
+    let owner = fs::metadata(containers.path(VERSION_FILE)).unwrap().uid();
+    std::os::unix::fs::chown(containers.path("node1/pgfo"), Some(owner), None).unwrap();
     pgfo_system::os::if_there(fs::remove_file(containers.path("node1/15/docker/standby.signal"))).unwrap();
     containers.start("node1", 1);
     client.check(&containers);
@@ -191,6 +215,12 @@ fn members_are_added_removed_and_added_again() {
     containers.await_ready(&four);
     let switched = containers.exec("node3", "pgfo switchover --to node3 -c $CONFIG");
     assert!(switched.status.success(), "{switched:?}");
+    containers.await_ready(&four);
+
+    // The restricted role cannot read the settings of another member.
+    let restart = "pgfo config set max_connections=200 -c $CONFIG; pgfo restart --all -c $CONFIG";
+    let restarted = containers.exec("node1", restart);
+    assert!(restarted.status.success(), "{restarted:?}");
     containers.await_ready(&four);
 
     let of_node3 = std::mem::replace(&mut containers.variables, before);

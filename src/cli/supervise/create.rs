@@ -15,12 +15,16 @@ use pgfo_postgres::rejoin::free_bytes;
 use pgfo_postgres::shell_quote;
 use pgfo_set_up::instance::{self, Instance};
 use pgfo_set_up::settings::{self, SetupOptions};
-use pgfo_set_up::{conf_file, files, layout};
+use pgfo_set_up::{conf_file, files, layout, role};
+use pgfo_system::control_file::ControlFile;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The file in the data directory with the settings of the last start.
-const SETTINGS: &str = "pgfo.supervisor.conf";
+pub(super) const SETTINGS: &str = "pgfo.supervisor.conf";
+/// `initdb` chooses the system identifier within this time after its start.
+const BOOTSTRAP_SECONDS_MAX: u64 = 20;
 
 /// Runs the files of a directory by the rules of the official image, whose function `docker_process_sql` some scripts call.
 const SCRIPTS: &str = r#"set -eo pipefail
@@ -48,6 +52,9 @@ struct Database {
 impl Database {
     fn of_environment() -> Result<Self, Refusal> {
         let user = variable("POSTGRES_USER")?.unwrap_or_else(|| "postgres".to_owned());
+        if [role::ROLE, role::LOCAL_ROLE].contains(&user.as_str()) {
+            return Err(format!("pgfo needs the role {user} for itself: choose another POSTGRES_USER").into());
+        }
         let name = variable("POSTGRES_DB")?.unwrap_or_else(|| user.clone());
         Ok(Self { user, password: variable("POSTGRES_PASSWORD")?, name })
     }
@@ -59,6 +66,9 @@ pub(super) fn discard_unfinished(supervisor: &Supervisor, server: &Server) -> an
     if !exists(&marker)? {
         return Ok(());
     }
+    if !is_marked(&marker, server)? {
+        return files::remove(&marker);
+    }
     note("the last initialization did not finish: discarding its data");
     let wal = std::fs::read_link(server.data_dir.join("pg_wal")).ok();
     for directory in wal.iter().chain([&server.data_dir]) {
@@ -68,6 +78,27 @@ pub(super) fn discard_unfinished(supervisor: &Supervisor, server: &Server) -> an
             .try_for_each(|entry| files::remove(&entry.path()))?;
     }
     files::remove(&marker)
+}
+
+/// Returns whether the data is that of the marked initialization. The operator may have put a database in its place.
+fn is_marked(marker: &Path, server: &Server) -> anyhow::Result<bool> {
+    let failed = || format!("could not read {}", marker.display());
+    let marked = pgfo_system::limited::read_to_string(marker).with_context(failed)?;
+    if !exists(&server.data_dir.join("global/pg_control"))? {
+        return Ok(marked.is_empty());
+    }
+    let found = system_id(server)?;
+    if !marked.is_empty() {
+        return Ok(marked == found.to_string());
+    }
+    // `initdb` was interrupted. The upper half of an identifier is the second in which `initdb` chose it.
+    let begun = std::fs::metadata(marker).with_context(failed)?.mtime().unsigned_abs();
+    Ok((begun..=begun + BOOTSTRAP_SECONDS_MAX).contains(&(found >> 32)))
+}
+
+fn system_id(server: &Server) -> anyhow::Result<u64> {
+    let control = ControlFile::read(&server.data_dir);
+    Ok(control.with_context(|| format!("could not examine {}", server.data_dir.display()))?.system_id().0)
 }
 
 /// Makes the data directory that of a cluster with this one member, and initializes it first if it is empty.
@@ -155,7 +186,9 @@ fn initdb(
     initdb.args(wal.iter().flat_map(|wal| [Path::new("--waldir"), wal])).args(options);
     let done = require(supervisor, &mut initdb, "initdb failed");
     files::remove(&password_file)?;
-    done?;
+    // After a failure, `initdb` has removed its files.
+    done.or_else(|why| files::remove(marker).map_err(Refusal::from).and(Err(why)))?;
+    files::write(marker, &system_id(server)?.to_string(), 0o600, home.user()?)?;
     let rule = format!("\nhost all all all {method}\n");
     Ok(files::change(&data_dir.join("pg_hba.conf"), |text| [text, rule.as_bytes()].concat())?)
 }

@@ -21,6 +21,8 @@ pub(super) enum Question {
     Join(ListedMember),
     /// The cluster is to have no members but these.
     Prune { keep: Vec<String> },
+    /// The asker wants to know whether the member has the same secret.
+    Greet,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -29,9 +31,13 @@ pub(super) enum Reply {
     /// The volume is empty. The first member gets this reply only from a member whose list also begins with it.
     NoCluster,
     /// The invitation has no certificate. `is_new` says whether the member was added for it.
-    Invited { invitation: Box<Invitation>, is_new: bool },
+    Invited {
+        invitation: Box<Invitation>,
+        is_new: bool,
+    },
     /// These members were removed.
     Pruned(Vec<String>),
+    Greeted,
     /// The member may know a cluster, but cannot act on the question now, for this reason.
     Unable(String),
 }
@@ -42,7 +48,9 @@ impl Reply {
         match self {
             Self::NoCluster => format!("{member} has no cluster yet"),
             Self::Unable(why) => format!("{member}: {}", printable(why.clone())),
-            Self::Invited { .. } | Self::Pruned(_) => format!("{member} answered another question"),
+            Self::Invited { .. } | Self::Pruned(_) | Self::Greeted => {
+                format!("{member} answered another question")
+            }
         }
     }
 }

@@ -56,6 +56,9 @@ pub(super) fn serve(supervisor: &Arc<Supervisor>) -> Result<Infallible, Refusal>
 fn reply(supervisor: &Supervisor, question: &[u8]) -> Result<Reply, Refusal> {
     let question: Question =
         serde_json::from_slice(question).context("its release of pgfo does not know this question")?;
+    if matches!(question, Question::Greet) {
+        return Ok(Reply::Greeted);
+    }
     let first = &supervisor.args.first()?.name;
     if supervisor.is_empty()? {
         return Ok(match &question {
@@ -76,6 +79,7 @@ fn reply(supervisor: &Supervisor, question: &[u8]) -> Result<Reply, Refusal> {
     match question {
         Question::Join(asker) => admit(supervisor, &config, &members, asker),
         Question::Prune { keep } => prune(supervisor, &config, &members, &keep),
+        Question::Greet => Ok(Reply::Greeted),
     }
 }
 

@@ -17,10 +17,14 @@ use pgfo_postgres::rejoin::{RejoinState, rejoin_state};
 use pgfo_set_up::files;
 use pgfo_set_up::invitation::Invitation;
 use pgfo_system::control_file::ControlFile;
+use pgfo_system::limited::read_to_string;
+use pgfo_system::os::if_there;
 use std::time::{Duration, Instant};
 
 /// This file exists from a member's invitation until it has its vote.
 const JOINING: &str = "joining";
+/// This file has a line for the authority of each secret that the member has used, the current one last.
+const AUTHORITIES: &str = "authorities";
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(3);
 /// A reason for waiting is logged again after this time.
@@ -32,6 +36,7 @@ pub(super) fn run(supervisor: &Supervisor) -> Result<(), Refusal> {
     let (home, identity) = (&supervisor.home, &supervisor.peers.identity);
     let existing = supervisor.config()?;
     existing.iter().try_for_each(|config| require_same(supervisor, config))?;
+    accept_secret(supervisor, existing.is_some())?;
     home.write_certificates(&supervisor.me.name, &identity.ca, &identity.certificate, &identity.key)?;
     if existing.is_none() {
         set_up(supervisor)?;
@@ -75,6 +80,42 @@ fn retry<T>(is_logged: bool, mut attempt: impl FnMut() -> Result<T, Refusal>) ->
         std::thread::sleep(pause);
         pause = (pause * 5 / 4).min(RETRY_MAX);
     }
+}
+
+/// Records the authority of this start's secret. The daemon retires its previous key for good (K3), so a mistyped secret must not
+/// reach it.
+fn accept_secret(supervisor: &Supervisor, is_member: bool) -> Result<(), Refusal> {
+    let (file, args) = (supervisor.home.state.join(AUTHORITIES), &supervisor.args);
+    let text =
+        if_there(read_to_string(&file)).with_context(|| format!("could not read {}", file.display()))?;
+    let text = text.filter(|_| is_member).unwrap_or_default();
+    let own =
+        supervisor.peers.identity.material.authorities().iter().map(ToString::to_string).collect::<String>();
+    if text.lines().last() == Some(&own) {
+        return Ok(());
+    }
+    if text.lines().any(|line| line == own) {
+        let why = "PGFO_SECRET was replaced, and its keys are retired";
+        return Err(
+            format!("{why}: start with the secret that replaced it, or give all members a new one").into()
+        );
+    }
+    retry(true, || {
+        let others = args.all().filter(|member| !text.is_empty() && **member != supervisor.me);
+        let replies = others.map(|member| (member, supervisor.peers.ask(member, &Question::Greet)));
+        let reasons: Vec<String> = replies
+            .filter(|(_, it)| !matches!(it, Reply::Greeted))
+            .map(|(member, it)| it.reason(&member.name))
+            .collect();
+        if reasons.len() * 2 < args.all().count() {
+            return Ok(());
+        }
+        Err(Refusal::refused(format!(
+            "PGFO_SECRET differs from that of the last start: restore it, or give most members the new one; {}",
+            reasons.join("; ")
+        )))
+    })?;
+    Ok(files::write(&file, &format!("{text}{own}\n"), 0o600, supervisor.home.user()?)?)
 }
 
 /// Refuses options that contradict the volume's configuration, which is written only once.

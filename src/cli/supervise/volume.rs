@@ -1,5 +1,6 @@
 //! C2: keeps a volume to one member. A process ID means nothing in another container, so only a lock shows that a volume is in use.
 
+use super::create::SETTINGS;
 use super::note::note;
 use super::supervisor::{LOG_PIPE, Server, Supervisor, UNFINISHED, exists};
 use anyhow::Context as _;
@@ -7,7 +8,7 @@ use pgfo_host::exit::Refusal;
 use pgfo_postgres::Postmaster;
 use pgfo_set_up::files::{self, Owner};
 use pgfo_system::os::if_there;
-use rustix::fs::{CWD, FileType, Mode, mknodat};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, StatxFlags, mknodat, statx};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
@@ -126,9 +127,12 @@ fn restrict(path: &Path, mode: u32) -> anyhow::Result<()> {
 fn prepare(supervisor: &Supervisor, server: &Server) -> Result<(), Refusal> {
     let (data_dir, run) = (&server.data_dir, &supervisor.run_directory);
     require_own_version(&supervisor.args.volume, server)?;
+    check_mount(&supervisor.args.volume, server)?;
     let pid_file = data_dir.join("postmaster.pid");
     // A server that no supervisor has started holds no lock.
-    let is_ours = exists(&supervisor.home.config)? || exists(&supervisor.home.state.join(UNFINISHED))?;
+    let is_ours = exists(&supervisor.home.config)?
+        || exists(&supervisor.home.state.join(UNFINISHED))?
+        || exists(&data_dir.join(SETTINGS))?;
     if Postmaster::open(data_dir).is_ok() || !is_ours && exists(&pid_file)? {
         return Err(Refusal::refused(format!(
             "a PostgreSQL server that pgfo did not start may be using {}: stop it cleanly, or remove {} if no server runs",
@@ -164,6 +168,29 @@ fn require_own_version(volume: &Path, server: &Server) -> Result<(), Refusal> {
         ))),
         _ => Ok(()),
     }
+}
+
+/// Looks for a volume at the place that the official images up to version 17 use. They always have one there.
+fn check_mount(volume: &Path, server: &Server) -> Result<(), Refusal> {
+    let former = volume.join("data");
+    let mount_of =
+        |path: &Path| statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).map(|it| it.stx_mnt_id);
+    if server.data_dir.starts_with(&former)
+        || server.has_data()?
+        || mount_of(&former).ok().is_none_or(|id| Ok(id) == mount_of(volume))
+    {
+        return Ok(());
+    }
+    let why = format!(
+        "the volume at {} would stay empty: mount your volume at {}",
+        former.display(),
+        volume.display()
+    );
+    if server.major >= 18 {
+        return Err(Refusal::refused(why));
+    }
+    note(why);
+    Ok(())
 }
 
 /// Creates a named pipe, and copies its lines to standard error from now on.
