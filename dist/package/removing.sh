@@ -48,5 +48,5 @@ END
     fi
     systemctl stop pgfo-http.service
   fi
-  rm -rf /run/pgfo /run/pgfo-check /run/pgfo-http
+  rm -rf /run/pgfo /run/pgfo-check /run/pgfo-http /run/pgfo-upgrade
 }

@@ -114,7 +114,7 @@ impl Poolers {
 
     /// Makes clients wait instead of failing while PostgreSQL stops. [`Poolers::check_primary`] ends the pause, here or on the next
     /// primary. Fails if a pooler cannot be redirected to the successor.
-    pub(super) async fn pause(&self) -> Result<(), String> {
+    pub async fn pause(&self) -> Result<(), String> {
         self.all(Instant::now() + ANSWERS_MAX, Order::Prepare).await;
         let until = Instant::now() + PAUSE_MAX;
         self.all(until, |done| Order::Pause(until, done)).await;

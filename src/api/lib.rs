@@ -32,4 +32,5 @@ pub mod switchover;
 pub mod sync;
 pub mod timelines;
 pub mod trial;
+pub mod upgrade;
 pub mod vip;

@@ -87,6 +87,12 @@ enum Command {
     Resume(pgfo_cli::pause::ResumeArgs),
     /// Restarts PostgreSQL on one member or on all members, to apply settings that require a restart.
     Restart(pgfo_cli::restart::RestartArgs),
+    /// Upgrades all members to another major version of PostgreSQL, with hard links.
+    ///
+    /// Run the command as root on a data member. It checks every member while clients work, and asks before it stops them. If a step
+    /// fails before the new version has started, the cluster returns to the old version. After an interruption, run the command
+    /// again.
+    Upgrade(Box<pgfo_cli::upgrade::UpgradeArgs>),
     /// Compares and changes PostgreSQL's configuration on all members.
     Config(pgfo_cli::config::ConfigArgs),
     /// Reloads this member's pgfo.toml and certificates, and fails if the daemon refuses them.
@@ -236,6 +242,7 @@ fn main() -> ExitCode {
         Command::Switchover(args) => pgfo_cli::switchover::run(args),
         Command::Pause(args) => pgfo_cli::pause::pause(args),
         Command::Restart(args) => pgfo_cli::restart::run(args),
+        Command::Upgrade(args) => pgfo_cli::upgrade::run(args),
         Command::Resume(args) => pgfo_cli::pause::resume(args),
         Command::Config(args) => pgfo_cli::config::run(args),
         Command::Reload(args) => pgfo_cli::reload::run(args),

@@ -17,6 +17,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "events",
             "switchover",
             "restart",
+            "upgrade",
             "pause",
             "resume",
             "config",

@@ -53,6 +53,7 @@ mod standby_configuration;
 pub mod status;
 pub mod supervise;
 pub mod switchover;
+pub mod upgrade;
 pub mod vip;
 mod wait;
 pub mod width;

@@ -75,7 +75,8 @@ pub(super) fn doubts(postgres: &Postgres, state_dir: &Path) -> Vec<Doubt> {
 /// Describes a directory that has no `PG_VERSION`.
 fn without_version(data: &Path) -> Doubt {
     let settings = read(&data.join("postgresql.conf"));
-    if let Ok(settings) = settings {
+    // Only a data directory has this file. It keeps its settings while it awaits a copy.
+    if let Some(settings) = settings.ok().filter(|_| !data.join("postgresql.auto.conf").exists()) {
         let named = settings.lines().find_map(|line| {
             let value = line.trim().strip_prefix("data_directory")?.trim_start().trim_start_matches('=');
             value.trim_start().strip_prefix('\'')?.split('\'').next().map(str::to_owned)

@@ -68,6 +68,7 @@ pub use overrides::{FileChoices, Override, Overrides, TomlText};
 pub use peer_address::PeerAddress;
 pub use replication::check_synchronous_name;
 pub use schema::{Config, LOG_AGE_MIN, LOG_SIZE_MIN};
+pub use sharing::matches_pattern;
 pub use table::{Applies, Key, Scope, Unset};
 pub use tags::{NO_LOAD_BALANCE, NO_SYNC, TAGS_MAX, TagValue, Tags, check_tag, tags_table};
 pub use units::{ByteCount, DURATION_MAX};

@@ -6,11 +6,12 @@ impl Sharing {
     /// Returns whether `key` may differ between the members. Like PostgreSQL, it ignores case.
     pub fn lets_differ(&self, key: &str) -> bool {
         let key = key.to_ascii_lowercase();
-        self.may_differ.iter().any(|pattern| matches(&pattern.to_ascii_lowercase(), &key))
+        self.may_differ.iter().any(|pattern| matches_pattern(&pattern.to_ascii_lowercase(), &key))
     }
 }
 
-fn matches(pattern: &str, key: &str) -> bool {
+/// Returns whether `key` matches a pattern in which `*` stands for any text.
+pub fn matches_pattern(pattern: &str, key: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else { return pattern == key };
     let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
     let inner = key.strip_prefix(first).and_then(|key| key.strip_suffix(last));

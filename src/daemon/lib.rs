@@ -95,6 +95,10 @@ pub fn run(config: Config, file: &Path, mut warnings: Vec<Warning>) -> anyhow::R
         Err(cancelled) => Err(cancelled.into()),
     });
     let why = match served {
+        Ok(_) if tasks::upgrade::is_restarting() => {
+            drop(system);
+            anyhow::Error::from(pgfo_system::os::reexec()).context("it could not execute itself again")
+        }
         Ok(exit) => return Ok(exit),
         Err(why) => why,
     };

@@ -10,3 +10,4 @@ pub mod local_postgres;
 pub mod start_guard;
 pub mod subscription;
 pub mod unit;
+pub mod upgrade;

@@ -23,6 +23,11 @@ pub fn decided(config: &Config, dry_run: bool) -> anyhow::Result<String> {
     let Some(postgres) = &config.postgres else { return Ok("there is no PostgreSQL".to_owned()) };
     let data = &postgres.data_directory;
     let state_dir = &config.log.directory;
+    // U1.
+    if let Some(record) = crate::upgrade::record(state_dir)?.filter(|record| !record.phase.allows_start()) {
+        let (what, remedy) = record.describe(&config.node.name);
+        anyhow::bail!("PostgreSQL stays stopped, because {what}; {remedy}");
+    }
     let state = rejoin::rejoin_state(state_dir);
     match state.with_context(|| format!("could not read the rejoin state in {}", state_dir.display()))? {
         RejoinState::Free => {}

@@ -71,6 +71,7 @@ headings! {
     LogicalSlotAtRisk = "logical-slot-at-risk", "A logical replication slot needs attention";
     CertificateExpires = "certificate-expires", "A certificate expires";
     RotationUnfinished = "rotation-unfinished", "A rotation is unfinished";
+    UpgradeUnfinished = "upgrade-unfinished", "A major upgrade is unfinished";
     CommandFails = "command-fails", "A configured command fails";
     ReloadRefused = "reload-refused", "A reload was refused";
     PoolerLost = "pooler-lost", "A pooler does not route to the primary";

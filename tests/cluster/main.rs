@@ -32,6 +32,7 @@ mod incident_hook;
 mod log_lost;
 mod logical_consumers;
 mod logical_slots;
+mod major_upgrade;
 mod member_slots;
 mod membership;
 mod no_failover;

@@ -195,6 +195,14 @@ fn the_example_inventory_builds_upgrades_and_reboots_a_cluster() {
     assert_eq!(hosts.run("node2", "dpkg-query -W minor pgfo"), "minor\t2\npgfo\t99");
     assert_eq!((term(&hosts), status(&hosts, "primary")), (first + 2, "node1".to_owned()));
     assert_nothing_lost(&hosts);
+
+    ["node1", "node2"].iter().for_each(|host| hosts.run_file(host, "install-version", "18"));
+    let version = ["-e", r#"{"pgfo_postgres_packages": [], "pgfo_postgres_version": 18}"#];
+    assert!(ansible.play(&mut hosts, "major_upgrade", &[&version[..], &["--check"]].concat()));
+    assert!(ansible.play(&mut hosts, "major_upgrade", &version));
+    assert!(!ansible.play(&mut hosts, "major_upgrade", &version));
+    assert!(hosts.sql("node2", "show server_version").unwrap().starts_with("18"));
+    assert_nothing_lost(&hosts);
 }
 
 #[test]
@@ -210,7 +218,7 @@ fn an_existing_instance_is_adopted_and_its_hosts_are_added_replaced_and_removed(
         _ => (host, Layout::Debian, deb.as_path()),
     });
     let mut hosts = Hosts::boot_layouts(&layouts);
-    make_untidy(&hosts, "node1", &["node2", "node3"]);
+    make_untidy(&hosts, ("node1", 15), &["node2", "node3"]);
     hosts.sql("node1", "create table numbers (n int); grant all on numbers to app").unwrap();
     let inventory = |data: &[&str]| {
         let host = |name: &&str| format!("{name}: {{ansible_host: {}}}", name.replace("node", "10.0.0."));

@@ -7,6 +7,7 @@ mod containers;
 mod hosts;
 mod joining;
 mod least_privilege;
+mod major_upgrade;
 mod observed;
 #[path = "../shared/once.rs"]
 mod once;

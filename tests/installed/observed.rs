@@ -25,7 +25,7 @@ const CLIENT: &str = "witness1";
 
 /// Makes the instance on `primary` untidy. The other hosts get only what an administrator must provide, because pgfo does not copy
 /// it: the certificates and access to the shared archive.
-pub(crate) fn make_untidy(hosts: &Hosts, primary: &str, others: &[&str]) {
+pub(crate) fn make_untidy(hosts: &Hosts, (primary, major): (&str, u32), others: &[&str]) {
     let certificates = "mkdir /etc/ssl/db; cd /etc/ssl/db
         for name in server alice; do
           openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -subj /CN=$name -keyout $name.key -out $name.crt \
@@ -43,7 +43,8 @@ pub(crate) fn make_untidy(hosts: &Hosts, primary: &str, others: &[&str]) {
         }
     }
     let layout = hosts.layout(primary);
-    hosts.run_file(primary, "untidy", &format!("{} {}", layout.config_directory(), layout.unit()));
+    let places = format!("{} {}", layout.config_directory(), layout.unit());
+    hosts.run_file(primary, "untidy", &places.replace("15", &major.to_string()));
 }
 
 /// The observations of one primary, by name.

@@ -114,7 +114,7 @@ fn journal(hosts: &Hosts, host: &str) -> Vec<(u8, String)> {
 /// Runs the quick start on an untidy node1, and fails over to node2 by a power failure. Asserts that clients and backups observe no
 /// difference, and returns the observations. `spare` lists the hosts that join later.
 pub(crate) fn set_up_and_fail_over(hosts: &mut Hosts, spare: &[&str]) -> Observed {
-    make_untidy(hosts, "node1", &[&["node2"], spare].concat());
+    make_untidy(hosts, ("node1", 15), &[&["node2"], spare].concat());
     set_up(hosts);
     for host in MADE {
         hosts.await_run(host, "healthy", "pgfo status", HEALTHY_WITHIN);

@@ -88,7 +88,7 @@ fn current_members(config: &Config) -> Result<Members, Refusal> {
     let status = Supervisor::status(config)?;
     let members = member::members(config).map_err(|why| Refusal::from(&why))?;
     if status.primary.is_none() || status.out_of_touch {
-        Err(Refusal::refused("its cluster has no primary now; see `pgfo status` there"))
+        Err(Refusal::refused("its cluster has no primary or no majority now; see `pgfo status` there"))
     } else if members.find(&config.node.name).is_none() {
         Err(Refusal::refused("it was removed from the cluster"))
     } else {

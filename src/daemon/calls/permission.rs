@@ -34,10 +34,13 @@ const OPEN: [&str; 23] = [
 /// The changes that a witness may ask for.
 const OPEN_CHANGES: [&str; 1] = ["acknowledge-archive"];
 /// The other calls that are not logged. They change nothing, or their handlers log what they change.
-const UNLOGGED: [&str; 7] = [
+const UNLOGGED: [&str; 10] = [
+    "begin-upgrade-step",
     "compare",
     "inspect-credentials",
+    "inspect-upgrade",
     "offer-overrides",
+    "read-upgrade-bundle",
     "read-wal",
     "try-address",
     "try-conninfo",

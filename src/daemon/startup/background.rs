@@ -246,6 +246,15 @@ pub(super) fn maintain_postgres(
     });
     spawn_vital("rejoin on request", logger, Rc::clone(&rejoining).obey(rejoin_orders));
     spawn_vital("automatic rejoin", logger, rejoining.run_jobs(rejoin_jobs));
+    let (calls, poolers, findings) = (parts.calls.clone(), parts.poolers.clone(), parts.findings.clone());
+    let upgrading = crate::tasks::upgrade::serve(
+        calls,
+        (config.clone(), parts.path.clone()),
+        poolers,
+        findings,
+        logger.clone(),
+    );
+    spawn_vital("major upgrade", logger, upgrading);
     let recording = standby_settings::record(configured.subscribe(), parts.observer(Actor::Daemon));
     spawn_vital("standby settings", logger, recording);
 

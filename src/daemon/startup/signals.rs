@@ -77,6 +77,7 @@ impl Running<'_> {
                     _ = reply.send(self.adopt_overrides(&mut config, offered, logger).await);
                     continue;
                 }
+                () = crate::tasks::upgrade::restart_is_due() => break,
                 () = members.retry_is_due() => {
                     members.apply(&mut config).await?;
                     continue;

@@ -17,5 +17,6 @@ pub(super) mod shadow;
 pub(super) mod slot_sync;
 pub(super) mod standby_settings;
 pub(super) mod start_checks;
+pub(crate) mod upgrade;
 pub(super) mod vip;
 pub(super) mod vip_clients;

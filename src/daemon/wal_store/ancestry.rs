@@ -1,8 +1,12 @@
 //! What the elections say about the stored WAL: which part of it a winner has, and whether the rest may contain an acknowledged
 //! commit (Q9).
 
+use pgfo_api::upgrade::Upgraded;
 use pgfo_events::{Announcement, Lineage, Lsn, SyncState, Term};
 use pgfo_postgres::WalLayout;
+
+/// The length of a checkpoint record that continues after the header of a new segment.
+const CHECKPOINT_BYTES_MAX: u64 = 120 + 40;
 
 /// A winner, and the winners before it that this member knows, the oldest first.
 pub(super) struct Ancestry<'a> {
@@ -34,6 +38,14 @@ impl Ancestry<'_> {
         let is_replaced = self.winner.replaces_history() || self.history.iter().any(replaced_since);
         stored.system_id != self.winner.system_id
             || is_replaced && stored.newest() != Some(self.winner.lineage)
+    }
+
+    /// U2: returns the position up to which the winner's data has the stored WAL, if it was upgraded from that WAL.
+    pub(super) fn upgraded_until(&self, stored: &WalLayout, Upgraded { old, new }: Upgraded) -> Option<Lsn> {
+        let timeline = stored.newest()?.timeline;
+        let is_source =
+            (stored.system_id.0, timeline.0, self.winner.system_id.0) == (old.system_id, old.timeline, new);
+        is_source.then_some(Lsn(old.lsn + CHECKPOINT_BYTES_MAX))
     }
 
     /// Returns why stored WAL that the winner lacks may contain an acknowledged commit, or `None` if it cannot. The primary of

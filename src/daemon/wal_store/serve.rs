@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pgfo_actors::{StoredWal, WalFetcher};
 use pgfo_api::call::Call;
+use pgfo_api::upgrade::Upgraded;
 use pgfo_events::{Lineage, Lsn};
 use pgfo_system::control::ControlError;
 use serde::{Deserialize, Serialize};
@@ -45,6 +46,11 @@ impl Call for ReadWal {
 /// Registers the handlers of the calls.
 pub(crate) fn serve(calls: &Calls, files: &SharedFiles) {
     let unavailable = |why: io::Error| ControlError::new("no-wal", why.to_string(), "see `pgfo status`");
+    let upgraded = Rc::clone(&files.upgraded);
+    calls.serve(move |_, upgrade: Upgraded| {
+        upgraded.set(Some(upgrade));
+        std::future::ready(Ok(()))
+    });
     let shared = files.clone();
     calls.serve(move |_, DescribeWal {}| {
         let files = shared.clone();

@@ -160,6 +160,7 @@ checks! {
     PeerOrigins = "peer-origins", Hint, FailoverWouldFail, Ignored;
     Certificate = "certificate", Fault, CertificateExpires, NoSwitchover;
     Rotation = "rotation", Fault, RotationUnfinished, NoSwitchover;
+    Upgrade = "upgrade", Fault, UpgradeUnfinished, Noted;
     Upkeep = "upkeep", Fault, DaemonTrouble, NoSwitchover;
     Role = "role", Fault, DaemonTrouble, NoSwitchover;
 

@@ -37,7 +37,10 @@ impl StoreTask {
             let needed = self.needs.all_have().unwrap_or_default().min(shared);
             self.change(move |files| files.prune(needed)).await?;
         }
-        self.secure_after(shared, winner).await?;
+        let upgraded = self.layout.as_ref().zip(self.parts.files.upgraded.get());
+        let upgraded =
+            upgraded.and_then(|(stored, it)| Ancestry { winner, history: &[] }.upgraded_until(stored, it));
+        self.secure_after(upgraded.unwrap_or(shared), winner).await?;
         let layout = layout.clone();
         let follow = move |files: &mut WalFiles| {
             if is_replaced {

@@ -18,6 +18,7 @@ mod rejoin;
 mod simulate;
 mod spread;
 mod through;
+mod upgrade;
 
 use crate::testbed::{
     Builder, Cluster, Deadline, SandboxOptions, clean_up_on_interrupt, floor, networks_possible,
@@ -58,7 +59,9 @@ enum What {
     Durability,
     /// Commit latency and throughput in quorum mode, compared with a hand-written ANY 1, and the wait for a lost standby.
     Commits,
-    /// All benchmarks except endurance, noise, durability and commits.
+    /// Write outage of a major upgrade, compared with pg_upgrade --link on one instance.
+    Upgrade,
+    /// All benchmarks except endurance, noise, durability, commits and upgrade.
     All,
 }
 
@@ -68,7 +71,7 @@ impl What {
     }
 
     const fn is_part_of_all(self) -> bool {
-        !matches!(self, Self::Endurance | Self::Noise | Self::Durability | Self::Commits)
+        !matches!(self, Self::Endurance | Self::Noise | Self::Durability | Self::Commits | Self::Upgrade)
     }
 }
 
@@ -92,7 +95,7 @@ pub struct BenchArgs {
     /// With --through, cuts the power of the primary's host instead of killing its postmaster, and uses libpq; requires root.
     #[arg(long, requires = "through", conflicts_with = "clients")]
     lose_host: bool,
-    /// Size of the database in the rejoin benchmark, in megabytes.
+    /// Size of the database in the rejoin or upgrade benchmark, in megabytes.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     megabytes: u64,
     /// How long to measure the idle cluster, after a warm-up of 30 seconds.
@@ -139,6 +142,9 @@ pub struct BenchArgs {
     /// Uses the PostgreSQL installation in this bin directory.
     #[arg(long, value_name = "DIR")]
     postgres_bin: Option<PathBuf>,
+    /// The bin directory of the version to which the upgrade benchmark upgrades.
+    #[arg(long, value_name = "DIR", required_if_eq("what", "upgrade"))]
+    new_postgres_bin: Option<PathBuf>,
 }
 
 impl BenchArgs {
@@ -147,6 +153,10 @@ impl BenchArgs {
         let what = self.what;
         let is_fixed = matches!(what, What::Rejoin | What::Log | What::Simulate | What::All);
         let rules = [
+            (
+                self.new_postgres_bin.is_some() && what != What::Upgrade,
+                "--new-postgres-bin applies only to `pgfo bench upgrade`",
+            ),
             (
                 !self.through.is_empty() && what != What::Outage,
                 "--through applies only to `pgfo bench outage`",
@@ -328,6 +338,11 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
     let durability = wants(What::Durability).then(|| durability::measure(&bench, plan)).transpose()?;
     let commits =
         wants(What::Commits).then(|| commits::measure(&bench, args.runs, args.clients)).transpose()?;
+    let upgrade = args
+        .new_postgres_bin
+        .as_ref()
+        .map(|new| upgrade::measure(&bench, new, args.megabytes))
+        .transpose()?;
     let (machine, described) = machine.describe();
     let parts = [
         ("takeovers", takeovers),
@@ -340,6 +355,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
         ("noise", noise),
         ("durability", durability),
         ("commits", commits),
+        ("upgrade", upgrade),
     ];
     let reached = parts.iter().all(|(_, part)| part.as_ref().is_none_or(|part| part.reached));
     let mut out = pipe::stdout();

@@ -128,7 +128,7 @@ pub(super) fn measure(bench: &Bench, runs: u32, megabytes: u64) -> anyhow::Resul
 }
 
 /// Waits until one of the members answers a query with true.
-fn await_true(cluster: &Cluster, asked: &[&Node], sql: &str) -> anyhow::Result<()> {
+pub(super) fn await_true(cluster: &Cluster, asked: &[&Node], sql: &str) -> anyhow::Result<()> {
     Ok(cluster.wait_until(sql, Deadline::secs(WITHIN_SECS), || {
         let answers: Vec<_> = asked.iter().map(|node| node.query_one(sql)).collect();
         if answers.iter().flatten().any(|answer| answer == "t") {

@@ -28,6 +28,8 @@ pgfo_first_primary: "{{ groups.pgfo_data | first }}"
 pgfo_init_options: []
 pgfo_invite_options: []
 pgfo_join_options: []
+# Further options of `pgfo upgrade`, such as [--keep, node3].
+pgfo_upgrade_options: []
 
 # The arguments of `pgfo replication` and `pgfo timing`. An empty value leaves the cluster as it is.
 pgfo_replication: "{{ ['quorum'] if groups.pgfo_data | length > 1 else [] }}"

@@ -1,0 +1,306 @@
+//! The calls of `pgfo upgrade`, and the record that each data member keeps of a major upgrade.
+
+use super::call::Call;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// What the operator has asked for. It is the same on all members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plan {
+    pub to: u32,
+    pub primary: String,
+    /// The standby that stays on the old version.
+    pub keep: Option<String>,
+    /// The settings that the new version gets. `None` leaves a setting out.
+    pub settings: BTreeMap<String, Option<String>>,
+    /// Whether the archive's tool keeps the versions apart by itself.
+    pub is_archive_versioned: bool,
+    pub bin_directory: Option<PathBuf>,
+    pub jobs: u16,
+}
+
+/// How far a member is. Each phase is recorded before the work that makes the previous one untrue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Phase {
+    /// The old version runs.
+    Checked,
+    /// PostgreSQL is stopped, and the new data directory is being filled.
+    Stopped,
+    /// The member has the new data, or awaits a copy of it.
+    Switched,
+    /// The standby may run the new version. The primary has not been told to start.
+    Ready,
+    /// The primary may run the new version, which changes the files that it shares with the old one.
+    Open,
+    /// Only the old data is left to remove.
+    Complete,
+    /// The member returns to the old version.
+    Returning,
+    /// The member may run the old version again.
+    Returned,
+}
+
+impl Phase {
+    /// U1: returns whether PostgreSQL may start.
+    pub const fn allows_start(self) -> bool {
+        !matches!(self, Self::Stopped | Self::Switched | Self::Returning)
+    }
+
+    pub const fn is_returning(self) -> bool {
+        matches!(self, Self::Returning | Self::Returned)
+    }
+}
+
+/// The places of one version on a member's host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Places {
+    pub major: u32,
+    pub bin: PathBuf,
+    pub data: PathBuf,
+    /// The directory of the WAL, if it is not an ordinary subdirectory of the data directory.
+    pub wal: Option<PathBuf>,
+    /// The main configuration file, if it is outside the data directory.
+    pub config_file: Option<PathBuf>,
+}
+
+/// U2: what the control file of a cleanly stopped instance says about its data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    pub system_id: u64,
+    pub timeline: u32,
+    pub lsn: u64,
+}
+
+/// What the new version takes over from the running old one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Carried {
+    /// The role that `initdb` has created.
+    pub superuser: String,
+    pub initdb_options: Vec<String>,
+    /// The settings that `pg_upgrade` needs, or that it writes to the control file.
+    pub upgrade_settings: BTreeMap<String, String>,
+    /// The settings whose defaults differ between builds, and by which clients find the server.
+    pub addresses: BTreeMap<String, String>,
+    /// The settings of the old files that the new version lacks, and that have no effect.
+    pub dropped: Vec<String>,
+    /// The physical replication slots that were in use.
+    pub slots: Vec<String>,
+}
+
+/// A member's part in an upgrade. This is a stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    pub pgfo_upgrade: u32,
+    pub plan: Plan,
+    pub phase: Phase,
+    pub old: Places,
+    pub new: Places,
+    /// The directories that did not exist before the upgrade.
+    pub made: Vec<PathBuf>,
+    pub carried: Carried,
+    /// The term of the last election before the stop, or before the return from an open upgrade.
+    pub term: u64,
+    pub old_checkpoint: Option<Checkpoint>,
+    /// The checkpoint at which the new data begins. A member that is rebuilt or kept has none.
+    pub new_checkpoint: Option<Checkpoint>,
+    /// The first transaction ID of the new version.
+    pub first_transaction: u64,
+    /// Whether the return discards what the new version has written.
+    pub discards_new: bool,
+    /// What is left for the operator.
+    pub notes: Vec<String>,
+    /// Each phase with its time, in RFC 3339 format.
+    pub history: Vec<(Phase, String)>,
+}
+
+impl Record {
+    pub const VERSION: u32 = 1;
+
+    /// Returns the state of `member`, and the operator's next command.
+    pub fn describe(&self, member: &str) -> (String, String) {
+        let (old, new) = (self.old.major, self.new.major);
+        let (again, unless) = (format!("`pgfo upgrade --to {new}`"), "unless the command is still running");
+        match self.phase {
+            Phase::Returning | Phase::Returned => (
+                format!("the return from PostgreSQL {new} to {old} is unfinished"),
+                format!("{unless}, run `pgfo upgrade --abort` to continue it"),
+            ),
+            Phase::Complete => (
+                format!("the data of PostgreSQL {old} is still in {}", self.old.data.display()),
+                "remove it with `pgfo upgrade --finish`".to_owned(),
+            ),
+            Phase::Stopped if self.plan.keep.as_deref() == Some(member) => (
+                format!("this member stays stopped on PostgreSQL {old}, as the way back from version {new}"),
+                "`pgfo upgrade --finish` upgrades it, and `pgfo upgrade --abort` returns to its data"
+                    .to_owned(),
+            ),
+            Phase::Open => (
+                format!("the upgrade to PostgreSQL {new} has started the new version, and is unfinished"),
+                format!("{unless}, run {again} to continue it"),
+            ),
+            _ if member == self.plan.primary => (
+                format!("the upgrade to PostgreSQL {new} has not started the new version"),
+                format!(
+                    "{unless}, `pgfo upgrade --abort` returns to version {old} without a loss, and {again} begins again"
+                ),
+            ),
+            _ => (
+                format!("the upgrade to PostgreSQL {new} is unfinished"),
+                format!("{unless}, run {again}, or see what {} reports", self.plan.primary),
+            ),
+        }
+    }
+}
+
+/// One step on one member.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Step {
+    Check(Plan),
+    Checkpoint,
+    /// Stops PostgreSQL. A standby first replays up to the primary's last checkpoint.
+    Stop {
+        primary: Option<Checkpoint>,
+        term: u64,
+    },
+    /// Runs `pg_upgrade` on the primary.
+    Upgrade,
+    /// Builds the new data of a standby from its own files and the primary's bundle.
+    Link {
+        primary: Checkpoint,
+    },
+    /// Moves the configuration, the units and the daemon to the new version.
+    Switch,
+    /// Fills an empty data directory from the primary.
+    Copy,
+    /// Records the phase, and starts PostgreSQL.
+    Start(Phase),
+    /// Makes a standby connect at once.
+    Attach,
+    /// Makes this member's data the cluster's.
+    Adopt,
+    Analyze,
+    Complete,
+    /// Records that the upgrade is being undone, and stops the new version. `loses_after` is the current term, if what the new
+    /// version has written may be discarded.
+    Halt {
+        loses_after: Option<u64>,
+    },
+    /// Moves the configuration, the units and the daemon back.
+    Return,
+    /// Removes the data that is no longer used, and the record.
+    Forget,
+}
+
+impl Step {
+    /// Returns the name for the logs.
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Self::Check(_) => "check",
+            Self::Checkpoint => "checkpoint",
+            Self::Stop { .. } => "stop",
+            Self::Upgrade => "pg_upgrade",
+            Self::Link { .. } => "link",
+            Self::Switch => "switch",
+            Self::Copy => "copy",
+            Self::Start(_) => "start",
+            Self::Attach => "attach",
+            Self::Adopt => "adopt",
+            Self::Analyze => "analyze",
+            Self::Complete => "complete",
+            Self::Halt { .. } => "halt",
+            Self::Return => "return",
+            Self::Forget => "forget",
+        }
+    }
+}
+
+/// What the step [`Step::Check`] has found.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Findings {
+    /// The reasons why the upgrade cannot begin, each with its remedy.
+    pub obstacles: Vec<String>,
+    pub warnings: Vec<String>,
+    pub databases: u64,
+    pub relations: u64,
+}
+
+/// Starts a step, which outlasts the daemon. [`InspectUpgrade`] shows its outcome.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BeginStep {
+    pub id: u64,
+    pub step: Step,
+}
+
+impl Call for BeginStep {
+    const NAME: &'static str = "begin-upgrade-step";
+    type Reply = ();
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Outcome {
+    pub id: u64,
+    pub result: Result<Findings, String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct InspectUpgrade {}
+
+impl Call for InspectUpgrade {
+    const NAME: &'static str = "inspect-upgrade";
+    type Reply = Progress;
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Progress {
+    pub record: Option<Record>,
+    /// Whether a step is running.
+    pub is_busy: bool,
+    /// The outcome of the last step that has ended.
+    pub outcome: Option<Outcome>,
+    /// The data directory that the running daemon uses.
+    pub data_directory: PathBuf,
+}
+
+/// Returns a part of the primary's bundle in Base64. The part is empty at the end.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ReadBundle {
+    pub offset: u64,
+}
+
+impl Call for ReadBundle {
+    const NAME: &'static str = "read-upgrade-bundle";
+    type Reply = String;
+}
+
+/// Tells a witness that the data with the identifier `new` was upgraded from the checkpoint `old`, and so has all WAL up to it.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Upgraded {
+    pub old: Checkpoint,
+    pub new: u64,
+}
+
+impl Call for Upgraded {
+    const NAME: &'static str = "upgraded";
+    type Reply = ();
+}
+
+/// Makes the clients of the poolers wait until this member leads again.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct HoldPoolers {}
+
+impl Call for HoldPoolers {
+    const NAME: &'static str = "hold-poolers";
+    type Reply = ();
+}
+
+/// Makes the daemon execute itself again, so that it uses the data directory that its file names now.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RestartForUpgrade {}
+
+impl Call for RestartForUpgrade {
+    const NAME: &'static str = "restart-for-upgrade";
+    type Reply = ();
+}
