@@ -3,7 +3,9 @@
 use super::call::Call;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// What the operator has asked for. It is the same on all members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +67,20 @@ pub struct Places {
     pub config_file: Option<PathBuf>,
 }
 
+impl Places {
+    /// Returns the directories of the data, of a separate WAL and of a separate configuration.
+    pub fn directories(&self) -> impl Iterator<Item = &Path> {
+        let configuration = self.config_file.as_deref().and_then(Path::parent);
+        [Some(&*self.data), self.wal.as_deref(), configuration].into_iter().flatten()
+    }
+}
+
+impl fmt::Display for Places {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.directories().map(Path::to_string_lossy).collect::<Vec<_>>().join(", "))
+    }
+}
+
 /// U2: what the control file of a cleanly stopped instance says about its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
@@ -99,6 +115,9 @@ pub struct Record {
     pub new: Places,
     /// The directories that did not exist before the upgrade.
     pub made: Vec<PathBuf>,
+    /// The system identifier of the empty instance in the new places, or 0 while that is unknown. `None` means that the places are
+    /// not in use, so that the operator may have put something there.
+    pub scratch: Option<u64>,
     pub carried: Carried,
     /// The term of the last election before the stop, or before the return from an open upgrade.
     pub term: u64,
@@ -159,6 +178,8 @@ impl Record {
 #[serde(rename_all = "kebab-case")]
 pub enum Step {
     Check(Plan),
+    /// Takes the new places into use, and writes a checkpoint, so that the shutdown has little to write.
+    Prepare,
     Checkpoint,
     /// Stops PostgreSQL. A standby first replays up to the primary's last checkpoint.
     Stop {
@@ -199,6 +220,7 @@ impl Step {
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Check(_) => "check",
+            Self::Prepare => "prepare",
             Self::Checkpoint => "checkpoint",
             Self::Stop { .. } => "stop",
             Self::Upgrade => "pg_upgrade",
@@ -225,6 +247,22 @@ pub struct Findings {
     pub warnings: Vec<String>,
     pub databases: u64,
     pub relations: u64,
+}
+
+/// Reserves a member for the command `id` for a few seconds, or releases it. Returns `false` if another command has it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ClaimUpgrade {
+    pub id: u64,
+    pub releases: bool,
+}
+
+impl ClaimUpgrade {
+    pub const LASTS: Duration = Duration::from_secs(4);
+}
+
+impl Call for ClaimUpgrade {
+    const NAME: &'static str = "claim-upgrade";
+    type Reply = bool;
 }
 
 /// Starts a step, which outlasts the daemon. [`InspectUpgrade`] shows its outcome.

@@ -2,6 +2,7 @@
 
 use crate::exit::Refusal;
 use anyhow::Context as _;
+use pgfo_api::upgrade::Phase;
 use pgfo_config::{Config, Keep, Postgres, RejoinMode};
 use pgfo_postgres::rejoin::{Allowed, Job};
 use pgfo_postgres::{ConnInfo, Connector, Environment};
@@ -24,6 +25,13 @@ pub fn control(postgres: &pgfo_config::Postgres) -> anyhow::Result<PgCtl> {
 
 /// Returns the job that makes this member follow `primary`.
 pub fn job(config: &Config, postgres: &Postgres, primary: &str, rebuild: bool) -> Result<Job, Refusal> {
+    // U1: the data may be the only way back.
+    if let Some(record) =
+        crate::upgrade::record(&config.log.directory)?.filter(|it| it.phase == Phase::Stopped)
+    {
+        let (what, remedy) = record.describe(&config.node.name);
+        return Err(Refusal::refused(format!("{what}; {remedy}")));
+    }
     let member = config.membership.members().iter().find(|member| member.name == primary);
     let Some(conninfo) = member.and_then(|member| member.conninfo.as_ref()) else {
         return Err(Refusal::refused(format!(

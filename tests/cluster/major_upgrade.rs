@@ -4,7 +4,9 @@ use crate::support::pooled::{Clients, PgBouncer};
 use crate::support::{self, within};
 use pgfo_lab::testbed::{Builder, Cluster, Node, Signal};
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::MetadataExt as _;
+use std::process::{Command, Stdio};
 
 const TABLES: &str = "CREATE EXTENSION amcheck; CREATE TABLE pooled (client int); GRANT ALL ON pooled TO PUBLIC; \
     CREATE TABLE kept AS SELECT n, md5(n::text) FROM generate_series(1, 20000) n; ALTER TABLE kept ADD PRIMARY KEY (n); \
@@ -109,6 +111,9 @@ fn a_kept_standby_is_the_way_back_until_it_is_rebuilt() {
     upgrade(one, "--to 18 --yes --keep node3", 0);
     one.query("CREATE TABLE later ()").unwrap();
     assert!(!three.is_postgres_running());
+    let (code, said) =
+        support::pgfo(three, &["rejoin", "--rebuild", "-c", three.config_file().to_str().unwrap()]);
+    assert!(code == 5 && said.contains("as the way back"), "{said}");
     assert!(upgrade(two, "--abort --dry-run", 0).contains("LOSE all commits since"));
     one.query("TABLE later").unwrap();
     upgrade(two, "--abort --yes", 0);
@@ -137,4 +142,39 @@ fn a_standby_that_is_not_at_the_last_checkpoint_is_rebuilt() {
     assert!(said.contains("node3 will be rebuilt") && !said.contains("node2 will be rebuilt"));
     assert_all_run(&cluster, "18", &content);
     support::finish(cluster);
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn an_upgrade_removes_nothing_that_it_does_not_own() {
+    let (cluster, _) = cluster(support::cluster_with_daemons().data(2).witness(1), 1);
+    let [one, two] = ["node1", "node2"].map(|name| cluster.node(name));
+    // The first command waits for its confirmation on a terminal, and is then killed.
+    let (config, bin) = (one.config_file(), support::postgres(18));
+    let first = format!(
+        "{} upgrade --to 18 --bin-directory {} -c {}",
+        env!("CARGO_BIN_EXE_pgfo"),
+        bin.dir().display(),
+        config.display()
+    );
+    let mut first = Command::new("script")
+        .args(["-qc", &first, "/dev/null"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut said = BufReader::new(first.stdout.take().unwrap()).lines();
+    assert!(said.any(|line| line.unwrap().contains("Keep no way back")));
+    assert!(upgrade(two, "--to 18 --yes", 5).contains("another `pgfo upgrade` is running"));
+    first.kill().and_then(|()| first.wait()).unwrap();
+
+    let foreign = cluster.sandbox().directory("node2/data-18").unwrap().join("precious");
+    cluster.sandbox().write(&foreign, "").unwrap();
+    assert!(upgrade(one, "--to 18 --dry-run", 5).contains("data-18 is not empty"));
+    fs::remove_file(foreign).unwrap();
+
+    let space = cluster.sandbox().directory("node1/data/space").unwrap();
+    // The members share one machine, so a standby could not replay CREATE TABLESPACE.
+    std::os::unix::fs::symlink(space, one.dir().join("data/pg_tblspc/99999")).unwrap();
+    assert!(upgrade(one, "--to 18 --dry-run", 5).contains("which the upgrade replaces"));
 }

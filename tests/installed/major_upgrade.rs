@@ -108,6 +108,17 @@ impl Untidy {
         format!("pgfo upgrade --to {major} --yes --set archive_command='cp %p /srv/archive/{major}/%f'")
     }
 
+    /// Starts a command on node2, and returns when it has reported this step.
+    fn run_until(&self, command: &str, step: &str) {
+        let until = format!("({command} > /root/said 2>&1 || true; echo ended >> /root/said) > /dev/null 2>&1 &
+            until grep -Eqs '^{step} .*: done|^ended' /root/said; do sleep 0.01; done; ! grep -q ^ended /root/said || {{ cat /root/said; false; }}");
+        self.hosts.run("node2", &format!("rm -f /root/said; {until}"));
+    }
+
+    fn await_end(&self) {
+        self.hosts.await_run("node2", "the command's end", "grep ^ended /root/said", HEALTHY_WITHIN);
+    }
+
     fn power_cycle(&mut self, host: &str) {
         self.hosts.kill(host);
         self.hosts.boot_one(host);
@@ -166,12 +177,10 @@ fn interrupt(cuts: &[(&str, &str)]) {
         (Untidy::boot([Layout::Debian, Layout::Rpm, Layout::Debian], 15, &[16, 17, 18]), 15);
     for (step, host) in cuts {
         let command = untidy.prepare(major + 1);
-        let until = format!("({command} > /root/said 2>&1; echo ended >> /root/said) > /dev/null 2>&1 &
-            until grep -Eqs '^{step} .*: done|^ended' /root/said; do sleep 0.01; done; ! grep -q ^ended /root/said || {{ cat /root/said; false; }}");
-        untidy.hosts.run("node2", &format!("rm -f /root/said; {until}"));
+        untidy.run_until(&command, step);
         untidy.power_cycle(host);
         if *host != "node2" {
-            untidy.hosts.await_run("node2", "the command's end", "grep ^ended /root/said", HEALTHY_WITHIN);
+            untidy.await_end();
         }
         println!("{host} lost power after {step}:\n{}", untidy.hosts.run("node2", "cat /root/said"));
         let abort = untidy.hosts.try_run("node3", "pgfo upgrade --abort --yes");
@@ -193,7 +202,7 @@ fn interrupt(cuts: &[(&str, &str)]) {
 fn a_power_cut_before_the_start_leads_back() {
     interrupt(&[
         ("checking", "node2"),
-        ("writing a restartpoint", "node1"),
+        ("preparing the standbys", "node1"),
         ("stopping the primary", "node1"),
         ("stopping the standbys", "node2"),
         ("running pg_upgrade", "node1"),
@@ -211,4 +220,36 @@ fn a_power_cut_after_the_start_leads_on() {
         ("electing the primary", "node2"),
         ("collecting the planner.s statistics", "node3"),
     ]);
+}
+
+/// U3: only the standbys have opened the new version when the operator makes one of them the primary.
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn the_commits_of_an_adopted_standby_survive_the_return_of_the_lost_primary() {
+    if !hosts::possible() {
+        return;
+    }
+    let mut untidy = Untidy::boot([Layout::Debian; 3], 15, &[17]);
+    let command = untidy.prepare(17);
+    untidy.run_until(&command, "switching to the new version");
+    untidy.hosts.kill("node1");
+    untidy.await_end();
+    refused(
+        &untidy.hosts,
+        "node2",
+        "pgfo upgrade --abort --paused-primary-is-gone",
+        6,
+        "may have started the new version",
+    );
+    untidy
+        .hosts
+        .run("node2", "pgfo adopt node2 --replace-history --accept-data-loss --paused-primary-is-gone --yes");
+    untidy.hosts.boot_one("node1");
+    refused(&untidy.hosts, "node2", "pgfo upgrade --abort --yes", 5, "no standby was kept");
+    untidy.hosts.run("node3", "pgfo rejoin --rebuild");
+    untidy.run_until(&command, "connecting the standbys");
+    untidy.hosts.run("node1", "pgfo rejoin --rebuild");
+    untidy.await_end();
+    untidy.hosts.run("node2", &command);
+    untidy.check(17, "the return of the primary");
 }

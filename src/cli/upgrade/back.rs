@@ -36,13 +36,14 @@ pub(super) fn abort(cluster: &Cluster<'_>, args: &UpgradeArgs, report: &mut Repo
     let halts = |record: &Record| {
         let is_possible = record.phase == Phase::Open
             && !args.dry_run
+            && cluster.members.contains(&&*record.plan.primary)
             && cluster.status().is_ok_and(|it| it.term == record.term);
         is_possible
             && cluster
                 .all("halting the primary", &[&record.plan.primary], &Step::Halt { loses_after: None })
                 .is_ok()
     };
-    match undone.or(opened(cluster, &records).filter(|record| !halts(record))) {
+    match undone.or(opened(cluster, &records)?.filter(|record| !halts(record))) {
         Some(record) => {
             let keep = kept(record, &records)?;
             let what = match undone {
@@ -56,14 +57,17 @@ pub(super) fn abort(cluster: &Cluster<'_>, args: &UpgradeArgs, report: &mut Repo
                 return Ok(());
             }
             through_kept(cluster, &records, keep, undone.map(|record| record.term))?;
-            let unused =
-                known().filter(|it| it.new_checkpoint.is_some()).map(|it| it.new.data.display().to_string());
-            let unused =
-                unused.collect::<std::collections::BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(", ");
             report.lines.push(format!(
-                "The data of version {} is kept in {unused}: remove it before another upgrade.",
+                "The data of version {0} is kept. Before another upgrade, remove it and the directories PG_{0}_* of any tablespaces:",
                 any.new.major
             ));
+            let has_data = those(&records, |name, _| name != keep);
+            let places = records.iter().filter(|(name, _)| has_data.contains(name));
+            report.lines.extend(
+                places.filter_map(|(name, it)| {
+                    Some(format!("    {name}: {}", it.as_ref().ok()?.as_ref()?.new))
+                }),
+            );
         }
         None => {
             changes.add(format!("Return to PostgreSQL {old}. No commit is lost."), Vec::new());
@@ -125,6 +129,11 @@ pub(super) fn without_loss(
 fn kept<'a>(record: &'a Record, records: &Records<'_>) -> Result<&'a str, Refusal> {
     let is_intact = |it: &Record| it.phase == Phase::Stopped || it.phase.is_returning();
     require_all(records, "--abort").map_err(|it| Refusal::refused(it.why))?;
+    if let Some((name, _)) = records.iter().find(|(_, it)| !record.discards_new && matches!(it, Ok(None))) {
+        return Err(Refusal::refused(format!(
+            "{name} has joined after the upgrade, and has no old version: remove that member first"
+        )));
+    }
     let keep = record.plan.keep.as_deref();
     keep.filter(|keep| record.discards_new || those(records, |_, it| is_intact(it)).contains(keep)).ok_or_else(|| {
         Refusal::refused(format!(
@@ -145,7 +154,7 @@ fn loss(cluster: &Cluster<'_>, record: &Record, keep: &str) -> String {
         let connector = Connector::new(ConnInfo::parse(conninfo.expose(), &Environment::of_process())?)?;
         let (transaction, lsn) = (record.first_transaction, record.new_checkpoint.map_or(0, |it| it.lsn));
         Server::open(&connector)?.value(&format!(
-            "SELECT format('up to %s transactions with %s of WAL', pg_snapshot_xmax(pg_current_snapshot())::text::bigint - {transaction}, \
+            "SELECT format('up to %s transactions, including those of ANALYZE, with %s of WAL', pg_snapshot_xmax(pg_current_snapshot())::text::bigint - {transaction}, \
              pg_size_pretty(pg_current_wal_lsn() - '0/0' - {lsn}))"
         ))
     };

@@ -2,18 +2,21 @@
 
 use crate::call::{call, concurrently};
 use crate::report::Report;
+use crate::wait::{Progress as Waiting, poll};
 use crate::{ask, pipe};
 use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressStyle};
 use pgfo_api::call::{Call, CallError};
 use pgfo_api::status::StatusReport;
-use pgfo_api::upgrade::{BeginStep, Findings, InspectUpgrade, Progress, Record, Step};
+use pgfo_api::upgrade::{BeginStep, ClaimUpgrade, Findings, InspectUpgrade, Phase, Progress, Record, Step};
 use pgfo_config::Config;
 use pgfo_events::printable;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_system::control::Request;
+use pgfo_system::runbook::Heading;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -48,6 +51,46 @@ impl<'a> Cluster<'a> {
 
     fn ask<C: Call>(&self, member: &str, request: &C) -> Result<C::Reply, CallError> {
         call(self.config, member, request, REPLY_WITHIN).unwrap_or(Err(CallError::Unreachable))
+    }
+
+    /// Runs `work` while no other command can work on the members. A member that does not answer is left to `work`.
+    pub(super) fn exclusively(&self, work: impl FnOnce() -> Result<(), Refusal>) -> Result<(), Refusal> {
+        let id = rand::random();
+        let claim = |member: &str, releases| self.ask(member, &ClaimUpgrade { id, releases }) != Ok(false);
+        let claim_all = |releases| drop(concurrently(&self.members, |member| claim(member, releases)));
+        // The claim of a command that was killed expires. In a fixed order, one of two commands gets all members.
+        let claimed = poll(ClaimUpgrade::LASTS + REPLY_WITHIN, || {
+            let is_mine = self.members.iter().all(|member| claim(member, false));
+            Ok(if is_mine { Waiting::Done(()) } else { Waiting::Pending(String::new()) })
+        });
+        let (ended, end) = channel::<()>();
+        let done = std::thread::scope(|scope| {
+            claimed.map_err(|_| Refusal::refused("another `pgfo upgrade` is running: wait for its end"))?;
+            scope.spawn(move || {
+                while end.recv_timeout(ClaimUpgrade::LASTS / 8) == Err(RecvTimeoutError::Timeout) {
+                    claim_all(false);
+                }
+            });
+            let _ended = ended;
+            work()
+        });
+        claim_all(true);
+        done
+    }
+
+    /// Waits a limited time until `pgfo status` no longer reports an upgrade that has ended.
+    pub(super) fn await_reports(&self) {
+        let is_reported = |name: &&str| {
+            let record = self.ask(name, &InspectUpgrade {}).ok().map(|it| it.record);
+            record.is_none_or(|it| it.is_some_and(|it| it.phase != Phase::Complete))
+        };
+        if !self.members.iter().any(is_reported) {
+            let _only_outdated = poll(SILENCE_MAX / 2, || {
+                let faults = self.status()?.faults;
+                let is_left = faults.iter().any(|it| it.heading() == Some(Heading::UpgradeUnfinished));
+                Ok(if is_left { Waiting::Pending(String::new()) } else { Waiting::Done(()) })
+            });
+        }
     }
 
     /// Waits until a member runs no step.

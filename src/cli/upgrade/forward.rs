@@ -49,7 +49,7 @@ pub(super) fn upgrade(
 ) -> Result<(), Refusal> {
     cluster.status()?;
     let records = cluster.records();
-    if let Some(record) = opened(cluster, &records) {
+    if let Some(record) = opened(cluster, &records)? {
         if record.plan.to != to {
             let why = format!("the cluster has been upgraded to PostgreSQL {}", record.plan.to);
             return Err(Refusal::refused(format!("{why}: run `pgfo upgrade --finish` first")));
@@ -83,17 +83,21 @@ pub(super) fn upgrade(
     begin(cluster, args, to, report)
 }
 
-/// U3: returns the record of an upgrade whose new version may have started. Only the primary's record decides that, unless the
-/// primary has been removed.
-pub(super) fn opened<'r>(cluster: &Cluster<'_>, records: &'r Records<'_>) -> Option<&'r Record> {
+/// U3: returns the record of an upgrade whose new version may have accepted writes. Only the primary's record decides that, unless
+/// the primary has been removed, or the operator has made a standby the primary.
+pub(super) fn opened<'r>(
+    cluster: &Cluster<'_>,
+    records: &'r Records<'_>,
+) -> Result<Option<&'r Record>, Refusal> {
+    let term = cluster.status()?.term;
     let all = records.iter().filter_map(|(name, record)| Some((*name, record.as_ref().ok()?.as_ref()?)));
-    let decides = |name: &str, record: &Record| {
-        name == record.plan.primary || !cluster.members.contains(&&*record.plan.primary)
+    let is_open = |name: &str, it: &Record| match it.phase {
+        Phase::Ready | Phase::Open if term > it.term => true,
+        Phase::Open => name == it.plan.primary || !cluster.members.contains(&&*it.plan.primary),
+        phase => phase == Phase::Complete,
     };
-    let is_open =
-        |name, it: &Record| it.phase == Phase::Complete || it.phase == Phase::Open && decides(name, it);
     let is_undone = all.clone().any(|(_, record)| record.discards_new);
-    all.filter(|(name, record)| !is_undone && is_open(name, record)).map(|(_, record)| record).next()
+    Ok(all.filter(|(name, record)| !is_undone && is_open(name, record)).map(|(_, record)| record).next())
 }
 
 fn is_kept(name: &str, record: &Record) -> bool {
@@ -204,6 +208,12 @@ fn check(
         records.iter().map(place).collect(),
     );
     changes.add(format!("Stop all clients for about {} s.", estimate.as_secs()), Vec::new());
+    if plan.keep.is_some() && standbys.len() == 1 {
+        changes.add(
+            "Run without a standby until --finish: each commit has one copy, and no failover is possible.",
+            Vec::new(),
+        );
+    }
     if plan.keep.is_none() {
         changes.add(
             "Keep no way back once the new version has started; --keep leaves a standby for that.",
@@ -249,9 +259,8 @@ fn convert(
     };
     let primary = [plan.primary.as_str()];
     let standbys: Vec<&str> = cluster.members.iter().copied().filter(|name| *name != plan.primary).collect();
-    // The checkpoints of the shutdowns then have little to write.
-    all("writing a checkpoint", &primary, Step::Checkpoint)?;
-    all("writing a restartpoint", &standbys, Step::Checkpoint)?;
+    all("preparing the primary", &primary, Step::Prepare)?;
+    all("preparing the standbys", &standbys, Step::Prepare)?;
     pause(cluster)?;
     let (status, stopped_at) = (cluster.status()?, Instant::now());
     if status.primary.as_ref() != Some(&plan.primary) {
@@ -308,7 +317,8 @@ fn complete(
     };
     serve(cluster, record, records, stopped_at, report).map_err(continued)?;
     let outdated = those(records, |name, it| {
-        it.new_checkpoint.is_none() && it.phase != Phase::Complete && !is_kept(name, it)
+        let is_served = name == it.plan.primary || it.phase == Phase::Open && it.new_checkpoint.is_some();
+        !is_served && it.phase != Phase::Complete && !is_kept(name, it)
     });
     let waiting = [&outdated[..], &those(records, is_kept)].concat();
     let absent: Vec<&str> =
@@ -376,7 +386,7 @@ fn serve(
     Ok(())
 }
 
-/// Gives members the new version with a copy of the primary's data.
+/// Gives members the new version. One that has not linked its files gets a copy of the primary's data.
 fn rebuild(cluster: &Cluster<'_>, members: &[&str]) -> Result<(), Refusal> {
     cluster.all("switching to the new version", members, &Step::Switch)?;
     for member in members.chunks(1) {
@@ -419,16 +429,15 @@ pub(super) fn finish(cluster: &Cluster<'_>, args: &UpgradeArgs, report: &mut Rep
         say("no upgrade is in progress: nothing to do");
         return Ok(());
     }
-    if opened(cluster, &records).is_none() || those(&records, is_kept) != pending && !pending.is_empty() {
+    if opened(cluster, &records)?.is_none() || those(&records, is_kept) != pending && !pending.is_empty() {
         return Err(Refusal::refused("the upgrade is not complete: `pgfo status` shows how to continue it"));
     }
     let mut changes = plan::Plan::default();
     pending.iter().for_each(|kept| {
         changes.add(format!("Rebuild {kept} on the new version, which ends the way back."), Vec::new())
     });
-    let old = records
-        .iter()
-        .filter_map(|(name, it)| Some(format!("{name}: {}", it.as_ref().ok()?.as_ref()?.old.data.display())));
+    let old =
+        records.iter().filter_map(|(name, it)| Some(format!("{name}: {}", it.as_ref().ok()?.as_ref()?.old)));
     changes.add("Delete the data and the configuration of the old version:", old.collect());
     if !changes.confirm(args.consent(), report)? {
         return Ok(());

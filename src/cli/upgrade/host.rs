@@ -310,3 +310,21 @@ fn configure(file: &Path, from: &Version, to: &Version, has_drop_ins: bool) -> a
     own.problem.map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))?;
     systemd::run(&["try-restart", "--no-block", "pgfo-unit-check.service"]).map(drop)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgfo_api::upgrade::{Phase, Record};
+
+    #[test]
+    fn the_recorded_samples_are_read() {
+        let host: HostRecord =
+            serde_json::from_str(include_str!("../../../tests/golden/upgrade-host.json")).unwrap();
+        let record: Record =
+            serde_json::from_str(include_str!("../../../tests/golden/upgrade.json")).unwrap();
+        assert_eq!((record.phase, record.new_checkpoint.unwrap().lsn), (Phase::Switched, 134_218_280));
+        assert_eq!((&host.old.data, &host.new.data), (&record.old.data, &record.new.data));
+        let command = moved("systemctl start postgresql@15-main", &host.old, &host.new);
+        assert_eq!(command, "systemctl start postgresql@17-main");
+    }
+}

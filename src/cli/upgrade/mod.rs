@@ -20,6 +20,7 @@ use std::path::PathBuf;
 #[derive(clap::Args, Debug)]
 #[command(
     group = clap::ArgGroup::new("action").required(true),
+    override_usage = "pgfo upgrade [OPTIONS] <--to <VERSION>|--abort|--finish>",
     after_help = "Exit codes: 0 done; 5 refused, and the cluster runs as before; 6 unfinished, run the command again; 7 the daemon is \
          unreachable."
 )]
@@ -122,31 +123,28 @@ fn act(args: &UpgradeArgs, report: &mut Report) -> Result<(), Refusal> {
     let (config, file) =
         (load_to_act(&args.target.config).map_err(|why| format!("{why:#}"))?, &args.target.config);
     require_data_member(&config)?;
-    let Some(to) = args.to else {
-        let cluster = Cluster::new(&config, args.json);
-        let done = if args.abort {
-            back::abort(&cluster, args, report)
-        } else {
-            forward::finish(&cluster, args, report)
-        };
-        cluster.add_steps(report);
-        return done;
-    };
     // The operator who runs the command here authorizes it here.
-    let is_new = !host::is_authorized(&config, file, to)?;
-    if is_new {
-        host::authorize(file, Some(to))?;
-    }
-    if args.authorize {
+    let is_new = match args.to {
+        Some(to) if !host::is_authorized(&config, file, to)? => {
+            host::authorize(file, Some(to)).map(|()| true)?
+        }
+        _ => false,
+    };
+    if let Some(to) = args.to.filter(|_| args.authorize) {
         report.changed = is_new;
         report.lines.push(format!("{} may be upgraded to PostgreSQL {to}", config.node.name));
         return Ok(());
     }
     let cluster = Cluster::new(&config, args.json);
-    let done = forward::upgrade(&cluster, args, to, report);
+    let done = cluster.exclusively(|| match args.to {
+        Some(to) => forward::upgrade(&cluster, args, to, report),
+        None if args.abort => back::abort(&cluster, args, report),
+        None => forward::finish(&cluster, args, report),
+    });
     if is_new && !report.changed {
         host::authorize(file, None)?;
     }
+    cluster.await_reports();
     cluster.add_steps(report);
     done
 }

@@ -34,8 +34,9 @@ const OPEN: [&str; 23] = [
 /// The changes that a witness may ask for.
 const OPEN_CHANGES: [&str; 1] = ["acknowledge-archive"];
 /// The other calls that are not logged. They change nothing, or their handlers log what they change.
-const UNLOGGED: [&str; 10] = [
+const UNLOGGED: [&str; 11] = [
     "begin-upgrade-step",
+    "claim-upgrade",
     "compare",
     "inspect-credentials",
     "inspect-upgrade",

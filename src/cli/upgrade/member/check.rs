@@ -16,6 +16,7 @@ use pgfo_set_up::settings::ALIKE;
 use pgfo_set_up::transfer::Server;
 use pgfo_set_up::{files, own_settings};
 use pgfo_system::os::{BOOT_VARIABLE, write_whole};
+use pgfo_system::restore_command;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
@@ -59,7 +60,7 @@ pub(super) fn run(member: &Member, plan: &Plan) -> anyhow::Result<Findings> {
     let rows = server.rows(
         "SELECT lower(name), setting, (setting IS NOT DISTINCT FROM boot_val)::text FROM pg_settings",
     )?;
-    let settings = Settings(
+    let mut settings = Settings(
         rows.into_iter().map(|[name, value, is_default]| (name, (value, is_default == "true"))).collect(),
     );
     let major = settings.get("server_version_num").parse::<u32>().context("its version is unknown")? / 10_000;
@@ -72,6 +73,14 @@ pub(super) fn run(member: &Member, plan: &Plan) -> anyhow::Result<Findings> {
         "systemd runs its PostgreSQL, but not the packaged pgfo.service of this release"
     );
     let (config_file, wal) = (PathBuf::from(settings.get("config_file")), data.join("pg_wal"));
+    if let Some((command, _)) =
+        settings.0.get_mut("restore_command").filter(|it| restore_command::is_pgfos(&it.0))
+    {
+        let mut lines = conf_file::assignments(&config_file)?.into_iter();
+        *command = restore_command::original(command)
+            .or_else(|| Some(lines.rfind(|it| it.name == "restore_command")?.value))
+            .unwrap_or_default();
+    }
     let is_inside = config_file.parent().is_some_and(|it| pgfo_set_up::service::same_file(it, &data));
     let is_mounted = fs::metadata(&wal)?.dev() != fs::metadata(&data)?.dev();
     let wal = if wal.is_symlink() { Some(fs::canonicalize(wal)?) } else { is_mounted.then_some(wal) };
@@ -82,6 +91,7 @@ pub(super) fn run(member: &Member, plan: &Plan) -> anyhow::Result<Findings> {
         wal,
         config_file: (!is_inside).then_some(config_file),
     };
+    directories::require_separate(&old)?;
     let bin =
         host::give(&member.config_file, Order::Prepare { to: plan.to, bin: plan.bin_directory.clone() })?;
     let new = directories::choose_new(&old, plan.to, bin);
@@ -91,6 +101,7 @@ pub(super) fn run(member: &Member, plan: &Plan) -> anyhow::Result<Findings> {
         plan: plan.clone(),
         phase: Phase::Checked,
         made: directories::missing(&new),
+        scratch: Some(0),
         carried: carried(member, &server, &settings, plan)?,
         old,
         new,
@@ -104,7 +115,7 @@ pub(super) fn run(member: &Member, plan: &Plan) -> anyhow::Result<Findings> {
     };
     member.enter(&mut record, Phase::Checked)?;
     directories::create(&member.work_directory(), 0o700)?;
-    programs::initdb(&record)?;
+    programs::initdb(member, &mut record)?;
     let mut found = Findings::default();
     check_contents(member, &server, &mut record, &mut found)?;
     let is_primary = plan.primary == member.config.node.name;
@@ -114,7 +125,8 @@ pub(super) fn run(member: &Member, plan: &Plan) -> anyhow::Result<Findings> {
     }
     check_archive(member, &server, &settings, &mut record, &mut found)?;
     check_settings(&settings, &mut record, &mut found)?;
-    if is_primary { programs::initdb(&record) } else { directories::remove_new(&record) }?;
+    directories::remove_new(&record)?;
+    record.scratch = None;
     member.enter(&mut record, Phase::Checked)?;
     Ok(found)
 }

@@ -144,3 +144,8 @@ pub(super) fn choose_for_boot(used: &Places, unused: &Places) -> anyhow::Result<
         |directory: &Path| if_there(fs::rename(directory.join(SAVED_START_CONF), directory.join(START_CONF)));
     own_directory(used).map(restore).transpose().map(drop).context("could not restore start.conf")
 }
+
+/// Removes pgfo's copy of `start.conf`, which would keep `pg_dropcluster` from removing the directory.
+pub(super) fn forget_boot(unused: &Places) -> anyhow::Result<()> {
+    own_directory(unused).map_or(Ok(()), |directory| files::remove(&directory.join(SAVED_START_CONF)))
+}

@@ -78,26 +78,47 @@ pub(super) fn choose_new(old: &Places, major: u32, bin: PathBuf) -> anyhow::Resu
         anyhow::Ok(usual.with_context(why)?.join(name))
     });
     let new = Places { major, bin, data, wal: wal.transpose()?, config_file: config_file.transpose()? };
-    let mut used = directories(&new)
-        .map(|it| Ok((!entries(it)?.is_empty()).then(|| it.to_owned())))
-        .collect::<anyhow::Result<Vec<_>>>()?;
-    used.extend(tablespaces(old, major)?.into_iter().map(Some));
-    if let Some(directory) = used.into_iter().flatten().next() {
-        let debian = format!("`pg_dropcluster --stop {major} NAME` removes one of Debian's clusters");
-        bail!("{} is not empty: move it away if you do not need it there; {debian}", directory.display());
-    }
-    Ok(new)
+    require_unused(old, &new).map(|()| new)
 }
 
-fn directories(places: &Places) -> impl Iterator<Item = &Path> {
-    [Some(&*places.data), places.wal.as_deref(), places.config_file.as_deref().and_then(Path::parent)]
-        .into_iter()
-        .flatten()
+pub(super) fn require_unused(old: &Places, new: &Places) -> anyhow::Result<()> {
+    let used = new.directories().map(|it| Ok((!entries(it)?.is_empty()).then(|| it.to_owned())));
+    let mut used =
+        used.collect::<anyhow::Result<Vec<_>>>()?.into_iter().flatten().chain(tablespaces(old, new.major)?);
+    let Some(directory) = used.next() else { return Ok(()) };
+    let name = new.config_file.as_deref().and_then(|file| file.parent()?.file_name());
+    let debian =
+        name.map(|name| format!(", or run `pg_dropcluster --stop {} {}`", new.major, name.display()));
+    bail!(
+        "{} is not empty: if you do not need it there, move it away{}",
+        directory.display(),
+        debian.unwrap_or_default()
+    )
+}
+
+/// Refuses a layout in which the removal of the old version would take data of the new one with it.
+pub(super) fn require_separate(old: &Places) -> anyhow::Result<()> {
+    let real =
+        |path: &Path| fs::canonicalize(path).with_context(|| format!("could not examine {}", path.display()));
+    let links = entries(&old.data.join("pg_tblspc"))?.into_iter().filter(|it| it.is_symlink());
+    let inner = links.map(|link| real(&link)).collect::<anyhow::Result<Vec<_>>>()?;
+    for directory in old.directories() {
+        let (outer, data) = (real(directory)?, (directory != old.data).then(|| real(&old.data)).transpose()?);
+        if let Some(inside) = inner.iter().chain(&data).find(|it| it.starts_with(&outer)) {
+            bail!(
+                "{} is inside {}, which the upgrade replaces: move it elsewhere",
+                inside.display(),
+                directory.display()
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Returns the directories that have to be created for these places, the deepest first.
 pub(super) fn missing(places: &Places) -> Vec<PathBuf> {
-    directories(places)
+    places
+        .directories()
         .flat_map(|it| it.ancestors().take_while(|it| !it.exists()))
         .map(Path::to_owned)
         .collect()
@@ -143,7 +164,7 @@ pub(super) fn create_new(record: &Record) -> anyhow::Result<()> {
 
 /// Removes a file or a directory, but not the places in `spared` or a mount point.
 fn remove(path: &Path, spared: &Places) -> anyhow::Result<()> {
-    if directories(spared).any(|it| it == path) {
+    if spared.directories().any(|it| it == path) {
         return Ok(());
     }
     if path.is_symlink() || !path.is_dir() {
@@ -158,7 +179,7 @@ fn remove(path: &Path, spared: &Places) -> anyhow::Result<()> {
 /// Removes everything that the upgrade has created for the new version. The old version's files are other links, and stay.
 pub(super) fn remove_new(Record { old, new, made, .. }: &Record) -> anyhow::Result<()> {
     tablespaces(old, new.major)?.iter().try_for_each(|directory| files::remove(directory))?;
-    for directory in directories(new) {
+    for directory in new.directories() {
         entries(directory)?.iter().try_for_each(|entry| remove(entry, old))?;
     }
     // Another instance may use a parent by now.
@@ -174,16 +195,26 @@ pub(super) fn remove_data(version: &Places, other: &Places) -> anyhow::Result<()
     let data = entries(&version.data)?
         .into_iter()
         .filter(|entry| is_data(entry) && !(version.wal.is_some() && *entry == wal));
-    data.chain(version.wal.iter().map(|wal| entries(wal)).collect::<anyhow::Result<Vec<_>>>()?.concat())
-        .try_for_each(|entry| remove(&entry, other))
+    let files = version.wal.iter().map(|wal| entries(wal)).collect::<anyhow::Result<Vec<_>>>()?.concat();
+    data.chain(files.into_iter().filter(|entry| is_wal(entry))).try_for_each(|entry| remove(&entry, other))
+}
+
+/// Returns whether an entry of a WAL directory is PostgreSQL's. The operator may keep other files on that disk.
+fn is_wal(entry: &Path) -> bool {
+    let name = entry.file_name().unwrap_or_default().to_string_lossy();
+    let stem = name.split('.').next().unwrap_or_default();
+    ["archive_status", "summaries", "xlogtemp"].contains(&stem)
+        || [8, 24].contains(&stem.len()) && stem.bytes().all(|it| it.is_ascii_hexdigit()) && entry.is_file()
 }
 
 /// Removes the old version's data and configuration. Its server logs stay.
 pub(super) fn remove_old(Record { old, new, .. }: &Record) -> anyhow::Result<()> {
     remove_data(old, new)?;
-    for directory in directories(old) {
-        let is_log = |entry: &PathBuf| entry.ends_with("log") || entry.ends_with("pg_log");
-        entries(directory)?.iter().filter(|entry| !is_log(entry)).try_for_each(|entry| remove(entry, new))?;
+    for directory in old.directories() {
+        let stays = |entry: &PathBuf| {
+            entry.ends_with("log") || entry.ends_with("pg_log") || old.wal.as_deref() == Some(directory)
+        };
+        entries(directory)?.iter().filter(|entry| !stays(entry)).try_for_each(|entry| remove(entry, new))?;
         // Debian has a directory for each version.
         let is_versions = |it: &&Path| it.ends_with(old.major.to_string());
         std::iter::once(directory)
@@ -208,7 +239,7 @@ pub(super) fn set_startable(places: &Places, is_startable: bool) -> anyhow::Resu
 /// Flushes the file systems of an instance.
 pub(super) fn flush(places: &Places) -> anyhow::Result<()> {
     let tablespaces = entries(&places.data.join("pg_tblspc"))?;
-    directories(places).chain(tablespaces.iter().map(PathBuf::as_path)).try_for_each(|directory| {
+    places.directories().chain(tablespaces.iter().map(PathBuf::as_path)).try_for_each(|directory| {
         let flushed = File::open(directory).and_then(|file| Ok(rustix::fs::syncfs(file)?));
         flushed.with_context(|| format!("could not flush {}", directory.display()))
     })

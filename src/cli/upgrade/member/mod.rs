@@ -14,8 +14,10 @@ use crate::call::call;
 use anyhow::{Context as _, bail, ensure};
 use pgfo_api::upgrade::{BeginStep, Checkpoint, Findings, HoldPoolers, Outcome, Phase, Record, Step};
 use pgfo_host::upgrade::{self, OUTCOME, REQUEST};
+use pgfo_postgres::Postmaster;
 use pgfo_postgres::rejoin::{RejoinState, rejoin_state};
 use pgfo_set_up::files;
+use pgfo_system::control_file::ControlFile;
 use std::path::Path;
 use std::time::Duration;
 use this::Member;
@@ -43,7 +45,7 @@ pub(super) fn perform(config_file: &Path) -> anyhow::Result<()> {
 fn continue_with(member: &Member, record: &mut Record, step: &Step) -> anyhow::Result<()> {
     use Phase::{Checked, Complete, Open, Ready, Returned, Returning, Stopped, Switched};
     match (step, record.phase) {
-        (Step::Checkpoint, Checked) => instance::checkpoint(member),
+        (Step::Prepare, Checked) => prepare(member, record),
         (Step::Checkpoint, Open | Complete) => instance::renew_checkpoint(member),
         (Step::Stop { primary, term }, Checked) => stop(member, record, *primary, *term),
         (Step::Upgrade, Stopped) => programs::upgrade(member, record),
@@ -57,7 +59,7 @@ fn continue_with(member: &Member, record: &mut Record, step: &Step) -> anyhow::R
             member.enter(record, Stopped)
         }
         (Step::Switch, Stopped | Switched) => switch(member, record),
-        (Step::Switch | Step::Copy, Open) | (Step::Copy, Returned) => Ok(()),
+        (Step::Switch | Step::Copy, Ready | Open) | (Step::Copy, Returned) => Ok(()),
         (Step::Copy, Switched | Returning) => copy(member),
         (Step::Start(phase @ Ready), Switched)
         | (Step::Start(phase @ Open), Switched | Ready | Open)
@@ -81,6 +83,17 @@ fn continue_with(member: &Member, record: &mut Record, step: &Step) -> anyhow::R
         (Step::Forget, Checked | Complete | Returned) => forget(member, record),
         (_, phase) => bail!("it is in the phase {phase:?}, so another `pgfo upgrade` may be running"),
     }
+}
+
+fn prepare(member: &Member, record: &mut Record) -> anyhow::Result<()> {
+    // The operator may have taken a long time to confirm.
+    directories::require_unused(&record.old, &record.new)?;
+    if record.plan.primary == member.config.node.name {
+        record.scratch = Some(0);
+        member.enter(record, Phase::Checked)?;
+        programs::initdb(member, record)?;
+    }
+    instance::checkpoint(member)
 }
 
 fn stop(member: &Member, record: &mut Record, primary: Option<Checkpoint>, term: u64) -> anyhow::Result<()> {
@@ -142,10 +155,12 @@ fn halt(member: &Member, record: &mut Record, loses_after: Option<u64>) -> anyho
     let require_untouched = |record: &Record| {
         let is_primary = record.plan.primary == member.config.node.name;
         let is_untouched = match record.phase {
+            _ if loses_after.is_some() => true,
             Phase::Open if is_primary => programs::checkpoint(&record.new)? == record.new_checkpoint,
+            Phase::Ready | Phase::Open => Some(programs::position(&record.new)?) == record.new_checkpoint,
             phase => phase != Phase::Complete,
         };
-        ensure!(is_untouched || loses_after.is_some(), "the new version has started");
+        ensure!(is_untouched, "the new version has started");
         Ok(())
     };
     require_untouched(record)?;
@@ -172,11 +187,20 @@ fn go_back(member: &Member, record: &Record) -> anyhow::Result<()> {
     member.restart_services(&record.old.data)
 }
 
+/// Returns whether the new places hold only what the check has put there. An interrupted check may be long ago.
+fn has_scratch(member: &Member, Record { old, new, scratch, .. }: &Record) -> bool {
+    let found = ControlFile::read(&new.data).ok().map(|control| control.system_id().0);
+    let is_ours =
+        |id: u64| found.is_none_or(|found| found == id || id == 0 && Postmaster::open(&new.data).is_err());
+    member.postgres.data_directory == old.data && scratch.is_some_and(is_ours)
+}
+
 fn forget(member: &Member, record: &Record) -> anyhow::Result<()> {
     match record.phase {
         Phase::Complete => directories::remove_old(record)?,
         // It has the only copy of the commits that the return has discarded.
-        _ if record.discards_new => {}
+        _ if record.discards_new => configuration::forget_boot(&record.new)?,
+        Phase::Checked if !has_scratch(member, record) => {}
         _ => directories::remove_new(record)?,
     }
     host::give(&member.config_file, Order::Forget)?;

@@ -23,25 +23,31 @@ fn control_data(places: &Places) -> anyhow::Result<String> {
     output(Command::new(places.bin.join("pg_controldata")).env("LC_ALL", "C").arg(&places.data))
 }
 
-/// U2: returns the last checkpoint of an instance, if it was stopped cleanly.
-pub(super) fn checkpoint(places: &Places) -> anyhow::Result<Option<Checkpoint>> {
+/// Returns the last checkpoint of an instance.
+pub(super) fn position(places: &Places) -> anyhow::Result<Checkpoint> {
     let control = ControlFile::read(&places.data).context("could not read the control file")?;
     let timeline = field(&control_data(places)?, "Latest checkpoint's TimeLineID")
         .context("pg_controldata shows no timeline")?;
-    let checkpoint = Checkpoint { system_id: control.system_id().0, timeline, lsn: control.checkpoint().0 };
-    Ok(control.was_stopped_cleanly().then_some(checkpoint))
+    Ok(Checkpoint { system_id: control.system_id().0, timeline, lsn: control.checkpoint().0 })
+}
+
+/// U2: returns the last checkpoint of an instance, if it was stopped cleanly.
+pub(super) fn checkpoint(places: &Places) -> anyhow::Result<Option<Checkpoint>> {
+    let control = ControlFile::read(&places.data).context("could not read the control file")?;
+    control.was_stopped_cleanly().then(|| position(places)).transpose()
 }
 
 /// Creates an empty instance of the new version.
-pub(super) fn initdb(record: &Record) -> anyhow::Result<()> {
-    let Record { new, carried, .. } = record;
-    directories::remove_new(record)?;
+pub(super) fn initdb(member: &Member, record: &mut Record) -> anyhow::Result<()> {
+    let Record { new, carried, .. } = &*record;
     let mut initdb = Command::new(new.bin.join("initdb"));
     initdb
         .args(["--no-sync", "--auth=trust", "--username", &carried.superuser])
         .args(&carried.initdb_options);
     initdb.args(directories::has_group_access(&record.old)?.then_some("--allow-group-access"));
-    output(initdb.args(new.wal.iter().flat_map(|wal| [Path::new("--waldir"), wal])).arg(&new.data)).map(drop)
+    output(initdb.args(new.wal.iter().flat_map(|wal| [Path::new("--waldir"), wal])).arg(&new.data))?;
+    record.scratch = Some(position(new)?.system_id);
+    member.enter(record, record.phase)
 }
 
 /// Runs `pg_upgrade`. With `live_port`, it only checks, while the old server runs on that port.
