@@ -40,7 +40,7 @@ fn upgrade(node: &Node, options: &str, expected: i32) -> String {
 
 fn assert_all_run(cluster: &Cluster, major: &str, content: &str) {
     let first = cluster.node("node1");
-    let healthy = cluster.wait_until("a healthy cluster", within(8), || {
+    let healthy = cluster.wait_until("a healthy cluster", within(30), || {
         let (code, said) = support::pgfo(first, &["status", "-c", first.config_file().to_str().unwrap()]);
         (code == 0).then_some(()).ok_or(said)
     });

@@ -2,7 +2,7 @@
 
 use super::note::note;
 use super::options::variable;
-use super::supervisor::{LOG_PIPE, Server, Supervisor, UNFINISHED, exists};
+use super::supervisor::{LOG_PIPE, SETTINGS, Server, Supervisor, UNFINISHED, exists};
 use super::volume::create_private;
 use crate::host::config_text;
 use crate::init::choices;
@@ -21,8 +21,6 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The file in the data directory with the settings of the last start.
-pub(super) const SETTINGS: &str = "pgfo.supervisor.conf";
 /// `initdb` chooses the system identifier within this time after its start.
 const BOOTSTRAP_SECONDS_MAX: u64 = 20;
 

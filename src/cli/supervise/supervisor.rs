@@ -25,6 +25,8 @@ use std::time::Duration;
 pub(super) const LOG_PIPE: &str = "postgresql.log";
 /// This file exists from before `initdb` until the scripts have run. No client has used the data yet.
 pub(super) const UNFINISHED: &str = "initializing";
+/// The file in the data directory with the settings of the last start.
+pub(super) const SETTINGS: &str = "pgfo.supervisor.conf";
 const STATUS_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) struct Supervisor {

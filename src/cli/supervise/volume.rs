@@ -1,8 +1,7 @@
 //! C2: keeps a volume to one member. A process ID means nothing in another container, so only a lock shows that a volume is in use.
 
-use super::create::SETTINGS;
 use super::note::note;
-use super::supervisor::{LOG_PIPE, Server, Supervisor, UNFINISHED, exists};
+use super::supervisor::{LOG_PIPE, SETTINGS, Server, Supervisor, UNFINISHED, exists};
 use anyhow::Context as _;
 use pgfo_host::exit::Refusal;
 use pgfo_postgres::Postmaster;

@@ -2,7 +2,7 @@
 
 use super::UpgradeArgs;
 use super::cluster::{Cluster, Records, require_all, those, unfinished};
-use super::forward::{await_standbys, opened, pause};
+use super::state::{PAUSE_REASON, await_standbys, opened, pause};
 use crate::pipe::say;
 use crate::plan::Plan;
 use crate::report::Report;
@@ -17,8 +17,6 @@ use pgfo_system::control::Command;
 use serde::de::IgnoredAny;
 use std::time::Duration;
 
-/// The reason by which an upgrade recognizes its own pause.
-pub(super) const PAUSE_REASON: &str = "pgfo upgrade";
 const RESUMED_WITHIN: Duration = Duration::from_secs(120);
 
 pub(super) fn abort(cluster: &Cluster<'_>, args: &UpgradeArgs, report: &mut Report) -> Result<(), Refusal> {

@@ -2,44 +2,19 @@
 //! leads back to the old version (U3). From then on, the upgrade only continues.
 
 use super::cluster::{Cluster, Records, printable_lines, require_all, those, unfinished};
+use super::obstacles::{check, lacks_standbys};
+use super::state::{await_standbys, is_kept, opened, pause};
 use super::{UpgradeArgs, back};
-use crate::pause::operator;
 use crate::pipe::say;
 use crate::plan;
 use crate::report::Report;
-use crate::request::submit;
-use crate::wait::{Progress, poll};
 use anyhow::Context as _;
-use pgfo_api::replication::Policy;
-use pgfo_api::status::{Role, State, StatusReport};
-use pgfo_api::upgrade::{Findings, Phase, Plan, Record, Step};
+use pgfo_api::upgrade::{Phase, Plan, Record, Step};
 use pgfo_host::exit::Refusal;
-use pgfo_system::control::Command;
-use pgfo_system::runbook::Heading;
-use serde::de::IgnoredAny;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
-
-/// The longest pause that the cluster accepts. No member can start PostgreSQL after its end either (U1).
-const PAUSE: Duration = Duration::from_secs(24 * 3600);
-const AGREED_WITHIN: Duration = Duration::from_secs(30);
-const STREAMING_WITHIN: Duration = Duration::from_secs(120);
-/// The faults with which an upgrade does not begin.
-const BLOCKING: [Heading; 11] = [
-    Heading::NoHeartbeat,
-    Heading::PostgresDown,
-    Heading::Paused,
-    Heading::Unguarded,
-    Heading::Unidentified,
-    Heading::CannotVote,
-    Heading::ChangePending,
-    Heading::RotationUnfinished,
-    Heading::ArchiveFails,
-    Heading::DiskFull,
-    Heading::CommitsWait,
-];
+use std::time::Instant;
 
 pub(super) fn upgrade(
     cluster: &Cluster<'_>,
@@ -83,27 +58,6 @@ pub(super) fn upgrade(
     begin(cluster, args, to, report)
 }
 
-/// U3: returns the record of an upgrade whose new version may have accepted writes. Only the primary's record decides that, unless
-/// the primary has been removed, or the operator has made a standby the primary.
-pub(super) fn opened<'r>(
-    cluster: &Cluster<'_>,
-    records: &'r Records<'_>,
-) -> Result<Option<&'r Record>, Refusal> {
-    let term = cluster.status()?.term;
-    let all = records.iter().filter_map(|(name, record)| Some((*name, record.as_ref().ok()?.as_ref()?)));
-    let is_open = |name: &str, it: &Record| match it.phase {
-        Phase::Ready | Phase::Open if term > it.term => true,
-        Phase::Open => name == it.plan.primary || !cluster.members.contains(&&*it.plan.primary),
-        phase => phase == Phase::Complete,
-    };
-    let is_undone = all.clone().any(|(_, record)| record.discards_new);
-    Ok(all.filter(|(name, record)| !is_undone && is_open(name, record)).map(|(_, record)| record).next())
-}
-
-fn is_kept(name: &str, record: &Record) -> bool {
-    record.plan.keep.as_deref() == Some(name)
-}
-
 fn begin(cluster: &Cluster<'_>, args: &UpgradeArgs, to: u32, report: &mut Report) -> Result<(), Refusal> {
     let status = cluster.status()?;
     let primary = status
@@ -138,112 +92,6 @@ fn begin(cluster: &Cluster<'_>, args: &UpgradeArgs, to: u32, report: &mut Report
             )))
         }
     }
-}
-
-/// Checks the cluster and every member. Returns the changes, or `None` if the cluster has that version already.
-fn check(
-    cluster: &Cluster<'_>,
-    status: &StatusReport,
-    plan: &Plan,
-    report: &mut Report,
-) -> Result<Option<plan::Plan>, Refusal> {
-    let is_blocking = |heading| BLOCKING.contains(&heading);
-    let (blocking, other): (Vec<_>, Vec<_>) =
-        status.faults.iter().partition(|it| it.heading().is_some_and(is_blocking));
-    let mut obstacles: Vec<String> =
-        blocking.iter().map(|fault| format!("{}; see `pgfo status`", fault.what)).collect();
-    other
-        .iter()
-        .filter(|it| it.heading() != Some(Heading::UpgradeUnfinished))
-        .for_each(|fault| report.warn(fault.what.clone()));
-    let standbys: Vec<&str> = cluster.members.iter().copied().filter(|name| *name != plan.primary).collect();
-    if let Some(keep) = plan.keep.as_deref().filter(|keep| !standbys.contains(keep)) {
-        return Err(format!("--keep: {keep} is not a standby; see `pgfo status`").into());
-    }
-    obstacles.extend(lacks_standbys(status, standbys.len() - usize::from(plan.keep.is_some())));
-    let (mut of_primary, outcomes) =
-        (Findings::default(), cluster.each("checking", &cluster.members, &Step::Check(plan.clone())));
-    for (member, outcome) in outcomes {
-        let found = outcome.unwrap_or_else(|why| Findings { obstacles: vec![why], ..Findings::default() });
-        obstacles
-            .extend(found.obstacles.iter().map(|why| format!("{member}: {}", printable_lines(why.clone()))));
-        found
-            .warnings
-            .iter()
-            .for_each(|why| report.warn(format!("{member}: {}", printable_lines(why.clone()))));
-        if member == plan.primary {
-            of_primary = found;
-        }
-    }
-    let records = cluster.records();
-    let records: Vec<(&str, &Record)> =
-        records.iter().filter_map(|(name, it)| Some((*name, it.as_ref().ok()?.as_ref()?))).collect();
-    // The standbys get the primary's control file.
-    let options = |name: &str| records.iter().find(|it| it.0 == name).map(|it| &it.1.carried.initdb_options);
-    let differing =
-        standbys.iter().filter(|name| options(name).zip(options(&plan.primary)).is_some_and(|(a, b)| a != b));
-    obstacles.extend(differing.map(|name| {
-        format!("{name}: its data checksums differ from the primary's: run `pgfo rejoin {name} --rebuild`")
-    }));
-    report.set("obstacles", &obstacles);
-    if records.is_empty() && obstacles.is_empty() {
-        say(&format!("the cluster runs PostgreSQL {}: nothing to do", plan.to));
-        return Ok(None);
-    }
-    let estimate = estimated_outage(&of_primary);
-    report.set("estimated_outage_ms", estimate.as_millis());
-    if !obstacles.is_empty() {
-        return Err(Refusal::refused(format!(
-            "the upgrade cannot begin, and nothing was changed:\n  - {}",
-            obstacles.join("\n  - ")
-        )));
-    }
-    let mut changes = plan::Plan { restart: true, ..plan::Plan::default() };
-    let place = |(name, record): &(&str, &Record)| match is_kept(name, record) {
-        true => format!("{name} stays stopped on PostgreSQL {} until --finish", record.old.major),
-        false => format!("{name}: {} to {}", record.old.data.display(), record.new.data.display()),
-    };
-    changes.add(
-        format!("Upgrade to PostgreSQL {} with hard links:", plan.to),
-        records.iter().map(place).collect(),
-    );
-    changes.add(format!("Stop all clients for about {} s.", estimate.as_secs()), Vec::new());
-    if plan.keep.is_some() && standbys.len() == 1 {
-        changes.add(
-            "Run without a standby until --finish: each commit has one copy, and no failover is possible.",
-            Vec::new(),
-        );
-    }
-    if plan.keep.is_none() {
-        changes.add(
-            "Keep no way back once the new version has started; --keep leaves a standby for that.",
-            Vec::new(),
-        );
-    }
-    Ok(Some(changes))
-}
-
-/// `pg_upgrade` starts several programs for each database, and restores each relation with a few statements.
-fn estimated_outage(primary: &Findings) -> Duration {
-    Duration::from_millis(10_000 + primary.databases * 1_000 + primary.relations * 2)
-}
-
-/// Returns why commits would wait if only this many standbys ran the new version. A WAL store confirms nothing without a standby (Q9).
-fn lacks_standbys(status: &StatusReport, upgraded: usize) -> Option<String> {
-    let replication = &status.replication;
-    let needed = usize::from(replication.commits.standbys).min(replication.synchronous_standbys.len());
-    let has = if upgraded == 0 { 0 } else { upgraded + replication.wal_stores.len() };
-    (replication.commits.policy == Some(Policy::Strict) && has < needed).then(|| {
-        "too few standbys would run the new version, so commits would wait under the policy strict: omit --keep, repair the \
-         standbys, or choose the policy available with `pgfo replication`"
-            .to_owned()
-    })
-}
-
-pub(super) fn pause(cluster: &Cluster<'_>) -> Result<(), Refusal> {
-    let lasts_ms = PAUSE.as_secs() * 1000;
-    let command = Command::Pause { lasts_ms, by: operator(), reason: back::PAUSE_REASON.to_owned() };
-    submit::<IgnoredAny>(cluster.config, command, AGREED_WITHIN)?.1.outcome().map(|IgnoredAny| ())
 }
 
 /// Stops the cluster and converts its data, up to the last moment at which nothing is lost. Returns when the clients were stopped.
@@ -394,28 +242,6 @@ fn rebuild(cluster: &Cluster<'_>, members: &[&str]) -> Result<(), Refusal> {
         cluster.all("starting the standby", member, &Step::Start(Phase::Open))?;
     }
     Ok(())
-}
-
-/// Waits until the standbys stream, except those that are `absent` or delayed, and returns the primary.
-pub(super) fn await_standbys(cluster: &Cluster<'_>, absent: &[&str]) -> Result<String, Refusal> {
-    poll(STREAMING_WITHIN, || {
-        let status = cluster.status()?;
-        let Some(primary) = status.primary.clone() else {
-            return Ok(Progress::Pending("there is no primary".to_owned()));
-        };
-        let is_late = |it: &&pgfo_api::status::Member| {
-            let streams =
-                it.state == State::Streaming || it.priority == Some(0) && it.state == State::NotStreaming;
-            let takes_part = matches!(it.role, Role::Primary | Role::Witness) || streams;
-            !absent.contains(&it.name.as_str()) && !(takes_part && (!it.votes || it.able == Some(true)))
-        };
-        Ok(match status.members.iter().find(is_late) {
-            Some(late) => {
-                Progress::Pending(format!("{} does not stream or vote yet; see `pgfo status`", late.name))
-            }
-            None => Progress::Done(primary),
-        })
-    })
 }
 
 /// Removes the old data, and with it the way back.

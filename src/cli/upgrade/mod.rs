@@ -6,7 +6,9 @@ mod cluster;
 mod forward;
 mod host;
 mod member;
+mod obstacles;
 mod places;
+mod state;
 
 use super::report::{Key, Report};
 use super::{Target, load_to_act, require_data_member};

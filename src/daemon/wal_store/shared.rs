@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 #[derive(Clone)]
 pub(crate) struct SharedFiles {
     files: Arc<Mutex<WalFiles>>,
-    /// The last major upgrade. A daemon that has not heard of it sets the old version's WAL aside.
+    /// The last major upgrade. A daemon that was not told of it sets the old version's WAL aside.
     pub(super) upgraded: Rc<Cell<Option<Upgraded>>>,
 }
 

@@ -50,6 +50,7 @@ fn continue_with(member: &Member, record: &mut Record, step: &Step) -> anyhow::R
         (Step::Stop { primary, term }, Checked) => stop(member, record, *primary, *term),
         (Step::Upgrade, Stopped) => programs::upgrade(member, record),
         (Step::Link { primary }, Stopped) => {
+            // U2.
             ensure!(
                 record.old_checkpoint == Some(*primary),
                 "it did not stop at the primary's last checkpoint"
