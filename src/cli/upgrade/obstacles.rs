@@ -112,7 +112,7 @@ pub(super) fn check(
 
 /// `pg_upgrade` starts several programs for each database, and restores each relation with a few statements.
 fn estimated_outage(primary: &Findings) -> Duration {
-    Duration::from_millis(10_000 + primary.databases * 1_000 + primary.relations * 2)
+    Duration::from_millis(7_000 + primary.databases * 1_000 + primary.relations)
 }
 
 /// Returns why commits would wait if only this many standbys ran the new version. A WAL store confirms nothing without a standby (Q9).

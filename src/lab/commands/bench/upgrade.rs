@@ -89,6 +89,11 @@ fn bare(cluster: &Cluster, primary: &Node, new: &PostgresBin) -> anyhow::Result<
     };
     let (old, private) = (sandbox.postgres(), format!("-c listen_addresses= -k {}", directory.display()));
     run(&old.program("pg_basebackup"), &["-D", "old", "--checkpoint=fast", "-d", &source])?;
+    // The copy includes this file from its parent directory.
+    sandbox.write(
+        &directory.join("node.conf"),
+        &pgfo_system::limited::read_to_string(primary.dir().join("node.conf"))?,
+    )?;
     run(&old.program("pg_ctl"), &["start", "-D", "old", "-t", "3600", "-l", "log", "-o", &private])?;
     run(&old.program("pg_ctl"), &["stop", "-D", "old", "-t", "3600"])?;
     let checksums = match primary.query_one("SHOW data_checksums")?.as_str() {
