@@ -197,6 +197,7 @@ fn a_volume_has_one_postmaster_and_one_member() {
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn members_are_added_removed_and_added_again() {
     if !hosts::possible() {
         return;
