@@ -4,6 +4,7 @@ import contextlib
 import os
 import subprocess
 from pathlib import Path
+from urllib.parse import quote
 
 from harness import IMAGE, NEXT_IMAGE, NONE, ONE, Cluster, eventually, expect, run
 
@@ -50,6 +51,21 @@ class Compose(Cluster):
 
     def logs(self) -> str:
         return compose("ps", "--all") + compose("logs", "--no-color")
+
+
+def guide(cluster: Compose) -> None:
+    """Runs steps 2 to 5 of "From nothing to a failover" in docs/containers.md."""
+    def sql(statement: str) -> str:
+        return compose("exec", "-T", "proxy", "psql", f"postgresql://postgres:{quote(cluster.password)}@localhost", "-c", statement)
+
+    cluster.move_primary("node1")
+    with cluster.step("follow the guide"):
+        expect("healthy" in compose("exec", "-T", "node1", "pgfo", "status"), "the cluster is not healthy")
+        sql("CREATE TABLE t AS SELECT 'still here' AS note")
+        compose("kill", "node1")
+        expect("still here" in eventually(lambda: sql("TABLE t")), "the row is missing")
+        expect("node2" in compose("exec", "-T", "node2", "pgfo", "explain"), "the explanation does not name the new primary")
+        compose("start", "node1")
 
 
 def stop(cluster: Compose) -> None:
@@ -132,4 +148,4 @@ def upgrade(cluster: Compose) -> None:
         expect_image()
 
 
-CASES = [stop, kill, pause, down_and_up, lost_volume, upgrade]
+CASES = [guide, stop, kill, pause, down_and_up, lost_volume, upgrade]
