@@ -1,6 +1,7 @@
 //! Runs the steps of an upgrade on the members, and shows their progress.
 
 use crate::call::{call, concurrently};
+use crate::overrides::access::data_members;
 use crate::report::Report;
 use crate::wait::{Progress as Waiting, poll};
 use crate::{ask, pipe};
@@ -39,8 +40,7 @@ pub(super) type Records<'a> = BTreeMap<&'a str, Result<Option<Record>, String>>;
 
 impl<'a> Cluster<'a> {
     pub(super) fn new(config: &'a Config, is_quiet: bool) -> Self {
-        let data = config.membership.members().iter().filter(|it| !it.removed && it.conninfo.is_some());
-        Self { config, members: data.map(|it| it.name.as_str()).collect(), is_quiet, steps: Mutex::default() }
+        Self { config, members: data_members(config), is_quiet, steps: Mutex::default() }
     }
 
     pub(super) fn status(&self) -> Result<StatusReport, Refusal> {

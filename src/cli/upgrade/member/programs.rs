@@ -2,6 +2,7 @@
 
 use super::this::{Member, output};
 use super::{bundle, directories};
+use crate::overrides::access::data_members;
 use anyhow::Context as _;
 use pgfo_api::upgrade::{Checkpoint, Phase, Places, Record};
 use pgfo_host::upgrade::bundle_file;
@@ -128,8 +129,7 @@ pub(super) fn upgrade(member: &Member, record: &mut Record) -> anyhow::Result<()
         .map(|name| new.data.join(name))
         .chain([work.join("delete_old_cluster.sh")])
         .try_for_each(|it| files::remove(&it))?;
-    if member.config.membership.members().iter().filter(|it| !it.removed && it.conninfo.is_some()).count() > 1
-    {
+    if data_members(&member.config).len() > 1 {
         bundle::write(record, &bundle_file(&member.config.log.directory))
             .context("could not describe the new data directory")?;
     }
