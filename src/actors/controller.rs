@@ -501,6 +501,9 @@ impl Handler<Perform> for PostgresController {
                 }
                 self.begin_promoting(term, async move { tools.promote(order).await });
             }
+            Effect::Replay { term, until } => {
+                self.begin_promoting(term, async move { tools.replay(term, until).await });
+            }
             Effect::Follow { term, primary } => self.begin(async move { tools.follow(term, primary).await }),
             // Only a witness has no conninfo.
             Effect::CatchUp { term, from, until } if !tools.config.upstreams.contains_key(&from) => {

@@ -49,6 +49,11 @@ pub enum Effect {
     },
     /// Disarm the guard (L6).
     StandDownGuard,
+    /// Wait until the frozen standby has replayed its WAL up to this position, and remove what holds up that replay (E18).
+    Replay {
+        term: Term,
+        until: Lsn,
+    },
     /// Promote (E8).
     Promote {
         term: Term,
@@ -183,6 +188,8 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::ServiceSeen { .. }
         | Observation::ReachChecked(_)
         | Observation::ArchiveHandled(_)
+        | Observation::ReplayCompleted { .. }
+        | Observation::SlotsCompared { .. }
         | Observation::ReadinessChecked(_)
         | Observation::PostgresIdentified { .. }
         | Observation::PostmasterUnit { .. }
@@ -304,6 +311,7 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::ReadinessSent { .. }
         | Decision::SwitchoverForwarded { .. }
         | Decision::SwitchoverNeeded { .. }
+        | Decision::ReplayOrdered { .. }
         | Decision::SwitchoverRefused { .. }
         | Decision::SwitchoverGivenUp { .. }
         | Decision::PauseForwarded { .. }
@@ -503,6 +511,7 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         Decision::CatchUpOrdered { term, from, until } => {
             out.push(Effect::CatchUp { term: *term, from: *from, until: *until });
         }
+        Decision::ReplayOrdered { term, until } => out.push(Effect::Replay { term: *term, until: *until }),
         Decision::VoteRequested(ask) => everybody(Message::VoteRequested(ask.clone()), out),
         Decision::CandidacyClosed { term, nonce } => {
             everybody(Message::CandidacyEnded { term: *term, nonce: *nonce }, out);

@@ -566,6 +566,11 @@ pub enum Decision {
         /// For how long the interface of the virtual address has been down.
         down_for: Nanos,
     },
+    /// Have the local standby replay its WAL up to the position with which it won this term (E18).
+    ReplayOrdered {
+        term: Term,
+        until: Lsn,
+    },
 }
 
 impl Decision {

@@ -24,7 +24,8 @@ pub use instances::{
 };
 pub use membership::{ListedMember, ListedRoster, MemberList};
 pub use outcomes::{
-    CommandRun, FollowOutcome, FreezeOutcome, Frozen, PromotionOutcome, RejoinEnd, StartOutcome,
+    CommandRun, FollowOutcome, FreezeOutcome, Frozen, PromotionOutcome, RejoinEnd, ReplayOutcome,
+    StartOutcome,
 };
 pub use pause::{PauseId, PauseRequest, PlannedPause};
 pub use poolers::{PoolerAction, PoolerReport};

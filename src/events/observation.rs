@@ -308,4 +308,13 @@ pub enum Observation {
     /// Whether clients can reach this member, or whether this member can reach the others (E5, G6).
     ReachChecked(super::ReachCheck),
     ArchiveHandled(super::ArchiveAction),
+    /// The replay that precedes the promotion of this term ended (E18).
+    ReplayCompleted {
+        term: Term,
+        outcome: super::ReplayOutcome,
+    },
+    /// The number of the primary's failover slots of which the local instance has no usable copy. Recorded when it changes (E5).
+    SlotsCompared {
+        missing: u32,
+    },
 }

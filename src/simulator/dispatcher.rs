@@ -61,6 +61,7 @@ impl World {
             | Happening::FollowPoll { turn, .. }
             | Happening::FollowEnded { turn, .. }
             | Happening::RepointPoll { turn, .. }
+            | Happening::ReplayPoll { turn, .. }
             | Happening::CatchUpPoll { turn, .. }
                 if !self.has_turn(id, turn) => {}
             Happening::FreezeEnded { turn, term, outcome } => {
@@ -85,6 +86,7 @@ impl World {
             Happening::RepointPoll { turn, upstream, started } => {
                 self.repoint_poll(id, turn, upstream, started)
             }
+            Happening::ReplayPoll { turn, term, until } => self.replay_poll(id, turn, term, until),
             Happening::RejoinPoll { term, run, started } => self.rejoin_poll(id, term, run, started),
             Happening::SyncPoll { started, session } => self.sync_poll(id, started, session),
             Happening::StoreTended => self.tend_wal_store(id),

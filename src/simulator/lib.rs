@@ -35,6 +35,7 @@ mod profile;
 mod queue;
 mod rare_faults;
 mod rejoin;
+mod replay;
 mod repoint;
 mod role_faults;
 mod run;

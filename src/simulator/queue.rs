@@ -120,6 +120,12 @@ pub enum Happening {
     Observed(pgfo_events::Actor, Box<pgfo_events::Observation>),
     /// The daemon stops cleanly.
     DaemonStops,
+    /// A winner checks how far its standby has replayed (E18).
+    ReplayPoll {
+        turn: Turn,
+        term: Term,
+        until: Lsn,
+    },
 }
 
 /// The number that [`Happening::source`] uses for the start and the exit of the postmaster.
@@ -149,6 +155,7 @@ impl Happening {
             Self::Delivery { from: peer, .. }
             | Self::Connected { peer, .. }
             | Self::Disconnected { peer, .. } => 256 + u64::from(peer.0),
+            Self::ReplayPoll { .. } => 40,
         }
     }
 }

@@ -221,6 +221,10 @@ pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Descrip
             );
             description(Level::Info, "catch-up ordered", text)
         }
+        Decision::ReplayOrdered { term, until } => {
+            let text = format!("{me} replays its WAL up to {until} before it is promoted in term {term}");
+            description(Level::Info, "replay ordered", text)
+        }
         Decision::VoteRequested(ask) => {
             let at = ask.position.as_ref().map_or(String::new(), |p| format!(", {}", position(p)));
             let loss = if ask.accepts_loss {

@@ -155,6 +155,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::FollowCompleted { term, .. }
         | Observation::AutomaticRejoinCompleted { term, .. }
         | Observation::LossCountCompleted { term, .. }
+        | Observation::ReplayCompleted { term, .. }
         | Observation::CatchUpCompleted { term, .. } => Some(*term),
         Observation::MessageReceived { message, .. } => heard_term(message),
         Observation::GuardReported(report) => observations::guard_term(report),
@@ -200,6 +201,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::UpstreamRecorded { .. }
         | Observation::ReachChecked(_)
         | Observation::ArchiveHandled(_)
+        | Observation::SlotsCompared { .. }
         | Observation::ReadinessChecked(_)
         | Observation::SettingsChanged { .. } => None,
     }
@@ -274,6 +276,7 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::CandidacyYielded { term, .. }
         | Decision::CandidacyClosed { term, .. }
         | Decision::CatchUpOrdered { term, .. }
+        | Decision::ReplayOrdered { term, .. }
         | Decision::ElectionWon { term, .. }
         | Decision::PromotionOrdered { term }
         | Decision::PromotionOrderedOf { term, .. }

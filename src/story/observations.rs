@@ -9,7 +9,7 @@ use super::{
 use pgfo_events::{
     Capabilities, Deadline, FenceOutcome, FreezeOutcome, GuardReport, HistoryCheck, LogFound, Observation,
     OperatorRequest, PostgresIdentity, Preference, ProbeKind, ProbeReport, ProcessStart, PromotionOutcome,
-    Service, StartOutcome, Term,
+    ReplayOutcome, Service, StartOutcome, Term,
 };
 use pgfo_replay::Nanos;
 
@@ -238,6 +238,14 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
         }
         Observation::RestartNoticed(notice) => super::restart::noticed(scene, me, notice),
         Observation::ReachChecked(check) => super::reach::checked(scene, check),
+        Observation::ReplayCompleted { term, outcome } => replayed(me, *term, outcome),
+        Observation::SlotsCompared { missing } => {
+            let text = match missing {
+                0 => format!("{me} has a usable copy of every failover slot"),
+                _ => format!("{me} has no usable copy of {missing} of the failover slots"),
+            };
+            description(Level::Info, "slots compared", text)
+        }
         Observation::ArchiveHandled(action) => super::archive::handled(me, *action),
         Observation::SwitchoverPrepared => switchover::prepared(scene),
         Observation::OperatorRequested(OperatorRequest::Rejoin { member, request }) => {
@@ -371,6 +379,22 @@ fn fenced(me: &str, outcome: &FenceOutcome) -> Description {
     description(level, "fence completed", text)
 }
 
+fn replayed(me: &str, term: Term, outcome: &ReplayOutcome) -> Description {
+    let (level, text) = match outcome {
+        ReplayOutcome::Reached => {
+            (Level::Info, format!("{me} has replayed all WAL with which it won term {term}"))
+        }
+        ReplayOutcome::Stopped { at } => (
+            Level::Warning,
+            format!("{me} is not promoted in term {term}, because its WAL is damaged after {at}"),
+        ),
+        ReplayOutcome::Unknown { why } => {
+            (Level::Warning, format!("{me} could not verify the replay of its WAL in term {term}: {why}"))
+        }
+    };
+    description(level, "replay completed", text)
+}
+
 fn frozen(me: &str, term: Term, outcome: &FreezeOutcome) -> Description {
     match outcome {
         FreezeOutcome::Frozen { lsn, settled, .. }
@@ -389,6 +413,14 @@ fn frozen(me: &str, term: Term, outcome: &FreezeOutcome) -> Description {
                 format!("{me} stopped its WAL receiver at {at} for the election in term {term}{counts}"),
             )
         }
+        FreezeOutcome::Damaged { replayed, end, .. } => description(
+            Level::Warning,
+            "frozen",
+            format!(
+                "{me} stopped its WAL receiver at {end} for the election in term {term}, but its WAL is damaged and can be \
+                 replayed only up to {replayed}"
+            ),
+        ),
         FreezeOutcome::NothingRuns => description(
             Level::Info,
             "frozen",

@@ -183,6 +183,7 @@ impl ClusterModel {
             Effect::Follow { term, primary } => Task::Follow(*term, *primary),
             Effect::CatchUp { term, from, .. } => Task::CatchUp(*term, *from),
             Effect::WatchPrimary(_)
+            | Effect::Replay { .. }
             | Effect::Stop
             | Effect::StayRunning
             | Effect::Start { .. }

@@ -52,6 +52,7 @@ impl PostgresController {
             }
             Effect::StandDownGuard => self.report(Observation::GuardReported(GuardReport::StoodDown)),
             Effect::WatchPrimary(_)
+            | Effect::Replay { .. }
             | Effect::ReleaseGuard { .. }
             | Effect::Restart { .. }
             | Effect::Rejoin(_)

@@ -4,12 +4,21 @@
 use super::operations::Tools;
 use super::wal_source::StoredWal;
 use super::written_wal::Written;
-use pgfo_events::{FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, Term};
+use pgfo_events::{FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, ReplayOutcome, Term};
 use pgfo_postgres::{OperationError, Outcome, WalImport};
 use std::io;
 use tokio::time::{Instant, timeout_at};
 
 impl Tools {
+    pub(super) async fn replay(&self, term: Term, until: Lsn) {
+        let deadline = self.until(self.config.promote_timeout);
+        let outcome = match self.session.lock().await.replay_import(until, deadline).await {
+            Ok(_) => ReplayOutcome::Reached,
+            Err(why) => ReplayOutcome::Unknown { why: why.to_string() },
+        };
+        self.observer.report(Observation::ReplayCompleted { term, outcome }).await;
+    }
+
     pub(super) async fn catch_up_from_store(&self, term: Term, witness: MemberId, until: Lsn) {
         let deadline = self.until(self.config.follow_timeout);
         let fetched = timeout_at(deadline, self.fetch(witness, until, deadline)).await;

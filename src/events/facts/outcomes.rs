@@ -44,6 +44,15 @@ pub enum FreezeOutcome {
         /// The highest timeline that any WAL was received or replayed on.
         timeline: Timeline,
     },
+    /// The standby is frozen, and its replay has stopped at a damaged record (E18).
+    Damaged {
+        /// The end of the WAL that could be replayed.
+        replayed: Lsn,
+        /// The end of the local WAL. The standby may have confirmed commits up to this position.
+        end: Lsn,
+        system_id: SystemId,
+        timeline: Timeline,
+    },
 }
 
 /// The result of a completed freeze, independent of the format that it was recorded in.
@@ -69,7 +78,7 @@ impl FreezeOutcome {
             | Self::FrozenAt { settled, .. } => {
                 *settled = true;
             }
-            Self::NothingRuns | Self::NotObserved { .. } => {}
+            Self::NothingRuns | Self::NotObserved { .. } | Self::Damaged { .. } => {}
         }
     }
 
@@ -85,9 +94,29 @@ impl FreezeOutcome {
             Self::FrozenAt { lsn, received, settled, system_id, timeline } => {
                 Some(Frozen { lsn, settled, system_id, timeline: Some(timeline), received: Some(received) })
             }
+            Self::Damaged { replayed, system_id, timeline, .. } => Some(Frozen {
+                lsn: Some(replayed),
+                settled: true,
+                system_id,
+                timeline: Some(timeline),
+                received: None,
+            }),
             Self::NothingRuns | Self::NotObserved { .. } => None,
         }
     }
+}
+
+/// The observed outcome of a winner's replay up to the position with which it won (E18).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum ReplayOutcome {
+    Reached,
+    /// Replay has stopped at a damaged record.
+    Stopped {
+        at: Lsn,
+    },
+    Unknown {
+        why: String,
+    },
 }
 
 /// The observed outcome of a promotion (E8).
