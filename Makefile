@@ -85,7 +85,7 @@ coverage: ## Lists the lines of the core that no simulation reaches. This takes 
 	@CARGO="$(CARGO)" scripts/coverage
 
 # To test another sample: make mutants SEED=2 COUNT=500
-# To test a sample of some files: make mutants ONLY=quorum_commit,sync_proof COUNT=200
+# To test a sample of some files: make mutants ONLY=quorum_commit,choice COUNT=200
 # To test one line: make mutants ONLY=voter/grants.rs:45
 SEED ?= 1
 COUNT ?=

@@ -11,6 +11,7 @@ extern crate std;
 
 pub mod admission;
 mod assertions;
+pub mod choice;
 mod earlier_forwarding;
 mod effects;
 mod escalation_tracker;
@@ -34,7 +35,7 @@ pub use escalation_tracker::EscalationTracker;
 pub use pgfo_events::planted::Planting;
 pub use pgfo_events::planted::{PLANTS_BUILT_IN, Plant, planted};
 pub use pgfo_replay::{BootNanos, Nanos};
-pub use promoter::{Promoter, precedes};
+pub use promoter::Promoter;
 pub use quorum::{Quorum, kth_largest};
 pub use roles::{CORE_REVISION, Role, ViewRole, roles};
 pub use shape::Shape;

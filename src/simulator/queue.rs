@@ -147,6 +147,7 @@ impl Happening {
             | Self::FollowEnded { .. }
             | Self::RepointPoll { .. }
             | Self::RejoinPoll { .. }
+            | Self::ReplayPoll { .. }
             | Self::CatchUpPoll { .. } => 4,
             Self::PostmasterGone => SOURCE_POSTMASTER,
             Self::DaemonStops => 6,
@@ -155,7 +156,6 @@ impl Happening {
             Self::Delivery { from: peer, .. }
             | Self::Connected { peer, .. }
             | Self::Disconnected { peer, .. } => 256 + u64::from(peer.0),
-            Self::ReplayPoll { .. } => 40,
         }
     }
 }

@@ -1,16 +1,17 @@
 //! A candidacy, from the point where all members have been asked to freeze: compare positions, request votes, and win, lose or
 //! give up (E2, E5, E6, E7). This module never promotes.
 
-use super::candidate::{FreezeAnswer, Phase, YIELDS_MAX};
+use super::candidate::{FreezeAnswer, Phase};
 use super::lease::counts_until;
 use super::{Promoter, decided};
+use crate::choice::{self, Evidence, Step};
 use crate::{BootNanos, Plant, planted};
 use alloc::collections::BTreeMap;
-use core::cmp::Reverse;
+use alloc::sync::Arc;
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    CandidacyKind, Decision, Event, LeaseAsk, MemberId, NoElection, Position, Preference, Refusal, Roster,
-    Term, Unelectable, VoteAsk, VoteExtensions,
+    CandidacyKind, Decision, Event, LeaseAsk, MemberId, NoElection, Position, Refusal, Roster, SyncDecision,
+    SyncProof, Term, Unelectable, VoteAsk, VoteExtensions,
 };
 
 impl Promoter {
@@ -63,113 +64,35 @@ impl Promoter {
         if waits && !over {
             return;
         }
+        let evidence = self.evidence(*term, own, answers);
         // E16: this member has every acknowledged commit, and its own timeline cannot be continued with any other WAL.
         if promoted.is_some() {
-            return self.request_votes(*term, CandidacyKind::Failover, Some(own), None, out);
+            let skips_timeline = choice::skips_timeline(&evidence, self.view.me(), own);
+            let extensions = VoteExtensions { skips_timeline, ..VoteExtensions::default() };
+            return self.request_votes_with(*term, CandidacyKind::Failover, Some(own), None, extensions, out);
         }
-        if let Some((to, position)) = self.readier(own, answers) {
-            return out.push(decided(Decision::CandidacyYielded { term: *term, to, position }));
-        }
-        if let Some((to, position, electable)) = self.better(own, answers) {
-            if electable && self.gives_way(Some(own), to, position) {
-                return out.push(decided(Decision::CandidacyYielded { term: *term, to, position }));
-            }
-            // Q3: the proof chooses the source, and may not need the WAL of a member that cannot be elected.
-            let is_left_to_proof = !electable && self.proves();
-            let is_ahead = position.lineage == own.lineage && position.lsn > own.lsn;
-            if !self.candidate.tries.accepts_loss && is_ahead && !is_left_to_proof {
-                let until = position.lsn;
-                return out.push(decided(Decision::CatchUpOrdered { term: *term, from: to, until }));
-            }
-        }
-        // E14: this much WAL is never given up automatically, however often fetching it has failed.
-        let lagging = self.view.electable().err().filter(|why| matches!(why, Unelectable::Lagging { .. }));
-        let lagging = lagging.filter(|_| !self.candidate.tries.named);
-        let source = || lagging.and(self.view.source_within_lag_max());
-        if let Some((from, until)) = self.view.standby_far_ahead(own.lsn).or_else(source) {
-            return out.push(decided(Decision::CatchUpOrdered { term: *term, from, until }));
-        }
-        if let Some(why) = lagging {
-            return self.abandon(Some(*term), NoElection::NotElectable(why), out);
-        }
-        if self.prove_sync(*term, own, answers, over, out) {
-            self.request_votes(*term, CandidacyKind::Failover, Some(own), None, out);
-        }
+        self.take_step(*term, choice::choose(&evidence, self.view.me(), own), &evidence, out);
     }
 
-    /// E5: returns whether this member yields to a better placed member that reports being electable. It does not yield
-    /// forever, because too few voters may be able to reach that member. However, running against that member must lose no WAL:
-    /// either that member has no more WAL, or the extra WAL can be streamed from it first (E7).
-    /// The same condition applies if this member would serve clients sooner (E15).
-    fn gives_way(&self, own: Option<Position>, to: MemberId, theirs: Position) -> bool {
-        let in_vain = self.candidate.tries.yields >= YIELDS_MAX || self.view.is_readier(self.view.me(), to);
-        let gives_up_nothing = |own: Position| {
-            theirs.lineage == own.lineage && (theirs.lsn <= own.lsn || !self.candidate.tries.accepts_loss)
-        };
-        // G4: the primary stopped only after all of its direct standbys had all WAL. A cascaded standby lacks at most a
-        // little.
-        !((in_vain || self.is_successor()) && own.is_some_and(gives_up_nothing))
-    }
-
-    /// Returns whether a proof (Q3) decides which WAL this candidate needs.
-    fn proves(&self) -> bool {
-        self.view.revision >= 10 && self.view.binding_sync_state().is_some()
-    }
-
-    /// E15: returns an electable member that would serve clients sooner than this one, even if it has to fetch WAL from here.
-    fn readier(
-        &self,
-        own: Position,
-        answers: &BTreeMap<MemberId, FreezeAnswer>,
-    ) -> Option<(MemberId, Position)> {
-        if self.is_named() || self.candidate.tries.yields >= YIELDS_MAX {
-            return None;
-        }
-        answers.iter().find_map(|(member, answer)| match answer {
-            FreezeAnswer::Frozen { position: Some(position), electable: Ok(()), .. }
-                if position.lineage == own.lineage
-                    && self.view.is_readier(*member, self.view.me())
-                    && !self.view.is_being_removed(*member) =>
-            {
-                Some((*member, *position))
+    fn take_step(&self, term: Term, step: Step, evidence: &Evidence<'_>, out: &mut Vec<Event>) {
+        match step {
+            Step::Wait => {}
+            Step::GiveUp(why) => self.abandon(Some(term), why, out),
+            Step::Yield { to, position } => {
+                out.push(decided(Decision::CandidacyYielded { term, to, position }))
             }
-            _ => None,
-        })
-    }
-
-    /// Returns the best frozen member among those that are electable and precede this member. If there is none, returns the
-    /// best of those that are not electable.
-    fn better(
-        &self,
-        own: Position,
-        answers: &BTreeMap<MemberId, FreezeAnswer>,
-    ) -> Option<(MemberId, Position, bool)> {
-        let me = self.view.me();
-        let preference = self.view.preference();
-        let mut best: Option<(MemberId, Position, Preference, bool)> = None;
-        for (member, answer) in answers {
-            let FreezeAnswer::Frozen { position: Some(position), electable, priority } = answer else {
-                continue;
-            };
-            if self.view.is_superseded(position.lineage) {
-                continue;
-            }
-            let theirs = self.view.peer_preference(*member, *priority);
-            let can = electable.is_ok() && !self.view.is_being_removed(*member);
-            // Being named by the operator does not override a newer timeline history. No voter would vote for the older
-            // history, and a member that freezes for such a candidate does not run for election in the meantime.
-            let insists = position.lineage == own.lineage && self.candidate.tries.named;
-            // A member that is not electable matters only for its WAL. The caller checks whether it has more.
-            let ahead =
-                !can || precedes(*member, Some(*position), theirs, me, Some(own), preference) && !insists;
-            let beats = best.is_none_or(|(m, p, pr, c)| {
-                (can && !c) || (can == c && precedes(*member, Some(*position), theirs, m, Some(p), pr))
-            });
-            if ahead && beats {
-                best = Some((*member, *position, theirs, can));
+            Step::Fetch { from, until } => out.push(decided(Decision::CatchUpOrdered { term, from, until })),
+            Step::RequestVotes { skips_timeline } => {
+                let position = evidence.copy(self.view.me()).position;
+                let extensions = VoteExtensions { skips_timeline, ..VoteExtensions::default() };
+                if let Some((state, own)) = self.view.binding_sync_state().zip(position) {
+                    let proof =
+                        SyncProof { term, state: Arc::clone(state), own, positions: evidence.bounds() };
+                    out.push(decided(Decision::QuorumCommit(SyncDecision::Proven(Arc::new(proof)))));
+                }
+                self.request_votes_with(term, CandidacyKind::Failover, position, None, extensions, out);
             }
         }
-        best.map(|(m, p, _, c)| (m, p, c))
     }
 
     pub(super) fn request_votes(
@@ -180,15 +103,24 @@ impl Promoter {
         roster: Option<Roster>,
         out: &mut Vec<Event>,
     ) {
+        self.request_votes_with(term, kind, position, roster, VoteExtensions::default(), out);
+    }
+
+    fn request_votes_with(
+        &self,
+        term: Term,
+        kind: CandidacyKind,
+        position: Option<Position>,
+        roster: Option<Roster>,
+        extensions: VoteExtensions,
+        out: &mut Vec<Event>,
+    ) {
         let Some(system_id) = self.view.answer().map(|a| a.system_id) else {
             return self.abandon(Some(term), NoElection::NotElectable(Unelectable::PostgresDown), out);
         };
-        let proven =
-            self.view.binding_sync_state().filter(|_| self.proves() && kind == CandidacyKind::Failover);
-        let skips_timeline = match (proven.zip(position), &self.candidate.phase) {
-            (Some((state, own)), Phase::Freezing { answers, .. }) => self.skips_timeline(state, own, answers),
-            _ => false,
-        };
+        let is_proven = self.view.revision >= 10
+            && self.view.binding_sync_state().is_some()
+            && kind == CandidacyKind::Failover;
         let tries = &self.candidate.tries;
         let ask = VoteAsk {
             kind,
@@ -197,12 +129,11 @@ impl Promoter {
             system_id,
             roster,
             // Q3: the WAL that a proven candidate still lacks has no acknowledged commit.
-            accepts_loss: tries.accepts_loss || tries.accepts_unknown || proven.is_some(),
+            accepts_loss: tries.accepts_loss || tries.accepts_unknown || is_proven,
             extensions: VoteExtensions {
                 sync_version: self.view.quorum_commit.version(),
                 accepts_data_loss: tries.accepts_data_loss && kind.is_by_name(),
-                skips_timeline,
-                ..VoteExtensions::default()
+                ..extensions
             },
         };
         out.push(decided(Decision::VoteRequested(Box::new(ask))));
@@ -270,14 +201,10 @@ impl Promoter {
             _ => None,
         });
         if let (Some((to, position, electable)), CandidacyKind::Failover) = (behind, kind) {
-            if electable && self.gives_way(self.view.frozen_position(ask.term), to, position) {
-                return out.push(decided(Decision::CandidacyYielded { term: ask.term, to, position }));
-            }
-            let continues = self.view.data.lineage == Some(position.lineage)
-                && self.view.unannounced_promotion().is_none();
-            if !self.candidate.tries.accepts_loss && continues {
-                let until = position.lsn;
-                return out.push(decided(Decision::CatchUpOrdered { term: ask.term, from: to, until }));
+            let evidence = self.evidence_of_refusal(ask.term, to, position, electable);
+            let step = choice::after_refusal(&evidence, self.view.me());
+            if step != Step::Wait {
+                return self.take_step(ask.term, step, &evidence, out);
             }
         }
         if !self.view.is_quorum(|m| !refused.contains_key(&m)) {
@@ -307,21 +234,4 @@ impl Promoter {
             self.give_up(ask, granted, refused, out);
         }
     }
-}
-
-/// E5: returns whether one member ranks before another, by position, location, priority and name. Members are numbered in the
-/// order of their names.
-pub fn precedes(
-    one: MemberId,
-    one_position: Option<Position>,
-    one_preference: Preference,
-    other: MemberId,
-    other_position: Option<Position>,
-    other_preference: Preference,
-) -> bool {
-    if planted(Plant::TimelineIgnored) {
-        let (one_lsn, other_lsn) = (one_position.map(|p| p.lsn), other_position.map(|p| p.lsn));
-        return (one_lsn, one_preference, Reverse(one)) > (other_lsn, other_preference, Reverse(other));
-    }
-    (one_position, one_preference, Reverse(one)) > (other_position, other_preference, Reverse(other))
 }

@@ -15,6 +15,7 @@
 use super::heard;
 use super::lease::counts_until;
 use super::promotion::naming_forbidden;
+use crate::choice::YIELDS_MAX;
 use crate::{BootNanos, MemberView, Nanos};
 use alloc::collections::BTreeMap;
 use pgfo_events::prelude::*;
@@ -27,10 +28,6 @@ use serde::{Deserialize, Serialize};
 
 /// The timeout for pre-vote responses is doubled at most this many times.
 const PATIENCE_MAX: u8 = 8;
-
-/// After this many consecutive yields to members that did not win, this member runs for election itself, provided that no WAL
-/// is lost.
-pub(super) const YIELDS_MAX: u8 = 2;
 
 /// A withheld candidacy is reconsidered after this many retry intervals. Waiting loses nothing.
 const WITHHELD_RETRIES: u64 = 5;

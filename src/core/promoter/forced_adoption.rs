@@ -4,6 +4,7 @@
 use super::candidate::Phase;
 use super::roster::commit;
 use super::{Promoter, decided, heard};
+use crate::{Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, Lineage, MemberId, MemberList, Message,
@@ -15,6 +16,29 @@ use pgfo_events::{
 const SURVIVOR_STEP: u32 = 1_000_000;
 
 impl Promoter {
+    /// Q12: takes the next step of fetching the WAL that an adoption would otherwise give up. Returns whether the adoption has to
+    /// wait. Its origin repeats the request.
+    pub(super) fn fetch_before_loss(&self, out: &mut Vec<Event>) -> bool {
+        let view = &self.view;
+        let applies =
+            view.revision >= 10 && view.sync_state().is_some() && view.primary_status.verdict.is_down();
+        if !applies || planted(Plant::AdoptsWithoutFetching) {
+            return false;
+        }
+        let Some((from, until)) = view.next_wal_source() else { return false };
+        if self.orders.freezing || matches!(self.candidate.phase, Phase::CatchingUp { .. }) {
+            return true;
+        }
+        let freeze = view.voting.freeze.as_ref();
+        let term = freeze.map(|freeze| freeze.term).unwrap_or_default().max(view.announced_term());
+        out.push(decided(match freeze.and_then(|freeze| freeze.outcome.as_ref()) {
+            None => Decision::FreezePromised { term, candidate: view.me(), nonce: view.process.nonce },
+            Some(outcome) if outcome.frozen().is_some() => Decision::CatchUpOrdered { term, from, until },
+            Some(_) => return false,
+        }));
+        true
+    }
+
     /// Also runs on a removed member, which is otherwise inactive.
     pub(super) fn decide_forced_adoption(&self, event: &Event, out: &mut Vec<Event>) {
         match event {

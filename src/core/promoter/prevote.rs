@@ -1,9 +1,9 @@
 //! The pre-vote queries all members, calculates when enough promises will have expired, and ranks the candidates (E1, E5). It
 //! opens no term.
 
-use super::candidacy::precedes;
 use super::candidate::{Answers, Phase};
 use super::{Promoter, decided};
+use crate::choice::{self, WalCopy};
 use crate::{BootNanos, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
@@ -61,7 +61,7 @@ impl Promoter {
 
     /// Returns whether this member may run for election (E5), with the exceptions for a member that the operator named (E10).
     pub(super) fn eligibility(&self) -> Result<(), Unelectable> {
-        let is_superseded = self.view.data.lineage.is_some_and(|own| self.view.is_superseded(own));
+        let is_superseded = self.view.data.lineage.is_some_and(|own| self.view.history().is_superseded(own));
         match self.view.electable() {
             // Q13: it cannot be proven, and each of its attempts would delay the member that can.
             Ok(()) if is_superseded && !self.candidate.tries.accepts_data_loss => Err(Unelectable::Diverged),
@@ -221,7 +221,8 @@ impl Promoter {
                 )
             } else {
                 let (_, t) = answers.get(&member)?;
-                let is_superseded = t.position.is_some_and(|at| self.view.is_superseded(at.lineage));
+                let is_superseded =
+                    t.position.is_some_and(|at| self.view.history().is_superseded(at.lineage));
                 let electable = if is_superseded { Err(Unelectable::Diverged) } else { t.electable };
                 (t.position, t.priority, self.view.peer_preference(member, t.priority), electable)
             };
@@ -261,23 +262,20 @@ impl Promoter {
         placements.iter().find(starts).and_then(|p| Some((p.member, p.position?)))
     }
 
-    /// E5: ranks by lineage and position, then location, priority and name. Only electable members count. E15: within
-    /// one lineage, a member that would serve clients sooner comes first.
+    /// E5: returns how many electable members rank before this one.
     pub(super) fn rank(&self, placements: &[Placement]) -> u8 {
-        let me = self.view.me();
-        let Some(own) = placements.iter().find(|p| p.member == me) else { return 0 };
-        let is_first = |p: &&Placement| {
-            let is_comparable = p.position.map(|at| at.lineage) == own.position.map(|at| at.lineage);
-            let is_readier = |one, other| is_comparable && self.view.is_readier(one, other);
-            is_readier(p.member, me)
-                || !is_readier(me, p.member)
-                    && precedes(p.member, p.position, p.preference(), me, own.position, own.preference())
-        };
-        let ahead = placements
+        let view = &self.view;
+        let evidence = view.forecast(placements.iter().map(|placed| {
+            let is_electable = placed.electable.is_ok() && !view.is_being_removed(placed.member);
+            let mut copy = WalCopy { is_electable, ..view.contender(placed.member, placed.position) };
+            copy.merit.preference = placed.preference();
+            copy
+        }));
+        let own = evidence.copy(view.me());
+        let ahead = evidence
+            .copies
             .iter()
-            .filter(|p| p.electable.is_ok() && !self.view.is_being_removed(p.member))
-            .filter(is_first)
-            .count();
-        u8::try_from(ahead).unwrap_or(u8::MAX)
+            .filter(|copy| copy.is_electable && choice::precedes(&evidence, copy, &own));
+        u8::try_from(ahead.count()).unwrap_or(u8::MAX)
     }
 }

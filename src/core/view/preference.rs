@@ -1,10 +1,57 @@
-//! Ranks this member's location (E5). Each member computes its own rank and sends it in its heartbeats. WAL positions take
-//! precedence over locations and priorities.
+//! Describes the members for the choice of a primary (E5). Each member ranks its own location, and sends that rank in its heartbeats.
 
 use super::MemberView;
-use pgfo_events::{MemberId, Preference};
+use super::instances::postgres_of;
+use crate::choice::{Evidence, History, Merit, ReplayState, WalCopy};
+use pgfo_events::{MemberId, Position, Preference};
 
 impl MemberView {
+    pub fn history(&self) -> History<'_> {
+        History {
+            winners: &self.winners.history,
+            state: self.binding_sync_state().map(|state| &**state),
+            revision: self.revision,
+        }
+    }
+
+    /// Returns the evidence that an election is expected to find, given the copies of the data members.
+    pub fn forecast(&self, copies: impl IntoIterator<Item = WalCopy>) -> Evidence<'_> {
+        Evidence::new(self.history(), copies.into_iter().collect())
+    }
+
+    /// Returns the copy of an electable member that is expected to report this position.
+    pub fn contender(&self, member: MemberId, position: Option<Position>) -> WalCopy {
+        WalCopy {
+            member,
+            position,
+            bound: position,
+            is_electable: true,
+            merit: self.merit(member),
+            ..WalCopy::default()
+        }
+    }
+
+    /// Returns what the preferences compare, according to a member's last heartbeat.
+    pub fn merit(&self, member: MemberId) -> Merit {
+        let heard = self.peer(member).and_then(|peer| peer.heartbeat.as_ref());
+        let replay = postgres_of(self, member).and_then(|postgres| {
+            let replayed = postgres.replayed?;
+            let backlog_bytes = postgres.received.map_or(0, |lsn| lsn.bytes_since(replayed));
+            Some(ReplayState {
+                timeline: postgres.timeline,
+                replayed,
+                backlog_bytes,
+                is_late: self.replays_late(member),
+            })
+        });
+        let merit = Merit { is_hard_to_reach: self.is_hard_to_reach(member), replay, ..Merit::default() };
+        match heard {
+            _ if member == self.me() => Merit { preference: self.preference(), ..merit },
+            Some(heard) => Merit { preference: heard.preference(), ..merit },
+            None => merit,
+        }
+    }
+
     /// Returns this member's preference as the next primary.
     pub fn preference(&self) -> Preference {
         Preference::new(self.settings.priority, self.location_rank())

@@ -1,9 +1,7 @@
-//! E15: received WAL is not replayed WAL. This module tracks the local standby's replay, and compares how soon two members would
-//! serve clients after a promotion.
+//! E15: received WAL is not replayed WAL. This module tracks the local standby's replay.
 
-use super::instances::postgres_of;
-use super::{MemberView, TAKEOVER_GAP_MAX};
-use crate::{BootNanos, Nanos, Plant, planted};
+use super::MemberView;
+use crate::{BootNanos, Nanos};
 use pgfo_events::{Answer, Lsn, MemberId};
 use serde::{Deserialize, Serialize};
 
@@ -49,32 +47,5 @@ impl MemberView {
         }
         let is_old = |backlog: Backlog| self.now.nanos_since(backlog.awaited.1) >= LATE_AFTER.0;
         self.answer().is_some() && self.data.backlog.is_some_and(is_old)
-    }
-
-    /// Returns how many of `candidates` are a better primary than `member`.
-    pub fn readier_than(&self, member: MemberId, candidates: &[MemberId]) -> usize {
-        candidates.iter().filter(|other| self.is_readier(**other, member)).count()
-    }
-
-    /// Returns whether `one` is a better primary than `other` once both have the same WAL.
-    pub fn is_readier(&self, one: MemberId, other: MemberId) -> bool {
-        if self.revision < 10 || planted(Plant::BacklogIgnored) {
-            return false;
-        }
-        if self.is_hard_to_reach(one) != self.is_hard_to_reach(other) {
-            return self.is_hard_to_reach(other);
-        }
-        let replay = |member| {
-            let postgres = postgres_of(self, member)?;
-            let replayed = postgres.replayed?;
-            Some((postgres.timeline, replayed, postgres.received.map_or(0, |lsn| lsn.bytes_since(replayed))))
-        };
-        let Some(((timeline, replayed, backlog), theirs)) = replay(one).zip(replay(other)) else {
-            return false;
-        };
-        // Heartbeats differ in age, so the backlogs are compared, and the positions only have to agree with the result.
-        let is_slower = theirs.2 > backlog.saturating_add(TAKEOVER_GAP_MAX)
-            || self.replays_late(other) && !self.replays_late(one);
-        timeline == theirs.0 && replayed > theirs.1 && is_slower
     }
 }

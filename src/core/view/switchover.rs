@@ -1,9 +1,7 @@
 //! The successor in a switchover, and whether it can take over (G1, G4).
 
 use super::MemberView;
-use crate::{BootNanos, Nanos};
-use core::cmp::Reverse;
-use pgfo_events::prelude::*;
+use crate::{BootNanos, Nanos, choice};
 use pgfo_events::{
     Announcement, Decision, Heartbeat, MemberId, Message, NoSwitchover, Observation, Preference, Switchover,
     SwitchoverFailure, Term, Unelectable, WentOn,
@@ -155,13 +153,9 @@ impl MemberView {
         if let Some(member) = named {
             return self.can_take_over(member, true).map(|()| member);
         }
-        let able: Vec<MemberId> =
-            self.settings.ids().filter(|m| self.can_take_over(*m, false).is_ok()).collect();
-        let best = able
-            .iter()
-            .copied()
-            .max_by_key(|m| (Reverse(self.readier_than(*m, &able)), self.preference_of(*m), Reverse(*m)));
-        best.ok_or(NoSwitchover::NoOtherStandby)
+        let able = self.settings.ids().filter(|m| self.can_take_over(*m, false).is_ok());
+        choice::successor(&self.forecast(able.map(|m| self.contender(m, None))))
+            .ok_or(NoSwitchover::NoOtherStandby)
     }
 
     pub(super) fn preference_of(&self, member: MemberId) -> Preference {

@@ -1,11 +1,12 @@
 //! Ballots: the outcome of a vote request (E6, E7, E9, E10). This module does not change the voter's state.
 
 use super::{CastOn, Voter};
+use crate::choice::{Bid, Stake};
 use crate::{Freeze, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    CandidacyKind, Decision, Event, FreezeOutcome, Lineage, Lsn, MemberId, Position, Refusal, SyncRule,
-    Unelectable, Verdict, VoteAsk,
+    CandidacyKind, Decision, Event, FreezeOutcome, Lineage, Lsn, MemberId, Position, Refusal, Verdict,
+    VoteAsk,
 };
 
 /// The outcome of a vote request.
@@ -161,11 +162,9 @@ impl Voter {
             return Ballot::Refuse(Refusal::SeesPrimary(view.primary_status.verdict));
         }
         let Some(position) = ask.position else { return Ballot::Refuse(Refusal::Unsettled) };
-        // Q13: a proof shows that the newest timeline has no acknowledged commit.
-        if let Some(known) = self.newest_lineage().filter(|known| position.lineage < *known)
-            && !(ask.extensions.skips_timeline && view.binding_sync_state().is_some() && view.revision >= 10)
-            && !planted(Plant::TimelineIgnored)
-        {
+        let bid =
+            Bid { position, accepts_loss: ask.accepts_loss, skips_timeline: ask.extensions.skips_timeline };
+        if let Some(known) = view.history().missed_timeline(&bid) {
             return Ballot::Refuse(Refusal::LineageOlder { known });
         }
         // E12, E14: the candidate may not reach that member.
@@ -176,7 +175,7 @@ impl Voter {
             return Ballot::Refuse(Refusal::MoreWalElsewhere { member, lsn });
         }
         if planted(Plant::FreezeLeftOut) || planted(Plant::UnfrozenPositionProves) {
-            return self.compare(position, ask.accepts_loss, view.rough_position());
+            return self.compare(&bid, view.rough_position());
         }
         // I2: a member with an unidentified PostgreSQL instance knows no position.
         if !view.settings.has_postgres() || view.is_unidentified() {
@@ -192,7 +191,7 @@ impl Voter {
             Some(f) if f.outcome.is_none() && !self.freezing => Ballot::Freeze,
             Some(f) => match &f.outcome {
                 None | Some(FreezeOutcome::NotObserved { .. }) if planted(Plant::FreezeNotObserved) => {
-                    self.compare(position, ask.accepts_loss, view.rough_position())
+                    self.compare(&bid, view.rough_position())
                 }
                 None => Ballot::Wait,
                 // E7: no member can stream from an instance that is not running, and the instance may not come back.
@@ -213,15 +212,14 @@ impl Voter {
                         // E3: the data has diverged from the announced history. No member may stream it, so it does not count.
                         Some(_) if view.diverged() => Ballot::Grant { own: None, loss_bytes: 0 },
                         Some(_)
-                            if view
-                                .data
-                                .lineage
-                                .is_some_and(|own| view.is_superseded(own) && position.lineage < own) =>
+                            if view.data.lineage.is_some_and(|own| {
+                                view.history().is_superseded(own) && position.lineage < own
+                            }) =>
                         {
                             Ballot::Grant { own: None, loss_bytes: 0 }
                         }
                         Some(lsn) => match view.frozen_position(ask.ask.term) {
-                            Some(own) => self.compare(position, ask.accepts_loss, Some(own)),
+                            Some(own) => self.compare(&bid, Some(own)),
                             None => self.compare_bytes(position, ask.accepts_loss, lsn, f),
                         },
                     }
@@ -230,37 +228,17 @@ impl Voter {
         }
     }
 
-    /// E6, E7: checks that the candidate's position is at least this member's own.
-    fn compare(&self, candidate: Position, accepts_loss: bool, own: Option<Position>) -> Ballot {
-        let better = |own: &Position| {
-            if planted(Plant::TimelineIgnored) { own.lsn > candidate.lsn } else { *own > candidate }
-        };
-        let Some(own_position) = own.filter(|p| better(p) && !planted(Plant::PositionNotCompared)) else {
-            return Ballot::Grant { own, loss_bytes: 0 };
-        };
-        let electable = self.view.electable();
-        let for_good = matches!(
-            electable,
-            Err(Unelectable::PriorityZero
-                | Unelectable::Manual
-                | Unelectable::PromotionFailed
-                | Unelectable::Unguarded
-                | Unelectable::BeingRemoved
-                | Unelectable::Diverged)
-        );
-        // E16: no other member can be proven, and this member's additional WAL lies past the needed member's fork.
-        let is_past_fork = self.view.binding_sync_state().is_some_and(|state| {
-            self.view.revision >= 10
-                && state.rule == SyncRule::ALONE
-                && state.primary != self.view.me()
-                && state.version.term > self.view.announced_term()
-                && state.floor == Some(candidate)
-                && own_position.lineage == candidate.lineage
-        });
-        if accepts_loss && (for_good || is_past_fork) {
-            return Ballot::Grant { own, loss_bytes: own_position.lsn.bytes_since(candidate.lsn) };
+    /// E6, E7: compares the candidate's history with this member's own.
+    fn compare(&self, bid: &Bid, own: Option<Position>) -> Ballot {
+        let view = &self.view;
+        let Some(position) = own else { return Ballot::Grant { own, loss_bytes: 0 } };
+        let stake = Stake { member: view.me(), position, electable: view.electable() };
+        match view.history().conceded_bytes(bid, &stake) {
+            Some(loss_bytes) => Ballot::Grant { own, loss_bytes },
+            None => {
+                Ballot::Refuse(Refusal::PositionBehind { own: position, electable: stake.electable.is_ok() })
+            }
         }
-        Ballot::Refuse(Refusal::PositionBehind { own: own_position, electable: electable.is_ok() })
     }
 
     /// Without a known timeline history, only the byte positions are compared; the comparison is never skipped. But the

@@ -3,8 +3,7 @@
 
 use super::Voter;
 use super::grants::left;
-use crate::promoter::precedes;
-use crate::{Plant, planted};
+use crate::{Plant, choice, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Decision, Event, FreezeOutcome, MemberId, Position, Refusal, Term};
 
@@ -58,8 +57,8 @@ impl Voter {
         let heard = view.peer(candidate)?.heartbeat.as_ref()?;
         let postgres = heard.postgres.filter(|p| p.timeline == Some(own.lineage.timeline))?;
         let theirs = postgres.received.max(postgres.replayed).map(|lsn| Position { lsn, ..own });
-        let first = precedes(me, Some(own), view.preference(), candidate, theirs, heard.preference());
-        (first || view.is_readier(me, candidate)).then_some(Refusal::CatchingUp)
+        let (mine, theirs) = (view.contender(me, Some(own)), view.contender(candidate, theirs));
+        choice::keeps_fetching(&view.forecast([mine, theirs]), &mine, &theirs).then_some(Refusal::CatchingUp)
     }
 
     pub(super) fn freeze_for(

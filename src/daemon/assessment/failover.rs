@@ -8,8 +8,8 @@ use crate::health::replication::election::{is_lossless, would_await};
 use pgfo_api::assessment::{Blocker, BlockerKind, Failover};
 use pgfo_api::status::{Member, Role, State, StatusReport};
 use pgfo_core::instances::postgres_of;
-use pgfo_core::{MemberView, precedes};
-use pgfo_events::{MemberId, Position, Preference, Refusal, Unelectable};
+use pgfo_core::{MemberView, choice};
+use pgfo_events::{MemberId, Position, Refusal, Unelectable};
 use pgfo_story::listed;
 use pgfo_system::runbook::Heading;
 
@@ -151,13 +151,9 @@ impl Prospects<'_> {
         let is_candidate = |(id, m): &(MemberId, &Member)| {
             (m.electable == Some(true) || self.can_catch_up(*id, m)) && !self.view.is_being_removed(*id)
         };
-        let candidates: Vec<MemberId> = self.standbys().filter(is_candidate).map(|(id, _)| id).collect();
-        let rank = |id| self.view.readier_than(id, &candidates);
-        let best = candidates.iter().map(|id| rank(*id)).min();
-        let placed = self.standbys().filter(|(id, _)| candidates.contains(id) && Some(rank(*id)) == best);
-        let placed = placed.map(|(id, member)| (id, self.position(id, member), self.preference(id)));
-        let first = placed.reduce(|a, b| if precedes(a.0, a.1, a.2, b.0, b.1, b.2) { a } else { b });
-        first.map(|(id, ..)| id)
+        let copies =
+            self.standbys().filter(is_candidate).map(|(id, m)| self.view.contender(id, self.position(id, m)));
+        choice::successor(&self.view.forecast(copies))
     }
 
     /// E7: a standby beyond `failover.lag_max` first fetches the WAL of a standby that is not elected automatically.
@@ -181,12 +177,5 @@ impl Prospects<'_> {
         let primary = view.primary_status.primary_lsn.map(|(_, lsn)| lsn);
         let lsn = primary.map_or(own, |primary| if keeps_up { primary } else { own.min(primary) });
         Some(Position { lineage: view.announced()?.lineage, lsn })
-    }
-
-    fn preference(&self, member: MemberId) -> Preference {
-        match member == self.view.me() {
-            true => self.view.preference(),
-            false => self.view.heartbeat(member).map(|heartbeat| heartbeat.preference()).unwrap_or_default(),
-        }
     }
 }

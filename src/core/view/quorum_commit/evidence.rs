@@ -4,8 +4,8 @@
 use crate::{BootNanos, MemberView, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    Announcement, Answer, BootId, Decision, Event, Heartbeat, Lineage, Lsn, MemberId, Message, Observation,
-    Position, ProbeReport, SyncDecision, SyncMessage, SyncObservation, SyncState, Term,
+    Announcement, Answer, BootId, Decision, Event, Heartbeat, Lsn, MemberId, Message, Observation, Position,
+    ProbeReport, SyncDecision, SyncMessage, SyncObservation, Term,
 };
 use serde::{Deserialize, Serialize};
 
@@ -81,18 +81,6 @@ impl MemberView {
         is_intact && !is_behind && self.sync_state().is_some_and(|state| state.primary == self.me())
     }
 
-    /// Q3: returns whether `copy` shows that the state's primary, which reports `end`, has lost WAL. PostgreSQL sends only WAL
-    /// that it has flushed, so no other member is ahead of a primary on that primary's own timeline.
-    pub fn disproves_primary(&self, state: &SyncState, end: Position, copy: Position) -> bool {
-        let wrote =
-            self.winners.history.iter().any(|w| w.primary == state.primary && w.lineage == end.lineage);
-        self.revision >= 10
-            && wrote
-            && copy.lineage == end.lineage
-            && copy > end
-            && !planted(Plant::PrimaryNeverBehind)
-    }
-
     /// Q10: returns whether a member froze for this primary's election at a position that the new timeline includes.
     pub(super) fn was_before_fork(&self, member: MemberId) -> bool {
         let proven = self.quorum_commit.evidence.proven.filter(|(term, _)| *term == self.announced_term());
@@ -125,26 +113,6 @@ impl MemberView {
             && !self.has_other_data();
         let is_complete = self.has_all_commits_as_primary() && answer.lsn() >= Some(fork.lsn);
         (is_own && is_complete && !planted(Plant::InterruptedPromotionDiverges)).then_some(fork)
-    }
-
-    /// Q3: returns whether `own` is the timeline of an earlier winner that forked before the state's floor. A position there
-    /// compares as greater than the floor, but does not contain it.
-    pub fn forked_before_floor(&self, state: &SyncState, own: Lineage) -> bool {
-        let applies = self.revision >= 10 && !planted(Plant::EarlyForkContainsFloor);
-        let Some(floor) = state.floor.filter(|_| applies) else { return false };
-        self.winners.history.iter().any(|winner| {
-            winner.lineage == own
-                && winner.primary != state.primary
-                && own > floor.lineage
-                && own.opened < state.version.term
-                && winner.forked.is_some_and(|(lineage, lsn)| Position { lineage, lsn } < floor)
-        })
-    }
-
-    /// Q13: returns whether no candidate on `lineage` can be proven, so that its WAL does not count in a comparison.
-    pub fn is_superseded(&self, lineage: Lineage) -> bool {
-        self.binding_sync_state().is_some_and(|state| self.forked_before_floor(state, lineage))
-            && !planted(Plant::SkippedTimelineBlocks)
     }
 
     /// Returns the position that a member reported for this member's candidacy in `term`.

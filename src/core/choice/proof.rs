@@ -1,0 +1,47 @@
+//! The safety rule (Q3): a candidate may win if its history contains every commit that may have been acknowledged.
+
+use super::evidence::Evidence;
+use crate::{Plant, planted};
+use pgfo_events::prelude::*;
+use pgfo_events::{MemberId, Position, SyncState};
+
+impl Evidence<'_> {
+    /// Returns whether the history `own` is proven to contain every acknowledged commit. Asynchronous replication has no proof.
+    pub fn proves(&self, own: Position) -> bool {
+        self.history.state.is_some_and(|state| {
+            state.is_satisfied(Some(own), |member| self.is_covered(state, member, own))
+                && !self.history.forked_before_floor(own.lineage)
+        })
+    }
+
+    /// Returns the members that may have an acknowledged commit which `own` lacks.
+    pub(super) fn uncovered(&self, state: &SyncState, own: Position) -> Vec<MemberId> {
+        state.needed(|member| self.is_covered(state, member, own))
+    }
+
+    /// Returns whether `own` contains every commit that a member has confirmed.
+    fn is_covered(&self, state: &SyncState, member: MemberId, own: Position) -> bool {
+        let Some(bound) = self.copy(member).bound else { return false };
+        // A position that proves nothing (Q5) is still that of a copy.
+        let mut seen = self
+            .copies
+            .iter()
+            .flat_map(|copy| [copy.position, copy.bound, copy.heard])
+            .flatten()
+            .chain([own]);
+        let is_disproved = member == state.primary
+            && (self.attempt.lacks_comparison
+                || seen.any(|copy| self.history.disproves_primary(state, bound, copy)));
+        self.history.covers(own, bound) && !is_disproved
+    }
+
+    /// Q13: returns whether a proof also shows that the newest timeline, which `own` lacks, has no acknowledged commit.
+    pub(super) fn may_skip_timeline(&self, own: Position) -> bool {
+        let Some((state, newest)) = self.history.state.zip(self.history.winners.last()) else { return false };
+        // A winner of a later term may have skipped the timeline before, and failed in its promotion.
+        let was_skipped = newest.term < state.version.term && !planted(Plant::SkippedTimelineBlocks);
+        own.lineage < newest.lineage
+            && (newest.primary == state.primary || was_skipped)
+            && self.attempt.can_spare_primary
+    }
+}

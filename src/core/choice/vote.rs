@@ -1,0 +1,62 @@
+//! A voter's side of the choice: whether the candidate's history may win against the voter's own copy (E6, E7).
+
+use super::history::History;
+use crate::{Plant, planted};
+use pgfo_events::{Lineage, MemberId, Position, SyncRule, Unelectable};
+
+/// What a vote request says about the candidate's history.
+#[derive(Clone, Copy, Debug)]
+pub struct Bid {
+    pub position: Position,
+    /// The candidate has tried to fetch the WAL that it lacks, or has proven that this WAL has no acknowledged commit.
+    pub accepts_loss: bool,
+    pub skips_timeline: bool,
+}
+
+/// A voter's own copy.
+#[derive(Clone, Copy, Debug)]
+pub struct Stake {
+    pub member: MemberId,
+    pub position: Position,
+    pub electable: Result<(), Unelectable>,
+}
+
+impl History<'_> {
+    /// Returns the newest timeline if the candidate lacks it, unless a proof shows that it has no acknowledged commit (Q13).
+    pub fn missed_timeline(&self, bid: &Bid) -> Option<Lineage> {
+        let newest = self.winners.last()?.lineage;
+        let may_skip = bid.skips_timeline && self.state.is_some() && self.revision >= 10;
+        (bid.position.lineage < newest && !may_skip && !planted(Plant::TimelineIgnored)).then_some(newest)
+    }
+
+    /// Returns how many bytes of its WAL a voter gives up with its vote, or `None` if it refuses.
+    pub fn conceded_bytes(&self, bid: &Bid, voter: &Stake) -> Option<u64> {
+        use Unelectable::{BeingRemoved, Diverged, Manual, PriorityZero, PromotionFailed, Unguarded};
+        let bytes = voter.position.lsn.bytes_since(bid.position.lsn);
+        let is_covered = if planted(Plant::TimelineIgnored) {
+            bytes == 0
+        } else {
+            self.covers(bid.position, voter.position)
+        };
+        if is_covered || planted(Plant::PositionNotCompared) {
+            return Some(0);
+        }
+        let cannot_win = matches!(
+            voter.electable,
+            Err(PriorityZero | Manual | PromotionFailed | Unguarded | BeingRemoved | Diverged)
+        );
+        (bid.accepts_loss && (cannot_win || self.is_past_unannounced_fork(bid, voter))).then_some(bytes)
+    }
+
+    /// E16: no other member can be proven, and the voter's additional WAL lies past the needed member's fork.
+    fn is_past_unannounced_fork(&self, bid: &Bid, voter: &Stake) -> bool {
+        self.state.is_some_and(|state| {
+            self.revision >= 10
+                && state.rule == SyncRule::ALONE
+                && state.primary != voter.member
+                && state.version.term > self.winners.last().map(|winner| winner.term).unwrap_or_default()
+                && state.floor == Some(bid.position)
+                && voter.position.lineage == bid.position.lineage
+        })
+    }
+}
