@@ -5,8 +5,10 @@
 //! parts (votes, promises, rosters, announcements).
 
 mod adoption;
+mod claim;
 mod copies;
 mod earlier_position;
+mod elections;
 mod folding;
 mod former_primary;
 mod health;
@@ -36,6 +38,7 @@ mod winners;
 use crate::{BootNanos, Nanos, Plant, planted};
 pub use adoption::Adoption;
 use alloc::sync::Arc;
+use elections::Elections;
 pub use former_primary::{RESTART_WAIT, TAKEOVER_GAP_MAX};
 pub use health::{Health, RoleFailures};
 pub use leadership::{Leadership, Lease};
@@ -144,6 +147,7 @@ pub struct MemberView {
     pub data: LocalData,
     pub quorum_commit: QuorumCommit,
     pub reach: LocalReach,
+    pub elections: Elections,
 }
 
 impl MemberView {
@@ -171,6 +175,7 @@ impl MemberView {
             data: LocalData::default(),
             quorum_commit: QuorumCommit::default(),
             reach: LocalReach::default(),
+            elections: Elections::default(),
         }
     }
 

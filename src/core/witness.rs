@@ -65,6 +65,8 @@ impl Witness {
                 sync: view.sync_standing(),
                 replays_late: view.replays_late(view.me()),
                 reach: view.own_reach(),
+                failed_in: view.failed_in(view.me()),
+                missing_slots: view.data.missing_slots,
                 ..HeartbeatExtensions::default()
             },
         })))
@@ -249,7 +251,7 @@ impl Machine for Witness {
                 out.push(self.heartbeat());
             }
             // E5, G6: the other members rank this member by its last heartbeat, and report the reason for its switchover.
-            Event::Observed(Observation::ReachChecked(_))
+            Event::Observed(Observation::ReachChecked(_) | Observation::SlotsCompared { .. })
             | Event::Decided(Decision::SwitchoverNeeded { .. }) => {
                 out.push(self.heartbeat());
             }

@@ -77,6 +77,10 @@ crate::extensions! {
         3 => reach: Reach,
         /// Whether the sender's standby has not replayed WAL that it received several seconds ago (E15).
         4 => replays_late: bool,
+        /// The last term in which the sender won and then failed to serve clients, until a primary has served for a while (E5).
+        5 => failed_in: Term,
+        /// The number of failover slots of which the sender has no usable copy (E5).
+        6 => missing_slots: u32,
     }
 }
 
@@ -217,6 +221,8 @@ crate::extensions! {
         2 => accepts_data_loss: bool,
         /// The candidate lacks the newest timeline, and has proven that this timeline has no acknowledged commit (Q13).
         3 => skips_timeline: bool,
+        /// The positions that prove the candidate to have every acknowledged commit (Q3).
+        4 => proof: Option<Vec<(MemberId, Position)>>,
     }
 }
 

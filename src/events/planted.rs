@@ -162,6 +162,9 @@ ruled! {
     AwaitsFormerPrimary, "E14", "With quorum commit, a candidate that can be proven complete waits for the former primary.";
     BacklogIgnored, "E15", "A standby wins although it has much WAL to replay and another standby has none.";
     InterruptedPromotionDiverges, "E16", "A winner that crashed during its promotion counts as diverged.";
+    ReceivedCountsAsReplayed, "E18", "A winner is promoted and announced without having replayed the WAL with which it won.";
+    DamageHidesCommits, "E18", "A standby with damaged WAL claims to have confirmed no commit after the damage.";
+    FailedWinnerKeepsRank, "E5", "A winner that failed to serve clients is elected again because it has the most WAL.";
     RefusedFreezeHidesCopy, "Q3", "A copy that is ahead of the former primary is ignored if its member refused the freeze.";
     EarlyForkContainsFloor, "Q3", "A later timeline counts as containing the floor although it forked before the floor.";
     FrozenSystemUnchecked, "E2", "A frozen position counts although the data has another system identifier.";

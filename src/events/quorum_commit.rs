@@ -1,8 +1,8 @@
 //! The events of quorum commit (Q1 to Q9). These types are part of the log's format, so new variants must be added at the end.
 
 use super::extension::Field;
-use super::facts::{Announcement, Position};
-use super::ids::{Lsn, MemberId, Term};
+use super::facts::{Announcement, Lineage, Position};
+use super::ids::{Lsn, MemberId, Term, Timeline};
 use crate::planted::{Plant, planted};
 use crate::prelude::*;
 use alloc::sync::Arc;
@@ -332,13 +332,17 @@ macro_rules! struct_field {
 struct_field!(MemberId { 0 });
 struct_field!(Term { 0 });
 struct_field!(Lsn { 0 });
+struct_field!(Timeline { 0 });
+struct_field!(Lineage { opened, timeline });
+struct_field!(Position { lineage, lsn });
 struct_field!(SyncVersion { term, number });
 struct_field!(SyncPolicy { standbys, strict, edition });
 struct_field!(SyncStanding { version, policy, obstacle, applied, confirming, waiting, stored });
 
-impl Field for (Lsn, Lsn) {
+impl<A: Field, B: Field> Field for (A, B) {
     fn put(&self, out: &mut Vec<u64>) {
-        out.extend([self.0.0, self.1.0]);
+        self.0.put(out);
+        self.1.put(out);
     }
 
     fn take(numbers: &mut impl Iterator<Item = u64>) -> Option<Self> {

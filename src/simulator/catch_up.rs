@@ -3,7 +3,6 @@
 
 use super::dispatcher::POLL;
 use super::operation_slot::Turn;
-use super::postgres::Process;
 use super::queue::Happening;
 use super::time::SimNanos;
 use super::world::World;
@@ -16,7 +15,8 @@ const CATCH_UP_MAX: Nanos = Nanos::from_millis(10_000);
 impl World {
     pub(super) fn catch_up(&mut self, id: MemberId, term: Term, from: MemberId, until: Lsn) {
         let turn = self.begin_turn(id, None);
-        if self.node(from).store.is_none() {
+        self.reach_damage(id);
+        if self.node(from).postgres.as_ref().is_some_and(|source| source.damage.is_none()) {
             self.point_at(id, from);
         }
         let started = self.now();
@@ -33,15 +33,9 @@ impl World {
         let (term, from, until) = of;
         let late = self.now().since(started) > CATCH_UP_MAX;
         let timeline = |w: &Self, b| w.histories.get(b).timeline;
-        let is_store = self.node(from).store.is_some();
-        if is_store {
-            self.fetch_from_store(id, from);
-        }
+        self.import_wal(id, from);
         let Some(p) = &self.node(id).postgres else { return };
-        if !is_store && (p.upstream != Some(from) || p.held) {
-            return;
-        }
-        let outcome = if p.lsn >= until {
+        let outcome = if p.intact_until() >= until {
             FollowOutcome::Streaming { timeline: timeline(self, p.branch), lsn: Some(p.lsn) }
         } else if late || !p.lives() {
             FollowOutcome::Failed { why: "the standby did not catch up in time".to_owned() }
@@ -57,17 +51,12 @@ impl World {
         self.observe(id, Actor::PostgresController, observed);
     }
 
-    /// Q9: a running standby replays the WAL that its daemon fetches from the witness's daemon.
-    fn fetch_from_store(&mut self, id: MemberId, from: MemberId) {
-        let (now, witness) = (self.now(), self.node(from));
-        let answers = witness.daemon.is_some() && now >= witness.daemon_frozen_until();
-        let place = self.fetchable(id, from).filter(|_| answers && self.network.both_ways(id, from));
+    /// Q9, E18: a standby that cannot stream replays the WAL that its daemon fetches from the source's daemon.
+    fn import_wal(&mut self, id: MemberId, from: MemberId) {
+        self.repair_wal(id, from);
+        let Some((branch, lsn)) = self.importable(id, from) else { return };
         self.at_postgres(id, |p| {
-            let replays = p.process == Process::Up
-                && p.in_recovery
-                && now >= p.frozen.until.max(p.full_until)
-                && p.slow_replay.is_none();
-            if let Some((branch, lsn)) = place.filter(|_| replays) {
+            if p.receiver.is_none() && p.damage.is_none() {
                 (p.branch, p.lsn, p.torn) = (branch, lsn, 0);
             }
         });

@@ -167,7 +167,7 @@ impl World {
             return self.for_daemon(id, Nanos(0), Happening::ProbeEnds(probe, report));
         }
         let there = self.node(target);
-        let reached = there.runs(now) && self.network.reaches(id, target) && self.network.reaches(target, id);
+        let reached = there.runs(now) && self.network.connects(now, id, target);
         let rejected = there.rejects.filter(|(_, until)| id != target && now < *until);
         let found = match &there.postgres {
             Some(_) if reached && rejected.is_some() => rejected.map(|(how, _)| turned_away(how)),
@@ -311,13 +311,7 @@ impl World {
             Process::Down => Some(FreezeOutcome::NothingRuns),
             Process::Starting => None,
             Process::Up if !p.in_recovery || p.receiver.is_some() || !p.held => None,
-            Process::Up => Some(FreezeOutcome::FrozenAt {
-                lsn: p.answer(&self.histories).lsn(),
-                received: p.received,
-                settled: p.received || p.replayed,
-                system_id: p.system_id(),
-                timeline: self.histories.timeline_read(p.branch),
-            }),
+            Process::Up => Some(p.frozen_outcome(&self.histories)),
         };
         match checked {
             Some(outcome) => {
@@ -436,6 +430,7 @@ impl World {
     fn follow_poll(&mut self, id: MemberId, turn: Turn, term: Term, primary: MemberId, started: SimNanos) {
         let elapsed = self.now().since(started);
         let limit = self.node(id).settings.follow_timeout;
+        self.repair_wal(id, primary);
         let Some(p) = &self.node(id).postgres else { return };
         let source = self.node(primary).postgres.as_ref();
         let outcome = match (p.receiver, p.process) {

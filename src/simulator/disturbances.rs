@@ -109,6 +109,12 @@ impl World {
                 self.report_client_link(member);
                 self.queue.at(until, Event::FaultEnds(i));
             }
+            Fault::DamageWal { member, .. } => {
+                self.damage_wal(member);
+                self.queue.at(until, Event::FaultEnds(i));
+            }
+            Fault::BlockPort { member, .. } => self.network.block_port(member, until),
+            Fault::DropLargePackets { member, .. } => self.network.drop_large_packets(member, until),
             Fault::Reject { member, how, .. } => self.node_mut(member).rejects = Some((how, until)),
             Fault::CoarseTimers { member, grain_ms, .. } => {
                 self.node_mut(member).grain = (Nanos::from_millis(grain_ms), until);

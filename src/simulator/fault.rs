@@ -330,6 +330,13 @@ faults! {
     SlowReplay { member: MemberId, for_ms: u64 } = OfPostgres,
     /// The interface of the member's virtual address is down. The members can still reach each other.
     ClientLinkDown { member: MemberId, for_ms: u64 } = OfPostgres FeltByOthers,
+    /// The next record that a standby receives is damaged on its disk. A query holds up its replay for `for_ms`, and it keeps
+    /// receiving and confirming WAL meanwhile.
+    DamageWal { member: MemberId, for_ms: u64 } = OfPostgres,
+    /// No traffic from other members reaches PostgreSQL's port. The daemons can still reach each other.
+    BlockPort { member: MemberId, for_ms: u64 } = OfPostgres FeltByOthers,
+    /// Large packets from and to the member vanish. Messages and probes pass, but WAL does not.
+    DropLargePackets { member: MemberId, for_ms: u64 } = FeltByOthers,
 }
 
 /// A fault and its start time.

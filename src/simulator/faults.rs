@@ -246,6 +246,7 @@ impl World {
                     self.queue_start(member, self.now().plus(Nanos::from_millis(1_000)));
                 }
             }
+            Fault::DamageWal { member, .. } => self.reach_damage(member),
             Fault::ClientLinkDown { member, .. } => self.report_client_link(member),
             Fault::RestoreSnapshot { .. } => self.restore_snapshot(i),
             Fault::Flap { one, other, every_ms, .. } => self.flap(i, one, other, every_ms),
@@ -546,7 +547,7 @@ impl World {
             p.spoilt = false;
             p.upstream = Some(source);
             p.orphans_until = SimNanos(0);
-            (p.branch, p.lsn) = (branch, lsn);
+            (p.branch, p.lsn, p.damage) = (branch, lsn, None);
         }
         self.copy_setting(id, source);
         self.queue_start(id, self.now().plus(Nanos::from_millis(500)));

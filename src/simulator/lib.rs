@@ -50,6 +50,7 @@ mod stray_timeline;
 mod subscribers;
 mod swarm;
 mod swarm_copies;
+mod swarm_partial;
 mod swarm_quorum;
 mod swarm_rare;
 mod switchover;

@@ -28,6 +28,10 @@ pub struct Network {
     pub delay: (u64, SimNanos),
     /// The extra delay of all messages from each member, and the end of that fault.
     slow: Vec<(Nanos, SimNanos)>,
+    /// Until when each member's PostgreSQL port is blocked.
+    port_blocked: Vec<SimNanos>,
+    /// Until when the large packets of each member vanish.
+    large_dropped: Vec<SimNanos>,
 }
 
 fn index(member: MemberId) -> usize {
@@ -48,6 +52,8 @@ impl Network {
             duplicate: never,
             delay: never,
             slow: vec![(Nanos(0), SimNanos(0)); members],
+            port_blocked: vec![SimNanos(0); members],
+            large_dropped: vec![SimNanos(0); members],
         }
     }
 
@@ -79,6 +85,34 @@ impl Network {
         self.slow[index(member)] = (by, until);
     }
 
+    pub fn block_port(&mut self, member: MemberId, until: SimNanos) {
+        self.port_blocked[index(member)] = until.max(self.port_blocked[index(member)]);
+    }
+
+    pub fn drop_large_packets(&mut self, member: MemberId, until: SimNanos) {
+        self.large_dropped[index(member)] = until.max(self.large_dropped[index(member)]);
+    }
+
+    pub fn is_port_blocked(&self, now: SimNanos, member: MemberId) -> bool {
+        now < self.port_blocked[index(member)]
+    }
+
+    /// Returns whether a member can connect to the PostgreSQL instance of `server`.
+    pub fn connects(&self, now: SimNanos, client: MemberId, server: MemberId) -> bool {
+        client == server || self.both_ways(client, server) && !self.is_port_blocked(now, server)
+    }
+
+    /// Returns whether WAL can pass between two daemons.
+    pub fn carries_wal(&self, now: SimNanos, one: MemberId, other: MemberId) -> bool {
+        self.both_ways(one, other)
+            && now >= self.large_dropped[index(one)].max(self.large_dropped[index(other)])
+    }
+
+    /// Returns whether WAL can pass from the PostgreSQL instance of `source` to a receiver.
+    pub fn streams(&self, now: SimNanos, receiver: MemberId, source: MemberId) -> bool {
+        self.carries_wal(now, receiver, source) && !self.is_port_blocked(now, source)
+    }
+
     /// Returns whether messages from `from` reach `to`.
     pub fn reaches(&self, from: MemberId, to: MemberId) -> bool {
         self.link(from, to).cuts == 0
@@ -97,7 +131,10 @@ impl Network {
     /// Returns whether any fault loses or delays messages between two members.
     pub fn is_disturbed(&self, now: SimNanos, one: MemberId, other: MemberId) -> bool {
         let until = self.loss.1.max(self.delay.1).max(self.slow[index(one)].1).max(self.slow[index(other)].1);
-        now < until || !self.both_ways(one, other) || self.is_clogged(now, one, other)
+        now < until
+            || !self.streams(now, one, other)
+            || self.is_port_blocked(now, one)
+            || self.is_clogged(now, one, other)
     }
 
     /// Returns the next message number for one direction.

@@ -5,6 +5,7 @@ use super::commits::Commits;
 use super::fault::Unserving;
 use super::frozen::Frozen;
 use super::queue::Run;
+use super::replay::Damage;
 use super::serving::{UNDEFINED_FILE, Unserved};
 use super::time::SimNanos;
 use pgfo_core::{Plant, planted};
@@ -205,6 +206,7 @@ pub struct Postgres {
     pub lags_until: SimNanos,
     /// The position that a slow replay has reached, and the time at which that replay catches up.
     pub slow_replay: Option<(Lsn, SimNanos)>,
+    pub damage: Option<Damage>,
     /// Backends that outlived their postmaster may write until this time (D3).
     pub orphans_until: SimNanos,
     /// Whether the data is corrupt because the instance streamed from another history with the same timeline number.
@@ -248,6 +250,7 @@ impl Postgres {
         (self.orphans_until, self.frozen) = (SimNanos(0), Frozen::default());
         self.commits.waiting.clear();
         self.slow_replay = None;
+        self.reach_damage();
     }
 
     /// Returns whether the instance has any processes.
@@ -271,6 +274,7 @@ impl Postgres {
         // While replay is in progress, only part of the local WAL is visible (E4).
         let seen = if self.replayed { self.lsn } else { Lsn(self.lsn.0.saturating_sub(0x10_0000)) };
         let seen = self.slow_replay.map_or(seen, |(reached, _)| reached.min(seen));
+        let seen = seen.min(self.intact_until());
         // The querying actor ignores an incomplete record.
         let end = if planted(Plant::TornRecordCounts) { Lsn(self.lsn.0 + self.torn) } else { self.lsn };
         Answer {
@@ -281,7 +285,9 @@ impl Postgres {
             replayed: self.in_recovery.then_some(seen),
             streaming,
             receiver: streaming,
-            waits_for_wal: self.in_recovery && self.replayed && seen == self.lsn,
+            waits_for_wal: self.in_recovery
+                && self.replayed
+                && (seen == self.lsn || self.is_stuck() && seen == self.intact_until()),
             postmaster_started: self.started,
         }
     }

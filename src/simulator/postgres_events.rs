@@ -284,6 +284,7 @@ impl World {
         if p.process != Process::Up || !p.in_recovery {
             return;
         }
+        (p.lsn, p.damage) = (p.intact_until(), None);
         let (from, at) = (p.branch, p.lsn);
         p.branch = match self.scenario.archive && !planted(Plant::ArchiveUnasked) {
             true => self.histories.fork_archived(from, at),
@@ -319,7 +320,8 @@ impl World {
         let there = self.node(source);
         let serves = now >= p.full_until
             && there.runs(now)
-            && self.network.both_ways(id, source)
+            && !p.is_stuck()
+            && self.network.connects(now, id, source)
             && there.postgres.as_ref().is_some_and(|s| s.process == Process::Up && now >= s.frozen.until);
         // A standby may be ahead of a new (M11) or restored upstream, which rejects it until it has caught up.
         let lags = |s: &&super::postgres::Postgres| {
@@ -406,7 +408,12 @@ impl World {
         if now < p.full_until {
             return self.receiver_lost(id, stream);
         }
-        if now < p.lags_until || !self.network.both_ways(id, r.source) {
+        // Only replay switches to another timeline.
+        if p.damage.is_some() && r.on_its_way.is_some_and(|(branch, _)| branch != p.branch) {
+            self.reach_damage(id);
+            return self.wal_arrives(id, stream);
+        }
+        if now < p.lags_until || !self.network.streams(now, id, r.source) {
             let again = Nanos::from_millis(100);
             return self.queue.after(again, Event::WalArrives(id, stream));
         }

@@ -68,7 +68,7 @@ impl World {
         self.at_postgres(id, |p| (p.signal, p.stopped_until) = (true, p.stopped_until.max(until)));
         self.postgres_killed(id, running);
         self.at_postgres(id, |p| {
-            (p.branch, p.lsn, p.torn) = (place.0, place.1, 0);
+            (p.branch, p.lsn, p.torn, p.damage) = (place.0, place.1, 0, None);
             (p.upstream, p.held, p.spoilt) = (Some(source), false, false);
         });
         if !follows {

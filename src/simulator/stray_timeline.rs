@@ -21,6 +21,7 @@ impl World {
         }
         let (from, at, run) = (p.branch, p.lsn, p.run);
         let stray = self.histories.fork_stray(from, at);
+        self.at_postgres(id, |p| p.damage = None);
         self.at_postgres(id, |p| (p.branch, p.lsn, p.torn, p.receiver) = (stray, Lsn(at.0 + bytes), 0, None));
         self.log_line(|_| format!("m{} replays a stray timeline from the archive", id.0));
         self.deliver_when_running(id, Observation::ReceiverEnded);

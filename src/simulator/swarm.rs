@@ -7,6 +7,7 @@ use super::fault::{CrashPoint, Fault, PromotionFault, TimedFault};
 use super::rare_faults::more_faults;
 use super::scenario::{Replication, Scenario, ScenarioMember, Timings};
 use super::swarm_copies::{clones, restored_snapshots};
+use super::swarm_partial::add_partial_faults;
 use super::swarm_quorum::with_quorum_commit;
 use super::swarm_rare::{
     cascade, changed_voters, guards_die, has_archive, knows_unit, more_timings, pauses, rejoins,
@@ -74,7 +75,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> (Scenario, Stage) {
     faults.extend(clones(stage));
     faults.extend(restored_snapshots(stage, &faults));
     faults.sort_by_key(|f| f.at_ms);
-    let scenario = Scenario {
+    let mut scenario = Scenario {
         name: format!("seed {seed}"),
         seed,
         primary,
@@ -101,6 +102,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> (Scenario, Stage) {
         clogged_probes_time_out: true,
         sweeps_at_once: sweeps_at_once(seed),
     };
+    add_partial_faults(&mut scenario, stage);
     (scenario, drawn)
 }
 

@@ -149,6 +149,7 @@ impl World {
             self.daemon_returns(id, self.now().plus(Nanos::from_millis(1_000)));
         }
         self.postgres_killed(id, run);
+        self.at_postgres(id, |p| p.damage = None);
         self.at_postgres(id, |p| (p.lsn, p.torn, p.commits.setting) = (lsn, 0, SyncRule::Unmanaged));
         self.fact(Fact::BackupRestored { branch, lsn, had, is_noticeable: recorded > Some(lsn) });
         self.queue_start(id, self.now().plus(Nanos::from_millis(1_000)));

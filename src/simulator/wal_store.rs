@@ -110,13 +110,13 @@ impl World {
         let winner = self.node(id).store.as_ref()?.winner?;
         let p = self.node(winner.primary).postgres.as_ref()?;
         let leads = p.is_writable() && self.histories.get(p.branch).timeline == winner.lineage.timeline;
-        (leads && self.network.both_ways(id, winner.primary)).then_some((winner.primary, p))
+        (leads && self.network.connects(self.now(), id, winner.primary)).then_some((winner.primary, p))
     }
 
     /// Returns the first position before `end` that some data member lacks.
     fn lacked_from(&self, branch: BranchId, end: Lsn) -> Lsn {
         let instances = self.nodes.iter().filter_map(|node| node.postgres.as_ref());
-        instances.map(|p| self.fork_between(p.branch, p.lsn, branch)).fold(end, Lsn::min)
+        instances.map(|p| self.fork_between(p.branch, p.intact_until(), branch)).fold(end, Lsn::min)
     }
 
     /// Sends a store its missing WAL, unless WAL is already in transit.
@@ -139,7 +139,7 @@ impl World {
         let Some((branch, lsn)) = r.on_its_way.filter(|_| store.failure(now).is_none()) else {
             return self.node_mut(id).store.iter_mut().for_each(|store| store.receiver = None);
         };
-        if !self.network.both_ways(id, r.source) {
+        if !self.network.streams(now, id, r.source) {
             return self.for_daemon(id, SEND_AGAIN, Happening::StoreReceives(stream));
         }
         let begin = match store.wal {

@@ -14,7 +14,8 @@ pub struct WalCopy {
     pub member: MemberId,
     /// The end of the WAL that the member could be promoted with, or could pass on (E2).
     pub position: Option<Position>,
-    /// The member has confirmed no commit after this position (Q3). It is `None` if its data may have gone back (Q5).
+    /// The member has confirmed no commit after this position (Q3). It is `None` if its data may have gone back (Q5), and it
+    /// lies after `position` if its WAL is damaged (E18).
     pub bound: Option<Position>,
     /// The position in the last heartbeat, if the member has reported no other one. It can only disprove.
     pub heard: Option<Position>,
@@ -35,6 +36,8 @@ pub struct Attempt {
     pub is_named: bool,
     /// The primary has named the candidate in a switchover (G4).
     pub is_successor: bool,
+    /// Another candidate has yielded to this one.
+    pub was_yielded_to: bool,
     pub yields: u8,
     pub has_fetch_failed: bool,
     /// The time for the responses is over.

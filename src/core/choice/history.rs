@@ -74,7 +74,8 @@ impl History<'_> {
         let Some((state, winner)) = self.state.zip(self.opener(own)) else { return false };
         let Some((floor, (lineage, lsn))) = state.floor.zip(winner.forked) else { return false };
         let fork = Position { lineage, lsn };
-        let lacks_floor = fork < floor;
+        let lacks_floor =
+            fork < floor || self.revision >= 11 && self.relation(fork, floor) == Relation::Forked;
         lacks_floor
             && winner.primary != state.primary
             && own > floor.lineage

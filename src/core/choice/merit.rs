@@ -1,7 +1,7 @@
-//! The preferences among the members that may win (E5). No safety rule depends on them.
+//! The values that the preferences compare (E5).
 
 use crate::{Plant, planted};
-use pgfo_events::{Lsn, Preference, Timeline};
+use pgfo_events::{Lsn, Preference, Term, Timeline};
 
 /// Replay backlogs that differ by no more than one WAL segment count as equal.
 const BACKLOG_GAP_MAX: u64 = 16 * 1024 * 1024;
@@ -9,9 +9,13 @@ const BACKLOG_GAP_MAX: u64 = 16 * 1024 * 1024;
 /// What makes a member a better or a worse primary, apart from its WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Merit {
+    /// The last term in which the member won and then failed to serve clients, or 0.
+    pub failed_in: Term,
     /// Whether clients or the other members have trouble reaching the member (G6).
     pub is_hard_to_reach: bool,
     pub preference: Preference,
+    /// The number of failover slots of which the member has no usable copy.
+    pub missing_slots: u32,
     pub replay: Option<ReplayState>,
 }
 

@@ -35,8 +35,24 @@ impl Evidence<'_> {
         self.history.covers(own, bound) && !is_disproved
     }
 
-    /// Q13: returns whether a proof also shows that the newest timeline, which `own` lacks, has no acknowledged commit.
-    pub(super) fn may_skip_timeline(&self, own: Position) -> bool {
+    /// Returns the earliest position that is proven to contain every acknowledged commit. Later WAL was never acknowledged.
+    pub(super) fn acknowledged_end(&self) -> Option<Position> {
+        let bounds = self.copies.iter().filter_map(|copy| copy.bound);
+        bounds.chain(self.history.state?.floor).filter(|end| self.proves(*end)).min()
+    }
+
+    /// Q13: returns whether a proven candidate asks to be elected without the newest timeline. The members on that timeline need
+    /// a rebuild afterwards, so the candidate does that only if none of them could serve instead.
+    pub fn skips_timeline(&self, me: MemberId, own: Position) -> bool {
+        let failed_in = self.copy(me).merit.failed_in;
+        let runs_on_newer = self.placed(me).any(|(copy, at)| {
+            at.lineage > own.lineage
+                && !self.history.is_superseded(at.lineage)
+                && copy.merit.failed_in <= failed_in
+        });
+        if runs_on_newer || self.history.revision < 10 {
+            return false;
+        }
         let Some((state, newest)) = self.history.state.zip(self.history.winners.last()) else { return false };
         // A winner of a later term may have skipped the timeline before, and failed in its promotion.
         let was_skipped = newest.term < state.version.term && !planted(Plant::SkippedTimelineBlocks);

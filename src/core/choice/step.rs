@@ -1,125 +1,125 @@
 //! Turns the evidence into a candidate's next step (E5, E7, Q3).
 
+use super::earlier;
 use super::evidence::{Evidence, Step, WalCopy, YIELDS_MAX};
+use super::history::Relation;
 use crate::{Plant, planted};
-use core::cmp::Reverse;
-use pgfo_events::{Lineage, MemberId, NoElection, Position, SyncState};
+use pgfo_events::{MemberId, NoElection, Position};
 
 /// Returns the next step of the candidate `me`, whose history ends at `own`.
 pub fn choose(evidence: &Evidence<'_>, me: MemberId, own: Position) -> Step {
-    let (attempt, history) = (&evidence.attempt, &evidence.history);
-    let mine = evidence.copy(me);
-    let insists = attempt.is_named || attempt.is_successor || attempt.yields >= YIELDS_MAX;
-    let readier = evidence.placed(me).find(|(copy, at)| {
-        !insists && copy.is_electable && at.lineage == own.lineage && is_readier(evidence, copy, &mine)
-    });
-    if let Some((copy, position)) = readier {
-        return Step::Yield { to: copy.member, position };
+    if evidence.history.revision <= 10 {
+        return earlier::choose(evidence, me, own);
     }
-    let matters = |(copy, at): &(&WalCopy, Position)| {
-        let is_overridden = at.lineage == own.lineage && attempt.is_named;
-        !history.is_superseded(at.lineage) && (!copy.is_electable || key(copy) > key(&mine) && !is_overridden)
-    };
-    if let Some((copy, position)) =
-        evidence.placed(me).filter(matters).max_by_key(|(copy, _)| (copy.is_electable, key(copy)))
-    {
-        if gives_way(evidence, &mine, copy, position) {
-            return Step::Yield { to: copy.member, position };
-        }
-        let is_left_to_proof = !copy.is_electable && history.revision >= 10 && history.state.is_some();
-        if !attempt.has_fetch_failed && position.lineage == own.lineage && position > own && !is_left_to_proof
-        {
-            return Step::Fetch { from: copy.member, until: position.lsn };
-        }
-    }
-    match (attempt.required, attempt.lagging, history.state) {
-        (Some((from, until)), ..) => Step::Fetch { from, until },
-        (_, Some(why), _) => Step::GiveUp(NoElection::NotElectable(why)),
-        (.., Some(state)) => prove(evidence, state, me, own),
-        (.., None) => Step::RequestVotes { skips_timeline: false },
-    }
-}
-
-fn prove(evidence: &Evidence<'_>, state: &SyncState, me: MemberId, own: Position) -> Step {
-    let (attempt, history) = (&evidence.attempt, &evidence.history);
-    let (is_proven, compares_all) = (evidence.proves(own), history.revision >= 10);
-    let is_other = |copy: &WalCopy| copy.member != state.primary && compares_all;
-    let bounds = evidence.copies.iter().filter_map(|copy| Some((copy, copy.bound?)));
-    let sources = bounds.chain(evidence.placed(me).filter(|_| compares_all)).filter(|(copy, end)| {
-        (!is_proven || is_other(copy) && !planted(Plant::PrimaryNeverBehind))
-            && !copy.is_tried
-            && evidence.continues(copy, *end, own)
-    });
-    if let Some((copy, end)) = sources.max_by_key(|(copy, end)| (is_other(copy), *end)) {
-        return Step::Fetch { from: copy.member, until: end.lsn };
-    }
-    if !attempt.has_waited && (attempt.awaits_store || !is_proven && attempt.awaits_position) {
+    let attempt = &evidence.attempt;
+    // The position of a WAL store can change both the proof and the order of the members.
+    if attempt.awaits_store && !attempt.has_waited {
         return Step::Wait;
     }
-    if !is_proven {
-        return Step::GiveUp(NoElection::MayLackCommits { needed: evidence.uncovered(state, own) });
+    let candidate = Candidate { evidence, copy: evidence.copy(me), own, is_proven: evidence.proves(own) };
+    if let Some(step) = candidate.yield_to_preferred().or_else(|| candidate.fetch()) {
+        return step;
     }
-    Step::RequestVotes { skips_timeline: skips_timeline(evidence, me, own) }
-}
-
-/// Q13: returns whether a proven candidate asks to be elected without the newest timeline.
-pub fn skips_timeline(evidence: &Evidence<'_>, me: MemberId, own: Position) -> bool {
-    let history = &evidence.history;
-    let runs_on_newer =
-        evidence.placed(me).any(|(_, at)| at.lineage > own.lineage && !history.is_superseded(at.lineage));
-    history.revision >= 10 && evidence.may_skip_timeline(own) && !runs_on_newer
+    if attempt.awaits_position && !attempt.has_waited && !candidate.is_proven {
+        return Step::Wait;
+    }
+    if let Some(step) = candidate.yield_to_needed() {
+        return step;
+    }
+    match (evidence.history.state, attempt.required, attempt.lagging) {
+        (_, Some((from, until)), _) => Step::Fetch { from, until },
+        (_, _, Some(why)) => Step::GiveUp(NoElection::NotElectable(why)),
+        (Some(state), ..) if !candidate.is_proven => {
+            Step::GiveUp(NoElection::MayLackCommits { needed: evidence.uncovered(state, own) })
+        }
+        _ => Step::RequestVotes { skips_timeline: evidence.skips_timeline(me, own) },
+    }
 }
 
 /// Returns the next step after the only other member in the evidence has refused its vote, because it has more WAL.
 pub fn after_refusal(evidence: &Evidence<'_>, me: MemberId) -> Step {
-    match evidence.placed(me).next() {
-        Some((copy, position)) if gives_way(evidence, &evidence.copy(me), copy, position) => {
-            Step::Yield { to: copy.member, position }
-        }
-        Some((copy, end)) if copy.is_source && !copy.is_tried => {
-            Step::Fetch { from: copy.member, until: end.lsn }
-        }
-        _ => Step::Wait,
+    if evidence.history.revision <= 10 {
+        return earlier::after_refusal(evidence, me);
+    }
+    match evidence.copy(me).position.map(|own| choose(evidence, me, own)) {
+        Some(step @ (Step::Fetch { .. } | Step::Yield { .. })) => step,
+        _ => yield_to_best(evidence, me, |_, _| true).unwrap_or(Step::Wait),
     }
 }
 
-fn gives_way(evidence: &Evidence<'_>, mine: &WalCopy, to: &WalCopy, theirs: Position) -> bool {
-    let attempt = &evidence.attempt;
-    let insists = attempt.yields >= YIELDS_MAX || attempt.is_successor || is_readier(evidence, mine, to);
-    let gives_up_nothing =
-        |own: Position| theirs.lineage == own.lineage && (theirs <= own || !attempt.has_fetch_failed);
-    to.is_electable && !(insists && mine.position.is_some_and(gives_up_nothing))
+struct Candidate<'a> {
+    evidence: &'a Evidence<'a>,
+    copy: WalCopy,
+    own: Position,
+    is_proven: bool,
 }
 
-/// Returns whether one member ranks before another.
-pub fn precedes(evidence: &Evidence<'_>, one: &WalCopy, other: &WalCopy) -> bool {
-    let is_comparable = one.position.map(|at| at.lineage) == other.position.map(|at| at.lineage);
-    let is_readier = |one, other| is_comparable && is_readier(evidence, one, other);
-    is_readier(one, other) || !is_readier(other, one) && key(one) > key(other)
+impl Candidate<'_> {
+    /// E5: lets a preferred member try first, unless its history has forked from the one that counts. A candidate does not yield
+    /// forever, because too few voters may be able to reach that member.
+    fn yield_to_preferred(&self) -> Option<Step> {
+        let Evidence { attempt, history, .. } = self.evidence;
+        if attempt.is_named || attempt.is_successor || attempt.was_yielded_to || attempt.yields >= YIELDS_MAX
+        {
+            return None;
+        }
+        yield_to_best(self.evidence, self.copy.member, |rival, at| {
+            let can_follow =
+                history.covers(at, self.own) || history.relation(at, self.own) == Relation::Behind;
+            can_follow && self.evidence.advantage(rival, &self.copy).is_some()
+        })
+    }
+
+    /// E7: fetches from the member that is furthest ahead. The state's primary comes last, because its additional WAL is usually
+    /// unconfirmed, and its host is the most likely one to be slow.
+    fn fetch(&self) -> Option<Step> {
+        let primary = self.evidence.history.state.map(|state| state.primary);
+        let sources =
+            self.evidence.copies.iter().filter(|copy| !copy.is_tried && copy.member != self.copy.member);
+        let offers = sources.filter_map(|copy| {
+            // E18: a damaged copy is also of use to a candidate that has replayed the damaged record.
+            let end = copy.position.filter(|intact| *intact >= self.own).or(copy.bound)?;
+            // A proven candidate fetches only to spare the source a rewind or a rebuild.
+            let is_sound = Some(copy.member) != primary
+                && !copy.merit.is_hard_to_reach
+                && !planted(Plant::PrimaryNeverBehind);
+            let is_worthwhile = !self.is_proven || is_sound || end.lineage > self.own.lineage;
+            (is_worthwhile && self.evidence.continues(copy, end, self.own)).then_some((copy.member, end))
+        });
+        // WAL past the fork of a later timeline would keep the candidate from fetching that timeline.
+        let (from, end) = offers.max_by_key(|(member, end)| (end.lineage, Some(*member) != primary, *end))?;
+        Some(Step::Fetch { from, until: end.lsn })
+    }
+
+    /// Yields to a member that has WAL which the candidate needs and could not fetch.
+    fn yield_to_needed(&self) -> Option<Step> {
+        let Evidence { attempt, history, .. } = self.evidence;
+        yield_to_best(self.evidence, self.copy.member, |rival, at| match history.state {
+            _ if planted(Plant::TimelineIgnored) => at.lsn > self.own.lsn,
+            _ if self.is_proven => {
+                at.lineage > self.own.lineage && !self.evidence.skips_timeline(self.copy.member, self.own)
+            }
+            // E18: a damaged copy may be able to repair itself from the candidate's.
+            Some(_) => {
+                !history.covers(self.own, at) || rival.bound > Some(self.own) && attempt.yields < YIELDS_MAX
+            }
+            // Asynchronous replication gives up the WAL of a winner that failed to serve, within the limits of E14.
+            None if rival.merit.failed_in > self.copy.merit.failed_in && attempt.required.is_none() => {
+                at.lineage > self.own.lineage
+            }
+            None => !history.covers(self.own, at),
+        })
+    }
 }
 
-/// Returns whether a member that fetches WAL refuses to be interrupted by a candidate.
-pub fn keeps_fetching(evidence: &Evidence<'_>, mine: &WalCopy, candidate: &WalCopy) -> bool {
-    key(mine) > key(candidate) || is_readier(evidence, mine, candidate)
-}
-
-/// Returns the best of the members, whatever their positions are.
-pub fn successor(evidence: &Evidence<'_>) -> Option<MemberId> {
-    let readier = |than| evidence.copies.iter().filter(|copy| is_readier(evidence, copy, than)).count();
-    evidence.copies.iter().max_by_key(|copy| (Reverse(readier(*copy)), key(copy))).map(|copy| copy.member)
-}
-
-fn key(copy: &WalCopy) -> impl Ord + use<> {
-    let lineage = |at: Position| if planted(Plant::TimelineIgnored) { Lineage::UNKNOWN } else { at.lineage };
-    (copy.position.map(|at| (lineage(at), at.lsn)), copy.merit.preference, Reverse(copy.member))
-}
-
-fn is_readier(evidence: &Evidence<'_>, one: &WalCopy, other: &WalCopy) -> bool {
-    let (one, other) = (&one.merit, &other.merit);
-    let is_better = if one.is_hard_to_reach == other.is_hard_to_reach {
-        one.replays_sooner(other)
-    } else {
-        other.is_hard_to_reach
-    };
-    evidence.history.revision >= 10 && is_better
+fn yield_to_best(
+    evidence: &Evidence<'_>,
+    me: MemberId,
+    qualifies: impl Fn(&WalCopy, Position) -> bool,
+) -> Option<Step> {
+    let may_win =
+        |rival: &WalCopy, at: Position| rival.is_electable && !evidence.history.is_superseded(at.lineage);
+    let rivals = evidence.placed(me).filter(|(rival, at)| may_win(rival, *at) && qualifies(rival, *at));
+    let (rival, position) = rivals.min_by_key(|(rival, _)| evidence.rank(rival))?;
+    Some(Step::Yield { to: rival.member, position })
 }

@@ -67,7 +67,7 @@ impl Promoter {
         let evidence = self.evidence(*term, own, answers);
         // E16: this member has every acknowledged commit, and its own timeline cannot be continued with any other WAL.
         if promoted.is_some() {
-            let skips_timeline = choice::skips_timeline(&evidence, self.view.me(), own);
+            let skips_timeline = evidence.skips_timeline(self.view.me(), own);
             let extensions = VoteExtensions { skips_timeline, ..VoteExtensions::default() };
             return self.request_votes_with(*term, CandidacyKind::Failover, Some(own), None, extensions, out);
         }
@@ -84,8 +84,9 @@ impl Promoter {
             Step::Fetch { from, until } => out.push(decided(Decision::CatchUpOrdered { term, from, until })),
             Step::RequestVotes { skips_timeline } => {
                 let position = evidence.copy(self.view.me()).position;
-                let extensions = VoteExtensions { skips_timeline, ..VoteExtensions::default() };
+                let mut extensions = VoteExtensions { skips_timeline, ..VoteExtensions::default() };
                 if let Some((state, own)) = self.view.binding_sync_state().zip(position) {
+                    extensions.proof = (self.view.revision >= 11).then(|| evidence.bounds());
                     let proof =
                         SyncProof { term, state: Arc::clone(state), own, positions: evidence.bounds() };
                     out.push(decided(Decision::QuorumCommit(SyncDecision::Proven(Arc::new(proof)))));

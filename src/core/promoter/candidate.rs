@@ -7,7 +7,7 @@
 //! | `Planned` | promises to expire, and better ranked members (E5) | `stand` | `CandidacyOpened`: `Freezing` |
 //! | `Freezing` | the members' positions (E2) | `ask_for_votes` | `VoteRequested`: `AwaitingVotes`; `CatchUpOrdered`: `CatchingUp` |
 //! | `AwaitingVotes` | votes (E6) | `win`, `lose` | `ElectionWon`: `Promoting`; `CatchUpOrdered`: `CatchingUp` |
-//! | `Promoting` | its guard, then PostgreSQL (E8) | `go_on_promoting`, `announce` | `PrimaryAnnounced`: `Idle` |
+//! | `Promoting` | its guard, its replay (E18), then the promotion (E8) | `go_on_promoting`, `announce` | `PrimaryAnnounced`: `Idle` |
 //! | `CatchingUp` | WAL of a better placed member (E7) | | `Idle`, once it ends |
 //!
 //! `ElectionAbandoned`, `CandidacyYielded`, `CandidacyWithheld` and `LeaseReleased` return to `Idle` from any phase.
@@ -192,7 +192,9 @@ impl Candidate {
         let positions = view.answer().map(|answer| (answer.received, answer.replayed));
         match &mut self.phase {
             // E15: after a fence, the replay of the backlog would only begin again.
-            Phase::Promoting { ordered: true, ends_at, .. } if view.has_just_replayed() => {
+            Phase::Promoting { ordered, ends_at, .. }
+                if (*ordered || view.has_ordered_replay()) && view.has_just_replayed() =>
+            {
                 *ends_at = view.after(view.settings.promote_timeout);
             }
             Phase::CatchingUp { ends_at, reached } if reached.is_some() && positions > *reached => {
@@ -401,11 +403,15 @@ impl Candidate {
                 self.tries.yields = self.tries.yields.saturating_add(1).min(YIELDS_MAX);
                 self.tries.accepts_loss = false;
             }
-            Decision::CatchUpOrdered { .. } => {
-                // Without a proof, the WAL that is not fetched may be lost, which justifies the full timeout.
-                let is_safe = view.revision >= 10
-                    && view.binding_sync_state().is_some()
-                    && matches!(self.phase, Phase::Freezing { .. })
+            Decision::CatchUpOrdered { from, .. } => {
+                // Without a proof or an electable source, the WAL that is not fetched may be lost, which justifies the full timeout.
+                let is_kept = |answers: &BTreeMap<MemberId, FreezeAnswer>| {
+                    let can_win =
+                        matches!(answers.get(from), Some(FreezeAnswer::Frozen { electable: Ok(()), .. }));
+                    view.revision >= 10 && view.binding_sync_state().is_some()
+                        || view.revision >= 11 && can_win
+                };
+                let is_safe = matches!(&self.phase, Phase::Freezing { answers, .. } if is_kept(answers))
                     && !self.tries.accepts_data_loss;
                 let reached =
                     view.answer().filter(|_| is_safe).map(|answer| (answer.received, answer.replayed));

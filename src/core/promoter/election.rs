@@ -32,8 +32,13 @@ impl Promoter {
             Observation::FreezeCompleted { .. } => self.ask_for_votes(out),
             Observation::CatchUpCompleted { .. } => self.open(out),
             Observation::ProbeCompleted { target, .. } if *target == self.view.me() => {
-                self.go_on_promoting(out);
+                if self.view.has_ordered_replay() {
+                    self.promote_if_due(out)
+                } else {
+                    self.go_on_promoting(out)
+                }
             }
+            Observation::ReplayCompleted { term, outcome } => self.after_replay(*term, outcome, out),
             Observation::PromotionCompleted { term, outcome, .. } => self.announce(*term, outcome, out),
             Observation::GuardReported(GuardReport::Refused { term }) => self.guard_refused(*term, out),
             Observation::SettingsChanged { .. } => {

@@ -49,6 +49,7 @@ impl Promoter {
         Attempt {
             is_named: tries.named,
             is_successor: self.is_successor(),
+            was_yielded_to: tries.preferred,
             yields: tries.yields,
             has_fetch_failed: tries.accepts_loss,
             has_waited: self.has_waited_for_freezes(),

@@ -73,6 +73,7 @@ impl Orders {
             Decision::PromotionOrdered { .. }
             | Decision::PromotionOrderedOf { .. }
             | Decision::CatchUpOrdered { .. }
+            | Decision::ReplayOrdered { .. }
             | Decision::FollowOrdered { .. } => self.freezing = false,
             _ => {}
         }

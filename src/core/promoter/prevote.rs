@@ -3,7 +3,7 @@
 
 use super::candidate::{Answers, Phase};
 use super::{Promoter, decided};
-use crate::choice::{self, WalCopy};
+use crate::choice::WalCopy;
 use crate::{BootNanos, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
@@ -271,11 +271,6 @@ impl Promoter {
             copy.merit.preference = placed.preference();
             copy
         }));
-        let own = evidence.copy(view.me());
-        let ahead = evidence
-            .copies
-            .iter()
-            .filter(|copy| copy.is_electable && choice::precedes(&evidence, copy, &own));
-        u8::try_from(ahead.count()).unwrap_or(u8::MAX)
+        u8::try_from(evidence.rank(&evidence.copy(view.me()))).unwrap_or(u8::MAX)
     }
 }

@@ -7,7 +7,7 @@ use crate::{MemberView, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, Lineage, PromotionOutcome, Refusal,
-    RequestAnswer, RequestRefusal, Roster, Term, Timeline,
+    ReplayOutcome, RequestAnswer, RequestRefusal, Roster, Term, Timeline,
 };
 
 impl Promoter {
@@ -194,6 +194,12 @@ impl Promoter {
         if self.runs_another_postmaster() {
             return self.release_or_fence(term, FenceReason::PostmasterGone, out);
         }
+        // E18: PostgreSQL takes a damaged record for the end of the WAL, and would be promoted there.
+        if let Some(until) = self.view.unreplayed_claim(term) {
+            return out.extend(
+                (!self.view.awaits_replay()).then(|| decided(Decision::ReplayOrdered { term, until })),
+            );
+        }
         // E11: a process that has just started has not probed PostgreSQL yet. It may find a running primary, and an order to
         // promote would then report that primary's old fork as a new one.
         let Some(answer) = self.view.answer().filter(|_| self.sync_allows_promotion(term)) else { return };
@@ -212,6 +218,16 @@ impl Promoter {
             forked: None,
             system_id: answer.system_id,
         }));
+    }
+
+    /// E18: a winner that cannot replay its WAL gives up its term. An unknown outcome leads to a new order after the next probe.
+    pub(super) fn after_replay(&self, term: Term, outcome: &ReplayOutcome, out: &mut Vec<Event>) {
+        match outcome {
+            _ if self.view.leadership.tenure != Some(term) => {}
+            ReplayOutcome::Reached => self.promote_if_due(out),
+            ReplayOutcome::Stopped { .. } => self.release_or_fence(term, FenceReason::PromotionFailed, out),
+            ReplayOutcome::Unknown { .. } => {}
+        }
     }
 
     /// E11: returns whether the standby was restarted since the votes were requested. Its data may have been replaced meanwhile.
@@ -235,6 +251,10 @@ impl Promoter {
         // I2: the PostgreSQL instance became unidentified during the promotion, so this member cannot be the primary with it.
         if self.view.is_unidentified() {
             return self.fence(term, FenceReason::PromotionUnknown, out);
+        }
+        // E18: no member may follow a timeline that lacks WAL with which the election was won.
+        if self.view.forked_short(term, *switched_at) {
+            return self.fence(term, FenceReason::PromotionFailed, out);
         }
         let me = self.view.me();
         let own =

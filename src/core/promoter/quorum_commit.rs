@@ -21,6 +21,7 @@ impl Promoter {
         let is_due = matches!(event, Event::Observed(Observation::HeartbeatDue { .. }));
         let is_relevant = match event {
             Event::Observed(Observation::ProbeCompleted { target, .. }) => *target == view.me(),
+            Event::Observed(Observation::ReplayCompleted { .. }) => true,
             // An order that has failed is not repeated at once.
             Event::Observed(Observation::QuorumCommit(SyncObservation::Checked {
                 outcome: Ok(_), ..
@@ -65,7 +66,7 @@ impl Promoter {
     }
 
     /// Without leases, there is no guard whose response would continue the promotion.
-    fn promote_if_due(&self, out: &mut Vec<Event>) {
+    pub(super) fn promote_if_due(&self, out: &mut Vec<Event>) {
         match self.candidate.phase {
             Phase::Promoting { term, ordered: false, .. } if !self.view.leases() => {
                 self.act_on_win(term, out)
@@ -110,6 +111,10 @@ impl Promoter {
         let may_stay_open = setting.failure.is_some() && view.sync_count_min(state) == 0;
         if !is_blocked && !may_stay_open && !view.is_writable() {
             return self.change_setting(SyncRule::Blocked, is_due);
+        }
+        // E18: a floor that no member can reach would block every later election.
+        if view.unreplayed_claim(term).is_some() {
+            return None;
         }
         let floor =
             view.quorum_commit.evidence.proven.filter(|(proven, _)| *proven == term).map(|(_, own)| own);

@@ -41,6 +41,8 @@ impl MemberView {
             Event::Observed(o) => self.observe(o),
             Event::Decided(d) => self.conclude(d),
         }
+        self.fold_claim(&record.event);
+        self.fold_elections(&record.event);
         self.fold_reach(&record.event);
         self.track_outage(&record.event);
         self.fold_quorum_commit(record);
@@ -95,6 +97,7 @@ impl MemberView {
                 }
             }
             Observation::ReadinessChecked(readiness) => self.health.readiness = Some(Arc::clone(readiness)),
+            Observation::SlotsCompared { missing } => self.data.missing_slots = *missing,
             Observation::ReceiverSeen { from } => self.local.sender = *from,
             Observation::PostmasterUnit { unit } => self.instance.unit.clone_from(unit),
             Observation::PostgresLeft { clean_shutdown, end } => {

@@ -30,7 +30,7 @@ impl MemberView {
             return None;
         }
         let answer = self.answer()?;
-        Some(Position { lineage: self.lineage_on(answer.timeline)?, lsn: answer.lsn()? })
+        Some(Position { lineage: self.lineage_on(answer.timeline)?, lsn: self.intact_until(answer.lsn()?) })
     }
 
     /// Returns the local standby's position when it last answered this process, even if it is no longer running.
@@ -87,7 +87,7 @@ impl MemberView {
             Frozen { lsn: Some(lsn), settled: true, timeline, .. }
                 if !self.diverged() && !self.is_unidentified() =>
             {
-                Some(Position { lineage: self.lineage_on(timeline)?, lsn })
+                Some(Position { lineage: self.lineage_on(timeline)?, lsn: self.intact_until(lsn) })
             }
             _ => None,
         }
@@ -289,7 +289,7 @@ impl MemberView {
         }
         // A frozen position is more recent than the last probe.
         let frozen = self.frozen_at().and_then(|f| f.lsn).filter(|_| self.revision >= 6);
-        Some(heard.bytes_since(self.answer()?.lsn().max(frozen)?))
+        Some(heard.bytes_since(self.intact_until(self.answer()?.lsn().max(frozen)?)))
     }
 
     /// Returns how many bytes the local data extends past the fork from the announced history. It is 0 if the standby can

@@ -1,5 +1,6 @@
 //! The part of the view that holds the timeline history and the WAL of the local data directory.
 
+use super::claim::Claim;
 use super::replay::Backlog;
 use crate::BootNanos;
 use pgfo_events::prelude::*;
@@ -29,4 +30,7 @@ pub struct LocalData {
     pub elected_until: Option<WallNanos>,
     /// The replay of the local standby, while it has received WAL that it has not replayed (E15).
     pub backlog: Option<Backlog>,
+    pub claim: Claim,
+    /// The number of the primary's failover slots of which the local instance has no usable copy (E5).
+    pub missing_slots: u32,
 }

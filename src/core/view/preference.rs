@@ -16,7 +16,15 @@ impl MemberView {
 
     /// Returns the evidence that an election is expected to find, given the copies of the data members.
     pub fn forecast(&self, copies: impl IntoIterator<Item = WalCopy>) -> Evidence<'_> {
-        Evidence::new(self.history(), copies.into_iter().collect())
+        let stores = self
+            .settings
+            .others()
+            .filter(|member| self.revision >= 11 && self.settings.is_witness(*member))
+            .map(|member| {
+                let bound = self.announced().and_then(|newest| self.heard_position(member, newest.lineage));
+                WalCopy { member, bound, ..WalCopy::default() }
+            });
+        Evidence::new(self.history(), copies.into_iter().chain(stores).collect())
     }
 
     /// Returns the copy of an electable member that is expected to report this position.
@@ -44,10 +52,21 @@ impl MemberView {
                 is_late: self.replays_late(member),
             })
         });
-        let merit = Merit { is_hard_to_reach: self.is_hard_to_reach(member), replay, ..Merit::default() };
+        let merit = Merit {
+            failed_in: self.failed_in(member),
+            is_hard_to_reach: self.is_hard_to_reach(member),
+            replay,
+            ..Merit::default()
+        };
         match heard {
-            _ if member == self.me() => Merit { preference: self.preference(), ..merit },
-            Some(heard) => Merit { preference: heard.preference(), ..merit },
+            _ if member == self.me() => {
+                Merit { preference: self.preference(), missing_slots: self.data.missing_slots, ..merit }
+            }
+            Some(heard) => Merit {
+                preference: heard.preference(),
+                missing_slots: heard.extensions.missing_slots,
+                ..merit
+            },
             None => merit,
         }
     }

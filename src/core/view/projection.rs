@@ -40,6 +40,7 @@ impl Hash for MemberView {
             .hash(state);
         (&self.membership.listed, &self.membership.listed_agreed, self.membership.kept_edition).hash(state);
         self.adoption.hash(state);
+        (self.data.claim, self.data.missing_slots, self.failed_in(self.me())).hash(state);
         if !self.reach.is_default() {
             self.reach.hash(state);
         }
@@ -138,6 +139,7 @@ impl MemberView {
         s.maybe("cut_off", self.leadership.cut_off_at.map(|at| at.plus_nanos(waited)));
         s.put("left", (&self.instance.unit, self.data.left_at));
         s.maybe("left", self.data.left_at.map(|_| self.started_at.plus_nanos(waited)));
+        s.put("failed_in", self.failed_in(self.me()));
         self.project_quorum_commit(s);
         for p in &self.peers {
             self.project_peer(p, s);
@@ -152,6 +154,7 @@ impl MemberView {
         let above = h.map(|h| h.term_seen).filter(|t| *t > self.term_seen().max(self.voting.released));
         s.put("peer_term", above);
         s.put("peer", h.map(|h| (h.incarnation, h.postgres.is_some_and(|p| p.alive))));
+        s.put("failed_in", h.map(|h| h.extensions.failed_in).unwrap_or_default());
         // The WAL of a model is too short for E14, so only the position of a member that has just reconnected matters.
         let until = p.connected_at.plus_nanos(self.settings.lease_duration.0);
         if p.connected_at.0 > 0 && self.now < until {

@@ -128,6 +128,12 @@ impl MemberView {
         let clients = |m: MemberId| self.reach_of(m).map(|it| it.clients).unwrap_or_default();
         let is_reachable = |m: &MemberId| clients(*m).can_serve() || planted(Plant::SwitchesToUnreachable);
         let standbys = self.settings.ids().filter(|m| self.primary() != Some(*m) && !self.has_left(*m));
+        let able = standbys.clone().filter(|m| is_reachable(m) && self.may_replace_unreachable(*m).is_ok());
+        if self.revision >= 11
+            && let Some(best) = self.forecast(able.map(|m| self.contender(m, None))).favorite()
+        {
+            return Ok(best);
+        }
         let ranked = standbys.filter(is_reachable).map(|m| {
             let is_ready = clients(m) == ClientAccess::Ready;
             let rank = (is_ready, Reverse(self.backlog_steps(m)), self.preference_of(m), Reverse(m));

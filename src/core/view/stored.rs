@@ -1,7 +1,9 @@
 //! The view's layout in a checkpoint: all fields in one flat struct, with the order and the names of layout 1. The groups of
 //! the view may change. This layout may change only by a field that is omitted while it has its default value.
 
+use super::claim::Claim;
 use super::earlier_position::PrimarySamples;
+use super::elections::Elections;
 use super::former_primary::Outage;
 use super::reach::LocalReach;
 use super::replay::Backlog;
@@ -12,6 +14,7 @@ use super::{
 };
 use crate::{BootNanos, Nanos};
 use alloc::sync::Arc;
+use core::num::NonZeroU32;
 use pgfo_events::loss::LostCommits;
 use pgfo_events::prelude::*;
 use pgfo_events::{
@@ -133,6 +136,12 @@ pub(super) struct Stored {
     quorum_commit: QuorumCommit,
     #[serde(default, skip_serializing_if = "LocalReach::is_default")]
     reach: LocalReach,
+    #[serde(default, skip_serializing_if = "Elections::is_default")]
+    elections: Elections,
+    #[serde(default, skip_serializing_if = "Claim::is_default")]
+    claim: Claim,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    missing_slots: Option<NonZeroU32>,
 }
 
 impl From<MemberView> for Stored {
@@ -159,6 +168,7 @@ impl From<MemberView> for Stored {
             instance,
             data,
             reach,
+            elections,
         } = view;
         let Health {
             log_stalled,
@@ -221,6 +231,8 @@ impl From<MemberView> for Stored {
             left_at,
             elected_until,
             backlog,
+            claim,
+            missing_slots,
         } = data;
         Self {
             settings,
@@ -290,10 +302,13 @@ impl From<MemberView> for Stored {
             planned_at,
             elected_until,
             backlog,
+            claim,
+            missing_slots: NonZeroU32::new(missing_slots),
             losses,
             adoption,
             quorum_commit,
             reach,
+            elections,
         }
     }
 }
@@ -312,6 +327,7 @@ impl From<Stored> for MemberView {
             adoption: s.adoption,
             quorum_commit: s.quorum_commit,
             reach: s.reach,
+            elections: s.elections,
             health: Health {
                 log_stalled: s.log_stalled,
                 quarantined: s.quarantined,
@@ -389,6 +405,8 @@ impl From<Stored> for MemberView {
                 left_at: s.left_at,
                 elected_until: s.elected_until,
                 backlog: s.backlog,
+                claim: s.claim,
+                missing_slots: s.missing_slots.map_or(0, NonZeroU32::get),
             },
         }
     }

@@ -1,7 +1,7 @@
 //! The successor in a switchover, and whether it can take over (G1, G4).
 
 use super::MemberView;
-use crate::{BootNanos, Nanos, choice};
+use crate::{BootNanos, Nanos};
 use pgfo_events::{
     Announcement, Decision, Heartbeat, MemberId, Message, NoSwitchover, Observation, Preference, Switchover,
     SwitchoverFailure, Term, Unelectable, WentOn,
@@ -154,8 +154,7 @@ impl MemberView {
             return self.can_take_over(member, true).map(|()| member);
         }
         let able = self.settings.ids().filter(|m| self.can_take_over(*m, false).is_ok());
-        choice::successor(&self.forecast(able.map(|m| self.contender(m, None))))
-            .ok_or(NoSwitchover::NoOtherStandby)
+        self.forecast(able.map(|m| self.contender(m, None))).favorite().ok_or(NoSwitchover::NoOtherStandby)
     }
 
     pub(super) fn preference_of(&self, member: MemberId) -> Preference {

@@ -162,8 +162,15 @@ impl Voter {
             return Ballot::Refuse(Refusal::SeesPrimary(view.primary_status.verdict));
         }
         let Some(position) = ask.position else { return Ballot::Refuse(Refusal::Unsettled) };
-        let bid =
-            Bid { position, accepts_loss: ask.accepts_loss, skips_timeline: ask.extensions.skips_timeline };
+        let is_same_state =
+            view.revision >= 11 && ask.extensions.sync_version == view.quorum_commit.version();
+        let proof = if is_same_state { ask.extensions.proof.as_deref() } else { None };
+        let bid = Bid {
+            position,
+            accepts_loss: ask.accepts_loss,
+            skips_timeline: ask.extensions.skips_timeline,
+            proof,
+        };
         if let Some(known) = view.history().missed_timeline(&bid) {
             return Ballot::Refuse(Refusal::LineageOlder { known });
         }
@@ -175,7 +182,7 @@ impl Voter {
             return Ballot::Refuse(Refusal::MoreWalElsewhere { member, lsn });
         }
         if planted(Plant::FreezeLeftOut) || planted(Plant::UnfrozenPositionProves) {
-            return self.compare(&bid, view.rough_position());
+            return self.compare(from, &bid, view.rough_position());
         }
         // I2: a member with an unidentified PostgreSQL instance knows no position.
         if !view.settings.has_postgres() || view.is_unidentified() {
@@ -191,7 +198,7 @@ impl Voter {
             Some(f) if f.outcome.is_none() && !self.freezing => Ballot::Freeze,
             Some(f) => match &f.outcome {
                 None | Some(FreezeOutcome::NotObserved { .. }) if planted(Plant::FreezeNotObserved) => {
-                    self.compare(&bid, view.rough_position())
+                    self.compare(from, &bid, view.rough_position())
                 }
                 None => Ballot::Wait,
                 // E7: no member can stream from an instance that is not running, and the instance may not come back.
@@ -219,7 +226,7 @@ impl Voter {
                             Ballot::Grant { own: None, loss_bytes: 0 }
                         }
                         Some(lsn) => match view.frozen_position(ask.ask.term) {
-                            Some(own) => self.compare(&bid, Some(own)),
+                            Some(own) => self.compare(from, &bid, Some(own)),
                             None => self.compare_bytes(position, ask.accepts_loss, lsn, f),
                         },
                     }
@@ -229,10 +236,11 @@ impl Voter {
     }
 
     /// E6, E7: compares the candidate's history with this member's own.
-    fn compare(&self, bid: &Bid, own: Option<Position>) -> Ballot {
+    fn compare(&self, candidate: MemberId, bid: &Bid<'_>, own: Option<Position>) -> Ballot {
         let view = &self.view;
         let Some(position) = own else { return Ballot::Grant { own, loss_bytes: 0 } };
-        let stake = Stake { member: view.me(), position, electable: view.electable() };
+        let has_failed = view.failed_in(view.me()) > view.failed_in(candidate);
+        let stake = Stake { member: view.me(), has_failed, position, electable: view.electable() };
         match view.history().conceded_bytes(bid, &stake) {
             Some(loss_bytes) => Ballot::Grant { own, loss_bytes },
             None => {

@@ -3,7 +3,7 @@
 
 use super::Voter;
 use super::grants::left;
-use crate::{Plant, choice, planted};
+use crate::{Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Decision, Event, FreezeOutcome, MemberId, Position, Refusal, Term};
 
@@ -55,10 +55,14 @@ impl Voter {
         self.caught_up_from.filter(|source| self.catching_up && lives(source))?;
         let (me, own) = (view.me(), view.rough_position()?);
         let heard = view.peer(candidate)?.heartbeat.as_ref()?;
+        // A winner that failed to serve is often on a later timeline.
+        if view.revision >= 11 && view.failed_in(candidate) > view.failed_in(me) {
+            return Some(Refusal::CatchingUp);
+        }
         let postgres = heard.postgres.filter(|p| p.timeline == Some(own.lineage.timeline))?;
         let theirs = postgres.received.max(postgres.replayed).map(|lsn| Position { lsn, ..own });
         let (mine, theirs) = (view.contender(me, Some(own)), view.contender(candidate, theirs));
-        choice::keeps_fetching(&view.forecast([mine, theirs]), &mine, &theirs).then_some(Refusal::CatchingUp)
+        view.forecast([mine, theirs]).keeps_fetching(&mine, &theirs).then_some(Refusal::CatchingUp)
     }
 
     pub(super) fn freeze_for(

@@ -7,8 +7,8 @@ use crate::health::readiness::{bars_promotion, is_cut_off};
 use crate::health::replication::election::{is_lossless, would_await};
 use pgfo_api::assessment::{Blocker, BlockerKind, Failover};
 use pgfo_api::status::{Member, Role, State, StatusReport};
+use pgfo_core::MemberView;
 use pgfo_core::instances::postgres_of;
-use pgfo_core::{MemberView, choice};
 use pgfo_events::{MemberId, Position, Refusal, Unelectable};
 use pgfo_story::listed;
 use pgfo_system::runbook::Heading;
@@ -153,7 +153,7 @@ impl Prospects<'_> {
         };
         let copies =
             self.standbys().filter(is_candidate).map(|(id, m)| self.view.contender(id, self.position(id, m)));
-        choice::successor(&self.view.forecast(copies))
+        self.view.forecast(copies).favorite()
     }
 
     /// E7: a standby beyond `failover.lag_max` first fetches the WAL of a standby that is not elected automatically.

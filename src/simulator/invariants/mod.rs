@@ -5,6 +5,7 @@ mod e11_fresh_grants;
 mod e12_started;
 mod e13_stray;
 mod e14_stale;
+mod e18_replayed;
 mod e1_sees;
 mod e2_frozen;
 mod e3_spoilt;
@@ -15,6 +16,7 @@ mod h1_false_failover;
 mod h2_one_per_cause;
 mod h3_ping_pong;
 mod h4_early;
+mod h5_failed_winner;
 mod i1_shown;
 mod i4_serving;
 mod i5_clones;
@@ -217,6 +219,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         e11_fresh_grants::invariant(),
         e12_started::invariant(),
         e14_stale::invariant(),
+        e18_replayed::invariant(),
         g4_successor::invariant(),
         g6_reachable::invariant(),
         q2_new_log::invariant(),
@@ -236,6 +239,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         h2_one_per_cause::invariant(),
         h3_ping_pong::invariant(),
         h4_early::invariant(),
+        h5_failed_winner::invariant(),
         i4_serving::invariant(),
         i1_shown::invariant(),
         i5_clones::invariant(),

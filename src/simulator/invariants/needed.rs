@@ -22,6 +22,9 @@ pub(super) fn reach(
     candidate: MemberId,
     own: Position,
 ) -> Option<Position> {
+    if world.nodes.iter().any(|node| lacks_intact_copy(world, node)) {
+        return None;
+    }
     let is_obtainable = |member: MemberId, theirs: Position| match world.node(member).store {
         Some(_) => world.fetchable(candidate, member).is_some(),
         None => theirs.lineage == own.lineage,
@@ -54,4 +57,19 @@ fn position(world: &World, member: MemberId) -> Option<Position> {
         Some(store) => store.wal.map(|wal| wal.end),
         None => view.rough_position(),
     }
+}
+
+/// E18: returns whether a member has a damaged record that no reachable member has intact.
+fn lacks_intact_copy(world: &World, node: &Node) -> bool {
+    let Some(p) = node.postgres.as_ref().filter(|p| p.intact_until() < p.lsn) else { return false };
+    let has_record = |other: &Node| {
+        let is_known = other.view().is_some_and(|view| {
+            view.registered() && (other.store.is_some() || view.rough_position().is_some())
+        });
+        is_known
+            && world
+                .intact_after(other.id, p.branch, p.intact_until())
+                .is_some_and(|(_, end)| end > p.intact_until())
+    };
+    !world.nodes.iter().any(has_record)
 }

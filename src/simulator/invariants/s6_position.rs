@@ -38,7 +38,7 @@ pub(super) fn invariant() -> Invariant {
                     if opened(p.branch) > opened(winner.branch) {
                         return Err(format!("voter m{} is on a newer history than the winner", voter.0));
                     }
-                    if p.branch == winner.branch && p.lsn > winner.lsn {
+                    if p.branch == winner.branch && p.intact_until() > winner.lsn {
                         let won = format!("m{} won at position {}", member.0, winner.lsn);
                         return Err(format!("{won}, but its voter m{} is at {}", voter.0, p.lsn));
                     }

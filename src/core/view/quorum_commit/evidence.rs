@@ -1,13 +1,16 @@
 //! The positions that prove a candidate to have every acknowledged commit (Q3), and whether this member's own position may serve
 //! as such evidence (Q5).
 
-use crate::{BootNanos, MemberView, Plant, planted};
+use crate::{BootNanos, MemberView, Plant, TAKEOVER_GAP_MAX, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Announcement, Answer, BootId, Decision, Event, Heartbeat, Lsn, MemberId, Message, Observation, Position,
-    ProbeReport, SyncDecision, SyncMessage, SyncObservation, Term,
+    ProbeReport, SyncDecision, SyncMessage, SyncObservation, SyncProof, Term,
 };
 use serde::{Deserialize, Serialize};
+
+/// A slow link transfers this much WAL in about a second.
+const UNLISTED_GAP_MAX: u64 = 1024 * 1024;
 
 /// The evidence that this member has collected as a candidate, and what it knows about the reliability of its own data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -35,6 +38,9 @@ pub struct Evidence {
     /// The same for the last fetch from each member that has ended since the last announcement (Q12).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tried: Vec<(MemberId, Lsn)>,
+    /// The members that were far behind this one in its last proof (Q7).
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lagging: Vec<MemberId>,
 }
 
 /// The progress of data that may have gone back.
@@ -60,10 +66,19 @@ impl MemberView {
         let position = match &self.quorum_commit.store {
             Some(store) => store.range.filter(|_| store.stopped_for >= Some(term)).map(|(_, end)| end),
             None if planted(Plant::UnfrozenPositionProves) => self.rough_position(),
-            None => self.frozen_position(term).or_else(|| self.stopped_primary_position()),
+            None => self.frozen_end(term).or_else(|| self.stopped_primary_position()),
         };
         let intact = !self.may_have_gone_back() && position >= self.quorum_commit.evidence.high_water;
         position.filter(|_| intact || planted(Plant::GoneBackCounts))
+    }
+
+    /// E18: returns the end of the frozen WAL, including a part that cannot be replayed.
+    fn frozen_end(&self, term: Term) -> Option<Position> {
+        let intact = self.frozen_position(term)?;
+        if planted(Plant::DamageHidesCommits) || self.revision < 11 || planted(Plant::PreVotePositionCounts) {
+            return Some(intact);
+        }
+        Some(Position { lsn: self.frozen_at()?.lsn?, ..intact }).max(self.damaged_until())
     }
 
     /// Q5: returns whether the local data may lack WAL that it has confirmed.
@@ -74,7 +89,9 @@ impl MemberView {
     /// Returns whether this member has every acknowledged commit because it recorded the newest state.
     pub fn has_all_commits_as_primary(&self) -> bool {
         let known = self.quorum_commit.evidence.high_water.map(|position| position.lsn);
-        let is_intact = !self.may_have_gone_back() && self.answer().and_then(Answer::lsn) >= known;
+        let is_intact = !self.may_have_gone_back()
+            && self.damaged_until().is_none()
+            && self.answer().and_then(Answer::lsn) >= known;
         let is_behind = self.revision >= 10
             && self.members_ahead().next().is_some()
             && !planted(Plant::PrimaryNeverBehind);
@@ -152,18 +169,21 @@ impl MemberView {
     }
 
     /// Q12: records the beginning of a fetch. A primary that has to fetch WAL of its own timeline has lost that WAL (Q5).
-    fn begin_fetch(&mut self, from: MemberId) {
+    fn begin_fetch(&mut self, from: MemberId, until: Lsn) {
         self.quorum_commit.evidence.fetching = self.standby_lsn().map(|own| (from, own));
         let wrote =
             self.announced().is_some_and(|w| w.primary == self.me() && self.data.lineage == Some(w.lineage));
-        if wrote && !planted(Plant::PrimaryNeverBehind) {
+        let is_repair = self.damaged_until().is_some_and(|end| until <= end.lsn);
+        if wrote && !is_repair && !planted(Plant::PrimaryNeverBehind) {
             self.go_back();
         }
     }
 
     fn conclude_evidence(&mut self, decision: &Decision) {
         match decision {
-            Decision::CatchUpOrdered { from, .. } if self.revision >= 10 => self.begin_fetch(*from),
+            Decision::CatchUpOrdered { from, until, .. } if self.revision >= 10 => {
+                self.begin_fetch(*from, *until)
+            }
             // This member has stopped waiting for the fetch. Another candidate's interruption says nothing about the source.
             Decision::FreezePromised { candidate, .. } if *candidate == self.me() => {
                 self.quorum_commit.evidence.end_fetch();
@@ -189,8 +209,12 @@ impl MemberView {
                 evidence.fetched_from.clear();
             }
             Decision::QuorumCommit(SyncDecision::Proven(proof)) => {
-                evidence.proven = Some((proof.term, proof.own))
+                evidence.proven = Some((proof.term, proof.own));
+                if self.revision >= 11 {
+                    evidence.lagging = lagging_members(proof);
+                }
             }
+            Decision::CandidacyYielded { .. } if self.revision >= 11 => evidence.fetched_from.clear(),
             // The data of an announced primary is the cluster's data.
             Decision::PrimaryAnnounced(_) => evidence.gone_back = None,
             Decision::QuorumCommit(SyncDecision::DiscardOrdered) => self.go_back(),
@@ -298,4 +322,14 @@ impl MemberView {
         let evidence = &mut self.quorum_commit.evidence;
         evidence.high_water = evidence.high_water.max(replayed.map(|lsn| Position { lsn, ..own }));
     }
+}
+
+/// Q7: returns the members that would hold up the winner's first commits. A member that was listed has shown that it keeps up.
+fn lagging_members(proof: &SyncProof) -> Vec<MemberId> {
+    let gap_max = |member| {
+        if proof.state.rule.standbys().contains(member) { TAKEOVER_GAP_MAX } else { UNLISTED_GAP_MAX }
+    };
+    let lagging =
+        proof.positions.iter().filter(|(member, at)| proof.own.lsn.bytes_since(at.lsn) > gap_max(member));
+    lagging.map(|(member, _)| *member).collect()
 }

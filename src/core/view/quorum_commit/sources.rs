@@ -43,7 +43,7 @@ impl MemberView {
     /// Returns the end of the local standby's WAL.
     pub(super) fn standby_lsn(&self) -> Option<Lsn> {
         let probed = self.answer().filter(|answer| answer.in_recovery)?.lsn();
-        probed.max(self.frozen_at().and_then(|frozen| frozen.lsn))
+        probed.max(self.frozen_at().and_then(|frozen| frozen.lsn)).map(|end| self.intact_until(end))
     }
 
     /// Returns whether a member's standby is on the newest winner's timeline, and the local data can continue on that timeline.

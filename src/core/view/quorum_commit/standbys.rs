@@ -283,7 +283,12 @@ impl MemberView {
             Some(SyncRule::Any { standbys, .. }) => standbys.clone(),
             _ if state.rule.count() > 0 => state.rule.standbys().to_vec(),
             Some(SyncRule::Blocked) if state.rule == SyncRule::Blocked || state.policy.strict => {
-                self.settings.others().filter(|member| self.is_expected(*member)).collect()
+                let is_near =
+                    |member| state.policy.strict || !self.quorum_commit.evidence.lagging.contains(&member);
+                self.settings
+                    .others()
+                    .filter(|member| self.is_expected(*member) && is_near(*member))
+                    .collect()
             }
             _ => Vec::new(),
         }
