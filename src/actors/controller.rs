@@ -15,6 +15,7 @@ mod promotion;
 mod promotion_attempt;
 mod promotion_outcome;
 pub(super) mod receiver_password;
+mod replay;
 mod repoint;
 mod restart;
 mod saved_upstream;
@@ -26,11 +27,11 @@ mod synchronize;
 pub(super) mod unguarded;
 mod wal_end;
 mod wal_fetch;
+mod wal_repair;
 pub(super) mod wal_source;
 mod written_wal;
 
 use super::complaint::Complaint;
-use super::complete_records::WholeRecords;
 use super::held::Held;
 use super::observer::Observer;
 use super::peers::Envelope;
@@ -158,7 +159,8 @@ impl PostgresController {
             Self {
                 reconfigured: watch::Sender::new(config.clone()),
                 tools: Tools {
-                    records: Rc::new(WholeRecords::new(config.data_dir.clone(), logger.clone())),
+                    damage: Rc::default(),
+                    wal_trouble: Rc::new(Complaint::new(logger.clone())),
                     config,
                     session: Rc::new(Mutex::new(session)),
                     upstream: Rc::new(RefCell::new(upstream)),
@@ -505,10 +507,6 @@ impl Handler<Perform> for PostgresController {
                 self.begin_promoting(term, async move { tools.replay(term, until).await });
             }
             Effect::Follow { term, primary } => self.begin(async move { tools.follow(term, primary).await }),
-            // Only a witness has no conninfo.
-            Effect::CatchUp { term, from, until } if !tools.config.upstreams.contains_key(&from) => {
-                self.begin(async move { tools.catch_up_from_store(term, from, until).await });
-            }
             Effect::CatchUp { term, from, until } => {
                 self.begin(async move { tools.catch_up(term, from, until).await });
             }

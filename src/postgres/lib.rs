@@ -38,6 +38,7 @@ mod readiness;
 mod receivers;
 pub mod rejoin;
 mod remains;
+mod replay;
 mod replay_delay;
 mod replay_progress;
 mod restart;
@@ -108,6 +109,7 @@ pub use readiness::{
 };
 pub use receivers::BEHIND_BYTES_MAX;
 pub use remains::{Remains, unit_of};
+pub use replay::{ReplayState, ReplayWatch};
 pub use replay_delay::replay_delay;
 pub use replay_progress::{OBSERVED_MAX, REPLAY_QUICK, ReplayProgress, replay_progress};
 pub use restart::{Run, current_run, wal_position};
@@ -135,4 +137,7 @@ pub use transactions::OpenTransaction;
 pub use unlogged::{Unlogged, unlogged};
 pub use version::{MAJOR_MIN, program_major};
 pub use wal_end::{end_of_wal, last_whole_record};
-pub use wal_store::{ImportStart, SetAside, StoreError, TimelineSpan, WalFiles, WalImport, WalLayout};
+pub use wal_store::{
+    ImportStart, LocalWal, RecordScanner, SetAside, StoreError, TimelineSpan, WalDamage, WalFiles, WalImport,
+    WalLayout,
+};

@@ -42,6 +42,11 @@ pub fn end_of_wal(data_dir: &Path, from: Lsn) -> io::Result<Option<Lsn>> {
     Ok(known)
 }
 
+/// Returns the size of a segment and of a page, or `None` if the files in `pg_wal` do not show them.
+pub(crate) fn wal_sizes(wal_dir: &Path) -> io::Result<Option<(u64, u64)>> {
+    Ok(Wal::open(wal_dir)?.map(|wal| (wal.segment_bytes, wal.page_bytes)))
+}
+
 struct Page {
     start: u64,
     flags: u16,
@@ -84,7 +89,7 @@ struct Wal {
 impl Wal {
     fn open(dir: &Path) -> io::Result<Option<Self>> {
         let mut timelines = Vec::new();
-        let mut sample = None;
+        let mut samples = Vec::new();
         for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
             let name = entry.file_name();
@@ -93,18 +98,23 @@ impl Wal {
                 continue;
             };
             timelines.push(timeline);
-            sample.get_or_insert(entry.path());
+            // One file may be truncated.
+            if samples.len() < 2
+                && let Some(file) = if_there(File::open(entry.path()))?
+            {
+                samples.push((file.metadata()?.len(), file));
+            }
         }
-        let Some(sample) = sample else { return Ok(None) };
+        let Some((segment_bytes, file)) = samples.into_iter().max_by_key(|(length, _)| *length) else {
+            return Ok(None);
+        };
         timelines.sort_unstable_by(|a, b| b.cmp(a));
         timelines.dedup();
-        let file = File::open(sample)?;
         let mut header = [0; LONG_HEADER_BYTES as usize];
         file.read_exact_at(&mut header, 0)?;
         let page_bytes = wal::number(&header[36..]);
         // A preallocated file that was never written is empty.
         let page_bytes = if page_bytes.is_power_of_two() { page_bytes } else { PAGE_BYTES };
-        let segment_bytes = file.metadata()?.len();
         let fits = segment_bytes.is_power_of_two() && (4_096..=segment_bytes).contains(&page_bytes);
         let dir = dir.to_path_buf();
         Ok(fits.then_some(Self { dir, timelines, segment_bytes, page_bytes, page: None }))
@@ -128,7 +138,7 @@ impl Wal {
             let Some(file) = if_there(File::open(path))? else { continue };
             let mut bytes = vec![0; usize::try_from(self.page_bytes).unwrap_or(8_192)];
             file.read_exact_at(&mut bytes, start % self.segment_bytes)?;
-            if let Some(PageHeader { flags, left }) = PageHeader::parse(&bytes, start) {
+            if let Some(PageHeader { flags, left, .. }) = PageHeader::parse(&bytes, start) {
                 return Ok(Some(Page { start, flags, left, bytes }));
             }
         }

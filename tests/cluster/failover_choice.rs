@@ -76,6 +76,8 @@ fn what_a_priority_zero_standby_has_more_is_fetched_first() {
     behind.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
     behind.query("SELECT pg_reload_conf()").unwrap();
     cluster.wait_streaming(primary, 1, within(10)).unwrap();
+    // Less WAL would come from the daemon, and need no slot.
+    primary.query("SELECT pg_logical_emit_message(true, 'filler', repeat('x', 17 << 20))").unwrap();
     primary.query("INSERT INTO kept SELECT generate_series(1, 1000)").unwrap();
     wait_received(&cluster, primary, ahead);
 

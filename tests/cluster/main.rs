@@ -12,6 +12,7 @@ mod copies;
 #[cfg(feature = "fault-injection")]
 mod daemon_killed;
 mod daemon_restart;
+mod damaged_wal;
 mod demo_acts;
 mod demo_cluster;
 mod drivers;

@@ -12,7 +12,7 @@ const SYNCHRONOUS: &str = "SELECT string_agg(application_name, ' ' ORDER BY appl
     FROM pg_stat_replication WHERE sync_state = 'quorum'";
 
 /// Waits until exactly these members confirm the primary's commits, and the setting names no other.
-fn await_synchronous(cluster: &Cluster, primary: &Node, names: &str) {
+pub(crate) fn await_synchronous(cluster: &Cluster, primary: &Node, names: &str) {
     let seen = || {
         let setting = primary.query_one("SHOW synchronous_standby_names").map_err(|e| e.to_string())?;
         let found = primary.query_one(SYNCHRONOUS).map_err(|e| e.to_string())?;
@@ -36,7 +36,7 @@ fn await_recorded(cluster: &Cluster, nodes: [&Node; 2]) {
     cluster.wait_until("the synchronous state to name the witness", within(15), seen).unwrap();
 }
 
-fn await_status(cluster: &Cluster, node: &Node, words: &str, is_there: bool) {
+pub(crate) fn await_status(cluster: &Cluster, node: &Node, words: &str, is_there: bool) {
     let seen = || match node.status().map_err(|e| e.to_string())?.raw.to_string() {
         status if status.contains(words) == is_there => Ok(()),
         status => Err(status),

@@ -4,16 +4,50 @@
 use super::commands::ended;
 use super::operations::{QUERY_TIMEOUT, Tools};
 use super::slots::Slot;
-use pgfo_events::{Answer, CommandRun, FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, Term};
+use pgfo_events::{Answer, CommandRun, FollowOutcome, Lsn, MemberId, Observation, Term};
 use pgfo_postgres::{CommandEnd, Followed, Obstacle, OperationError};
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How often a standby that does not stream yet is checked for damaged WAL.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Tools {
     pub(super) async fn follow(&self, term: Term, primary: MemberId) {
         let mut commands = Vec::new();
-        let outcome = self.follow_now(primary, &mut commands).await;
+        let outcome = self.follow_and_repair(primary, &mut commands).await;
         self.observer.report(Observation::FollowCompleted { term, outcome, commands }).await;
         self.drop_left_slots().await;
+    }
+
+    /// E18: replay may reach damaged WAL at any time before the standby streams.
+    async fn follow_and_repair(&self, primary: MemberId, commands: &mut Vec<CommandRun>) -> FollowOutcome {
+        let (mut session, mut damage) = (self.second_session(), None);
+        let mut repair = async || {
+            damage =
+                self.repair_from_any(&mut session, self.until(self.config.follow_timeout)).await.or(damage);
+        };
+        if self.damage.get().is_some() {
+            repair().await;
+        }
+        let repairing = async {
+            loop {
+                sleep(REPAIR_INTERVAL).await;
+                repair().await;
+            }
+        };
+        let outcome = tokio::select! {
+            outcome = self.follow_now(primary, commands) => outcome,
+            never = repairing => never,
+        };
+        if matches!(outcome, FollowOutcome::Streaming { .. }) {
+            return outcome;
+        }
+        repair().await;
+        // The WAL receiver of a damaged standby exits repeatedly, like that of a diverged one.
+        damage.map_or(outcome, |damage| FollowOutcome::Failed {
+            why: format!("replay stopped at damaged WAL at {}", damage.at),
+        })
     }
 
     async fn follow_now(&self, primary: MemberId, commands: &mut Vec<CommandRun>) -> FollowOutcome {
@@ -115,23 +149,18 @@ impl Tools {
         })
     }
 
-    /// E7: streams from another standby up to a position, then freezes again.
-    pub(super) async fn catch_up(&self, term: Term, from: MemberId, until: Lsn) {
-        let deadline = self.until(self.config.follow_timeout);
-        let slot = self.provide_slot(from).await;
-        let mut outcome = self.point_at(from, None, &slot, true, deadline).await;
-        if let FollowOutcome::Streaming { timeline, .. } = outcome {
-            outcome = self.await_position(timeline, until, deadline).await;
-        }
-        let frozen = self.freeze_now().await;
-        if let FreezeOutcome::NotObserved { why } = frozen {
-            outcome = FollowOutcome::Unknown { why };
-        }
-        self.observer.report(Observation::CatchUpCompleted { term, outcome }).await;
-        if let Slot::Made(name) = slot {
-            // The next operation, such as the promotion, neither waits for this task nor aborts it.
-            let tools = self.clone();
-            actix::spawn(async move { tools.drop_slot_at(from, &name).await });
+    /// E7: streams from another standby up to a position. The caller freezes the standby again, and drops the `slot`.
+    pub(super) async fn stream_from(
+        &self,
+        from: MemberId,
+        until: Lsn,
+        slot: &mut Slot,
+        deadline: Instant,
+    ) -> FollowOutcome {
+        *slot = self.provide_slot(from).await;
+        match self.point_at(from, None, slot, true, deadline).await {
+            FollowOutcome::Streaming { timeline, .. } => self.await_position(timeline, until, deadline).await,
+            other => other,
         }
     }
 

@@ -3,9 +3,16 @@
 
 use super::operations::Tools;
 use super::saved_upstream;
-use pgfo_events::{FreezeOutcome, Observation, Term};
-use pgfo_postgres::{ConnInfo, UpstreamSettings};
-use tokio::time::timeout_at;
+use super::wal_repair::has_replayed_all;
+use pgfo_events::{FreezeOutcome, Lsn, Observation, SystemId, Term};
+use pgfo_postgres::{
+    ConnInfo, Frozen, OperationError, Outcome, ReplayWatch, Session, StartupWait, UpstreamSettings, WalDamage,
+};
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// A startup process that stays awake for this long has read the next record, and is held up by something else.
+const AWAKE_MIN: Duration = Duration::from_millis(100);
 
 impl Tools {
     pub(super) async fn freeze(&self, term: Term) {
@@ -34,25 +41,68 @@ impl Tools {
             }
             Err(why) => return self.not_frozen(why.to_string()),
         }
-        match session.freeze(deadline).await {
-            Ok(frozen) => {
+        let frozen = async {
+            loop {
+                let frozen = session.freeze(deadline).await?;
                 // The data directory may have been replaced since the last probe.
-                let system_id = session.system_id(deadline).await;
-                drop(session);
-                let received = self.records.of(frozen.replay, frozen.receive, deadline).await;
-                match system_id {
-                    Ok(system_id) => FreezeOutcome::FrozenAt {
-                        lsn: received.max(frozen.replay),
-                        received: frozen.receive.is_some(),
-                        settled: frozen.startup_wait.has_replayed_local_wal(),
-                        system_id,
-                        timeline: frozen.timeline,
-                    },
-                    Err(why) => self.not_frozen(format!("could not read the system identifier: {why}")),
+                let system_id = session.system_id(deadline).await?;
+                if let Some(outcome) = self.position(&mut session, &frozen, system_id, deadline).await? {
+                    return Outcome::Ok(outcome);
                 }
             }
-            Err(why) => self.not_frozen(why.to_string()),
+        };
+        frozen.await.unwrap_or_else(|why| self.not_frozen(why.to_string()))
+    }
+
+    /// E18: determines where the WAL of a frozen standby ends, and whether replay has stopped before that. Returns `None` if the
+    /// startup process was only asleep, so that the observation is outdated.
+    async fn position(
+        &self,
+        session: &mut Session,
+        frozen: &Frozen,
+        system_id: SystemId,
+        deadline: Instant,
+    ) -> Outcome<Option<FreezeOutcome>> {
+        let Frozen { receive, replay, timeline, startup_wait, .. } = *frozen;
+        let ends_at = |lsn: Option<Lsn>| {
+            let settled = startup_wait.has_replayed_local_wal() && replay >= lsn;
+            Some(FreezeOutcome::FrozenAt { lsn, received: receive.is_some(), settled, system_id, timeline })
+        };
+        let Some(replayed) = replay else { return Ok(ends_at(receive)) };
+        let sleeps = startup_wait == StartupWait::RetrieveRetryInterval;
+        // Replay that is paused or delayed has not reached the damage that was found.
+        let known = self.damage.get().filter(|damage| damage.at >= replayed && !sleeps);
+        self.damage.set(known);
+        if known.is_none() && has_replayed_all(replayed, receive) {
+            return Ok(ends_at(replay));
         }
+        let at = known.map_or(replayed, |damage| damage.at);
+        let read = self.read_wal(system_id, timeline, deadline, move |wal| {
+            if !startup_wait.has_replayed_local_wal() && known.is_none() {
+                return Ok((wal.received_end(at, receive.unwrap_or(at))?, true));
+            }
+            let end = wal.end(at, receive)?;
+            Ok((end, end == at || wal.continues_at(at)?))
+        });
+        let (end, is_readable) = match read.await {
+            Ok(read) => read,
+            Err(why @ OperationError::Unknown(_)) if receive <= replay => return Err(why),
+            // All received WAL then counts, and a winner has to replay it.
+            Err(why) => {
+                self.wal_trouble.say("could not determine where the last complete WAL record ends", &why);
+                (receive.unwrap_or(at).max(at), true)
+            }
+        };
+        if is_readable && (!sleeps || end == replayed) {
+            self.damage.set(None);
+            // The known damage may have been that of data that was replaced since.
+            return Ok(ends_at(Some(end)).filter(|_| known.is_none()));
+        }
+        if is_readable && !stays_at(session, replayed, deadline).await? {
+            return Ok(None);
+        }
+        self.damage.set(Some(WalDamage { at, end }));
+        Ok(Some(FreezeOutcome::Damaged { replayed: at, end, system_id, timeline }))
     }
 
     fn not_frozen(&self, why: String) -> FreezeOutcome {
@@ -99,5 +149,20 @@ impl Tools {
         })?;
         *self.saved.borrow_mut() = Some(settings.clone());
         Ok(())
+    }
+}
+
+/// Wakes the startup process, and returns whether it rejects the record at `replayed`.
+async fn stays_at(session: &mut Session, replayed: Lsn, deadline: Instant) -> Outcome<bool> {
+    let (mut watch, mut slept) = (ReplayWatch::default(), Instant::now());
+    loop {
+        let state = session.replay_state(deadline).await?;
+        if state.may_be_idle() {
+            slept = Instant::now();
+        }
+        if state.replayed != replayed || slept.elapsed() >= AWAKE_MIN || watch.has_stalled(&state) {
+            return Ok(watch.has_stalled(&state));
+        }
+        session.wake_replay(&state, &mut watch, deadline).await?;
     }
 }

@@ -7,7 +7,6 @@ use super::promotion_attempt::Attempt;
 use super::written_wal::Written;
 use crate::answer::answer_of;
 use crate::complaint::Complaint;
-use crate::complete_records::WholeRecords;
 use crate::held::Held;
 use crate::observer::Observer;
 use crate::peers::Envelope;
@@ -15,7 +14,9 @@ use crate::poolers::Poolers;
 use pgfo_core::{Nanos, Watch};
 use pgfo_events::{Announcement, Answer, FenceOutcome, FenceReason, Observation};
 use pgfo_peer::PeerHandle;
-use pgfo_postgres::{Postmaster, PostmasterError, Session, Sweep, UpstreamSettings, kill_leftovers};
+use pgfo_postgres::{
+    Postmaster, PostmasterError, RecordScanner, Session, Sweep, UpstreamSettings, WalDamage, kill_leftovers,
+};
 use pgfo_system::os;
 use slog::Logger;
 use std::cell::{Cell, RefCell};
@@ -48,9 +49,11 @@ pub(super) struct Tools {
     pub(super) peers: PeerHandle<Envelope>,
     pub(super) poolers: Poolers,
     pub(super) fetcher: super::wal_source::WalFetcher,
-    pub(super) fetched: Rc<Cell<Option<Written>>>,
-    /// Determines how much of the received WAL counts.
-    pub(super) records: Rc<WholeRecords>,
+    pub(super) fetched: Rc<Cell<Option<(Written, RecordScanner)>>>,
+    /// The damage that the last freeze or replay has found, until it is overwritten (E18).
+    pub(super) damage: Rc<Cell<Option<WalDamage>>>,
+    /// Why `pg_wal` cannot be checked or repaired.
+    pub(super) wal_trouble: Rc<Complaint>,
     /// Problems with the operator's configuration, shown in the status.
     pub(super) notes: Notes,
     /// Why the check for leftover recovery targets fails.
@@ -69,6 +72,11 @@ pub(super) struct Tools {
 impl Tools {
     pub(super) fn until(&self, length: Duration) -> Instant {
         Instant::now() + length
+    }
+
+    /// Returns a session for observing an operation that holds the first one. It connects when it is first used.
+    pub(super) fn second_session(&self) -> Session {
+        Session::new(self.config.local.clone(), &self.config.data_dir)
     }
 
     /// The newest winner that was announced.

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The message logged when sessions are terminated for a promotion.
-const HELD_UP: &str = "terminated sessions on the standby that were blocking its promotion";
+pub(super) const HELD_UP: &str = "terminated sessions on the standby that were blocking its promotion";
 /// The message logged when the archive could not be queried.
 const ARCHIVE_SILENT: &str = "timed out checking which timelines exist in the WAL archive: the archive may contain another primary's timeline \
      with the same number, which archive_command will then refuse to overwrite";

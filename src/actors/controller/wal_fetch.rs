@@ -1,27 +1,32 @@
-//! Fetches the WAL that the local standby lacks from a witness's WAL store, and has it replayed (Q9). The standby stays frozen
-//! meanwhile, so it receives nothing else.
+//! Fetches the WAL that a candidate lacks, and has it replayed (E7, Q9). The WAL comes from the source's daemon, so it is verified
+//! before it is written, the source's PostgreSQL need not be reachable, and the candidate stays frozen.
 
-use super::operations::Tools;
+use super::operations::{QUERY_TIMEOUT, Tools};
+use super::slots::Slot;
 use super::wal_source::StoredWal;
 use super::written_wal::Written;
-use pgfo_events::{FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, ReplayOutcome, Term};
-use pgfo_postgres::{OperationError, Outcome, WalImport};
+use pgfo_events::{FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, Term};
+use pgfo_postgres::{Connector, ImportStart, OperationError, Outcome, WalImport};
+use slog::info;
 use std::io;
-use tokio::time::{Instant, timeout_at};
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// More WAL than this is streamed if possible, because each part that a daemon sends costs a round trip.
+const STREAMED_BYTES_MIN: u64 = 16 << 20;
+/// A stream that delivers nothing for this long is given up in favor of the source's daemon.
+const STREAM_STALL_MAX: Duration = Duration::from_secs(2);
+const STREAMS: &str = "streaming the missing WAL, because the source's daemon did not deliver it";
+
+fn failed(why: impl std::fmt::Display) -> OperationError {
+    OperationError::Failed(format!("could not fetch WAL: {why}"))
+}
 
 impl Tools {
-    pub(super) async fn replay(&self, term: Term, until: Lsn) {
-        let deadline = self.until(self.config.promote_timeout);
-        let outcome = match self.session.lock().await.replay_import(until, deadline).await {
-            Ok(_) => ReplayOutcome::Reached,
-            Err(why) => ReplayOutcome::Unknown { why: why.to_string() },
-        };
-        self.observer.report(Observation::ReplayCompleted { term, outcome }).await;
-    }
-
-    pub(super) async fn catch_up_from_store(&self, term: Term, witness: MemberId, until: Lsn) {
-        let deadline = self.until(self.config.follow_timeout);
-        let fetched = timeout_at(deadline, self.fetch(witness, until, deadline)).await;
+    pub(super) async fn catch_up(&self, term: Term, from: MemberId, until: Lsn) {
+        let (deadline, mut slot) = (self.until(self.config.follow_timeout), Slot::Kept);
+        let fetched = timeout_at(deadline, self.fetch(from, until, &mut slot, deadline)).await;
         let mut outcome = match fetched {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(OperationError::Failed(why))) => FollowOutcome::Failed { why },
@@ -34,53 +39,181 @@ impl Tools {
             outcome = FollowOutcome::Unknown { why };
         }
         self.observer.report(Observation::CatchUpCompleted { term, outcome }).await;
+        if let Slot::Made(name) = slot {
+            // The next operation, such as the promotion, neither waits for this task nor aborts it.
+            let tools = self.clone();
+            actix::spawn(async move { tools.drop_slot_at(from, &name).await });
+        }
     }
 
-    async fn fetch(&self, witness: MemberId, until: Lsn, deadline: Instant) -> Outcome<FollowOutcome> {
-        let failed =
-            |why: String| OperationError::Failed(format!("could not fetch WAL from the WAL store: {why}"));
-        let prepared = async { self.session.lock().await.prepare_import(deadline).await };
-        let (stored, start) = tokio::join!((self.fetcher.describe)(witness), prepared);
-        let (StoredWal { layout, begin, end }, start) = (stored.map_err(failed)?, start?);
-        // E3: the core has compared the histories for the position that the store had when it was stopped.
+    async fn fetch(
+        &self,
+        from: MemberId,
+        until: Lsn,
+        slot: &mut Slot,
+        deadline: Instant,
+    ) -> Outcome<FollowOutcome> {
+        // Only a witness has no conninfo.
+        let has_postgres = self.config.upstreams.contains_key(&from);
+        let source = match self.describe_source(from).await {
+            Err(why) if has_postgres && self.damage.get().is_none() => {
+                info!(self.logger, "{}", STREAMS; "why" => %why);
+                return Ok(self.stream_from(from, until, slot, deadline).await);
+            }
+            other => other?,
+        };
+        // A data member describes its WAL as of its last probe.
+        if !has_postgres && source.end.lsn < until {
+            return Err(failed(format!("the WAL store ends before {until}")));
+        }
+        let mut may_stream = has_postgres && !source.is_damaged;
+        loop {
+            // The local WAL includes that of an import that was interrupted.
+            if self.damage.get().is_none() {
+                self.await_replay(None, deadline).await?;
+            }
+            let found = self.find_damage(&mut *self.session.lock().await, deadline).await?;
+            if let Some((wal, mut damage)) = found {
+                self.repair(&wal, &mut damage, (from, &source), until, deadline).await?;
+                let state = self.session.lock().await.replay_state(deadline).await?;
+                // The next freeze counts received WAL without its replay, which may be delayed.
+                if damage.at >= until && state.received >= Some(damage.at) {
+                    return Ok(FollowOutcome::Streaming { timeline: state.timeline, lsn: Some(damage.at) });
+                }
+                self.await_replay(Some(damage.at), deadline).await?;
+            }
+            let replayed = self.await_replay(None, deadline).await?.replayed;
+            let is_far = until.bytes_since(replayed) > STREAMED_BYTES_MIN;
+            if !(may_stream && is_far && self.accepts_connections(from).await) {
+                match self.import((from, &source), until, deadline).await {
+                    Err(why) if may_stream => info!(self.logger, "{}", STREAMS; "why" => %why),
+                    other => return other,
+                }
+            }
+            may_stream = false;
+            tokio::select! {
+                outcome = self.stream_from(from, until, slot, deadline) => if let FollowOutcome::Streaming { .. } = outcome {
+                    return Ok(outcome);
+                },
+                () = self.await_stall() => {}
+            }
+            if let FreezeOutcome::NotObserved { why } = self.freeze_now().await {
+                return Err(OperationError::Unknown(why));
+            }
+        }
+    }
+
+    async fn accepts_connections(&self, member: MemberId) -> bool {
+        let connector =
+            self.config.upstreams.get(&member).map(|(_, conninfo)| Connector::new(conninfo.clone()));
+        let Some(Ok(connector)) = connector else { return false };
+        connector.open(None, self.until(QUERY_TIMEOUT)).await.is_ok()
+    }
+
+    /// Returns when the standby has stopped receiving WAL, or cannot be queried.
+    async fn await_stall(&self) {
+        let (mut session, mut last) = (self.second_session(), None);
+        loop {
+            let now =
+                session.replay_state(self.until(STREAM_STALL_MAX)).await.ok().map(|state| state.received);
+            if last.replace(now) == Some(now) {
+                return;
+            }
+            sleep(STREAM_STALL_MAX).await;
+        }
+    }
+
+    /// Asks a member for its WAL, which must belong to the history of the announced winners (E3).
+    pub(super) async fn describe_source(&self, from: MemberId) -> Outcome<StoredWal> {
+        let source = (self.fetcher.describe)(from).await.map_err(failed)?;
+        let (layout, lineage) = (&source.layout, source.end.lineage);
         let is_known = self.winner().is_some_and(|winner| {
             // An earlier winner may have used the same timeline ID.
-            let is_twin = end.lineage.timeline == winner.lineage.timeline && end.lineage != winner.lineage;
-            winner.system_id == layout.system_id && end.lineage.opened <= winner.lineage.opened && !is_twin
+            let is_twin = lineage.timeline == winner.lineage.timeline && lineage != winner.lineage;
+            winner.system_id == layout.system_id && lineage.opened <= winner.lineage.opened && !is_twin
         });
-        let is_ancestor = layout.timelines.iter().any(|span| span.timeline == start.timeline);
-        if !layout.is_valid() || !is_known || !is_ancestor || end.lsn < until {
-            return Err(failed(format!("it does not continue this standby's WAL up to {until}")));
+        (layout.is_valid() && is_known)
+            .then_some(source)
+            .ok_or_else(|| failed("the source has another timeline history"))
+    }
+
+    /// Appends the source's WAL to the local WAL, and has it replayed.
+    async fn import(
+        &self,
+        (from, source): (MemberId, &StoredWal),
+        until: Lsn,
+        deadline: Instant,
+    ) -> Outcome<FollowOutcome> {
+        let (StoredWal { layout, begin, .. }, state) = (source, self.await_replay(None, deadline).await?);
+        let (replayed, timeline) = (state.replayed, state.timeline);
+        if !layout.timelines.iter().any(|span| span.timeline == timeline) {
+            return Err(failed(format!("the source does not continue this standby's WAL up to {until}")));
         }
         // The standby may have the first part of a record that it cannot replay yet.
-        if Some(begin) > start.received && begin.bytes_since(start.replayed) > layout.segment_bytes {
+        if Some(*begin) > state.received && begin.bytes_since(replayed) > layout.segment_bytes {
             return Err(failed(format!(
-                "it begins at {begin}, but this standby's WAL ends at {}",
-                start.replayed
+                "the source begins at {begin}, but this standby's WAL ends at {replayed}"
             )));
         }
-        let import = WalImport::new(&self.config.data_dir, layout, start, until);
-        let written = Written::resume(self.fetched.get(), end.lineage, import.first_needed().max(begin));
-        let (timeline, mut at) = (import.timeline(), written.until);
-        let unwritten = |why: io::Error| OperationError::Failed(format!("could not write to pg_wal: {why}"));
-        // Each part is written while the next one is fetched.
-        let mut writing = tokio::task::spawn_blocking(move || Ok(import));
-        while at < until {
-            let bytes = (self.fetcher.read)(witness, end.lineage, at, until).await.map_err(failed)?;
-            let next = Lsn(at.0 + bytes.len() as u64);
-            if next == at || next > until {
-                return Err(failed(format!("it sent {} bytes at {at}", bytes.len())));
-            }
-            let mut import: WalImport =
-                writing.await.map_err(io::Error::from).flatten().map_err(unwritten)?;
-            self.fetched.set(Some(Written { until: at, ..written }));
-            writing = tokio::task::spawn_blocking(move || import.write(at, &bytes).map(|()| import));
-            at = next;
+        let archives = self.session.lock().await.archives_always(deadline).await?;
+        // If the startup process is not visible, received WAL may still await its replay.
+        let unreplayed = state.received.filter(|_| !state.wait.has_replayed_local_wal());
+        let start = ImportStart { replayed, end: unreplayed.unwrap_or(replayed), timeline, archives };
+        let mut import = WalImport::new(&self.config.data_dir, layout.clone(), start, until);
+        if import.needs() < *begin {
+            import.begin_with_segment(*begin);
         }
-        writing.await.map_err(io::Error::from).flatten().map_err(unwritten)?;
+        let timeline = import.timeline();
+        let verified = self.copy((from, source), import, until, until).await?;
+        let lsn = self.await_replay(Some(verified.min(until)), deadline).await?.replayed;
+        if lsn < until {
+            // Streaming would only copy the damage.
+            return Ok(FollowOutcome::Failed { why: format!("the source has no intact WAL at {verified}") });
+        }
+        Ok(FollowOutcome::Streaming { timeline, lsn: Some(lsn) })
+    }
+
+    /// Copies WAL before `until`, and returns the end of the verified records. It stops when that end has reached `enough`, or at
+    /// an invalid record.
+    pub(super) async fn copy(
+        &self,
+        (from, source): (MemberId, &StoredWal),
+        mut import: WalImport,
+        enough: Lsn,
+        until: Lsn,
+    ) -> Outcome<Lsn> {
+        let lineage = source.end.lineage;
+        // A repair must not rely on what was written before.
+        let earlier = self.fetched.take().filter(|_| enough == until);
+        let written = Written::resume(earlier.as_ref().map(|it| it.0), lineage, import.needs());
+        if let Some((_, progress)) = earlier.filter(|it| it.0 == written) {
+            import.resume(progress);
+        }
+        let read = async |at: Lsn| {
+            let bytes = (self.fetcher.read)(from, lineage, at, until).await.map_err(failed)?;
+            let fits = (1..=until.bytes_since(at)).contains(&(bytes.len() as u64));
+            fits.then_some(bytes)
+                .ok_or_else(|| failed(format!("the source sent a part of the wrong size at {at}")))
+        };
+        let (mut next, mut is_valid) = (None, true);
+        while is_valid && import.needs() < until && (enough == until || import.verified() < enough) {
+            let at = import.needs();
+            self.fetched.set(import.progress().map(|progress| (Written { until: at, ..written }, progress)));
+            let bytes = match next.take() {
+                Some(bytes) => bytes,
+                None => read(at).await,
+            }?;
+            let ends = Lsn(at.0 + bytes.len() as u64);
+            let writing = spawn_blocking(move || import.append(&bytes).map(|is_valid| (import, is_valid)));
+            // Each part is written while the next one is fetched.
+            if ends < enough {
+                next = Some(read(ends).await);
+            }
+            let unwritten = |why| OperationError::Failed(format!("could not write to pg_wal: {why}"));
+            (import, is_valid) = writing.await.map_err(io::Error::from).flatten().map_err(unwritten)?;
+        }
         // If replay rejects this WAL, the next attempt fetches all of it again.
         self.fetched.set(None);
-        let lsn = self.session.lock().await.replay_import(until, deadline).await?;
-        Ok(FollowOutcome::Streaming { timeline, lsn: Some(lsn) })
+        Ok(import.verified())
     }
 }

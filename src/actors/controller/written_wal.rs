@@ -1,4 +1,4 @@
-//! Remembers how far a fetch from a WAL store has come (Q9).
+//! Remembers how far a fetch of WAL has come (Q9).
 
 use pgfo_events::{Lineage, Lsn};
 

@@ -23,7 +23,7 @@ use crate::tasks::shadow::{suppose_a_guard, watch_others};
 use crate::tasks::slot_sync::SlotSyncTask;
 use crate::tasks::standby_settings;
 use crate::tasks::{vip, vip_clients};
-use crate::wal_store::{self, LoginChecks, SharedFiles, StoreParts, StoreTask};
+use crate::wal_store::{self, LoginChecks, OwnWal, SharedFiles, StoreParts, StoreTask};
 use pgfo_actors::{
     PoolerDrivers, StorageWatch, Watchdog, beat, listen_to_peers, run_readiness_checks, sleep_about,
     spawn_vital, watch_postmaster,
@@ -275,6 +275,10 @@ pub(super) fn maintain_postgres(
         logger: logger.clone(),
     };
     spawn_vital("standby history check", logger, history.run());
+
+    let wal = Rc::new(OwnWal::new(&postgres.data_directory, parts.view.clone()));
+    wal_store::serve_own(&parts.calls, &wal);
+    spawn_vital("check for damaged WAL", logger, wal.watch(parts.findings.clone(), logger.clone()));
 
     let gap = ArchiveGapWatch {
         config: configured.subscribe(),

@@ -185,7 +185,7 @@ impl Parts {
                 notes: notes.clone(),
                 guard: guard_in,
                 poolers: poolers.clone(),
-                fetcher: crate::wal_store::fetcher(&calls),
+                fetcher: crate::wal_store::fetcher(&calls, published_view.clone()),
                 shadow: config.shadow.then_some(taken),
             },
         };

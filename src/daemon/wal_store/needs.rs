@@ -12,6 +12,8 @@ pub(super) struct Needs {
     last: BTreeMap<MemberId, Option<Lsn>>,
     /// A standby that has just restarted reports less WAL than it has.
     highest: BTreeMap<MemberId, Lsn>,
+    /// A standby needs received WAL again if its copy turns out to be damaged (E18).
+    replayed: BTreeMap<MemberId, Lsn>,
 }
 
 impl Needs {
@@ -19,6 +21,7 @@ impl Needs {
         let has_data = |member: MemberId| !view.settings.is_witness(member) && !view.has_left(member);
         self.last.retain(|member, _| has_data(*member));
         self.highest.retain(|member, _| has_data(*member));
+        self.replayed.retain(|member, _| has_data(*member) && *member != winner.primary);
         for member in view.settings.others().filter(|member| has_data(*member)) {
             // The last heartbeat of a member that was removed and added again may be that of its former host.
             let peer = view.peer(member).filter(|peer| peer.connected || !view.is_awaited(member));
@@ -26,6 +29,8 @@ impl Needs {
             let known = self.last.entry(member).or_default();
             let is_primary = member == winner.primary;
             *known = state.and_then(|state| position(&state, is_primary, layout)).or(*known);
+            let standby = state.filter(|state| !is_primary && state.in_recovery == Some(true));
+            self.replayed.extend(standby.and_then(|state| Some((member, state.replayed?))));
             let highest = self.highest.entry(member).or_default();
             *highest = known.unwrap_or_default().max(*highest);
         }
@@ -47,6 +52,11 @@ impl Needs {
     /// Returns the position up to which every data member has the WAL, or `None` if a position is unknown.
     pub(super) fn all_have(&self) -> Option<Lsn> {
         self.last.values().copied().min().flatten()
+    }
+
+    /// Returns the lowest position up to which a standby has replayed.
+    pub(super) fn all_replayed(&self) -> Option<Lsn> {
+        self.replayed.values().copied().min()
     }
 
     /// Returns the known positions of the members other than the primary.
@@ -96,9 +106,11 @@ mod tests {
         let mut needs = Needs {
             last: [(primary, Some(Lsn(900))), (restarted, Some(Lsn(100))), (behind, Some(Lsn(200)))].into(),
             highest: [(primary, Lsn(900)), (restarted, Lsn(800)), (behind, Lsn(200))].into(),
+            ..Needs::default()
         };
         assert!(!needs.all_lack(primary, begin) && !needs.is_reached(primary, begin));
-        let mut forked = Needs { last: needs.last.clone(), highest: needs.highest.clone() };
+        let mut forked =
+            Needs { last: needs.last.clone(), highest: needs.highest.clone(), ..Needs::default() };
         forked.forget_after(Lsn(400));
         assert!(forked.all_lack(primary, begin) && forked.of(primary) == Some(Lsn(400)));
         needs.last.remove(&restarted);

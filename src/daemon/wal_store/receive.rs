@@ -277,8 +277,9 @@ impl StoreTask {
             if let Ok(batch) = timeout_at(upkeep_at, link.receive(at)).await {
                 let batch = batch?;
                 let (ends, is_empty) = (Lsn(at.0 + batch.bytes.len() as u64), batch.bytes.is_empty());
-                if ends.bytes_since(begin) > self.size_max() {
-                    begin = self.prune(winner).await?.0;
+                let needs_file = layout.segment_start(ends.0) != layout.segment_start(at.0);
+                if needs_file || ends.bytes_since(begin) > self.size_max() {
+                    begin = self.prune(winner, ends).await?.0;
                     if ends.bytes_since(begin) > self.size_max() {
                         return Err(Interruption::Fails(Failure::SizeLimit));
                     }
@@ -298,7 +299,7 @@ impl StoreTask {
                 if !self.verify().await {
                     return Err(Interruption::OtherServer);
                 }
-                begin = self.prune(winner).await?.0;
+                begin = self.prune(winner, at).await?.0;
                 // A winner that is elected again continues on the same connection.
                 let newest = self.parts.view.borrow().announced().copied();
                 let term = newest.filter(|it| it.lineage == winner.lineage).unwrap_or(*winner).term;
@@ -445,13 +446,16 @@ impl StoreTask {
         Ok(at)
     }
 
-    /// Removes the WAL that every data member has, and returns where the store begins and ends.
-    async fn prune(&mut self, winner: &Announcement) -> io::Result<(Lsn, Lsn)> {
+    /// Removes the WAL that every data member has replayed, and returns where the store begins and ends. WAL that they have only
+    /// received is also removed if the store needs the room to grow to `ends`.
+    async fn prune(&mut self, winner: &Announcement, ends: Lsn) -> io::Result<(Lsn, Lsn)> {
         if let Some(layout) = &self.layout {
             self.needs.update(&self.parts.view.borrow(), winner, layout);
         }
         let needed = self.needs.all_have().unwrap_or_default();
-        self.change(move |files| files.prune(needed).map(|()| files.bounds())).await
+        let (wanted, size_max) = (self.needs.all_replayed().unwrap_or(needed), self.size_max());
+        self.change(move |files| files.make_room(needed, wanted, ends, size_max).map(|()| files.bounds()))
+            .await
     }
 
     fn size_max(&self) -> u64 {

@@ -1,18 +1,22 @@
-//! The calls by which a candidate fetches WAL from a witness's store.
+//! The calls by which a standby fetches WAL from a witness's store, or from a data member's `pg_wal`.
 
+use super::own_wal::OwnWal;
 use super::shared::SharedFiles;
 use crate::calls::Calls;
+use crate::calls::permission::not_from_witness;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pgfo_actors::{StoredWal, WalFetcher};
 use pgfo_api::call::Call;
 use pgfo_api::upgrade::Upgraded;
+use pgfo_core::MemberView;
 use pgfo_events::{Lineage, Lsn};
 use pgfo_system::control::ControlError;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// The most WAL in one reply. Heartbeats share the connection, and wait for at most one reply.
 const PART_BYTES_MAX: u64 = 256 << 10;
@@ -43,9 +47,32 @@ impl Call for ReadWal {
     type Reply = String;
 }
 
-/// Registers the handlers of the calls.
+fn unavailable(why: impl std::fmt::Display) -> ControlError {
+    ControlError::new("no-wal", why.to_string(), "see `pgfo status`")
+}
+
+fn pack(bytes: &[u8]) -> io::Result<String> {
+    Ok(STANDARD.encode(zstd::bulk::compress(bytes, COMPRESSION_LEVEL)?))
+}
+
+/// Registers the handlers of a data member.
+pub(crate) fn serve_own(calls: &Calls, wal: &Rc<OwnWal>) {
+    let (own, callers) = (Rc::clone(wal), calls.clone());
+    calls.serve(move |caller, DescribeWal {}| {
+        let (own, is_witness) = (Rc::clone(&own), callers.is_other_witness(caller));
+        async move { if is_witness { Err(not_from_witness()) } else { own.describe().await.map_err(unavailable) } }
+    });
+    let own = Rc::clone(wal);
+    // K5: no witness is admitted to this call.
+    calls.serve(move |_, ReadWal { lineage, from, until }| {
+        let wal = own.described(lineage);
+        let read = move || pack(&wal?.read(from, until.bytes_since(from).min(PART_BYTES_MAX))?);
+        async move { crate::tasks::history::in_thread(read).await.map_err(unavailable) }
+    });
+}
+
+/// Registers the handlers of a witness.
 pub(crate) fn serve(calls: &Calls, files: &SharedFiles) {
-    let unavailable = |why: io::Error| ControlError::new("no-wal", why.to_string(), "see `pgfo status`");
     let upgraded = Rc::clone(&files.upgraded);
     calls.serve(move |_, upgrade: Upgraded| {
         upgraded.set(Some(upgrade));
@@ -57,7 +84,7 @@ pub(crate) fn serve(calls: &Calls, files: &SharedFiles) {
         let describe = |files: &mut pgfo_postgres::WalFiles| {
             let stored = files.layout().cloned().zip(files.range());
             let (layout, (begin, end)) = stored.ok_or_else(|| io::Error::other("the store is empty"))?;
-            Ok(StoredWal { layout, begin, end })
+            Ok(StoredWal { layout, begin, end, is_damaged: false })
         };
         async move { files.with(describe).await.map_err(unavailable) }
     });
@@ -68,27 +95,33 @@ pub(crate) fn serve(calls: &Calls, files: &SharedFiles) {
             if files.range().is_none_or(|(_, end)| end.lineage != lineage) {
                 return Err(io::Error::other("the store has switched to another timeline"));
             }
-            let bytes = files.read(from, until.bytes_since(from).min(PART_BYTES_MAX))?;
-            Ok(STANDARD.encode(zstd::bulk::compress(&bytes, COMPRESSION_LEVEL)?))
+            pack(&files.read(from, until.bytes_since(from).min(PART_BYTES_MAX))?)
         };
         async move { files.with(read).await.map_err(unavailable) }
     });
 }
 
 /// Returns the means by which the controller makes these calls.
-pub(crate) fn fetcher(calls: &Calls) -> WalFetcher {
+pub(crate) fn fetcher(calls: &Calls, view: watch::Receiver<MemberView>) -> WalFetcher {
     let (describing, reading) = (calls.clone(), calls.clone());
     WalFetcher {
-        describe: Rc::new(move |witness| {
+        sources: Rc::new(move || {
+            let view = view.borrow();
+            let mut members: Vec<_> =
+                view.settings.others().filter(|member| !view.has_left(*member)).collect();
+            members.sort_by_key(|member| Some(*member) != view.primary());
+            members
+        }),
+        describe: Rc::new(move |source| {
             let calls = describing.clone();
             Box::pin(async move {
-                calls.ask(witness, &DescribeWal {}, REPLY_TIMEOUT).await.map_err(|why| why.to_string())
+                calls.ask(source, &DescribeWal {}, REPLY_TIMEOUT).await.map_err(|why| why.to_string())
             })
         }),
-        read: Rc::new(move |witness, lineage, from, until| {
+        read: Rc::new(move |source, lineage, from, until| {
             let calls = reading.clone();
             Box::pin(async move {
-                let reply = calls.ask(witness, &ReadWal { lineage, from, until }, REPLY_TIMEOUT).await;
+                let reply = calls.ask(source, &ReadWal { lineage, from, until }, REPLY_TIMEOUT).await;
                 let packed =
                     STANDARD.decode(reply.map_err(|why| why.to_string())?).map_err(|why| why.to_string())?;
                 zstd::bulk::decompress(&packed, PART_BYTES_MAX as usize).map_err(|why| why.to_string())

@@ -6,6 +6,7 @@ pub(crate) const CONTINUES: u16 = 0x01;
 pub(crate) const LONG_HEADER: u16 = 0x02;
 /// A primary crashed in the middle of a record, and continued on this page.
 pub(crate) const OVERWRITES: u16 = 0x08;
+pub(crate) const ALL_FLAGS: u16 = 0x0F;
 pub(crate) const SHORT_HEADER_BYTES: u64 = 24;
 /// The first page of a segment has the long header.
 pub(crate) const LONG_HEADER_BYTES: u64 = 40;
@@ -20,6 +21,8 @@ pub(crate) const SWITCH: [u8; 2] = [0x40, 0];
 /// The fields that both kinds of page header have.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PageHeader {
+    pub(crate) magic: u64,
+    pub(crate) timeline: u64,
     pub(crate) flags: u16,
     /// The remaining length of the record that began on an earlier page, or 0.
     pub(crate) left: u64,
@@ -31,7 +34,8 @@ impl PageHeader {
         let header = page.get(..SHORT_HEADER_BYTES as usize)?;
         let flags = u16::from_le_bytes([header[2], header[3]]);
         let left = if flags & CONTINUES == 0 { 0 } else { number(&header[16..20]) };
-        (number(&header[8..16]) == start).then_some(Self { flags, left })
+        let (magic, timeline) = (number(&header[..2]), number(&header[4..8]));
+        (number(&header[8..16]) == start).then_some(Self { magic, timeline, flags, left })
     }
 }
 

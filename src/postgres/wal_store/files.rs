@@ -367,6 +367,16 @@ impl WalFiles {
         Ok(())
     }
 
+    /// Like [`Self::prune`], but also keeps the WAL from `wanted` on, as far as `size_max` and the disk let the store grow to `ends`.
+    pub fn make_room(&mut self, needed: Lsn, wanted: Lsn, ends: Lsn, size_max: u64) -> io::Result<()> {
+        let Some(segment_bytes) = self.layout.as_ref().map(|layout| layout.segment_bytes) else {
+            return Ok(());
+        };
+        let fits = ends.0.max(self.end).saturating_sub(size_max).next_multiple_of(segment_bytes);
+        let is_short = self.require_space(3 + ends.0.saturating_sub(self.end) / segment_bytes).is_err();
+        self.prune(if is_short { needed } else { needed.min(wanted.max(Lsn(fits))) })
+    }
+
     /// Removes the segments before the one that contains `needed`. The segment with the last record always stays.
     pub fn prune(&mut self, needed: Lsn) -> io::Result<()> {
         let Some(layout) = &self.layout else { return Ok(()) };

@@ -1,41 +1,31 @@
-//! Puts fetched WAL into the `pg_wal` of a frozen standby, and has it replayed (Q9). The files are written in place and only where
-//! the fetched WAL belongs, as a WAL receiver would write them, so the standby never ends up with less WAL than it had.
+//! Verifies fetched WAL and puts it into the `pg_wal` of a standby (Q9, E18). The files are written in place and only where the
+//! fetched WAL belongs, as a WAL receiver would write them, so the standby never ends up with less WAL than it had.
 
 use super::layout::WalLayout;
-use crate::answer::StartupWait;
-use crate::conflict::CONFLICT_GRACE;
-use crate::outcome::{OperationError, Outcome};
-use crate::process;
-use crate::session::{POLL_INTERVAL, Session, StandbyState, pause};
+use super::local::WalDamage;
+use super::records::RecordScanner;
 use crate::timelines::history_name;
 use pgfo_events::{Lsn, Timeline};
 use pgfo_system::os::{if_there, write_whole_for};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
-use rustix::process::Signal;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-use tokio::time::Instant;
 
 /// PostgreSQL removes files with this prefix after a crash.
 const TEMPORARY_NAME: &str = "xlogtemp.pgfo";
-/// A standby that waits for WAL for this long after it was woken cannot read the WAL that it was given.
-const STALL_MAX: Duration = Duration::from_secs(1);
-const WAKE_INTERVAL: Duration = Duration::from_millis(10);
-/// The polling interval for a standby that has much WAL to replay.
-const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The state of a standby that has replayed all WAL that it has.
+/// The state of a standby that needs the WAL after `replayed`.
 #[derive(Clone, Copy, Debug)]
 pub struct ImportStart {
     pub replayed: Lsn,
-    pub received: Option<Lsn>,
+    /// The end of the local WAL. Only verified records are written before it.
+    pub end: Lsn,
     /// The newest timeline in the control file.
     pub timeline: Timeline,
-    /// Whether `archive_mode` is `always`, so that this standby archives the WAL that it receives.
+    /// Whether this standby may have to archive the WAL, as with `archive_mode = always`.
     pub archives: bool,
 }
 
@@ -47,6 +37,9 @@ pub struct WalImport {
     start: ImportStart,
     /// The newest timeline whose history file is in place.
     timeline: Timeline,
+    scanner: RecordScanner,
+    /// The beginning of a record that is not verified yet.
+    unwritten: Vec<u8>,
 }
 
 impl WalImport {
@@ -56,7 +49,21 @@ impl WalImport {
         // The control file may not show the timeline that replay has reached.
         let reached = layout.timelines.iter().rfind(|span| span.begins < start.replayed);
         let timeline = reached.map_or(start.timeline, |span| span.timeline);
-        Self { wal_dir: data_dir.join("pg_wal"), layout, start, timeline }
+        // The standby has no file of a timeline that it has not reached.
+        let needs_file = layout.timeline_of_segment(start.replayed.0) > timeline;
+        let first = if needs_file { layout.segment_start(start.replayed.0) } else { start.replayed.0 };
+        let scanner = RecordScanner::for_files(&layout, first, needs_file);
+        Self { wal_dir: data_dir.join("pg_wal"), layout, start, timeline, scanner, unwritten: Vec::new() }
+    }
+
+    /// Prepares to overwrite damaged WAL in the standby's own `layout`. Its timeline and its archive status stay as they are.
+    pub fn in_place(data_dir: &Path, layout: WalLayout, WalDamage { at, end }: WalDamage) -> Self {
+        let start =
+            ImportStart { replayed: at, end, timeline: layout.timeline_of_segment(at.0), archives: true };
+        Self {
+            scanner: RecordScanner::for_files(&layout, at.0, false),
+            ..Self::new(data_dir, layout, start, end)
+        }
     }
 
     /// Returns the timeline on which the imported WAL ends.
@@ -64,20 +71,53 @@ impl WalImport {
         self.layout.timelines.last().map_or(self.start.timeline, |span| span.timeline)
     }
 
-    /// Returns the first position that the standby needs. It has no file of a timeline that it has not reached.
-    pub fn first_needed(&self) -> Lsn {
-        let replayed = self.start.replayed.0;
-        let needs_file = self.layout.timeline_of_segment(replayed) > self.timeline;
-        Lsn(if needs_file { self.layout.segment_start(replayed) } else { replayed })
+    /// Returns the position of the next byte that the import needs.
+    pub const fn needs(&self) -> Lsn {
+        Lsn(self.scanner.at())
     }
 
-    /// Writes and flushes WAL that lies within one segment. This call blocks.
-    pub fn write(&mut self, at: Lsn, bytes: &[u8]) -> io::Result<()> {
+    /// Returns the end of the last record that was verified and written.
+    pub const fn verified(&self) -> Lsn {
+        Lsn(self.scanner.end())
+    }
+
+    /// Makes the import begin at the start of the segment that contains `at`.
+    pub fn begin_with_segment(&mut self, at: Lsn) {
+        self.scanner = RecordScanner::for_files(&self.layout, self.layout.segment_start(at.0), true);
+    }
+
+    /// Returns the state from which another import can resume, if all bytes so far are written.
+    pub fn progress(&self) -> Option<RecordScanner> {
+        self.unwritten.is_empty().then(|| self.scanner.clone())
+    }
+
+    pub fn resume(&mut self, progress: RecordScanner) {
+        self.scanner = progress;
+    }
+
+    /// Verifies, writes and flushes the next bytes. Returns false if they are invalid; the records before the invalid one are
+    /// written, and the import is over. This call blocks.
+    pub fn append(&mut self, bytes: &[u8]) -> io::Result<bool> {
+        let mut unwritten = std::mem::take(&mut self.unwritten);
+        let mut at = self.scanner.at() - unwritten.len() as u64;
+        unwritten.extend_from_slice(bytes);
+        let is_valid = self.scanner.feed(bytes).is_ok();
+        // A record can have 1 GB, so it is held back only if it would overwrite local WAL.
+        let is_harmless = is_valid && self.verified() >= self.start.end;
+        let until = if is_harmless { self.scanner.at() } else { self.scanner.end().min(self.scanner.at()) };
+        while at < until {
+            let ends = until.min(self.layout.segment_start(at) + self.layout.segment_bytes);
+            self.write(Lsn(at), unwritten.drain(..(ends - at) as usize).as_slice())?;
+            at = ends;
+        }
+        self.unwritten = unwritten;
+        Ok(is_valid)
+    }
+
+    /// Writes and flushes WAL that lies within one segment.
+    fn write(&mut self, at: Lsn, bytes: &[u8]) -> io::Result<()> {
         let (offset, name) = (at.0 % self.layout.segment_bytes, self.layout.segment_name(at.0));
         let ends = offset + bytes.len() as u64;
-        if ends > self.layout.segment_bytes {
-            return Err(io::Error::other("the fetched WAL crosses the end of a segment"));
-        }
         let file = self.open_segment(&name)?;
         file.write_all_at(bytes, offset).and_then(|()| file.sync_data())?;
         if ends == self.layout.segment_bytes {
@@ -100,6 +140,9 @@ impl WalImport {
     fn open_segment(&self, name: &str) -> io::Result<File> {
         let path = self.wal_dir.join(name);
         if let Some(file) = if_there(OpenOptions::new().write(true).open(&path))? {
+            if file.metadata()?.len() < self.layout.segment_bytes {
+                file.set_len(self.layout.segment_bytes)?;
+            }
             return Ok(file);
         }
         // An import that was aborted may still be writing its last part.
@@ -146,67 +189,5 @@ impl WalImport {
 
     fn file_mode(&self) -> io::Result<u32> {
         Ok(fs::metadata(&self.wal_dir)?.permissions().mode() & 0o640)
-    }
-}
-
-impl Session {
-    /// Waits until the frozen standby has replayed its own WAL, which includes the WAL of an import that was interrupted.
-    pub async fn prepare_import(&mut self, deadline: Instant) -> Outcome<ImportStart> {
-        let state = self.await_replay(None, deadline).await?;
-        let row = self.row("SELECT current_setting('archive_mode') = 'always'", &[], deadline).await?;
-        let (replayed, received) = (state.replay.unwrap_or_default(), state.receive);
-        Ok(ImportStart { replayed, received, timeline: state.seen_tli(), archives: row.try_get(0)? })
-    }
-
-    /// Waits until the standby has replayed the imported WAL, and returns its position.
-    pub async fn replay_import(&mut self, until: Lsn, deadline: Instant) -> Outcome<Lsn> {
-        Ok(self.await_replay(Some(until), deadline).await?.replay.unwrap_or(until))
-    }
-
-    /// Waits until replay has reached `until` or, without it, the end of the local WAL.
-    async fn await_replay(&mut self, until: Option<Lsn>, deadline: Instant) -> Outcome<StandbyState> {
-        self.open(deadline).await?;
-        let started = Instant::now();
-        let (mut last, mut moved, mut woken) = (None, started, None::<Instant>);
-        loop {
-            let state = self.query_state(deadline).await?;
-            if !state.in_recovery {
-                return Err(OperationError::Failed("PostgreSQL is not in recovery".to_owned()));
-            }
-            let waits = state.startup_wait.has_replayed_local_wal();
-            let is_idle = waits || state.startup_wait == StartupWait::NotVisible;
-            if until.map_or(is_idle, |until| state.replay >= Some(until)) {
-                return Ok(state);
-            }
-            if std::mem::replace(&mut last, state.replay) != state.replay {
-                moved = Instant::now();
-            }
-            let at = state.replay.unwrap_or_default();
-            match state.startup_wait {
-                _ if waits && moved.elapsed() >= STALL_MAX => {
-                    let why = format!(
-                        "the standby does not replay the fetched WAL after {at}; see PostgreSQL's log"
-                    );
-                    return Err(OperationError::Failed(why));
-                }
-                // The signal ends the wait for `wal_retrieve_retry_interval`, which a freeze has shortened.
-                _ if waits && woken.is_none_or(|at| at.elapsed() >= WAKE_INTERVAL) => {
-                    let signal = |startup| process::signal_member(self.data_dir(), startup, Signal::HUP);
-                    if !matches!(state.startup_pid.map(signal), Some(Ok(true))) {
-                        self.alter(&[], deadline).await?;
-                    }
-                    woken = Some(Instant::now());
-                }
-                // The promotion that waits for this WAL would also end the pause and the conflicts.
-                StartupWait::Paused => drop(self.rows("SELECT pg_wal_replay_resume()", deadline).await?),
-                _ if !waits && started.elapsed() >= CONFLICT_GRACE => {
-                    drop(self.end_conflicts(deadline).await?)
-                }
-                _ => {}
-            }
-            let interval =
-                if started.elapsed() < CONFLICT_GRACE { POLL_INTERVAL } else { SLOW_POLL_INTERVAL };
-            pause(deadline, interval, &format!("replay, which has reached {at}")).await?;
-        }
     }
 }

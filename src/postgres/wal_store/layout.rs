@@ -1,6 +1,7 @@
 //! The description of the stored WAL: its server, its sizes and its timeline history. It is the stored format of `store.json`,
 //! and a candidate receives it before it fetches WAL.
 
+use crate::format::wal::{ALL_FLAGS, LONG_HEADER, PageHeader, number};
 use crate::promotion::parse_history;
 use crate::timelines::segment_name;
 use pgfo_events::{Lineage, Lsn, Position, SystemId, Term, Timeline};
@@ -67,7 +68,28 @@ impl WalLayout {
 
     /// Returns the timeline whose file has the whole segment. A timeline's first segment repeats the WAL before the fork.
     pub fn timeline_of_segment(&self, at: u64) -> Timeline {
-        let ends = self.segment_start(at) + self.segment_bytes;
+        self.timeline_before(self.segment_start(at) + self.segment_bytes)
+    }
+
+    /// Reads the header of the page at `start`, if PostgreSQL would accept it in this history. No checksum covers a page header.
+    pub(super) fn page_header(&self, page: &[u8], start: u64) -> Option<PageHeader> {
+        let header = PageHeader::parse(page, start)?;
+        let is_first = start == self.segment_start(start);
+        let long = || Some([page.get(24..32)?, page.get(32..36)?, page.get(36..40)?].map(number));
+        let is_valid = header.flags & !ALL_FLAGS == 0
+            && (header.flags & LONG_HEADER != 0) == is_first
+            && (!is_first || long() == Some([self.system_id.0, self.segment_bytes, self.page_bytes]))
+            && (1..=self.timeline_before(start + self.page_bytes).0.into()).contains(&header.timeline)
+            && !self.has_ended(header.timeline, start);
+        is_valid.then_some(header)
+    }
+
+    /// Returns whether `timeline` is an ancestor whose WAL at this position was abandoned.
+    pub(super) fn has_ended(&self, timeline: u64, at: u64) -> bool {
+        self.end_of(Timeline(timeline as u32)).is_some_and(|end| end.0 <= at)
+    }
+
+    fn timeline_before(&self, ends: u64) -> Timeline {
         self.timelines.iter().rfind(|span| span.begins.0 < ends).map_or(Timeline(1), |span| span.timeline)
     }
 

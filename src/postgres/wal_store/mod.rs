@@ -1,9 +1,10 @@
-//! A witness's WAL store on disk (Q9), and the import of its WAL into a standby.
+//! A witness's WAL store on disk (Q9), a data member's `pg_wal`, and the import of WAL from either into a standby.
 
 mod aside;
 mod files;
 mod import;
 mod layout;
+mod local;
 mod records;
 #[cfg(test)]
 mod tests;
@@ -12,3 +13,5 @@ pub use aside::SetAside;
 pub use files::{StoreError, WalFiles};
 pub use import::{ImportStart, WalImport};
 pub use layout::{TimelineSpan, WalLayout};
+pub use local::{LocalWal, WalDamage};
+pub use records::RecordScanner;

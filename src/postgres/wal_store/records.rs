@@ -1,5 +1,6 @@
 //! Follows a stream of WAL, verifies the checksum of each record, and knows where the last complete record ends.
 
+use super::layout::WalLayout;
 use crate::format::wal::{
     CONTINUES, LONG_HEADER_BYTES, OVERWRITES, PageHeader, RECORD_BYTES_MAX, RECORD_HEADER_BYTES,
     SHORT_HEADER_BYTES, SWITCH, number,
@@ -12,8 +13,9 @@ use pgfo_events::Lsn;
 #[error("the WAL after {0} is invalid")]
 pub struct InvalidWal(pub Lsn);
 
+/// The state of the verification of a stream.
 #[derive(Clone, Debug, Default)]
-pub(super) struct RecordScanner {
+pub struct RecordScanner {
     segment_bytes: u64,
     page_bytes: u64,
     /// The position of the next byte.
@@ -24,10 +26,18 @@ pub(super) struct RecordScanner {
     may_continue: bool,
     page_header: Vec<u8>,
     record: Option<Record>,
+    /// The history against which the page headers and the links between the records are checked.
+    layout: Option<WalLayout>,
+    magic: Option<u64>,
+    /// Where the last verified record begins.
+    last_begins: Option<u64>,
+    /// Where the predecessor of the first verified record begins, and where that first record ends.
+    pub(super) first: Option<(u64, u64)>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Record {
+    begins: u64,
     header: [u8; RECORD_HEADER_BYTES as usize],
     seen: u64,
     total: u64,
@@ -39,6 +49,14 @@ impl RecordScanner {
     /// Begins at the end of a record or, with `may_continue`, at the start of any segment.
     pub(super) fn new(segment_bytes: u64, page_bytes: u64, at: u64, may_continue: bool) -> Self {
         Self { segment_bytes, page_bytes, at, end: at, may_continue, ..Self::default() }
+    }
+
+    /// Like [`Self::new`], for WAL from a file, which may be damaged anywhere or contain the records of a recycled segment.
+    pub(super) fn for_files(layout: &WalLayout, at: u64, may_continue: bool) -> Self {
+        Self {
+            layout: Some(layout.clone()),
+            ..Self::new(layout.segment_bytes, layout.page_bytes, at, may_continue)
+        }
     }
 
     pub(super) const fn at(&self) -> u64 {
@@ -70,7 +88,11 @@ impl RecordScanner {
                 self.at += length;
                 in_page + length < header_bytes || self.enter_page(self.at - header_bytes)
             } else {
-                let record = self.record.get_or_insert(Record { checksum: Some(0), ..Record::default() });
+                let record = self.record.get_or_insert(Record {
+                    begins: self.at,
+                    checksum: Some(0),
+                    ..Record::default()
+                });
                 let (part, length) = take(record.wants().min(self.page_bytes - in_page));
                 self.at += length;
                 record.add(part) && self.finish_record()
@@ -83,9 +105,15 @@ impl RecordScanner {
     }
 
     fn enter_page(&mut self, start: u64) -> bool {
-        let header = PageHeader::parse(&std::mem::take(&mut self.page_header), start);
+        let bytes = std::mem::take(&mut self.page_header);
+        let header = match &self.layout {
+            Some(layout) => {
+                layout.page_header(&bytes, start).filter(|it| *self.magic.get_or_insert(it.magic) == it.magic)
+            }
+            None => PageHeader::parse(&bytes, start),
+        };
         let may_continue = std::mem::take(&mut self.may_continue);
-        let Some(PageHeader { flags, left }) = header else { return false };
+        let Some(PageHeader { flags, left, .. }) = header else { return false };
         match (&self.record, flags & CONTINUES != 0) {
             (None, false) => true,
             (Some(record), true) => left == record.total - record.seen,
@@ -99,16 +127,25 @@ impl RecordScanner {
         }
     }
 
-    /// Returns false if the current record is complete and has the wrong checksum.
+    /// Returns false if the current record is complete and has the wrong checksum or predecessor.
     fn finish_record(&mut self) -> bool {
-        let Some(Record { header, checksum, .. }) = self.record.take_if(|record| record.wants() == 0) else {
+        let Some(Record { begins, header, checksum, .. }) = self.record.take_if(|record| record.wants() == 0)
+        else {
             return true;
         };
         if checksum.is_some_and(|sum| u64::from(crc32c_append(sum, &header[..20])) != number(&header[20..])) {
             return false;
         }
+        let previous = number(&header[8..16]);
+        if self.layout.is_some() && self.last_begins.is_some_and(|last| last != previous) {
+            return false;
+        }
         let switches = [header[16] & 0xF0, header[17]] == SWITCH;
         self.end = self.at.next_multiple_of(if switches { self.segment_bytes } else { 8 });
+        if checksum.is_some() {
+            self.last_begins = Some(begins);
+            self.first.get_or_insert((previous, self.end));
+        }
         true
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of the store's files with generated WAL.
 
-use super::{ImportStart, StoreError, TimelineSpan, WalFiles, WalImport, WalLayout};
+use super::{ImportStart, LocalWal, StoreError, TimelineSpan, WalDamage, WalFiles, WalImport, WalLayout};
 use pgfo_events::{Lineage, Lsn, Position, SystemId, Term, Timeline};
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,9 +10,9 @@ use std::path::Path;
 const SEGMENT: u64 = 1 << 16;
 const PAGE: u64 = 1 << 13;
 
-/// WAL as a primary writes it, from the start of segment 1 on.
+/// WAL as a primary writes it, from the start of segment 1 on, with the start of its last record and its number of forks.
 #[derive(Clone, Default)]
-struct Wal(Vec<u8>);
+struct Wal(Vec<u8>, u64, u8);
 
 impl Wal {
     fn end(&self) -> u64 {
@@ -25,7 +25,12 @@ impl Wal {
 
     fn page_header(&mut self, flags: u8, left: usize) {
         let mut header = vec![0; if self.end().is_multiple_of(SEGMENT) { 40 } else { 24 }];
-        header[2] = flags;
+        (header[2], header[4]) = (flags, 1 + self.2);
+        if header.len() == 40 {
+            header[2] |= 0x02;
+            header[24] = 7;
+            header[32..].copy_from_slice(&(SEGMENT | PAGE << 32).to_le_bytes());
+        }
         header[8..16].copy_from_slice(&self.end().to_le_bytes());
         header[16..20].copy_from_slice(&(left as u32).to_le_bytes());
         self.0.extend(header);
@@ -35,12 +40,16 @@ impl Wal {
     fn record(&mut self, total: usize, info: u8) -> u64 {
         let mut record = vec![0xEE; total];
         record[..4].copy_from_slice(&(total as u32).to_le_bytes());
+        record[8..16].copy_from_slice(&self.1.to_le_bytes());
         record[16..18].copy_from_slice(&[info, 0]);
         let sum = crc32c::crc32c(&[&record[24..], &record[..20]].concat());
         record[20..24].copy_from_slice(&sum.to_le_bytes());
         for (index, byte) in record.into_iter().enumerate() {
             if self.end().is_multiple_of(PAGE) {
                 self.page_header(u8::from(index > 0), total - index);
+            }
+            if index == 0 {
+                self.1 = self.end();
             }
             self.0.push(byte);
         }
@@ -183,13 +192,13 @@ fn a_new_timeline_replaces_the_wal_after_its_fork_in_the_store_and_reaches_a_sta
     fs::create_dir_all(wal_dir.join("archive_status")).unwrap();
     fs::write(wal_dir.join("000000010000000000000001"), old.between(SEGMENT, replayed)).unwrap();
     let start =
-        ImportStart { replayed: Lsn(replayed), received: None, timeline: Timeline(1), archives: false };
+        ImportStart { replayed: Lsn(replayed), end: Lsn(replayed), timeline: Timeline(1), archives: false };
     let mut import = WalImport::new(data.path(), files.layout().unwrap().clone(), start, Lsn(last));
-    let mut at = import.first_needed();
+    let mut at = import.needs();
     while at.0 < last {
         assert!(at.0 > fork || !wal_dir.join("00000002.history").exists());
         let bytes = files.read(at, 1_000).unwrap();
-        import.write(at, &bytes).unwrap();
+        assert!(import.append(&bytes).unwrap());
         at.0 += bytes.len() as u64;
     }
     let read = |name: &str| fs::read(wal_dir.join(name)).unwrap();
@@ -247,4 +256,105 @@ fn the_description_of_release_0_3_is_read() {
     let text = r#"{"system_id":7,"segment_bytes":65536,"page_bytes":8192,"timelines":[{"timeline":1,"begins":0,"opened":null},
         {"timeline":2,"begins":70000,"opened":2}],"histories":{"2":"1\t0/11170\treason\n"}}"#;
     assert_eq!(serde_json::from_str::<WalLayout>(text).unwrap(), layout(&[70_000], &[]));
+}
+
+fn save(data: &Path, wal: &Wal) -> LocalWal {
+    let (dir, timeline) = (data.join("pg_wal"), Timeline(1 + u32::from(wal.2)));
+    fs::create_dir_all(&dir).unwrap();
+    for (bytes, number) in wal.0.chunks(SEGMENT as usize).zip(1..) {
+        let file = fs::File::create(dir.join(format!("{:08X}{number:016X}", timeline.0))).unwrap();
+        file.write_all_at(bytes, 0).and_then(|()| file.set_len(SEGMENT)).unwrap();
+    }
+    LocalWal::open(data, SystemId(7), timeline).unwrap()
+}
+
+#[test]
+fn the_end_of_the_wal_is_found_behind_any_damaged_header_or_missing_segment() {
+    let (data, mut wal) = (tempfile::tempdir().unwrap(), Wal::default());
+    let ends = [104, 9_000, 150_000, 64, 64].map(|total| wal.record(total, 0));
+    let (first, end) = (Lsn(ends[0]), Lsn(ends[4]));
+    // The beginning of this record was received, and does not count.
+    wal.record(30_000, 0);
+    let split = end.0.next_multiple_of(PAGE);
+    wal.0.truncate((split - SEGMENT) as usize);
+    let local = save(data.path(), &wal);
+    let check = |what: &str| {
+        let at = local.intact_until(first, end).unwrap();
+        for received in [None, Some(Lsn(SEGMENT)), Some(end)] {
+            assert_eq!(
+                local.damage(at, received).unwrap(),
+                Some(WalDamage { at, end }),
+                "{what}, {received:?}"
+            );
+        }
+        assert!(local.damage(at, Some(Lsn(split))).unwrap().is_some_and(|it| it.end >= end), "{what}");
+        assert!(local.received_end(first, Lsn(split)).unwrap() >= end, "{what}");
+    };
+    let records = ends[..3].iter().flat_map(|at| *at..at + 26);
+    let pages = [2 * SEGMENT, 2 * SEGMENT + PAGE, split - PAGE].into_iter().flat_map(|at| at..at + 20);
+    for at in records.chain(pages) {
+        let mut damaged = wal.clone();
+        damaged.0[(at - SEGMENT) as usize] ^= 0x21;
+        save(data.path(), &damaged);
+        check(&format!("byte {at:X}"));
+    }
+    save(data.path(), &wal);
+    for received in [None, Some(Lsn(split))] {
+        assert_eq!(local.end(end, received).unwrap(), end);
+        assert_eq!(local.damage(first, received).unwrap(), None);
+    }
+    let middle = data.path().join("pg_wal/000000010000000000000002");
+    fs::write(&middle, "").unwrap();
+    check("a truncated segment");
+    fs::remove_file(middle).unwrap();
+    check("a missing segment");
+}
+
+#[test]
+fn recycled_abandoned_and_foreign_wal_is_no_damage() {
+    let (data, mut wal) = (tempfile::tempdir().unwrap(), Wal::default());
+    while wal.record(64, 0) < 2 * SEGMENT + 500 {}
+    let (fork, mut recycled) = (Lsn(wal.end()), wal.clone());
+    recycled.0.extend_from_within((fork.0 % SEGMENT) as usize..SEGMENT as usize);
+    recycled.0.extend_from_within(..SEGMENT as usize);
+    assert_eq!(save(data.path(), &recycled).end(fork, None).unwrap(), fork);
+
+    let mut new = Wal(wal.0.clone(), wal.1, 1);
+    let diverged = Lsn(wal.record(64, 0));
+    while wal.record(64, 0) < 3 * SEGMENT + 500 {}
+    save(data.path(), &wal);
+    let [_, end] = [200, 200].map(|total| Lsn(new.record(total, 0)));
+    let path = |name: &str| data.path().join("pg_wal").join(name);
+    fs::write(path("00000002.history"), format!("1\t{fork}\treason\n")).unwrap();
+    fs::rename(path("000000010000000000000003"), path("000000020000000000000003")).unwrap();
+    let local = save(data.path(), &new);
+    for received in [None, Some(Lsn(3 * SEGMENT + PAGE))] {
+        assert_eq!(local.end(end, received).unwrap(), end);
+        assert_eq!(local.damage(diverged, received).unwrap(), None);
+    }
+}
+
+#[test]
+fn a_damaged_source_repairs_what_it_can_and_overwrites_no_intact_wal() {
+    let (data, mut wal) = (tempfile::tempdir().unwrap(), Wal::default());
+    let [at, repaired, end] = [104, 70_000, 30_000].map(|total| Lsn(wal.record(total, 0)));
+    let (mut own, mut source) = (wal.clone(), wal);
+    own.0[1_000] = 0;
+    source.0[75_000] = 0;
+    let local = save(data.path(), &own);
+    let mut import = WalImport::in_place(data.path(), local.layout().clone(), WalDamage { at, end });
+    assert!(!source.between(at.0, end.0).chunks(1_000).all(|part| import.append(part).unwrap()));
+    assert_eq!((import.verified(), local.intact_until(at, end).unwrap()), (repaired, end));
+}
+
+#[test]
+fn wal_that_is_not_replayed_yet_stays_while_there_is_room() {
+    let (dir, mut wal) = (tempfile::tempdir().unwrap(), Wal::default());
+    let mut files = started(dir.path());
+    let end = wal.record(200_000, 0);
+    files.append(&wal.0).unwrap();
+    for (growth, first) in [(0, 1), (1, 2), (9, 3)] {
+        files.make_room(Lsn(3 * SEGMENT), Lsn(SEGMENT), Lsn(end + growth * SEGMENT), 4 * SEGMENT).unwrap();
+        assert_eq!(files.bounds().0, Lsn(first * SEGMENT));
+    }
 }

@@ -130,6 +130,7 @@ checks! {
     DiskFull = "disk-full", Fault, DiskFull, NoSwitchover;
     Storage = "storage", Fault, FailoverWouldFail, NoSwitchover;
     WalStore = "wal-store", Fault, WalStoreFails, NoSwitchover;
+    WalDamaged = "wal-damaged", Fault, NotStreaming, NoSwitchover;
 
     // Synchronous replication.
     Synchronous = "synchronous", Fault, FailoverWouldFail, NoSwitchover;

@@ -2,7 +2,7 @@
 
 use super::{Failure, Interruption, SEGMENTS_MIN, StoreTask, UPKEEP_INTERVAL};
 use pgfo_core::WalStoreOrder;
-use pgfo_events::{Announcement, Term};
+use pgfo_events::{Announcement, Lsn, Term};
 use slog::info;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -43,7 +43,7 @@ impl StoreTask {
                 }
             }
         }
-        let (begin, end) = self.prune(winner).await?;
+        let (begin, end) = self.prune(winner, Lsn(0)).await?;
         self.change(|files| files.probe()).await?;
         let (size_max, segment_bytes) =
             (self.size_max(), self.layout.as_ref().map_or(0, |it| it.segment_bytes));

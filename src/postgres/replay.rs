@@ -1,0 +1,119 @@
+//! Observes the replay of the local standby, and removes what holds it up before a promotion (E18).
+
+use crate::answer::StartupWait;
+use crate::conflict::CONFLICT_GRACE;
+use crate::outcome::{OperationError, Outcome};
+use crate::process;
+use crate::session::{POLL_INTERVAL, Session, pause};
+use pgfo_events::{Lsn, Timeline};
+use rustix::process::Signal;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A standby that waits for WAL for this long although it is woken cannot read the WAL that it has.
+const STALL_MAX: Duration = Duration::from_secs(1);
+const WAKE_INTERVAL: Duration = Duration::from_millis(10);
+/// The polling interval for a standby that has much WAL to replay.
+const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// One observation of a standby's replay.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplayState {
+    pub replayed: Lsn,
+    pub received: Option<Lsn>,
+    /// The newest timeline in the control file or the WAL receiver.
+    pub timeline: Timeline,
+    pub wait: StartupWait,
+    startup_pid: Option<i32>,
+}
+
+/// The progress of a wait for replay.
+#[derive(Debug, Default)]
+pub struct ReplayWatch {
+    started: Option<Instant>,
+    woken: Option<Instant>,
+    /// The position at which the startup process was last woken, and when it was first woken there.
+    idle: Option<(Lsn, Instant)>,
+}
+
+impl ReplayState {
+    /// Returns whether the startup process sleeps before it looks for WAL again, or is not visible.
+    pub const fn may_be_idle(&self) -> bool {
+        matches!(self.wait, StartupWait::RetrieveRetryInterval | StartupWait::NotVisible)
+    }
+}
+
+impl ReplayWatch {
+    /// Returns whether replay stays where it is, although the startup process was woken repeatedly.
+    pub fn has_stalled(&self, state: &ReplayState) -> bool {
+        let is_old = |((at, since), woken): ((Lsn, Instant), Instant)| {
+            at == state.replayed && woken - since >= STALL_MAX
+        };
+        state.may_be_idle() && self.idle.zip(self.woken).is_some_and(is_old)
+    }
+}
+
+impl Session {
+    pub async fn replay_state(&mut self, deadline: Instant) -> Outcome<ReplayState> {
+        self.open(deadline).await?;
+        let state = self.query_state(deadline).await?;
+        if !state.in_recovery {
+            return Err(OperationError::Failed("PostgreSQL is not in recovery".to_owned()));
+        }
+        Ok(ReplayState {
+            replayed: state.replay.unwrap_or_default(),
+            received: state.receive,
+            timeline: state.seen_tli(),
+            wait: state.startup_wait,
+            startup_pid: state.startup_pid,
+        })
+    }
+
+    /// Wakes a startup process that sleeps, and waits until the next poll is due.
+    pub async fn wake_replay(
+        &mut self,
+        state: &ReplayState,
+        watch: &mut ReplayWatch,
+        deadline: Instant,
+    ) -> Outcome<()> {
+        let now = Instant::now();
+        // A reload reaches all sessions and the log.
+        let interval = if state.startup_pid.is_some() { WAKE_INTERVAL } else { STALL_MAX / 4 };
+        if state.may_be_idle() && watch.woken.is_none_or(|at| now - at >= interval) {
+            let signal = |startup| process::signal_member(self.data_dir(), startup, Signal::HUP);
+            if !matches!(state.startup_pid.map(signal), Some(Ok(true))) {
+                self.alter(&[], deadline).await?;
+            }
+            watch.woken = Some(now);
+            watch.idle = watch.idle.filter(|(at, _)| *at == state.replayed).or(Some((state.replayed, now)));
+        }
+        let is_young = now - *watch.started.get_or_insert(now) < CONFLICT_GRACE;
+        let interval = if is_young { POLL_INTERVAL } else { SLOW_POLL_INTERVAL };
+        pause(deadline, interval, &format!("replay, which has reached {}", state.replayed)).await
+    }
+
+    /// Ends a pause and the conflicts with queries, as a promotion does. Returns the PIDs of the terminated sessions.
+    pub async fn unblock_replay(
+        &mut self,
+        state: &ReplayState,
+        watch: &ReplayWatch,
+        deadline: Instant,
+    ) -> Outcome<Vec<i32>> {
+        match state.wait {
+            StartupWait::Paused => {
+                self.rows("SELECT pg_wal_replay_resume()", deadline).await.map(|_| Vec::new())
+            }
+            StartupWait::Other | StartupWait::Busy
+                if watch.started.is_some_and(|at| at.elapsed() >= CONFLICT_GRACE) =>
+            {
+                self.end_conflicts(deadline).await
+            }
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// Returns whether this standby archives the WAL that it receives.
+    pub async fn archives_always(&mut self, deadline: Instant) -> Outcome<bool> {
+        Ok(self.row("SELECT current_setting('archive_mode') = 'always'", &[], deadline).await?.try_get(0)?)
+    }
+}
