@@ -194,7 +194,9 @@ impl FailoverLoss {
 
     pub fn sentence(&self) -> String {
         let limit = match self.beyond_lag_max {
-            true => "; that exceeds failover.lag_max, so it would not take over automatically",
+            true => {
+                "; that exceeds failover.lag_max or the retained WAL, so it would not take over automatically"
+            }
             false => "",
         };
         format!(

@@ -70,6 +70,8 @@ pub enum Protection {
         span: Nanos,
         max: Nanos,
     },
+    /// The primary's history forked before the position with which an election was proven.
+    ShortFork,
 }
 
 /// How many committed transactions were lost.

@@ -117,7 +117,7 @@ pub struct SyncState {
     pub floor: Option<Position>,
     /// The highest number of confirmations that commits have had. A strict policy never goes below it (Q7).
     pub reached: u8,
-    /// No election after this term has lost an acknowledged commit.
+    /// Every election after this term was proven. The promotion of `primary` may still have missed the floor.
     pub lossless_since: Term,
 }
 
@@ -130,6 +130,18 @@ impl SyncState {
         let unknown = standbys.iter().filter(|member| !covered(**member)).count();
         let spared = usize::from(*count > 0 && planted(Plant::OnePositionTooFew));
         has_floor && (covered(self.primary) || unknown < usize::from(*count) + spared)
+    }
+
+    /// Returns the floor if a timeline that forked at `fork` lacks WAL before it. A proof is about received WAL, and PostgreSQL
+    /// starts the new timeline where its replay ended.
+    pub fn floor_after(&self, (parent, fork): (Lineage, Lsn)) -> Option<Lsn> {
+        self.floor.filter(|floor| floor.lineage == parent && fork < floor.lsn).map(|floor| floor.lsn)
+    }
+
+    /// Returns the position with which `winner` proved its election, if it was promoted before that position.
+    pub fn floor_missed_by(&self, winner: &Announcement) -> Option<Lsn> {
+        let is_own = self.primary == winner.primary && winner.term <= self.version.term;
+        self.floor_after(winner.fork().filter(|_| is_own)?)
     }
 
     /// Returns the members that may have an acknowledged commit alone, if the members in `covered` do not suffice.

@@ -48,6 +48,9 @@ pub fn protection(why: Protection) -> String {
         Protection::UnelectedCommits => {
             "its event log does not show that an elected primary wrote these commits".to_owned()
         }
+        Protection::ShortFork => {
+            "they may have been acknowledged: a standby was promoted before it had replayed them".to_owned()
+        }
         Protection::UnknownAmount => "a part of its WAL after the fork point cannot be read".to_owned(),
         Protection::TooLarge { bytes, max } => format!(
             "its commits take {} bytes of WAL, and rejoin.loss_max is {} bytes",

@@ -2,7 +2,7 @@
 //! by the number of members and event kinds.
 
 use pgfo_events::{
-    CandidacyKind, Decision, Event, MemberId, Message, Observation, ProbeReport, ProcessStart, Record,
+    CandidacyKind, Decision, Event, Lsn, MemberId, Message, Observation, ProbeReport, ProcessStart, Record,
     Settings, SyncDecision, Term, Verdict,
 };
 use std::collections::BTreeMap;
@@ -27,6 +27,8 @@ pub struct StoryMemory {
     last_logged: BTreeMap<(&'static str, MemberId), u64>,
     /// The last term in which this member proved that it has every acknowledged commit.
     proven: Option<Term>,
+    /// The position with which this member last requested votes.
+    candidacy: Option<(Term, Lsn)>,
     folded: Folded,
 }
 
@@ -144,6 +146,11 @@ impl StoryMemory {
         self.proven == Some(term)
     }
 
+    /// Returns the position with which this member ran for election in a term.
+    pub(super) fn position_in(&self, term: Term) -> Option<Lsn> {
+        self.candidacy.filter(|(asked, _)| *asked == term).map(|(_, at)| at)
+    }
+
     /// Returns the most recently recorded settings.
     pub(super) const fn settings(&self) -> Option<&Settings> {
         self.settings.as_ref()
@@ -196,6 +203,7 @@ impl StoryMemory {
             Event::Decided(Decision::VoteRequested(ask)) => {
                 let me = self.settings.as_ref().map(|s| s.me);
                 self.asked = me.map(|me| (me, ask.ask.term, ask.kind));
+                self.candidacy = ask.position.map(|at| (ask.ask.term, at.lsn));
             }
             Event::Decided(Decision::QuorumCommit(SyncDecision::Proven(proof))) => {
                 self.proven = Some(proof.term)

@@ -110,6 +110,9 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
                 HistoryCheck::Replaced => {
                     (Level::Info, "was replaced by a rewind or a base backup".to_owned())
                 }
+                HistoryCheck::WalRemoved { replayed } => {
+                    (Level::Warning, format!("needs the WAL after {replayed}, which the primary has removed"))
+                }
                 HistoryCheck::Matches { term } => {
                     (Level::Info, format!("matches the WAL of the primary of term {term}"))
                 }
@@ -183,7 +186,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
         Observation::FenceCompleted(outcome) => fenced(me, outcome),
         Observation::FreezeCompleted { term, outcome } => frozen(me, *term, outcome),
         Observation::PromotionCompleted { term, outcome, commands: runs } => {
-            promoted(me, *term, outcome, &commands(runs))
+            promoted(scene, *term, outcome, &commands(runs))
         }
         Observation::FollowCompleted { term, outcome, commands: runs } => {
             followed(me, &format!("follow the primary of term {term}"), outcome, &commands(runs))
@@ -437,13 +440,22 @@ fn frozen(me: &str, term: Term, outcome: &FreezeOutcome) -> Description {
     }
 }
 
-fn promoted(me: &str, term: Term, outcome: &PromotionOutcome, commands: &str) -> Description {
+fn promoted(scene: &Scene<'_>, term: Term, outcome: &PromotionOutcome, commands: &str) -> Description {
+    let me = scene.me();
     match outcome {
         PromotionOutcome::Promoted { timeline, switched_at, system_id: _ } => {
             let text = format!(
                 "{me} was promoted in term {term}: it writes timeline {timeline}, which starts at {switched_at}{commands}"
             );
-            description(Level::Info, "promoted", text)
+            match scene.memory.position_in(term).filter(|elected| elected > switched_at) {
+                Some(elected) => {
+                    let text = format!(
+                        "{text}; it was elected with WAL up to {elected}, and lacks the commits in between"
+                    );
+                    description(Level::Critical, "promoted", text)
+                }
+                None => description(Level::Info, "promoted", text),
+            }
         }
         PromotionOutcome::Failed { why } => {
             let text = format!("the promotion of {me} in term {term} failed: {why}{commands}");

@@ -235,7 +235,7 @@ pub fn unelectable(why: &Unelectable) -> String {
         }
         Unelectable::Lagging { behind_bytes } => {
             format!(
-                "it is {} bytes behind the primary, which exceeds failover.lag_max",
+                "it is {} bytes behind the primary, which exceeds failover.lag_max or the retained WAL",
                 grouped(*behind_bytes)
             )
         }

@@ -34,6 +34,7 @@ macro_rules! headings {
 headings! {
     PrimaryDown = "primary-down", "The primary is down";
     NoFailover = "nobody-takes-over", "No standby takes over";
+    ElectionsRepeat = "elections-repeat", "Elections repeat without success";
     PrimaryNotServing = "primary-not-serving", "The primary is running but cannot serve clients";
     Paused = "paused", "The cluster is paused";
     NeverAdopted = "never-adopted", "The cluster has no first primary yet";
@@ -64,6 +65,7 @@ headings! {
     LoginRefused = "login-refused", "PostgreSQL rejects pgfo's login";
     FailoverWouldFail = "failover-would-fail", "A failover would fail";
     MembersDiffer = "members-differ", "The members are configured differently";
+    CollationChanged = "collation-changed", "Indexes were built with another collation version";
     DiskFull = "disk-full", "A disk is full";
     WalStoreFails = "wal-store-fails", "The WAL store of a witness does not work";
     ArchiveFails = "archive-fails", "WAL archiving fails";

@@ -6,13 +6,19 @@ use pgfo_lab::testbed::{Cluster, Node, SandboxOptions};
 const LOGICAL: &str = "wal_level = logical\nhot_standby_feedback = on";
 
 /// Waits until the output of `pgfo status` contains `words`, or no longer does, and returns the exit code.
-fn await_status(cluster: &Cluster, node: &Node, words: &str, is_expected: bool) -> i32 {
+pub(crate) fn await_status(cluster: &Cluster, node: &Node, words: &str, is_expected: bool) -> i32 {
     let config = node.config_file().display().to_string();
     let found = cluster.wait_until(words, within(90), || {
         let (code, text) = pgfo(node, &["status", "--json", "--config", &config]);
         if text.contains(words) == is_expected { Ok(code) } else { Err(text) }
     });
     found.unwrap()
+}
+
+pub(crate) fn await_logged(cluster: &Cluster, node: &Node, words: &str) {
+    cluster
+        .wait_log(node, Default::default(), words, within(120), |line| line.to_string().contains(words))
+        .unwrap();
 }
 
 fn set(node: &Node, name: &str, value: &str) {
@@ -104,5 +110,37 @@ fn a_failover_slot_needs_a_copy_and_synchronized_standby_slots_unless_it_is_expe
     copied.unwrap();
     standby.kill_node().unwrap();
     await_status(&cluster, primary, "lists slots that no standby uses: node2", true);
+    finish(&cluster);
+}
+
+#[test]
+fn a_lost_slot_and_a_changed_collation_are_faults_until_they_are_repaired() {
+    let sandbox = SandboxOptions {
+        postgres_bin: Some(support::postgres(17).dir().into()),
+        ..SandboxOptions::default()
+    };
+    let cluster = healthy(support::quick_cluster().sandbox(sandbox).data(2).witness(1).setting(LOGICAL));
+    let [old, new, witness] = [0, 1, 2].map(|at| &cluster.nodes()[at]);
+    let create = "SELECT pg_create_logical_replication_slot('feed', 'test_decoding', failover => true)";
+    old.query(create).unwrap();
+    // The catalog is the one that a host with another ICU would have written.
+    old.query("CREATE DATABASE shop TEMPLATE template0 ENCODING UTF8 LOCALE_PROVIDER icu ICU_LOCALE 'en' COLLATION_VERSION '1'").unwrap();
+    old.query("CREATE COLLATION german (provider = icu, locale = 'de', version = '1'); CREATE TABLE names (name text COLLATE german UNIQUE)").unwrap();
+    support::wait_received(&cluster, old, new);
+    await_logged(&cluster, new, "no usable copy of 1 of the failover slots");
+
+    old.kill_node().unwrap();
+    cluster.wait_primary(Some("node1"), within(60)).unwrap();
+    let faults = ["slot feed was lost", "indexed with version 1: shop", "german REFRESH VERSION"];
+    for words in faults {
+        await_status(&cluster, witness, words, true);
+    }
+    new.query(create).unwrap();
+    new.query("REINDEX DATABASE postgres").unwrap();
+    new.query("ALTER COLLATION german REFRESH VERSION; ALTER DATABASE shop REFRESH COLLATION VERSION")
+        .unwrap();
+    for words in faults {
+        await_status(&cluster, witness, words, false);
+    }
     finish(&cluster);
 }

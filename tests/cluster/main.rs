@@ -68,6 +68,7 @@ mod small_disk;
 mod stale_standby;
 #[cfg(feature = "fault-injection")]
 mod status_hangs;
+mod streams;
 mod support;
 mod switchover;
 mod vip;

@@ -3,6 +3,7 @@
 use crate::core_view::decided;
 use crate::member_support;
 
+use member_support::quorum::{at, state};
 use member_support::{A, B, C, Member, announcement, answer, leads, lineage, process};
 use pgfo_core::{Nanos, Urgency, urgency};
 use pgfo_events::loss::{
@@ -11,7 +12,7 @@ use pgfo_events::loss::{
 use pgfo_events::rejoin::RunId;
 use pgfo_events::{
     Announcement, Answer, Capabilities, Decision, Event, FenceReason, LogFound, Lsn, Message, Observation,
-    OperatorRequest, SystemId, Term, Timeline, for_peer,
+    OperatorRequest, SyncRule, SyncState, SystemId, Term, Timeline, for_peer,
 };
 use pgfo_replay::WallNanos;
 use std::sync::Arc;
@@ -243,4 +244,26 @@ fn an_incomplete_record_of_the_old_primary_is_no_loss() {
         Announcement { forked: Some((lineage(1, 1), Lsn(500))), ..announcement(2, C, lineage(2, 2)) };
     b.view.evolve(&decided(b.view.now.0, Decision::AnnouncementAdopted(winner)));
     assert_eq!(b.view.winners.losses, []);
+}
+
+#[test]
+fn a_fork_before_the_proven_position_is_a_loss_also_after_the_next_election() {
+    let winner =
+        Announcement { forked: Some((lineage(1, 1), Lsn(500))), ..announcement(2, C, lineage(2, 2)) };
+    for (floor, is_state_first) in [(500, true), (501, true), (501, false)] {
+        let (mut b, is_short) = (standby(), floor > 500);
+        let proven = SyncState { floor: Some(at(floor)), ..state(2, 3, C, SyncRule::Blocked) };
+        if is_state_first {
+            b.learns(proven.clone());
+        }
+        b.hear(C, Message::PrimaryAnnounced(winner));
+        b.learns(proven);
+        assert_eq!(!open(&b).is_empty(), is_short);
+        let found = Divergence { commit_times: None, ..small(&b) };
+        let earlier_in_file = Divergence { fork: Lsn(400), ..found };
+        assert_eq!(protection(&mut b, earlier_in_file), Some(Protection::ShortFork));
+        b.learns(state(3, 4, A, SyncRule::Blocked));
+        assert_eq!(b.view.is_lossless_fork(Lsn(500)), !is_short);
+        assert_eq!(protection(&mut b, found), is_short.then_some(Protection::ShortFork));
+    }
 }

@@ -4,8 +4,8 @@
 use super::commands::ended;
 use super::operations::{QUERY_TIMEOUT, Tools};
 use super::slots::Slot;
-use pgfo_events::{Answer, CommandRun, FollowOutcome, Lsn, MemberId, Observation, Term};
-use pgfo_postgres::{CommandEnd, Followed, Obstacle, OperationError};
+use pgfo_events::{Answer, CommandRun, FollowOutcome, HistoryCheck, Lsn, MemberId, Observation, Term};
+use pgfo_postgres::{CommandEnd, Connector, Followed, Obstacle, OperationError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -75,7 +75,27 @@ impl Tools {
             };
         }
         let slot = self.provide_slot(primary).await;
-        self.point_at(primary, timeline, &slot, false, deadline).await
+        let outcome = self.point_at(primary, timeline, &slot, false, deadline).await;
+        // The WAL receiver fails in the same way if the data is merely too old.
+        if matches!(outcome, FollowOutcome::Diverged { .. })
+            && let Some(replayed) = self.removed_wal(primary).await
+        {
+            self.observer.report(Observation::HistoryChecked(HistoryCheck::WalRemoved { replayed })).await;
+            return FollowOutcome::Failed {
+                why: format!("the primary has removed the WAL after {replayed}"),
+            };
+        }
+        outcome
+    }
+
+    async fn removed_wal(&self, primary: MemberId) -> Option<Lsn> {
+        let primary = Connector::new(self.config.upstreams.get(&primary)?.1.clone()).ok()?;
+        let removed =
+            pgfo_postgres::removed_wal(&self.config.local, &primary, self.until(QUERY_TIMEOUT)).await;
+        removed.unwrap_or_else(|why| {
+            slog::warn!(self.logger, "could not check whether the primary has the WAL for this standby"; "why" => %why);
+            None
+        })
     }
 
     pub(super) async fn point_at(

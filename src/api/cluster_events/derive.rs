@@ -298,6 +298,9 @@ impl Deriver {
         let proof =
             self.proof.as_ref().filter(|it| (self.settings.me, it.term) == (winner.primary, winner.term));
         match (self.sync_state.as_ref().filter(is_own), proof) {
+            (Some(state), _) if state.floor_missed_by(winner).is_some() => {
+                "; acknowledged commits may be lost, because it was promoted before the position with which it was elected".to_owned()
+            }
             (_, Some(proof)) => {
                 format!(
                     "; no acknowledged commit was lost: {}",

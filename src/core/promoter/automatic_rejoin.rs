@@ -215,7 +215,7 @@ impl AutomaticRejoin {
 fn cause(view: &MemberView) -> Option<Cause> {
     // R3: the data may have been rewound or rebuilt by other means, or while this daemon was down.
     let unconfirmed = view.needs_rejoin() && view.answer().is_some_and(|answer| answer.streaming);
-    if unconfirmed || divergence_of(view, view.me()).is_some() {
+    if unconfirmed || view.lacks_removed_wal() || divergence_of(view, view.me()).is_some() {
         return Some(Cause::Diverged);
     }
     (view.local.runs == Some(false)).then_some(Cause::Stopped)

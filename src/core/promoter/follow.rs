@@ -70,7 +70,8 @@ impl Follower {
             Observation::FollowCompleted { term, outcome, .. } => {
                 if let Some(f) = self.following.as_mut().filter(|f| f.term == *term) {
                     f.under_way = false;
-                    f.due_at = view.after(Nanos(2 * view.settings.retry_interval.0));
+                    let retries = if view.lacks_removed_wal() { 10 } else { 2 };
+                    f.due_at = view.after(Nanos(retries * view.settings.retry_interval.0));
                     f.refused = matches!(outcome, FollowOutcome::Diverged { .. });
                 }
             }

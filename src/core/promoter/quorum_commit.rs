@@ -121,7 +121,7 @@ impl Promoter {
         let is_lossless =
             floor.is_some() || view.has_all_commits_as_primary() && view.binding_sync_state().is_some();
         let rule = if is_blocked && floor.is_some() { SyncRule::Blocked } else { SyncRule::ALONE };
-        let lossless_since = if is_lossless { state.lossless_since } else { term };
+        let lossless_since = if is_lossless { view.lossless_since(state) } else { term };
         // E16: an unannounced timeline may have shown commits, so this member stays needed. Its fork remains the floor.
         let floor = floor.or(view.unannounced_proof().map(|(_, fork)| fork));
         Some(self.propose(term, SyncState { rule, floor, lossless_since, ..(**state).clone() }))

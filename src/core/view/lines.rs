@@ -240,8 +240,15 @@ impl MemberView {
         match check {
             HistoryCheck::Foreign { why } => self.data.foreign_history = Some(why.clone()),
             HistoryCheck::Replaced if self.data.foreign_history.is_some() => self.forget_line(),
+            HistoryCheck::WalRemoved { replayed } => self.data.removed_after = Some(*replayed),
             HistoryCheck::Replaced | HistoryCheck::Matches { .. } => {}
         }
+    }
+
+    /// Returns whether the standby still waits for WAL that the primary has removed. Its data is old, but has not diverged.
+    pub fn lacks_removed_wal(&self) -> bool {
+        let replayed = self.answer().and_then(|answer| answer.replayed);
+        replayed.is_some() && replayed == self.data.removed_after
     }
 
     /// R3: the data was replaced, so its timeline history is learned again, as with a new log.

@@ -24,6 +24,8 @@ pub struct LocalData {
     pub strayed: bool,
     /// Why the local data belongs to another history, as a comparison with the primary's WAL found (R3).
     pub foreign_history: Option<String>,
+    /// The replay position at which the primary no longer had the WAL for this standby.
+    pub removed_after: Option<Lsn>,
     /// The end of the WAL of a killed or crashed PostgreSQL instance, read when it was last found stopped.
     pub left_at: Option<Lsn>,
     /// The latest commit timestamp that an elected primary can have written into the local WAL (R4).

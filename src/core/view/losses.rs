@@ -21,7 +21,11 @@ impl MemberView {
         // The limit on the size protects acknowledged commits. The limit on the time span also reveals writes that did not wait.
         let is_unacknowledged = self.revision >= 10 && self.is_lossless_fork(found.fork);
         let limit = if is_unacknowledged { Limit { bytes: u64::MAX, ..limit } } else { limit };
-        let protection = self.unelected(found).or_else(|| beyond(found, limit));
+        let is_short = found.committed_bytes > 0 && self.is_short_fork(found.fork);
+        let protection = self
+            .unelected(found)
+            .or(is_short.then_some(Protection::ShortFork))
+            .or_else(|| beyond(found, limit));
         protection.map_or(DiscardVerdict::Allowed, DiscardVerdict::Protected)
     }
 
@@ -156,7 +160,7 @@ impl MemberView {
     }
 
     /// A higher count is new information, so it has to be acknowledged again.
-    fn merge_loss(&mut self, new: LostCommits) {
+    pub(super) fn merge_loss(&mut self, new: LostCommits) {
         if usize::from(new.member.0) >= self.settings.members.len() {
             return;
         }

@@ -2,6 +2,7 @@
 //! the local PostgreSQL instance. All of it stays at its default in a cluster that has never used quorum commit.
 
 mod evidence;
+mod forks;
 mod projection;
 mod sources;
 mod stall;
@@ -43,6 +44,9 @@ pub struct QuorumCommit {
     pub store: Option<Arc<WalStoreReport>>,
     /// The term of the winner from which this process has ordered the WAL store to receive.
     pub receives_from: Option<Term>,
+    /// The terms whose winners were promoted before the position of their proof. The next winner's state replaces that floor.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub short_forks: Vec<Term>,
 }
 
 /// What this process has ordered for `synchronous_standby_names`, and what it has seen of it.
@@ -146,6 +150,8 @@ impl MemberView {
             Event::Decided(_) => {}
         }
         self.fold_evidence(&record.event);
+        // R5: a short fork must be known before its loss could be closed.
+        self.note_short_fork();
         self.close_unacknowledged_losses();
     }
 
@@ -265,23 +271,5 @@ impl MemberView {
         if !report.in_recovery {
             self.track_standbys(report);
         }
-    }
-
-    /// Returns whether only proven elections (Q3) have forked a timeline at this position. The WAL after such a fork has no
-    /// acknowledged commit.
-    pub fn is_lossless_fork(&self, fork: Lsn) -> bool {
-        let Some(state) = self.sync_state() else { return false };
-        let is_proven = |term: Term| state.lossless_since < term && term <= state.version.term;
-        let mut forks = self.winners.history.iter().filter(|w| w.fork().is_some_and(|(_, at)| at == fork));
-        forks.clone().next().is_some() && forks.all(|winner| is_proven(winner.term))
-    }
-
-    /// R5: the operator has no loss to acknowledge after a proven election.
-    fn close_unacknowledged_losses(&mut self) {
-        let mut losses = core::mem::take(&mut self.winners.losses);
-        for loss in losses.iter_mut().filter(|loss| !loss.acknowledged) {
-            loss.acknowledged = self.is_lossless_fork(loss.fork);
-        }
-        self.winners.losses = losses;
     }
 }

@@ -192,7 +192,7 @@ impl MemberView {
         // Q3: the WAL that a proven candidate lacks has no acknowledged commit.
         if let Some(behind_bytes) = self.behind_bytes()
             && self.binding_sync_state().is_none()
-            && self.settings.lag_bytes_max.is_some_and(|max| behind_bytes > max)
+            && (self.settings.lag_bytes_max.is_some_and(|max| behind_bytes > max) || self.lacks_removed_wal())
         {
             return Err(Unelectable::Lagging { behind_bytes });
         }

@@ -111,6 +111,8 @@ pub(super) struct Stored {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     left_at: Option<Lsn>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    removed_after: Option<Lsn>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     outage: Option<Outage>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     primary_samples: Option<PrimarySamples>,
@@ -228,6 +230,7 @@ impl From<MemberView> for Stored {
             just_frozen,
             strayed,
             foreign_history,
+            removed_after,
             left_at,
             elected_until,
             backlog,
@@ -293,6 +296,7 @@ impl From<MemberView> for Stored {
             unit,
             start_trouble,
             cut_off_at,
+            removed_after,
             left_at,
             outage,
             primary_samples,
@@ -402,6 +406,7 @@ impl From<Stored> for MemberView {
                 just_frozen: s.just_frozen,
                 strayed: s.strayed,
                 foreign_history: s.foreign_history,
+                removed_after: s.removed_after,
                 left_at: s.left_at,
                 elected_until: s.elected_until,
                 backlog: s.backlog,

@@ -6,12 +6,13 @@
 use super::sync_watch::SyncWatch;
 use crate::calls::Calls;
 use crate::health::replay::ReplaySpeeds;
+use crate::health::stalls::Stalls;
 use pgfo_api::assessment::WorkKind;
 use pgfo_api::call::Call;
 use pgfo_core::MemberView;
 use pgfo_events::{
-    Decision, Event, Heartbeat, MemberId, Message, Observation, Record, Refusal, Settings, Switchover, Term,
-    Unelectable,
+    Decision, Event, Heartbeat, MemberId, Message, Observation, ProbeReport, Record, Refusal, Settings,
+    Switchover, Term, Unelectable,
 };
 use serde::{Deserialize, Serialize};
 use slog::{Logger, warn};
@@ -102,6 +103,7 @@ pub(crate) struct Notices {
     /// The changes of the synchronous standbys.
     pub(crate) sync: SyncWatch,
     replay: Rc<RefCell<ReplaySpeeds>>,
+    stalls: Rc<RefCell<Stalls>>,
 }
 
 impl Notices {
@@ -112,6 +114,7 @@ impl Notices {
         let hear = |member, heartbeat: &Heartbeat| {
             known().hear(member, heartbeat, settings, Instant::now());
             self.replay.borrow_mut().hear(member, heartbeat.postgres.as_ref(), record.boot);
+            self.stalls.borrow_mut().hear(member, heartbeat, record.boot);
         };
         match &record.event {
             Event::Observed(Observation::MessageReceived { from, message, .. }) => match message {
@@ -122,6 +125,13 @@ impl Notices {
             },
             Event::Observed(Observation::PostgresLeft { clean_shutdown: true, .. }) => {
                 self.own.send_replace(Some(WorkKind::Pause));
+            }
+            Event::Observed(Observation::ProbeCompleted {
+                target,
+                report: ProbeReport::Answered(answer),
+                ..
+            }) if !answer.in_recovery => {
+                self.stalls.borrow_mut().see_primary(*target, answer.received);
             }
             Event::Observed(_) => {}
             Event::Decided(decision) => match decision {
@@ -160,6 +170,10 @@ impl Notices {
             has_just_resumed: known.resumed.is_some_and(|at| now - at < linger(settings)),
             proposed_for: known.proposed.map(|(_, at)| now - at),
         }
+    }
+
+    pub(crate) fn stalls(&self) -> Stalls {
+        self.stalls.borrow().clone()
     }
 
     pub(crate) fn replay_speeds(&self) -> ReplaySpeeds {

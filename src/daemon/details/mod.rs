@@ -4,7 +4,7 @@
 mod server;
 mod sync_role;
 
-use crate::health::readiness::has_wrong_upstream;
+use crate::health::readiness::cannot_stream;
 use crate::reports::Reports;
 use pgfo_actors::{postgres_of, sleep_about};
 use pgfo_api::details::{Details, FailoverSettings, MemberInfo, ServerDetails, SyncRole};
@@ -132,7 +132,7 @@ impl Collector {
         let configured =
             || membership.id_of(membership.members().get(usize::from(member.0))?.upstream.as_ref()?);
         let expected = || configured().filter(|it| streams(*it)).or(view.primary());
-        reported.or_else(|| expected().filter(|it| *it != member && !has_wrong_upstream(view, member)))
+        reported.or_else(|| expected().filter(|it| *it != member && !cannot_stream(view, member)))
     }
 
     /// Returns how the primary's commits depend on a member, or `None` if that is not known at the moment.

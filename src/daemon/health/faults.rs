@@ -286,8 +286,12 @@ fn of_member(
         }
         (State::NotStreaming, _) => match cannot_follow(view, id) {
             Some(why) => Some(HealthFault::new(Heading::CannotFollow, with_last_rejoin(why, id, inputs))),
-            // A readiness finding names the sender.
-            None if readiness::has_wrong_upstream(view, id) => None,
+            // A readiness finding names the cause.
+            None if readiness::cannot_stream(view, id) => inputs
+                .rejoins
+                .stopped
+                .contains_key(&id)
+                .then(|| HealthFault::new(Heading::CannotFollow, with_last_rejoin(so, id, inputs))),
             // A hint names the delay. It is a fault only if no other standby receives the primary's WAL meanwhile.
             None if readiness::awaits_its_delay(view, id) => {
                 let streams = |other| postgres_of(view, other).is_some_and(|p| p.streaming);
@@ -298,7 +302,9 @@ fn of_member(
                     .then(|| HealthFault::new(Heading::NotStreaming, what))
             }
             // Without a primary there is nothing to stream from, and the missing primary is already reported.
-            None => has_primary.then(|| HealthFault::new(Heading::NotStreaming, so)),
+            None => has_primary.then(|| {
+                inputs.stalls.fault(view, id).unwrap_or_else(|| HealthFault::new(Heading::NotStreaming, so))
+            }),
         },
         // A readiness finding already reports PostgreSQL's own error message.
         (State::NoAnswerYet, _) if readiness::refuses_pgfo(view, id) => None,
@@ -314,6 +320,7 @@ fn of_member(
             };
             Some(HealthFault::new(heading, format!("{name} {what}")))
         }
+        (State::Running, _) if m.role == Role::Witness && has_primary => inputs.stalls.fault(view, id),
         (State::Running | State::Streaming | State::Unidentified, _) => None,
     };
     let mut found: Vec<HealthFault> = of_its_state.into_iter().collect();

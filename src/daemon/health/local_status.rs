@@ -3,6 +3,7 @@
 use super::rejoin::RejoinsSeen;
 use super::replay::ReplaySpeeds;
 use super::replication::faults::SyncSeen;
+use super::stalls::Stalls;
 use crate::listen::Listening;
 use pgfo_actors::{CommitsWaiting, PoolersSeen};
 use pgfo_api::comparison::Comparison;
@@ -62,6 +63,7 @@ pub(crate) struct StatusInputs {
     /// The commits that this member has seen to wait on the primary.
     pub(crate) commits_waiting: Option<CommitsWaiting>,
     pub(crate) replay: ReplaySpeeds,
+    pub(crate) stalls: Stalls,
 }
 
 impl StatusInputs {

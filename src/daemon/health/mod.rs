@@ -20,4 +20,5 @@ pub(super) mod replication;
 pub(super) mod saved_config;
 mod serving;
 pub(super) mod sites;
+pub(super) mod stalls;
 pub(crate) mod vip;

@@ -70,9 +70,10 @@ pub(crate) fn refuses_pgfo(view: &MemberView, member: MemberId) -> bool {
     all(view).any(|(m, one)| m == member && matches!(Check::of(one), Check::Login | Check::LocalUnreached))
 }
 
-/// Returns whether a standby's WAL receiver is connected to a server other than the primary or its configured upstream.
-pub(crate) fn has_wrong_upstream(view: &MemberView, member: MemberId) -> bool {
-    all(view).any(|(m, one)| m == member && Check::of(one) == Check::WrongUpstream && !one.hint)
+/// Returns whether a finding says why a member gets no WAL from the primary, even if it has a connection at this moment.
+pub(crate) fn cannot_stream(view: &MemberView, member: MemberId) -> bool {
+    let is_cause = |one| matches!(Check::of(one), Check::WrongUpstream | Check::WalRemoved);
+    all(view).any(|(m, one)| m == member && is_cause(one) && !one.hint)
 }
 
 /// Returns whether a standby has no WAL receiver because it waits for `recovery_min_apply_delay`.

@@ -8,7 +8,7 @@ use super::switchover_facts::Facts;
 use crate::calls::Calls;
 use crate::comparison::{Comparer, Patience, sentences};
 use crate::health::instances::is_primary;
-use crate::health::readiness::has_wrong_upstream;
+use crate::health::readiness::cannot_stream;
 use crate::member_list::unknown;
 use crate::poolers;
 use pgfo_api::comparison::Comparison;
@@ -176,7 +176,7 @@ impl Checker<'_> {
     async fn checks(&self, to: MemberId) -> Vec<Check> {
         let Self { view, primary, drain, facts, calls, dry_run, comparison } = self;
         let name = view.settings.name(to);
-        let mut checks = vec![match has_wrong_upstream(view, to) {
+        let mut checks = vec![match cannot_stream(view, to) {
             true => Check::forbids("successor", format!("{name} does not stream from the primary")),
             false => Check::fine("successor", format!("{name} is streaming and can be promoted")),
         }];

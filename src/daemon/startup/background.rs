@@ -10,7 +10,9 @@ use crate::hooks::HookParts;
 use crate::overrides;
 use crate::reports::Reports;
 use crate::tasks::archive_gap::ArchiveGapWatch;
+use crate::tasks::collations::CollationWatch;
 use crate::tasks::disk::watch_the_disk;
+use crate::tasks::failover_slots::FailoverSlotWatch;
 use crate::tasks::guard::keep_guard;
 use crate::tasks::health_checks;
 use crate::tasks::history::HistoryWatch;
@@ -272,6 +274,7 @@ pub(super) fn maintain_postgres(
         view: parts.view.clone(),
         controller: controller.clone(),
         observer: parts.observer(Actor::PostgresController),
+        findings: parts.findings.clone(),
         logger: logger.clone(),
     };
     spawn_vital("standby history check", logger, history.run());
@@ -322,6 +325,18 @@ pub(super) fn maintain_postgres(
         logger: logger.clone(),
     };
     spawn_vital("slot synchronization", logger, synchronization.run());
+    watch_promotion_effects(parts);
+}
+
+/// Starts the checks of what a promotion does not take along: failover slots, and the versions of collations.
+fn watch_promotion_effects(parts: &Parts) {
+    let inputs =
+        || (parts.configured.subscribe(), parts.view.clone(), parts.findings.clone(), parts.logger.clone());
+    let (config, view, findings, logger) = inputs();
+    let slots = FailoverSlotWatch { config, view, findings, logger, observer: parts.observer(Actor::Daemon) };
+    spawn_vital("failover slots", &parts.logger, slots.run());
+    let (config, view, findings, logger) = inputs();
+    spawn_vital("collation versions", &parts.logger, CollationWatch { config, view, findings, logger }.run());
 }
 
 /// Runs the commands in `[hooks]`. A shadow runs none.

@@ -127,6 +127,7 @@ impl Status {
             sync: self.notices.sync.seen(excluded.unwrap_or_default()),
             commits_waiting: self.commits_waiting(view, now),
             replay: self.notices.replay_speeds(),
+            stalls: self.notices.stalls(),
         }
     }
 

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// The checks whose findings quote neither a setting, nor a rule, nor the output of a command.
-const QUOTING_NOTHING: [Check; 22] = [
+const QUOTING_NOTHING: [Check; 24] = [
     Check::Certificate,
     Check::DiskFull,
     Check::DuplicateMember,
@@ -18,6 +18,7 @@ const QUOTING_NOTHING: [Check; 22] = [
     Check::LogicalSlotAhead,
     Check::LogicalSlotCopy,
     Check::LogicalSlotIdle,
+    Check::LogicalSlotLost,
     Check::Members,
     Check::Pooler,
     Check::PoolerFailover,
@@ -30,6 +31,7 @@ const QUOTING_NOTHING: [Check; 22] = [
     Check::Upkeep,
     Check::Vip,
     Check::VipUnanswered,
+    Check::WalRemoved,
     Check::WrongInstance,
 ];
 

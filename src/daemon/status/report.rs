@@ -207,7 +207,7 @@ fn state(view: &MemberView, member: MemberId, postgres: Option<&PostgresState>) 
         Some(p) if !p.alive && p.sealed && p.in_recovery.is_none() => State::StoppedSealed,
         Some(p) if !p.alive => State::NotAnswering,
         Some(p) => match (p.in_recovery, p.streaming) {
-            (Some(true), true) if !readiness::has_wrong_upstream(view, member) => State::Streaming,
+            (Some(true), true) if !readiness::cannot_stream(view, member) => State::Streaming,
             (Some(true), _) => State::NotStreaming,
             (Some(false), _) => State::Running,
             (None, _) => State::NoAnswerYet,
@@ -243,7 +243,10 @@ fn member(view: &MemberView, member: MemberId, primary: Option<MemberId>, inputs
     Member {
         name: view.settings.name(member).to_owned(),
         role: role(view, member, primary, postgres.as_ref()),
-        state: state(view, member, postgres.as_ref()),
+        state: match state(view, member, postgres.as_ref()) {
+            State::Streaming if inputs.stalls.fault(view, member).is_some() => State::NotStreaming,
+            state => state,
+        },
         timeline: postgres.and_then(|p| p.timeline).map(|t| t.0),
         receive_lsn: received.map(|l| l.to_string()),
         replay_lsn: replayed.map(|l| l.to_string()),

@@ -1,12 +1,16 @@
 //! Monitors the timeline history of the local standby's data (R3, E13). It compares that history with the primary's, marks
-//! diverged data, reports the mark to the roles, and has the controller adjust the standby's access to the WAL archive.
+//! diverged data, reports the mark to the roles, and has the controller adjust the standby's access to the WAL archive. It also
+//! reports a standby that waits for WAL that the primary has removed.
 
 use actix::Addr;
 use pgfo_actors::{AdjustArchiveAccess, Observer, PostgresController, sleep_about};
 use pgfo_config::Config;
 use pgfo_core::MemberView;
-use pgfo_events::{Announcement, Answer, HistoryCheck, Observation, Term, Timeline, Verdict};
+use pgfo_core::instances::divergence_of;
+use pgfo_events::{Announcement, Answer, HistoryCheck, Lsn, Observation, Term, Timeline, Verdict};
 use pgfo_postgres::rejoin::{Compared, DivergenceMark, compare_history};
+use pgfo_postgres::removed_wal;
+use pgfo_system::finding::{Check, Finding, Findings};
 use slog::{Logger, warn};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -18,6 +22,7 @@ const TICK: Duration = Duration::from_secs(1);
 const ROUND: Duration = Duration::from_secs(60);
 /// How often it is checked while it does not stream, or after a check that failed.
 const SOON: Duration = Duration::from_secs(5);
+const REMOVED_WAL: &str = "removed WAL";
 
 /// The inputs of a check. The next check is due as soon as one of them changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,6 +64,7 @@ pub(crate) struct HistoryWatch {
     pub(crate) view: watch::Receiver<MemberView>,
     pub(crate) controller: Addr<PostgresController>,
     pub(crate) observer: Observer,
+    pub(crate) findings: Findings,
     pub(crate) logger: Logger,
 }
 
@@ -67,6 +73,8 @@ struct Progress {
     mark: Schedule,
     comparison: Schedule,
     archive: Schedule,
+    /// The replay position at which the standby last waited for WAL without a stream.
+    waited_at: Option<Lsn>,
     /// A divergence that could not be stored yet, and the postmaster whose data has it.
     unwritten: Option<(i64, DivergenceMark)>,
     /// The last failure, and whether it was logged.
@@ -100,6 +108,10 @@ impl HistoryWatch {
                 }
                 progress.failure = Some((why, logged.is_some()));
             }
+            let replayed = self.view.borrow().answer().and_then(|answer| answer.replayed);
+            if progress.waited_at.take_if(|at| Some(*at) != replayed).is_some() {
+                self.findings.set(REMOVED_WAL, Vec::new());
+            }
             sleep_about(TICK).await;
         }
     }
@@ -132,10 +144,45 @@ impl HistoryWatch {
         let paused = view.pause_known().is_some();
         if view.data.foreign_history.is_none() && !paused && progress.comparison.is_due(situation) {
             progress.comparison.done(situation, SOON);
+            let removed = self.check_removed_wal(view, answer, winner, progress).await;
             self.compare(view, answer, winner, progress).await?;
+            removed.map_err(|why| why.to_string())?;
             progress.comparison.done(situation, if answer.streaming { ROUND } else { SOON });
             progress.failure = None;
         }
+        Ok(())
+    }
+
+    /// A standby that restores the WAL from the archive is at another position in each check.
+    async fn check_removed_wal(
+        &self,
+        view: &MemberView,
+        answer: &Answer,
+        winner: Announcement,
+        progress: &mut Progress,
+    ) -> anyhow::Result<()> {
+        let waits = !answer.streaming && answer.waits_for_wal && divergence_of(view, view.me()).is_none();
+        let Some(replayed) = answer.replayed.filter(|_| waits) else { return Ok(()) };
+        if progress.waited_at.replace(replayed) != Some(replayed) {
+            self.findings.set(REMOVED_WAL, Vec::new());
+            return Ok(());
+        }
+        let connectors = crate::settings::targets(&self.config.borrow())?.connectors;
+        let Some((own, primary)) = connectors.get(&view.me()).zip(connectors.get(&winner.primary)) else {
+            return Ok(());
+        };
+        let removed =
+            removed_wal(own, primary, Instant::now() + SOON).await.map_err(|why| anyhow::anyhow!("{why}"))?;
+        let (me, primary) = (view.settings.name(view.me()), view.settings.name(winner.primary));
+        let finding = removed.filter(|at| *at == replayed).map(|at| {
+            let what = format!("this member cannot stream, because {primary} has already removed the WAL after {at}");
+            let remedy = format!(
+                "run `pgfo rejoin {me}`, which takes a new base backup unless the archive has that WAL; a higher wal_keep_size \
+                 or max_slot_wal_keep_size retains more WAL"
+            );
+            Finding::new(Check::WalRemoved, what, remedy)
+        });
+        self.findings.set(REMOVED_WAL, finding.into_iter().collect());
         Ok(())
     }
 

@@ -3,7 +3,9 @@
 mod archive_dismissal;
 pub(super) mod archive_gap;
 mod archive_proof;
+pub(super) mod collations;
 pub(super) mod disk;
+pub(super) mod failover_slots;
 pub(super) mod guard;
 pub(super) mod health_checks;
 pub(super) mod history;

@@ -49,10 +49,11 @@ impl Ancestry<'_> {
     }
 
     /// Returns why stored WAL that the winner lacks may contain an acknowledged commit, or `None` if it cannot. The primary of
-    /// the term `written` had all stored WAL.
+    /// the term `written` had all stored WAL, and the history files show that the winner has it up to `shared`.
     pub(super) fn doubt(
         &self,
         stored: Option<&WalLayout>,
+        shared: Lsn,
         written: Term,
         state: Option<&SyncState>,
     ) -> Option<&'static str> {
@@ -66,6 +67,13 @@ impl Ancestry<'_> {
         if stored.and_then(WalLayout::newest) == parent && self.history.iter().any(wrote_parent) {
             return Some("the primary has lost WAL that it had sent");
         }
+        let is_short = |line: Lineage| {
+            state.is_some_and(|state| state.floor_after((line, shared)).is_some())
+                || self.forks().iter().any(|(parent, announced)| *parent == line && shared < *announced)
+        };
+        if stored.and_then(WalLayout::newest).is_some_and(is_short) {
+            return Some("a standby was promoted before the position with which it was elected");
+        }
         let is_proven = state.is_some_and(|state| {
             let terms = state.lossless_since..=self.winner.term;
             state.policy.is_quorum() && terms.contains(&written) && self.winner.term <= state.version.term
@@ -77,7 +85,7 @@ impl Ancestry<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pgfo_events::{MemberId, SyncPolicy, SyncRule, SyncVersion, SystemId, Timeline};
+    use pgfo_events::{MemberId, Position, SyncPolicy, SyncRule, SyncVersion, SystemId, Timeline};
     use pgfo_postgres::TimelineSpan;
 
     #[test]
@@ -97,22 +105,25 @@ mod tests {
             timelines: TimelineSpan::of_history(lineage(1), "", &[]),
             histories: [].into(),
         };
-        let keeps = |history: &[Announcement], written, (since, term)| {
+        let keeps_after = |shared, floor, history: &[Announcement], written, (since, term)| {
             let state = SyncState {
                 version: SyncVersion { term: Term(term), number: 9 },
                 primary: MemberId(1),
                 policy: SyncPolicy { standbys: 1, ..SyncPolicy::default() },
                 rule: SyncRule::ALONE,
-                floor: None,
+                floor: Some(Position { lineage: lineage(1), lsn: Lsn(floor) }),
                 reached: 1,
                 lossless_since: Term(since),
             };
             let ancestry = Ancestry { winner: history.last().unwrap(), history };
-            ancestry.doubt(Some(&stored), Term(written), Some(&state)).is_some()
+            ancestry.doubt(Some(&stored), Lsn(shared), Term(written), Some(&state)).is_some()
         };
+        let keeps = |history: &[Announcement], written, terms| keeps_after(500, 500, history, written, terms);
         let (first, fork) = (won(1, 0, None), Some((lineage(1), Lsn(500))));
         let failover = [first, won(3, 1, fork)];
         assert!(!keeps(&failover, 1, (1, 3)));
+        // The timeline began before the floor, or before the announced fork.
+        assert!(keeps_after(500, 501, &failover, 1, (1, 3)) && keeps_after(499, 400, &failover, 1, (1, 3)));
         // The winner's state has not arrived, or the operator has accepted a loss.
         assert!(keeps(&failover, 1, (1, 1)) && keeps(&failover, 1, (3, 3)));
         // Only the elections after the WAL was written count.

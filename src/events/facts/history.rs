@@ -47,6 +47,8 @@ pub enum HistoryCheck {
     Replaced,
     /// The data is on the timeline of this term's winner, and the WAL that both have is the same.
     Matches { term: Term },
+    /// The standby could not follow, because the primary has removed the WAL that it needs next.
+    WalRemoved { replayed: Lsn },
 }
 
 impl Announcement {

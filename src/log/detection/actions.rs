@@ -3,8 +3,9 @@
 
 use pgfo_events::rejoin::{Method, News, RejoinReport};
 use pgfo_events::{
-    CandidacyKind, Decision, Event, FenceReason, FollowOutcome, GuardReport, MemberId, Message, Observation,
-    PoolerAction, PoolerReport, Position, PromotionOutcome, Record, Service, Term, Unelectable, Verdict,
+    CandidacyKind, Decision, Event, FenceReason, FollowOutcome, FreezeOutcome, GuardReport, MemberId,
+    Message, Observation, PoolerAction, PoolerReport, Position, PromotionOutcome, Record, ReplayOutcome,
+    Service, Term, Unelectable, Verdict,
 };
 
 /// An action of a member that is relevant to a failover.
@@ -46,6 +47,8 @@ pub enum What {
     FreezePromised,
     FreezeRefused,
     Frozen(Option<Position>),
+    /// The standby cannot replay all WAL that it has received.
+    WalDamaged,
     AskedForVotes,
     Voted {
         candidate: MemberId,
@@ -59,6 +62,8 @@ pub enum What {
         /// The bytes that the winner lacks of the former primary's last known position; `None` if unknown.
         loss_bytes: Option<u64>,
     },
+    /// The winner replays its WAL, which is the first step of its promotion.
+    ReplayOrdered,
     PromotionOrdered,
     Promoted {
         done: bool,
@@ -127,10 +132,12 @@ impl What {
                 | Self::FreezePromised
                 | Self::FreezeRefused
                 | Self::Frozen(_)
+                | Self::WalDamaged
                 | Self::AskedForVotes
                 | Self::Voted { .. }
                 | Self::Refused { .. }
                 | Self::Won { .. }
+                | Self::ReplayOrdered
                 | Self::PromotionOrdered
                 | Self::Promoted { .. }
                 | Self::Announced
@@ -210,6 +217,7 @@ fn decided(decision: &Decision) -> Option<(What, Option<Term>)> {
         Decision::PromotionOrdered { term } | Decision::PromotionOrderedOf { term, .. } => {
             (What::PromotionOrdered, Some(*term))
         }
+        Decision::ReplayOrdered { term, .. } => (What::ReplayOrdered, Some(*term)),
         Decision::PrimaryAnnounced(a) => (What::Announced, Some(a.term)),
         Decision::AnnouncementAdopted(a) => (What::Learned, Some(a.term)),
         Decision::FollowOrdered { term, .. } => (What::FollowOrdered, Some(*term)),
@@ -238,6 +246,12 @@ fn observed(observation: &Observation) -> Option<(What, Option<Term>)> {
         Observation::RejoinReported(report) => (rejoined(report)?, None),
         Observation::FenceDated(f) => (What::FenceEnded { complete: f.complete }, None),
         Observation::GuardReported(GuardReport::FenceBegun { .. }) => (What::Fence(None), None),
+        Observation::FreezeCompleted { term, outcome: FreezeOutcome::Damaged { .. }, .. } => {
+            (What::WalDamaged, Some(*term))
+        }
+        Observation::ReplayCompleted { term, outcome } if *outcome != ReplayOutcome::Reached => {
+            (What::Promoted { done: false }, Some(*term))
+        }
         Observation::PromotionCompleted { term, outcome, .. } => {
             (What::Promoted { done: matches!(outcome, PromotionOutcome::Promoted { .. }) }, Some(*term))
         }

@@ -274,6 +274,7 @@ impl Detector {
             | What::Announced
             | What::Won { .. }
             | What::Promoted { .. }
+            | What::ReplayOrdered
             | What::PromotionOrdered => {
                 if let Some(found) = number(action.term.and_then(won)) {
                     return Some(found);

@@ -29,7 +29,8 @@ macro_rules! idle_slots {
         concat!(
             "SELECT format('the logical replication slot %s on this standby is inactive: it keeps WAL, and with \
              hot_standby_feedback it holds back vacuum on the primary', slot_name), format('if it is left from this member''s \
-             time as the primary, run SELECT pg_drop_replication_slot(%L) here', slot_name) \
+             time as the primary, run SELECT pg_drop_replication_slot(%L) here; unless the primary has that slot too, this \
+             gives up the changes that its consumer has not read, so the consumer needs a new slot and a new copy of its data', slot_name) \
              FROM pg_replication_slots s, to_jsonb(s) j WHERE pg_is_in_recovery() AND slot_type = 'logical' AND NOT active \
              AND NOT temporary AND restart_lsn IS NOT NULL AND j ->> 'synced' IS DISTINCT FROM 'true' AND ",
             $condition,
@@ -88,7 +89,7 @@ pub(super) const QUERIES: &[Query] = &[
 ];
 
 /// Returns the regular expression for these slot names, in which `*` stands for any text. It ignores a name that no slot can have.
-pub(super) fn pattern(expendable: &[String]) -> String {
+pub(crate) fn pattern(expendable: &[String]) -> String {
     let is_plain =
         |name: &&String| name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'*'));
     let names: Vec<String> = expendable.iter().filter(is_plain).map(|name| name.replace('*', ".*")).collect();

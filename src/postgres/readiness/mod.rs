@@ -18,6 +18,7 @@ mod synchronous;
 
 pub use certificates::{clients_certificate, servers_certificate};
 pub use disk::{fixed_settings, no_room, unarchived};
+pub(super) use logical::pattern as slot_pattern;
 pub use login::{Refused, refused, refused_replication};
 pub(super) use settings::ALIKE;
 pub use streaming::{Stream, Streamed};

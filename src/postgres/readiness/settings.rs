@@ -9,6 +9,15 @@ pub(crate) const ALIKE: &str = "SELECT name, setting FROM pg_settings WHERE name
  'max_worker_processes', 'max_wal_senders', 'max_prepared_transactions', 'max_locks_per_transaction')";
 
 pub(super) const QUERIES: &[Query] = &[
+    Query::new(
+        Check::CollationVersion,
+        "SELECT format('this primary has collation version %s, so queries can return wrong results in the databases that were \
+         indexed with version %s: %s', actual, datcollversion, string_agg(quote_ident(datname), ', ' ORDER BY datname)), \
+         'in each of them, run REINDEX DATABASE name, and then ALTER DATABASE name REFRESH COLLATION VERSION' \
+         FROM pg_database, pg_database_collation_actual_version(oid) actual WHERE NOT pg_is_in_recovery() AND datallowconn \
+         AND datconnlimit <> -2 AND datcollversion <> actual GROUP BY actual, datcollversion ORDER BY 1",
+    )
+    .since(150_000),
     // A freeze works without changing this setting.
     Query::new(
         Check::UpstreamFixed,

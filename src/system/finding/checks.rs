@@ -88,6 +88,7 @@ checks! {
     WalLevel = "wal-level", Fault, FailoverWouldFail, NoSwitchover;
     WalSenders = "wal-senders", Fault, FailoverWouldFail, NoSwitchover;
     ReadOnly = "read-only", Fault, FailoverWouldFail, NoSwitchover;
+    CollationVersion = "collation-version", Fault, CollationChanged, Noted;
     NoRewind = "no-rewind", Hint, FailoverWouldFail, Ignored;
     /// A switchover compares the settings itself, with the values that the former primary will restart with.
     LowerSetting = "lower-setting", Fault, FailoverWouldFail, Ignored;
@@ -108,6 +109,7 @@ checks! {
 
     // Streaming, replication slots and the storage of WAL.
     WrongUpstream = "wrong-upstream", Fault, NotStreaming, NoPromotion("it does not stream from the primary");
+    WalRemoved = "wal-removed", Fault, CannotFollow, NoSwitchover;
     UpstreamUnverified = "upstream-unverified", Hint, FailoverWouldFail, Ignored;
     ReplayDelayed = "replay-delayed", Hint, FailoverWouldFail, Ignored;
     MemberSlots = "member-slots", Fault, FailoverWouldFail, NoSwitchover;
@@ -121,6 +123,7 @@ checks! {
     LogicalSlotCopy = "logical-slot-copy", Fault, LogicalSlotAtRisk, Noted;
     LogicalSlotWaits = "logical-slot-waits", Fault, LogicalSlotAtRisk, Noted;
     SlotSynchronization = "slot-synchronization", Fault, LogicalSlotAtRisk, Noted;
+    LogicalSlotLost = "logical-slot-lost", Fault, LogicalSlotAtRisk, Noted;
     LogicalSlotIdle = "logical-slot-idle", Fault, LogicalSlotAtRisk, Noted;
     Archive = "archive", Fault, ArchiveFails, NoSwitchover;
     ArchiveStalled = "archive-stalled", Fault, ArchiveFails, Noted;

@@ -264,6 +264,7 @@ fn label(kept: &Kept, settings: &Settings) -> Option<(&'static str, String)> {
         What::Withheld(_) => ("bad", "cannot be promoted"),
         What::RanForElection(_) => ("step", "candidate"),
         What::Yielded => ("step", "withdraws"),
+        What::WalDamaged => ("bad", "damaged WAL"),
         What::CaughtUp => ("step", "fetches WAL"),
         What::Won { .. } => ("good", "elected"),
         What::Promoted { done: true } => ("good", "promoted"),

@@ -249,3 +249,26 @@ fn a_replay_backlog_is_a_fault_only_for_the_successor() {
     stalled.is(Level::Warning, None, &["replay-backlog"]);
     assert!(time(&stalled).starts_with("expected failover time: unknown"));
 }
+
+#[test]
+fn a_stream_is_stalled_only_if_a_complete_record_does_not_arrive() {
+    let is_stalled = |written: fn(u64) -> u64, postgres: fn(u64) -> PostgresState| {
+        let mut case = Case::healthy();
+        for second in 0..20 {
+            case = case.with(N3, |it| it.postgres = Some(postgres(second)));
+            case.inputs.stalls.see_primary(N1, Some(Lsn(written(second))));
+            case.inputs.stalls.hear(N3, case.published.view.heartbeat(N3).unwrap(), after_ms(second * 1_000));
+        }
+        case.assessed().problems.iter().any(|it| it.fault.what.contains("the stream to n3 is stalled"))
+    };
+    assert!(is_stalled(|_| LSN, |_| standby(40, true)));
+    assert!(is_stalled(|_| LSN, |second| standby(40, second % 2 == 0)), "it reconnects");
+    assert!(is_stalled(|second| (10_000 + second) * 8_192, |_| standby(0, true)), "a bulk load");
+    assert!(!is_stalled(|_| LSN, |_| standby(0, true)), "idle");
+    assert!(!is_stalled(|_| LSN.next_multiple_of(8_192), |_| standby(0, true)), "an incomplete record");
+    assert!(!is_stalled(|second| LSN + second * 999, |second| standby(99 - second / 10, true)), "slow");
+    assert!(
+        !is_stalled(|_| LSN, |_| PostgresState { replayed: Some(Lsn(1)), ..standby(0, true) }),
+        "delayed"
+    );
+}

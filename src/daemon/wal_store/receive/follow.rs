@@ -4,7 +4,7 @@
 use super::{Failure, StoreTask};
 use crate::wal_store::ancestry::Ancestry;
 use pgfo_core::MemberView;
-use pgfo_events::{Announcement, Lsn, Verdict};
+use pgfo_events::{Announcement, Lsn, SyncState, Verdict};
 use pgfo_postgres::{WalFiles, WalLayout};
 use slog::warn;
 use std::time::Duration;
@@ -95,7 +95,10 @@ impl StoreTask {
         let doubt = {
             let view = self.parts.view.borrow();
             let ancestry = Ancestry { winner, history: &view.winners.history };
-            ancestry.doubt(self.layout.as_ref(), written, view.quorum_commit.state.as_deref())
+            let checked =
+                |state: &SyncState| SyncState { lossless_since: view.lossless_since(state), ..state.clone() };
+            let state = view.quorum_commit.state.as_deref().map(checked);
+            ancestry.doubt(self.layout.as_ref(), shared, written, state.as_ref())
         };
         match doubt {
             Some(why) => self.set_aside(shared, why).await,

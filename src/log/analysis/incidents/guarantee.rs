@@ -1,5 +1,6 @@
 //! Explains what quorum commit meant for an incident: why no acknowledged commit was lost, or why one may have been, and for which
-//! members the election waited. It calls an election lossless only if a record says so.
+//! members the election waited. It calls an election lossless only if a record says so, and the new timeline contains the
+//! position of the proof.
 
 use super::gathered::{Gathered, SyncFact, SyncNote};
 use super::incident::Incident;
@@ -165,6 +166,10 @@ pub(super) fn guarantee(
     if was_alone && is_reelected && loss.as_ref().is_some_and(|loss| loss.bytes_min > Some(0)) {
         (evidence.proof, evidence.is_attested) = (None, false);
     }
+    let is_short = loss.as_ref().is_some_and(|loss| loss.elected_at.is_some());
+    if is_short || loss.as_ref().is_some_and(|loss| loss.is_fork_assumed) {
+        (evidence.proof, evidence.is_attested) = (None, false);
+    }
     let lossless = evidence.is_lossless();
     let overridden = evidence.is_overridden && !lossless;
     let mut found = Guarantee {
@@ -174,7 +179,13 @@ pub(super) fn guarantee(
         ..Guarantee::default()
     };
     let Some((winner, _)) = incident.winner else { return Some(found) };
-    found.words.push(evidence.words(settings, old, winner));
+    found.words.push(match is_short && !overridden {
+        true => format!(
+            "acknowledged commits may be lost: {} did not replay all of its WAL",
+            settings.name(winner)
+        ),
+        false => evidence.words(settings, old, winner),
+    });
     for (_, kept) in incident.records(logs).filter(|(_, kept)| kept.action.who == winner) {
         let Event::Decided(Decision::CatchUpOrdered { from, until, .. }) = &kept.record.event else {
             continue;

@@ -87,11 +87,15 @@ impl Incident {
             fenced.extend(action.what.is_of_fence().then_some(action.who));
             let is_of_promotion = matches!(
                 action.what,
-                What::PromotionOrdered | What::Won { .. } | What::Promoted { .. } | What::RanForElection(_)
+                What::ReplayOrdered
+                    | What::PromotionOrdered
+                    | What::Won { .. }
+                    | What::Promoted { .. }
+                    | What::RanForElection(_)
             );
             action.term > Some(self.about.1) && is_of_promotion
         })?;
-        let goes_on = matches!(last.what, What::PromotionOrdered | What::Won { .. });
+        let goes_on = matches!(last.what, What::ReplayOrdered | What::PromotionOrdered | What::Won { .. });
         (goes_on && !fenced.contains(&last.who)).then_some((last.who, last.term?))
     }
 

@@ -4,7 +4,7 @@
 use super::candidates::asked_at;
 use super::clocks::tied;
 use super::counted::at_fork;
-use super::gathered::{Gathered, HeartbeatSummary, Kept};
+use super::gathered::{Gathered, HeartbeatSummary, Kept, SyncFact};
 use super::incident::Incident;
 use super::tenure::{Tenure, is_succeeded_directly, lineage};
 use crate::analysis::span;
@@ -34,6 +34,12 @@ pub struct Loss {
     pub found_bytes: Option<u64>,
     /// The position at which the new timeline begins.
     pub forked_at: Option<String>,
+    /// The position with which the winner was elected, if the new timeline begins before it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub elected_at: Option<String>,
+    /// Whether these logs show only the winner's position at the election, and not where its timeline begins.
+    #[serde(skip)]
+    pub is_fork_assumed: bool,
     /// Whether the former primary is known to have returned as a standby.
     pub came_back: bool,
     /// The committed transactions after the fork, as shown in the headline.
@@ -65,6 +71,8 @@ pub(super) fn loss(
     // A primary that was elected again while it ran has started no timeline.
     let has_continued = winner == old && lineage(logs, won).is_some_and(|line| line.opened <= tenure);
     let fork = fork_of(logs, won).filter(|_| !has_continued);
+    let is_fork_assumed = fork.is_some_and(|fork| fork.is_assumed);
+    let elected_at = fork.and_then(|fork| fork.missed);
     let (fork, is_direct) = (fork.filter(is_direct), fork.as_ref().is_none_or(is_direct));
     // A winner that continues a timeline from before the former primary's own has none of the WAL that the former primary
     // wrote.
@@ -94,9 +102,11 @@ pub(super) fn loss(
     let own = log_of(logs, incident, old);
     let past_fork = forked.and_then(|fork| Some(of_old.last_probe(own?, end)?.1.lsn?.bytes_since(fork)));
     let heard_past = heard.zip(forked).map(|(heard, fork)| heard.lsn.bytes_since(fork));
+    let heard_past = heard_past.max(fork.and_then(|fork| Some(fork.missed?.bytes_since(fork.at))));
     // The data of a former primary may have been replaced with a backup.
     let rejoined_without_loss = heard_past.max(past_fork).unwrap_or(0) == 0
         && own_line.is_none()
+        && !is_fork_assumed
         && is_direct
         && (winner == old || forked.is_some_and(|fork| ended_by(logs, incident, fork)));
     // The former primary does not know where its WAL ends until it has replayed all of it.
@@ -117,44 +127,63 @@ pub(super) fn loss(
         past_fork_bytes: past_fork,
         found_bytes: found,
         forked_at: forked.map(|at| at.to_string()),
+        elected_at: elected_at.map(|at| at.to_string()),
+        is_fork_assumed,
         came_back: is_back(logs, incident, end),
         count,
     })
 }
 
 /// Where a timeline began.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Fork {
     at: Lsn,
     /// The term in which the parent timeline was created, if known.
     opened: Option<Term>,
+    /// Whether `at` is only the position at the election. Replay may have ended before it.
+    is_assumed: bool,
+    /// The position at the election, if replay ended before it.
+    missed: Option<Lsn>,
 }
 
 /// Returns where the winner of a term forked from the previous timeline. The source is its announcement, else its promotion,
 /// else its vote request.
 fn fork_of(logs: &[Gathered], won: Term) -> Option<Fork> {
-    let events = || {
-        let kept = logs.iter().flat_map(|log| &log.kept);
-        kept.filter(|k| k.action.term == Some(won)).map(|k| &k.record.event)
-    };
+    let of_term = || logs.iter().flat_map(|log| &log.kept).filter(|k| k.action.term == Some(won));
+    let events = || of_term().map(|k| &k.record.event);
     let announced = events().find_map(|event| match event {
         Event::Decided(Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)) => {
-            a.fork().map(|(line, at)| Fork { at, opened: Some(line.opened) })
+            let missed = logs.iter().flat_map(|log| &log.sync).find_map(|note| match &note.fact {
+                SyncFact::State(state) => state.floor_missed_by(a),
+                SyncFact::Proven(..) | SyncFact::Overridden(_) => None,
+            });
+            a.fork().map(|(line, at)| Fork { at, opened: Some(line.opened), is_assumed: false, missed })
         }
         _ => None,
     });
-    let candidacy = events().find_map(|event| {
-        let position = asked_at(event)?;
-        Some(Fork { at: position.lsn, opened: Some(position.lineage.opened) })
+    // Several members may have requested votes in one term.
+    let winner = of_term().find_map(|k| match &k.record.event {
+        Event::Decided(Decision::AnnouncementAdopted(a)) => Some(a.primary),
+        _ => matches!(k.action.what, What::Won { .. } | What::Promoted { .. }).then_some(k.action.who),
+    });
+    let candidacy = of_term().filter(|k| winner.is_none_or(|it| it == k.action.who)).find_map(|k| {
+        let position = asked_at(&k.record.event)?;
+        Some(Fork { at: position.lsn, opened: Some(position.lineage.opened), is_assumed: true, missed: None })
     });
     let promoted = events().find_map(|event| match event {
         Event::Observed(Observation::PromotionCompleted {
             outcome: PromotionOutcome::Promoted { switched_at, .. },
             ..
-        }) => Some(Fork { at: *switched_at, opened: candidacy.and_then(|candidacy| candidacy.opened) }),
+        }) => Some(Fork {
+            at: *switched_at,
+            opened: candidacy.and_then(|candidacy| candidacy.opened),
+            ..Fork::default()
+        }),
         _ => None,
     });
-    announced.or(promoted).or(candidacy)
+    let fork = announced.or(promoted).or(candidacy)?;
+    let elected = candidacy.filter(|it| it.opened == fork.opened && it.at > fork.at);
+    Some(Fork { missed: fork.missed.or(elected.map(|it| it.at)), ..fork })
 }
 
 /// Returns the log of a member, if its clock can be compared with the incident's.
@@ -208,6 +237,16 @@ fn is_back(logs: &[Gathered], incident: &Incident, end: i64) -> bool {
     })
 }
 
+/// Describes a promotion before the position of the election.
+pub(super) fn short_fork_words(loss: &Loss, winner: &str) -> Option<String> {
+    let (elected, fork) =
+        (loss.elected_at.as_ref()?, loss.forked_at.as_deref().unwrap_or("an earlier position"));
+    Some(format!(
+        "{winner} was elected with WAL up to {elected}, but its timeline begins at {fork}: replay ended early, as it does at a \
+         damaged record; the log of PostgreSQL on {winner} has the cause"
+    ))
+}
+
 /// Describes the lost data.
 pub(super) fn loss_words(loss: &Loss, old: &str) -> Vec<String> {
     let mut words = Vec::new();
@@ -233,6 +272,11 @@ pub(super) fn loss_words(loss: &Loss, old: &str) -> Vec<String> {
                 grouped(bytes)
             ));
             return words;
+        }
+        (None, Some(0)) if loss.is_fork_assumed => {
+            return vec![format!(
+                "not known: the new primary was elected at {at}, and these logs do not show where its timeline begins"
+            )];
         }
         (None, Some(0)) => {
             words.push(format!(

@@ -9,7 +9,7 @@ use super::gathered::{Gathered, Kept};
 use super::guarantee::{Guarantee, guarantee};
 use super::headline::{Headline, Kind, missing_logs};
 use super::incident::{Incident, Mark, kept};
-use super::loss::{Loss, loss, loss_words};
+use super::loss::{Loss, loss, loss_words, short_fork_words};
 use super::old_primary::became;
 use super::outage::{Outage, outage};
 use super::phases::{Phase, phases};
@@ -120,7 +120,8 @@ impl Page {
         let lost = match (&quorum_commit, count) {
             (Some(Guarantee { lossless: true, .. }), _) | (None, None) | (_, Some(Count::Exactly(0))) => None,
             (Some(guarantee), None) => {
-                guarantee.overridden.then(|| "acknowledged commits may be lost".to_owned())
+                let is_short = loss.as_ref().is_some_and(|loss| loss.elected_at.is_some());
+                (guarantee.overridden || is_short).then(|| "acknowledged commits may be lost".to_owned())
             }
             (_, Some(count)) => Some(format!("{} lost", lost_transactions(count))),
         };
@@ -152,6 +153,7 @@ impl Page {
                             | What::RanForElection(_)
                             | What::Yielded
                             | What::CaughtUp
+                            | What::WalDamaged
                     )
             }),
             why_not: why_not(logs, incident, &settings, write_outage.as_ref()),
@@ -189,6 +191,7 @@ impl Page {
         if let Some((loss, old)) =
             self.loss.as_ref().zip(self.primary.as_ref()).filter(|_| !self.is_lossless())
         {
+            words.extend(self.winner.as_ref().and_then(|winner| short_fork_words(loss, winner)));
             words.extend(loss_words(loss, old));
         }
         words
@@ -253,7 +256,11 @@ impl View<'_> {
         // An announcement of the failed primary itself may still be forwarded.
         let is_later = k.action.term > Some(self.incident.about.1);
         match k.action.what {
-            What::Won { .. } | What::PromotionOrdered | What::Promoted { .. } | What::Announced => is_later,
+            What::Won { .. }
+            | What::ReplayOrdered
+            | What::PromotionOrdered
+            | What::Promoted { .. }
+            | What::Announced => is_later,
             _ => self.is_of_try(k),
         }
     }

@@ -87,7 +87,9 @@ pub(super) fn phases(logs: &[Gathered], incident: &Incident, settings: &Settings
     let asked = before(planned.or(candidacy), &|w| *w == What::Asked);
     let votes = last(candidate, &|w| *w == What::AskedForVotes);
     let won = last(candidate, &|w| matches!(w, What::Won { .. }));
-    let ordered = last(candidate, &|w| *w == What::PromotionOrdered);
+    let replayed =
+        at(actions.iter().filter(|(m, _)| won <= Some(m.at)), candidate, &|w| *w == What::ReplayOrdered);
+    let ordered = replayed.or_else(|| last(candidate, &|w| *w == What::PromotionOrdered));
     let promoted = last(candidate, &|w| matches!(w, What::Promoted { done: true }));
     // The former primary, like any member that was offline, learns of the winner and follows it when it returns. The failover
     // does not wait for those members. The winner itself only learns announcements that it lost with its log.
@@ -137,7 +139,7 @@ pub(super) fn phases(logs: &[Gathered], incident: &Incident, settings: &Settings
         ("freeze", candidacy, votes, "until the WAL receivers had stopped"),
         ("vote", votes, won, "until a quorum had voted"),
         ("arming", won, ordered, "until the guard was armed for the new term"),
-        ("promotion", ordered, promoted, "until PostgreSQL had left recovery"),
+        ("promotion", ordered, promoted, "until PostgreSQL had replayed its WAL and left recovery"),
         (
             "announcement",
             taken.or(promoted),
