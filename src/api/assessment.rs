@@ -37,6 +37,7 @@ impl Level {
         match heading {
             Heading::PrimaryDown
             | Heading::NoFailover
+            | Heading::ElectionsRepeat
             | Heading::PrimaryNotServing
             | Heading::NeverAdopted
             | Heading::LogsLost

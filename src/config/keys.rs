@@ -132,11 +132,11 @@ table! {
         /// Controls whether this member runs for election by itself. With `"manual"`, the member still votes and follows a new
         /// primary, but is promoted only when an operator names it, as with `pgfo adopt`.
         mode: FailoverMode = default("automatic"), values::word, Live, Copied;
-        /// Decides between standbys that have the same WAL position and an equally preferred location; the higher value wins. A
+        /// Decides between standbys that are equal in reachability, location, failover slots and needed WAL; the higher value wins. A
         /// member with priority 0 is never promoted automatically, even if it has the most WAL. The maximum is 1000000.
         priority: u32 = default(100), values::priority, Live, Own;
         /// Lists the preferred locations for the next primary, best first. If the list is empty, the location of the last primary
-        /// is preferred. The location ranks before the priority, but a standby with more WAL ranks before both.
+        /// is preferred. The location ranks before the priority and the WAL position; a preferred standby first fetches the WAL that it needs.
         locations: Vec<String> = none, values::locations, Live, DataMembers;
         /// Sets how much of the primary's last known WAL a standby may lack and still be promoted automatically. If it is not
         /// set, there is no limit; `pgfo init` and `pgfo join` write `"16MB"`. A lower value loses fewer commits when a host is

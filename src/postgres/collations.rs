@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// A connection limit of -2 marks a half-dropped database.
 const DATABASES: &str = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND has_database_privilege(oid, 'CONNECT')";
 
-/// `pg_depend` omits the built-in collations, so columns and indexes are searched too. PostgreSQL 14 records no version for a
+/// `pg_depend` omits the built-in collations, so the columns are searched too. PostgreSQL 14 records no version for a
 /// database's default collation, so the collation that `initdb` imported for that locale stands in.
 const CHANGED: &str = "WITH used AS MATERIALIZED (SELECT oid, collversion FROM pg_collation WHERE collversion IS NOT NULL AND (oid IN ( \
   SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass \

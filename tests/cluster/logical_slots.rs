@@ -1,7 +1,7 @@
 //! The status names every logical slot and subscription that a failover would harm, and each remedy ends the fault.
 
 use crate::support::{self, finish, healthy, pgfo, within};
-use pgfo_lab::testbed::{Cluster, Node, SandboxOptions};
+use pgfo_lab::testbed::{Cluster, LogMark, Node, SandboxOptions};
 
 const LOGICAL: &str = "wal_level = logical\nhot_standby_feedback = on";
 
@@ -17,7 +17,7 @@ pub(crate) fn await_status(cluster: &Cluster, node: &Node, words: &str, is_expec
 
 pub(crate) fn await_logged(cluster: &Cluster, node: &Node, words: &str) {
     cluster
-        .wait_log(node, Default::default(), words, within(120), |line| line.to_string().contains(words))
+        .wait_log(node, LogMark::default(), words, within(120), |line| line.to_string().contains(words))
         .unwrap();
 }
 

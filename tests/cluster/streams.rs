@@ -42,7 +42,7 @@ fn a_standby_that_lacks_removed_wal_has_not_diverged() {
         assert!(!status.contains("diverged") && !status.contains("timeline history"), "{status}");
     }
     let config = standby.config_file().display().to_string();
-    let (code, text) = pgfo(standby, &["rejoin", "node2", "--config", &config]);
+    let (code, text) = pgfo(standby, &["rejoin", "node2", "--rebuild", "--config", &config]);
     assert_eq!(code, 0, "{text}");
     cluster.wait_healthy(within(60)).unwrap();
     finish(&cluster);

@@ -7,6 +7,7 @@ mod explain_clocks;
 mod explain_html;
 mod explain_old_primary;
 mod explain_outage;
+mod explain_outcome;
 mod explain_planned;
 mod explain_signs;
 mod explain_tries;

@@ -208,7 +208,7 @@ fn abandonments_count_voters() {
     });
     assert_eq!(
         reported.text,
-        "node2 does not run for election: it is 17 000 000 bytes behind the primary, which exceeds failover.lag_max; \
+        "node2 does not run for election: it is 17 000 000 bytes behind the primary, which exceeds failover.lag_max or the retained WAL; \
          2 of 3 voters report node1 as down (node2 and node3)"
     );
 }

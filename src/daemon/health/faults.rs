@@ -48,6 +48,8 @@ pub(crate) fn faults(
     let needed = (may_elect && !view.lacks_registered_logs())
         .then(|| member_needed(view, inputs.sync.refused.as_deref()))
         .flatten();
+    // A known obstacle explains the repetition, and has a better remedy.
+    let repeated = repeated_elections(view).filter(|_| !is_apart && stuck.is_none() && needed.is_none());
     match (view.announced(), primary) {
         // An unidentified primary is not adopted. That fault is already reported above.
         (None, _) if !all_shown => {}
@@ -59,7 +61,7 @@ pub(crate) fn faults(
                     Some(name) => format!(
                         "; {name} has won the election, and accepts writes once it has replayed its WAL"
                     ),
-                    None if may_elect && stuck.is_none() && needed.is_none() => {
+                    None if may_elect && stuck.is_none() && needed.is_none() && repeated.is_none() => {
                         "; the other members can elect a new primary automatically: check again in 10 seconds"
                             .to_owned()
                     }
@@ -82,7 +84,7 @@ pub(crate) fn faults(
         found.insert(0, HealthFault::new(Heading::OutOfTouch, last_known(view)));
     }
     found.extend(alone_with_its_verdict(view).map(|why| HealthFault::new(Heading::PrimaryOutOfReach, why)));
-    found.extend(needed);
+    found.extend(needed.into_iter().chain(repeated));
     found.extend(stuck.map(|why| HealthFault::new(Heading::NoFailover, why)));
     found.extend(unserved(view).map(|why| HealthFault::new(Heading::PrimaryNotServing, why)));
     found.extend(super::vip::faults(view, primary));
@@ -135,6 +137,21 @@ pub(crate) fn faults(
         found.insert(0, HealthFault::new(Heading::KeyRefused, format!("this host is refused: {why}")));
     }
     found
+}
+
+fn repeated_elections(view: &MemberView) -> Option<HealthFault> {
+    let count = view.repeated_elections()?;
+    let failed: Vec<&str> =
+        view.settings.ids().filter(|m| view.failed_to_serve(*m)).map(|m| view.settings.name(m)).collect();
+    let winners = match failed.is_empty() {
+        true => String::new(),
+        false => format!(", and {} failed to serve clients", pgfo_story::listed(&failed)),
+    };
+    let what = format!(
+        "elections repeat without success: {count} in a row have produced no lasting primary{winners}; `pgfo explain` shows \
+         why; check that the members reach each other's PostgreSQL port"
+    );
+    Some(HealthFault::new(Heading::ElectionsRepeat, what))
 }
 
 /// Returns the message and remedy for a cluster in which no member knows a primary.

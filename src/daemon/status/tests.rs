@@ -183,3 +183,27 @@ fn a_winner_that_replays_its_wal_needs_no_operator() {
     assert!(faults[0].contains("n2 has won the election"), "{faults:?}");
     assert!(!faults.concat().contains("pgfo adopt"), "{faults:?}");
 }
+
+#[test]
+fn elections_that_repeat_are_a_fault() {
+    use pgfo_events::{Decision, Event, Record};
+    let mut published = Published::by("n2", 0);
+    published.view.revision = pgfo_core::CORE_REVISION;
+    published.view.membership.roster.incarnations = vec![Some(published.view.process.incarnation); 3];
+    published.view.primary_status.verdict = Verdict::Unreachable;
+    for (term, is_repeated) in [(2, false), (3, false), (4, true)] {
+        let promised = Decision::FreezePromised { term: Term(term), candidate: N1, nonce: 0 };
+        let (boot, event) = (after_ms(term * 20_000), Event::Decided(promised));
+        published.view.evolve(&Record {
+            seq: pgfo_replay::Seq(term),
+            boot,
+            wall: pgfo_replay::WallNanos(0),
+            actor: 0,
+            cause: None,
+            event,
+        });
+        published.view.peers.iter_mut().for_each(|peer| peer.heard_at = boot);
+        let faults = published.read_after_ms(term * 20_000).faults;
+        assert_eq!(faults.iter().any(|fault| fault.kind == "elections-repeat"), is_repeated, "{faults:?}");
+    }
+}

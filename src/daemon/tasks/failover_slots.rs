@@ -100,9 +100,7 @@ impl FailoverSlotWatch {
             return Ok(());
         };
         let missing = u32::try_from(self.compare(primary, state).await?)?;
-        if missing != 0
-        /*SLOTS*/
-        {
+        if missing != self.view.borrow().data.missing_slots {
             self.observer.report(Observation::SlotsCompared { missing }).await;
         }
         if state.saved != state.written {

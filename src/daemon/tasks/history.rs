@@ -177,7 +177,7 @@ impl HistoryWatch {
         let finding = removed.filter(|at| *at == replayed).map(|at| {
             let what = format!("this member cannot stream, because {primary} has already removed the WAL after {at}");
             let remedy = format!(
-                "run `pgfo rejoin {me}`, which takes a new base backup unless the archive has that WAL; a higher wal_keep_size \
+                "run `pgfo rejoin {me} --rebuild`, unless its restore_command can fetch that WAL; a higher wal_keep_size \
                  or max_slot_wal_keep_size retains more WAL"
             );
             Finding::new(Check::WalRemoved, what, remedy)

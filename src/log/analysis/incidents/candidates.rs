@@ -1,9 +1,11 @@
 //! Explains why one member was elected rather than another, using the order of E5. This module only reports the comparison and
 //! never decides again: the winner is a fact in the log.
 
-use super::gathered::Gathered;
+use super::gathered::{Gathered, Kept};
 use super::incident::Incident;
 use crate::detection::What;
+use pgfo_core::MemberView;
+use pgfo_core::choice::Criterion;
 use pgfo_events::{Decision, Event, MemberId, Message, Observation, Placement, Position, Settings};
 use pgfo_story::{electable, grouped, lineage};
 use serde::Serialize;
@@ -28,7 +30,7 @@ pub struct Candidate {
 pub(super) fn candidates(logs: &[Gathered], incident: &Incident, settings: &Settings) -> Vec<Candidate> {
     let decided = incident.winner.or_else(|| incident.promoting(logs));
     let winner = decided.map(|(member, _)| member);
-    let Some(placements) = placements(logs, incident, winner) else { return Vec::new() };
+    let Some((plan, placements)) = placements(logs, incident, winner) else { return Vec::new() };
     let term = decided.map(|(_, term)| term).or(incident.candidacy_term);
     let frozen = |member: MemberId| {
         let own = incident.records(logs).rev().map(|(_, k)| k);
@@ -51,7 +53,8 @@ pub(super) fn candidates(logs: &[Gathered], incident: &Incident, settings: &Sett
                 _ if won && incident.winner.is_none() => "was elected".to_owned(),
                 _ if won => "took over".to_owned(),
                 _ if p.electable.is_err() => electable(&p.electable),
-                Some(best) => compare(p, position, best, best_at, settings),
+                Some(best) => by_preference(plan, p.member, best.member, position.cmp(&best_at), settings)
+                    .unwrap_or_else(|| compare(p, position, best, best_at, settings)),
                 None => "no member took over".to_owned(),
             };
             Candidate {
@@ -69,6 +72,55 @@ pub(super) fn candidates(logs: &[Gathered], incident: &Incident, settings: &Sett
     rows
 }
 
+/// Returns how the members of a planned election ranked, pair by pair. Earlier revisions had another order.
+pub(super) fn advantages(view: &MemberView, event: &Event) -> Vec<((MemberId, MemberId), Criterion)> {
+    let (Event::Decided(Decision::ElectionPlanned { placements, .. }), 11..) = (event, view.revision) else {
+        return Vec::new();
+    };
+    let evidence = view.forecast(placements.iter().map(|placed| {
+        let mut copy = view.contender(placed.member, placed.position);
+        copy.merit.preference = placed.preference();
+        copy
+    }));
+    let pairs = placements.iter().flat_map(|one| placements.iter().map(|other| (one.member, other.member)));
+    pairs
+        .filter_map(|(one, other)| {
+            Some(((one, other), evidence.advantage(&evidence.copy(one), &evidence.copy(other))?))
+        })
+        .collect()
+}
+
+/// Returns the reason if a preference decided that the positions do not show. `wal` compares the member's position with the winner's.
+fn by_preference(
+    plan: &Kept,
+    member: MemberId,
+    winner: MemberId,
+    wal: Ordering,
+    settings: &Settings,
+) -> Option<String> {
+    let name = settings.name(winner);
+    let reason = |pair, loser: &str, better: &str| {
+        Some(match plan.advantages.get(&pair)? {
+            Criterion::Serves => format!("{loser} had failed to serve clients as the primary"),
+            Criterion::Reachable => format!("clients or other members could not reach {loser}"),
+            Criterion::Location if wal.is_ne() => format!("{better} is in a more preferred location"),
+            Criterion::LogicalSlots => format!("{better} had usable copies of more failover slots"),
+            Criterion::Replay => format!("{better} had less WAL to replay"),
+            Criterion::Priority if wal.is_gt() => format!("{better} has the higher priority"),
+            Criterion::Location
+            | Criterion::Priority
+            | Criterion::NeededWal
+            | Criterion::OtherWal
+            | Criterion::Name => return None,
+        })
+    };
+    // A preferred member that is behind has to fetch WAL first, which can fail.
+    let overruled =
+        || Some(format!("{}, but {name} was elected: see the votes", reason((member, winner), name, "it")?));
+    reason((winner, member), "it", name).or_else(overruled)
+}
+
+/// Compares the frozen positions, which are more recent than those of the plan.
 fn compare(
     p: &Placement,
     position: Option<Position>,
@@ -120,13 +172,17 @@ pub(super) fn asked_at(event: &Event) -> Option<Position> {
     }
 }
 
-fn placements(logs: &[Gathered], incident: &Incident, by: Option<MemberId>) -> Option<Vec<Placement>> {
+fn placements<'a>(
+    logs: &'a [Gathered],
+    incident: &'a Incident,
+    by: Option<MemberId>,
+) -> Option<(&'a Kept, &'a [Placement])> {
     let of = |by: Option<MemberId>| {
         incident.records(logs).rev().find_map(|(_, k)| match &k.record.event {
             Event::Decided(Decision::ElectionPlanned { placements, .. })
                 if by.is_none_or(|by| k.action.who == by) =>
             {
-                Some(placements.clone())
+                Some((k, placements.as_slice()))
             }
             _ => None,
         })

@@ -9,6 +9,7 @@ use super::gathered::{
 use crate::ReadError;
 use crate::analysis::{AuditOptions, Log, Seen, audit_path, audit_reader, key, part, same_past, sets};
 use crate::detection::{Reading, Shown};
+use pgfo_core::MemberView;
 use pgfo_events::{
     Answer, Decision, Event, Heartbeat, MemberId, Message, Observation, ProbeReport, Record, SignOfLife, Term,
 };
@@ -66,6 +67,7 @@ struct Gathering {
     reading: Reading,
     clock: ClockWatch,
     memory: StoryMemory,
+    view: Option<MemberView>,
     found: Gathered,
 }
 
@@ -78,6 +80,7 @@ impl Gathering {
         match seen {
             Seen::Beginning(states) => {
                 let view = &states.view;
+                self.view = Some(view.clone());
                 self.clock.resume(states);
                 self.found.resumed = view.announced().copied();
                 self.reading = Reading::behind(&view.settings, view.announced());
@@ -110,9 +113,16 @@ impl Gathering {
         }
     }
 
+    fn fold(&mut self, record: &Record) {
+        if let Some(settings) = self.reading.settings() {
+            self.view.get_or_insert_with(|| MemberView::new(settings.clone())).evolve(record);
+        }
+    }
+
     fn see(&mut self, record: &Record) {
         self.clock.see(record);
         let shown = self.reading.see(record);
+        self.fold(record);
         let (seq, me) = (record.seq, self.reading.settings().map(|s| s.me));
         self.found.counted.extend(me.into_iter().flat_map(|me| super::counted::in_record(record, me)));
         self.found.sync.extend(me.and_then(|me| super::guarantee::in_record(record, me)));
@@ -191,7 +201,9 @@ impl Gathering {
         let text = words
             .or(line.map(|line| line.text))
             .unwrap_or_else(|| describe(record, settings, &self.memory).text);
-        self.found.kept.push(Kept { record: record.clone(), action, text, known });
+        let advantages =
+            self.view.iter().flat_map(|view| super::candidates::advantages(view, &record.event)).collect();
+        self.found.kept.push(Kept { record: record.clone(), action, text, known, advantages });
     }
 }
 

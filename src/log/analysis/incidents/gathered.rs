@@ -5,6 +5,7 @@ use super::clock_segments::{Stretch, stretch_of};
 use crate::analysis::{Audit, Log, Part};
 use crate::detection::MemberAction;
 use pgfo_core::Nanos;
+use pgfo_core::choice::Criterion;
 use pgfo_events::loss::Count;
 use pgfo_events::{
     Ability, Announcement, Event, Lsn, MemberId, Observation, PlannedPause, ProbeFailure, ProcessIdentity,
@@ -23,6 +24,8 @@ pub struct Kept {
     pub text: String,
     /// The primary that the record is about.
     pub known: Option<(MemberId, Term)>,
+    /// For a planned election, the preference by which the first member of each pair ranked before the second.
+    pub advantages: BTreeMap<(MemberId, MemberId), Criterion>,
 }
 
 /// A compact summary of a probe.
