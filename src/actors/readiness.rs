@@ -245,6 +245,7 @@ impl Ahead {
             return;
         }
         self.refused = None;
+        let everything = everything || view.refuses_sessions();
         // An existing session does not show whether a new login would succeed.
         if everything || self.own.as_ref().is_none_or(|(_, at)| at.elapsed() >= ROUND) {
             local.renew();
@@ -282,7 +283,7 @@ impl Ahead {
                 let conninfo = local.connector().conninfo();
                 self.found = match pgfo_postgres::refused(&error, conninfo) {
                     Refused::ForGood { words, remedy } => {
-                        self.refused = Some((Instant::now(), answers));
+                        self.refused = Some((Instant::now(), answers && error.server_failure().is_none()));
                         let what = format!("pgfo cannot log in to PostgreSQL: {words}");
                         vec![Finding::new(Check::Login, what, remedy)]
                     }

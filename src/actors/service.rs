@@ -1,14 +1,15 @@
 //! Checks that the local primary provides the service that clients need (I4). The check runs rarely while all is well, and
 //! immediately when a probe looks abnormal. This module does not judge the results, and reports nothing about an instance that
-//! it could not query.
+//! it could not query. A standby only has to accept new sessions.
 
 use super::complaint::Complaint;
 use super::observer::Observer;
+use super::sessions::{SESSION_MAX, SessionWatch};
 use super::storage::StorageWatch;
 use pgfo_core::Nanos;
 use pgfo_events::{Observation, Service, SignOfLife};
 use pgfo_postgres::{
-    Connector, LinkError, Pace, Probe, ProbeOutcome, Prober, Proven, SqlState, Stopping, recovery_work,
+    Connector, LinkError, Pace, Probe, ProbeOutcome, Prober, Proven, Stopping, recovery_work,
 };
 use slog::Logger;
 use std::cell::Cell;
@@ -23,9 +24,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// A probe that takes longer than this is abnormal.
 const SLOW: Nanos = Nanos::from_millis(300);
-/// The timeout for opening a session. A connection attempt that hangs is left to the heart massages, which the other members
-/// also perform.
-const SESSION_MAX: Duration = Duration::from_secs(2);
 /// A commit that takes longer than this is reported, and the check keeps waiting for it.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(2);
 /// How often PostgreSQL is asked whether its WAL is stalled.
@@ -46,6 +44,7 @@ const ARCHIVER_MAX: Duration = Duration::from_secs(2);
 /// The time limits for the local PostgreSQL instance.
 #[derive(Clone)]
 pub struct ServiceLimits {
+    pub bin_dir: PathBuf,
     pub data_dir: PathBuf,
     /// The interval between test commits while all is well.
     pub proof_interval: Duration,
@@ -60,7 +59,7 @@ pub struct ServiceLimits {
 /// Monitors whether the local PostgreSQL instance serves clients.
 pub(super) struct ServiceWatch {
     limits: ServiceLimits,
-    connector: Connector,
+    sessions: Rc<SessionWatch>,
     observer: Observer,
     complaint: Complaint,
     /// Whether a check is in progress. One hanging commit is enough.
@@ -90,9 +89,18 @@ impl ServiceWatch {
         observer: Observer,
         logger: Logger,
     ) -> Rc<Self> {
+        let sessions = Rc::new(SessionWatch {
+            connector,
+            observer: observer.clone(),
+            complaint: Complaint::new(logger.clone()),
+            bin_dir: limits.bin_dir.clone(),
+            data_dir: limits.data_dir.clone(),
+            allowed: limits.not_serving_max,
+            state: Cell::default(),
+        });
         Rc::new(Self {
             limits,
-            connector,
+            sessions,
             observer,
             complaint: Complaint::new(logger),
             is_checking: Cell::default(),
@@ -114,9 +122,11 @@ impl ServiceWatch {
         self.watch_storage(&probe.outcome);
         let odd = match &probe.outcome {
             ProbeOutcome::Answered(answer) => {
-                self.standby.set(answer.in_recovery);
+                let is_promoted = self.standby.replace(answer.in_recovery) && !answer.in_recovery;
                 self.shut_down.set(None);
-                probe.is_full
+                is_promoted
+                    || !self.sessions.is_sound()
+                    || probe.is_full
                     || probe.latency > SLOW
                     || self.last_reported.get().is_some_and(|s| s != Service::Given)
             }
@@ -129,9 +139,12 @@ impl ServiceWatch {
             // No server is listening, the probe could not be made, or only pgfo's own role is refused.
             _ => return,
         };
+        if self.standby.get() {
+            return self.watch_standby(&probe.outcome);
+        }
         let is_due = |at: &Cell<Option<Instant>>| at.get().is_none_or(|at| Instant::now() >= at);
         let (due, stall_due) = (is_due(&self.next), is_due(&self.stall_due));
-        if self.standby.get() || !(odd || due || stall_due) || self.is_checking.replace(true) {
+        if !(odd || due || stall_due) || self.is_checking.replace(true) {
             return;
         }
         if odd || due {
@@ -142,6 +155,21 @@ impl ServiceWatch {
         actix::spawn(async move {
             if odd || due && this.is_written_to(&kept).await || this.is_wal_stalled(&kept).await {
                 this.check(&kept).await;
+            }
+            this.is_checking.set(false);
+        });
+    }
+
+    /// The prober renews its connection regularly, so a standby needs a session of its own only after an error.
+    fn watch_standby(self: &Rc<Self>, outcome: &ProbeOutcome) {
+        let is_odd = matches!(outcome, ProbeOutcome::OtherServerError(_)) || !self.sessions.is_sound();
+        if !is_odd || self.is_checking.replace(true) {
+            return;
+        }
+        let this = self.clone();
+        actix::spawn(async move {
+            if this.sessions.open().await.is_err() && !this.sessions.has_standby_data().await {
+                this.standby.set(false);
             }
             this.is_checking.set(false);
         });
@@ -171,7 +199,7 @@ impl ServiceWatch {
     }
 
     async fn check(&self, kept: &Mutex<Prober>) {
-        let seen = match self.connector.open(None, Instant::now() + SESSION_MAX).await {
+        let seen = match self.sessions.open().await {
             Ok(link) => self.committed(link.commit()).await,
             // Clients hold all other connections, so PostgreSQL is serving the clients that it has.
             Err(e) if e.outcome == ProbeOutcome::TooManyClients => {
@@ -304,10 +332,7 @@ fn failure(error: &LinkError) -> Option<Service> {
     match error.outcome {
         ProbeOutcome::StartingUp => Some(Service::Refused(SignOfLife::StartingUp)),
         ProbeOutcome::ShuttingDown => Some(Service::Refused(SignOfLife::ShuttingDown)),
-        ProbeOutcome::OtherServerError(state) if is_grave(state) => {
-            Some(Service::Refused(SignOfLife::ServerError(state.0)))
-        }
-        _ => None,
+        _ => error.server_failure().map(|state| Service::Refused(SignOfLife::ServerError(state.0))),
     }
 }
 
@@ -316,10 +341,4 @@ fn failure(error: &LinkError) -> Option<Service> {
 fn is_barred(data_dir: &Path) -> bool {
     let control = OpenOptions::new().read(true).write(true).open(data_dir.join("global/pg_control"));
     control.is_err_and(|e| matches!(e.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem))
-}
-
-/// Whether the error is in one of PostgreSQL's classes for insufficient resources, system errors or internal errors, which
-/// include data corruption.
-fn is_grave(state: SqlState) -> bool {
-    [b"53", b"58", b"XX"].iter().any(|class| state.0.starts_with(*class))
 }

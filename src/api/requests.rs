@@ -3,12 +3,14 @@
 //! The enums with one variant per command are serialized without a tag. A client knows its command, and reads the variant's type.
 
 use super::adoption::{self, Plan};
+use super::call::Call;
 use super::exclusion::Impact;
 use super::membership::Members;
 use super::restart::Run;
 use super::status::{LossSeen, PauseSeen};
 use super::switchover;
 use pgfo_events::{RequestId, rejoin};
+use pgfo_postgres::ClientCommit;
 use serde::{Deserialize, Serialize};
 
 /// The answer to a command that passed the daemon's checks.
@@ -94,4 +96,21 @@ pub enum Done {
 pub struct Primary {
     pub primary: String,
     pub term: u64,
+}
+
+/// Asks a daemon to commit an empty transaction in a new session on the newest primary that it knows.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CheckCommit {
+    pub timeout_ms: u64,
+}
+
+impl Call for CheckCommit {
+    const NAME: &'static str = "check-commit";
+    type Reply = CommitChecked;
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CommitChecked {
+    pub on: Primary,
+    pub commit: ClientCommit,
 }

@@ -15,6 +15,18 @@ pub struct Run {
     pub pending: String,
     /// The age of the member's last heartbeat, if that heartbeat reported streaming.
     pub heard_ms_ago: Option<u64>,
+    /// The error with which the server ends every new session. The other fields are then what its daemon last saw.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session_error: Option<String>,
+}
+
+/// Asks a daemon for the run of its own PostgreSQL if that instance fails new sessions, and so cannot be queried (I4).
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DescribeFailingRun {}
+
+impl Call for DescribeFailingRun {
+    const NAME: &'static str = "describe-failing-run";
+    type Reply = Option<Run>;
 }
 
 /// The answer to a configuration check that found no problem (M8).

@@ -1,6 +1,7 @@
 //! `pgfo adopt NAME`: makes a member the primary of the first, or next, term (E10), and waits until it is. Its options force the
 //! adoption after the loss of a majority (O1) or with restored or upgraded data (O2).
 
+use super::commit_check::{Writable, await_commit};
 use super::request::submit;
 use super::{Target, ask, load, pipe};
 use anyhow::Context as _;
@@ -24,7 +25,8 @@ const STALE_FOR: Duration = Duration::from_secs(4);
 /// Arguments of `pgfo adopt`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit codes: 0 the member is the primary; 5 refused; 6 timed out or lost contact with the daemon, so the outcome \
+    after_help = "Exit codes: 0 the member is the primary, and a new session has committed there; 1 its commits wait for a \
+         standby, or another member took over; 5 refused; 6 timed out or lost contact with the daemon, so the outcome \
          is unknown; 7 the daemon is unreachable."
 )]
 pub struct AdoptArgs {
@@ -55,6 +57,9 @@ pub struct AdoptArgs {
     /// Shows what would be lost without changing anything.
     #[arg(long)]
     pub dry_run: bool,
+    /// Returns after the promotion. A major upgrade starts the standbys that commits may need only afterwards.
+    #[arg(long, hide = true)]
+    no_commit_check: bool,
     /// Prints JSON.
     #[arg(long)]
     pub json: bool,
@@ -98,7 +103,7 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
     let Answer { term, plan, .. } = serde_json::from_value(answer)
         .context("the daemon runs a different pgfo version than this command")?;
     if let Some(term) = term {
-        return done(args, term, None, false);
+        return done(args, &config, term, args.deadline(), None, false);
     }
     if args.dry_run {
         if args.json {
@@ -179,7 +184,7 @@ fn adopt(args: &AdoptArgs, config: &Config, mut plan: Option<Plan>) -> anyhow::R
         Err(refusal) => return Ok(refusal.report()),
     };
     if let Some(term) = answer.term {
-        return done(args, term, plan.as_ref(), false);
+        return done(args, config, term, submission.until, plan.as_ref(), false);
     }
     let mut show = |reported: Plan| {
         if plan.is_none() {
@@ -194,7 +199,7 @@ fn adopt(args: &AdoptArgs, config: &Config, mut plan: Option<Plan>) -> anyhow::R
         "asked {name} to run for election in the next term; waiting for it to become the primary"
     );
     match submission.outcome_with(show) {
-        Ok(Primary { term, .. }) => done(args, term, plan.as_ref(), true),
+        Ok(Primary { term, .. }) => done(args, config, term, submission.until, plan.as_ref(), true),
         Err(Refusal { exit: Exit::Unknown, why }) => {
             anstream::eprintln!(
                 "pgfo: {name} is not the primary after {}, but may still be promoted:",
@@ -212,16 +217,32 @@ fn adopt(args: &AdoptArgs, config: &Config, mut plan: Option<Plan>) -> anyhow::R
     }
 }
 
-fn done(args: &AdoptArgs, term: u64, plan: Option<&Plan>, changed: bool) -> anyhow::Result<Exit> {
-    let name = &args.name;
-    if args.json {
-        writeln!(
-            pipe::stdout(),
-            "{}",
-            json!({ "changed": changed, "primary": name, "term": term, "plan": plan })
-        )?;
+/// Reports the member that was elected in `term`, once a new session has committed there.
+fn done(
+    args: &AdoptArgs,
+    config: &Config,
+    term: u64,
+    until: Instant,
+    plan: Option<&Plan>,
+    changed: bool,
+) -> anyhow::Result<Exit> {
+    let on = Primary { primary: args.name.clone(), term };
+    let seen = if args.no_commit_check {
+        Ok(Writable { on, blocked: None })
     } else {
-        writeln!(pipe::stdout(), "{name} is the primary of term {term}")?;
+        await_commit(config, on, until)
+    };
+    let seen = match seen {
+        Ok(seen) => seen,
+        Err(unknown) => return Ok(unknown.report()),
+    };
+    let Primary { primary, term } = &seen.on;
+    let document = json!({ "changed": changed, "primary": primary, "term": term, "plan": plan });
+    let exit =
+        seen.report(args.json.then_some(document), &format!("{primary} is the primary of term {term}"))?;
+    if *primary == args.name {
+        return Ok(exit);
     }
-    Ok(Exit::Ok)
+    anstream::eprintln!("pgfo: {primary} took over instead of {}; `pgfo explain` shows why", args.name);
+    Ok(Exit::Degraded)
 }

@@ -6,6 +6,7 @@ pub mod call;
 pub mod cert;
 pub mod check;
 pub mod clone;
+mod commit_check;
 pub mod config;
 mod consent;
 pub mod daemon;

@@ -1,5 +1,6 @@
 //! `pgfo pause` and `pgfo resume`: suspend fencing and automatic failover during planned maintenance.
 
+use super::commit_check::await_commit;
 use super::request::submit;
 use super::{Target, load, pipe};
 use pgfo_api::requests::{PauseReceipt, Primary, ResumeReceipt};
@@ -41,7 +42,8 @@ pub struct PauseArgs {
 /// Arguments of `pgfo resume`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit codes: 0 there is a primary and it is guarded again; 5 refused; 6 timed out, check `pgfo status`; 7 the \
+    after_help = "Exit codes: 0 the primary is guarded again, and a new session has committed there; 1 the pause is over, but \
+         commits wait for a standby; 5 refused; 6 timed out, check `pgfo status`; 7 the \
          daemon is unreachable."
 )]
 pub struct ResumeArgs {
@@ -134,19 +136,19 @@ pub fn resume(args: &ResumeArgs) -> anyhow::Result<Exit> {
             }
             return Ok(Exit::Ok);
         }
-        Ok((_, submission)) => submission.outcome(),
+        Ok((_, submission)) => submission.outcome().and_then(|elected| {
+            let seen = await_commit(&config, elected, submission.until);
+            seen.map_err(|it| Refusal { why: format!("the pause is over: {}", it.why), ..it })
+        }),
         Err(refusal) => Err(refusal),
     };
-    let Primary { primary, term } = match outcome {
-        Ok(primary) => primary,
+    let seen = match outcome {
+        Ok(seen) => seen,
         Err(refusal) => return Ok(refusal.report()),
     };
-    if args.json {
-        writeln!(pipe::stdout(), "{}", json!({ "changed": true, "primary": primary, "term": term }))?;
-    } else {
-        writeln!(pipe::stdout(), "the pause is over: {primary} is the primary of term {term}")?;
-    }
-    Ok(Exit::Ok)
+    let Primary { primary, term } = &seen.on;
+    let document = args.json.then(|| json!({ "changed": true, "primary": primary, "term": term }));
+    Ok(seen.report(document, &format!("the pause is over: {primary} is the primary of term {term}"))?)
 }
 
 #[cfg(test)]

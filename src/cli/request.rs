@@ -19,7 +19,7 @@ const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Submission<'a> {
     config: &'a Config,
     awaits: Awaits,
-    until: Instant,
+    pub(super) until: Instant,
 }
 
 enum Awaits {

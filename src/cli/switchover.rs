@@ -1,5 +1,6 @@
 //! `pgfo switchover`: switches the primary role to a standby and waits for the promotion.
 
+use super::commit_check::await_commit;
 use super::request::{Submission, submit};
 use super::{Target, load, pipe};
 use pgfo_api::requests::Primary;
@@ -20,7 +21,8 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Arguments of `pgfo switchover`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit codes: 0 the standby is the new primary; 5 refused; 6 outcome unknown, check `pgfo status` before \
+    after_help = "Exit codes: 0 the standby is the new primary, and a new session has committed there; 1 its commits wait \
+         for a standby, or another member took over; 5 refused; 6 outcome unknown, check `pgfo status` before \
          retrying; 7 the daemon is unreachable."
 )]
 pub struct SwitchoverArgs {
@@ -107,8 +109,9 @@ pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
     };
     let Some(to) = answer.to.as_ref().filter(|_| answer.begins) else { return Ok(Exit::Ok) };
     let begun = Instant::now();
-    let Primary { primary, term } = match submission.outcome() {
-        Ok(primary) => primary,
+    let seen = match submission.outcome().and_then(|elected| await_commit(&config, elected, submission.until))
+    {
+        Ok(seen) => seen,
         Err(Refusal { exit: Exit::Refused, why }) => {
             if args.json {
                 writeln!(
@@ -123,17 +126,15 @@ pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
         Err(unknown) => return Ok(unknown.report()),
     };
     let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-    if args.json {
-        let done = json!({ "changed": true, "primary": primary, "term": term, "took_ms": took_ms });
-        writeln!(pipe::stdout(), "{done}")?;
-    } else {
-        writeln!(pipe::stdout(), "{primary} is the primary of term {term}, {took_ms} ms after the request")?;
-        if primary != answer.primary {
-            writeln!(pipe::stdout(), "{} will come back as a standby within seconds", answer.primary)?;
-        }
+    let Primary { primary, term } = &seen.on;
+    let document = json!({ "changed": true, "primary": primary, "term": term, "took_ms": took_ms });
+    let mut success = format!("{primary} is the primary of term {term}, {took_ms} ms after the request");
+    if *primary != answer.primary {
+        success += &format!("\n{} will come back as a standby within seconds", answer.primary);
     }
-    if primary == *to {
-        return Ok(Exit::Ok);
+    let exit = seen.report(args.json.then_some(document), &success)?;
+    if primary == to {
+        return Ok(exit);
     }
     anstream::eprintln!("pgfo: {primary} took over instead of {to}; `pgfo explain` shows why");
     Ok(Exit::Degraded)

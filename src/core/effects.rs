@@ -186,6 +186,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::ReceiverSeen { .. }
         | Observation::HistoryChecked(_)
         | Observation::ServiceSeen { .. }
+        | Observation::SessionChecked(_)
         | Observation::ReachChecked(_)
         | Observation::ArchiveHandled(_)
         | Observation::ReplayCompleted { .. }
@@ -273,6 +274,7 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::PausePlanned(_)
         | Decision::PauseBegun(_)
         | Decision::RestartOrdered { .. }
+        | Decision::AutomaticRestartOrdered { .. }
         | Decision::RejoinOrdered(_)
         | Decision::AutomaticRejoinOrdered { .. }
         | Decision::DiscardJudged { .. }
@@ -447,7 +449,8 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         Decision::PauseConfirmed { .. } | Decision::PauseBegun(_) => out.push(Effect::StandDownGuard),
         Decision::StandDownRepeated(_) => out.push(Effect::StandDownGuard),
         Decision::RestartNoticeSent(notice) => everybody(Message::RestartNotice(Arc::clone(notice)), out),
-        Decision::RestartOrdered { postmaster_started } => {
+        Decision::RestartOrdered { postmaster_started }
+        | Decision::AutomaticRestartOrdered { postmaster_started } => {
             out.push(Effect::Restart { postmaster_started: *postmaster_started });
         }
         Decision::RejoinOrdered(request) => out.push(Effect::Rejoin(*request)),

@@ -47,7 +47,7 @@ pub use view::instances;
 pub use view::reach::{KeepsRole, LocalReach};
 pub use view::{
     Adoption, Freeze, Health, Leadership, Lease, Local, LocalData, LocalInstance, LossRisk, MemberView,
-    Membership, Pauses, Peer, PrimaryStatus, Promise, QuorumCommit, RESTART_WAIT, RoleFailures,
+    Membership, NoRestart, Pauses, Peer, PrimaryStatus, Promise, QuorumCommit, RESTART_WAIT, RoleFailures,
     TAKEOVER_GAP_MAX, Unserved, Vote, Voting, Winners,
 };
 pub use voter::Voter;

@@ -56,7 +56,7 @@ pub use primary_status::PrimaryStatus;
 pub use quorum_commit::{LossRisk, QuorumCommit};
 use reach::LocalReach;
 use serde::{Deserialize, Serialize};
-pub use serving::Unserved;
+pub use serving::{NoRestart, Unserved};
 pub(crate) use switchover::{BegunSwitchover, RefusedSwitchover, Stop};
 pub use voting::{Freeze, Promise, Vote, Voting};
 pub use winners::Winners;
@@ -92,6 +92,12 @@ pub struct Local {
     /// The member from which the WAL receiver was last seen streaming (E3).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sender: Option<MemberId>,
+    /// Since when new sessions have failed, and the last failure (I4).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session_failure: Option<(BootNanos, pgfo_events::SessionFailure)>,
+    /// When this process last ordered an automatic restart, and how long the next one has to wait (I4).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarted: Option<(BootNanos, Nanos)>,
 }
 
 /// The last known state of a peer.

@@ -571,6 +571,10 @@ pub enum Decision {
         term: Term,
         until: Lsn,
     },
+    /// Shut down the local PostgreSQL instance cleanly and start it again, because it accepts no new session (I4).
+    AutomaticRestartOrdered {
+        postmaster_started: i64,
+    },
 }
 
 impl Decision {

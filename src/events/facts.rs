@@ -30,7 +30,7 @@ pub use outcomes::{
 pub use pause::{PauseId, PauseRequest, PlannedPause};
 pub use poolers::{PoolerAction, PoolerReport};
 pub use processes::{FlushedMark, LeaseAsk, ProcessIdentity, Roster};
-pub use restart::{RestartNotice, StartCheck};
+pub use restart::{RestartNotice, SessionFailure, StartCheck};
 pub use standby::{RejoinCheck, RejoinSettings, RepointOutcome, StandbySettings};
 pub use standing::{Ability, Refusal, Unelectable};
 pub use switchover::{NoSwitchover, Switchover, SwitchoverFailure, WentOn};

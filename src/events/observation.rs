@@ -317,4 +317,7 @@ pub enum Observation {
     SlotsCompared {
         missing: u32,
     },
+    /// The result of opening a new session on the local instance, whatever its role. Recorded while new sessions fail, and once
+    /// when they no longer do (I4).
+    SessionChecked(Option<super::SessionFailure>),
 }

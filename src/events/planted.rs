@@ -124,6 +124,7 @@ ruled! {
     NamedWhilePaused, "M3", "Naming a member ends a pause, even if processes of the paused primary may be left.";
     NotAskedIsDown, "I3", "A probe that could not be made, for example because the address could not be resolved, counts as failed.";
     AliveIsServing, "I4", "A primary that is alive counts as serving.";
+    RefusingStaysUp, "I4", "An instance that accepts no new session is never restarted.";
     DeadlineActsEarly, "H4", "A deadline that fires early or twice triggers its action.";
     ArchiveUnasked, "E3", "A promotion does not check which timelines exist in the WAL archive.";
     TimelineOfReceiverOnly, "E13", "A standby's timeline is read only from its WAL receiver, so a timeline from the archive is not detected.";

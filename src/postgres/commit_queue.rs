@@ -1,6 +1,7 @@
 //! Reads from a primary which commits wait for synchronous replication, and what the WAL senders have confirmed. It does not
 //! matter who manages `synchronous_standby_names`. This module changes nothing.
 
+use super::link::Link;
 use super::probe::Prober;
 use super::readiness::{quorum, synchronous_words};
 use serde::{Deserialize, Serialize};
@@ -91,7 +92,13 @@ impl CommitQueue {
 impl Prober {
     /// Reads the queue over the persistent connection. Returns `None` if the primary does not answer, which the next probe reports.
     pub async fn commit_queue(&self, deadline: Instant) -> Option<CommitQueue> {
-        let rows = self.link()?.rows(QUEUE, deadline).await.ok()?;
+        self.link()?.commit_queue(deadline).await
+    }
+}
+
+impl Link {
+    pub(super) async fn commit_queue(&self, deadline: Instant) -> Option<CommitQueue> {
+        let rows = self.rows(QUEUE, deadline).await.ok()?;
         serde_json::from_str(rows.first()?.first()?.as_deref()?).ok()
     }
 }

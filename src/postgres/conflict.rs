@@ -28,8 +28,9 @@ impl Session {
     /// Terminates a process of the local PostgreSQL in the same way as `pg_terminate_backend`, which works only for backends
     /// and needs privileges.
     pub(super) async fn terminate(&mut self, pid: i32, deadline: Instant) -> Outcome<()> {
-        // The server runs on this host, so try a signal first.
-        if process::signal_member(self.data_dir(), pid, Signal::TERM).is_ok() {
+        // The server runs on this host, so try a signal first. A stopped process handles it only once it continues.
+        let send = |signal| process::signal_member(self.data_dir(), pid, signal);
+        if send(Signal::TERM).and_then(|_| send(Signal::CONT)).is_ok() {
             return Ok(());
         }
         self.row("SELECT pg_terminate_backend($1::bigint::int)", &[&i64::from(pid)], deadline).await.map(drop)

@@ -8,6 +8,7 @@ mod archive_gap;
 mod auto_conf;
 mod before_adoption;
 mod certificates;
+mod client_commit;
 mod collations;
 mod command;
 mod commit_queue;
@@ -81,6 +82,7 @@ pub use archive_commands::archived_history;
 pub use archive_gap::{ArchiveCommands, ArchiveGap};
 pub use auto_conf::write_raw_bytes;
 pub use before_adoption::{BeforeAdoption, before_adoption};
+pub use client_commit::{ClientCommit, commit_as_client};
 pub use collations::{changed_collations, database_names};
 pub use command::{CommandEnd, CommandReport, OUTPUT_TAIL_BYTES, run_command, run_watched};
 pub use commit_queue::{Awaited, CommitQueue};
@@ -107,7 +109,7 @@ pub use outcome::{OperationError, Outcome};
 pub use pg_ctl::{ControlError, PgCtl, PgCtlCommands, START_LOG, STARTED_BY_PGFO, StopMode};
 pub use probe::{Probe, Prober};
 pub use process::{LiveProcess, Postmaster, PostmasterError, ProcessState, ScanError, postmaster_pid, scan};
-pub use promotion::{Promoted, Promotion, parse_history};
+pub use promotion::{Promoted, Promotion, WORKER_GRACE, parse_history};
 pub use readiness::{
     InstanceReadiness, Needs, Quorum, ReadinessChecker, Refused, Stream, Streamed, clients_certificate,
     fixed_settings, no_room, quorum, refused, refused_replication, servers_certificate, too_low, unarchived,
@@ -118,7 +120,7 @@ pub use removed_wal::removed_wal;
 pub use replay::{ReplayState, ReplayWatch};
 pub use replay_delay::replay_delay;
 pub use replay_progress::{OBSERVED_MAX, REPLAY_QUICK, ReplayProgress, replay_progress};
-pub use restart::{Run, current_run, wal_position};
+pub use restart::{Run, current_run, has_lost_shared_memory, lock_file_time, wal_position};
 pub use role_password::{accepts_login, set_role_password};
 pub use service::{Proven, recovery_work, sending_work};
 pub use session::Session;

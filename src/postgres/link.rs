@@ -87,6 +87,12 @@ impl LinkError {
         }
     }
 
+    /// Returns the SQLSTATE if it is in one of PostgreSQL's classes for insufficient resources, system errors or internal errors,
+    /// which include data corruption. A lack of connections does not count.
+    pub fn server_failure(&self) -> Option<SqlState> {
+        self.sqlstate().filter(|state| [b"53", b"58", b"XX"].iter().any(|class| state.0.starts_with(*class)))
+    }
+
     /// Returns whether the server refused a statement because the role lacks a privilege.
     pub fn is_denied(&self) -> bool {
         self.sqlstate() == Some(SqlState(*b"42501"))

@@ -8,7 +8,7 @@ use super::link::LinkError;
 use super::outcome::{OperationError, Outcome};
 use super::session::{POLL_INTERVAL, Session, pause, since};
 use super::sql;
-use super::statements::{IN_RECOVERY, PROMOTE, WRITES};
+use super::statements::{AWAITED_WORKERS, IN_RECOVERY, PROMOTE, WRITES};
 use pgfo_core::Nanos;
 use pgfo_events::{Lsn, SystemId, Timeline};
 use std::collections::BTreeSet;
@@ -23,6 +23,8 @@ const WAKE_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest interval between reloads. A standby with much WAL to replay is not asleep, and every reload reaches all of its
 /// sessions and its log.
 const WAKE_INTERVAL_MAX: Duration = Duration::from_millis(250);
+/// The time that the workers of a standby get to exit by themselves. Most promotions are complete by then.
+pub const WORKER_GRACE: Duration = Duration::from_millis(250);
 const REPLAYED: &str = "SELECT pg_last_wal_replay_lsn() AS replayed";
 /// A timeline history file grows by one line per promotion. This limit allows a million lines.
 const HISTORY_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -41,7 +43,7 @@ pub struct Promoted {
     pub already: bool,
     /// The time from the call until the server was observed to be out of recovery.
     pub took: Nanos,
-    /// How many sessions were terminated because they blocked replay.
+    /// How many sessions and workers were terminated because they blocked the promotion.
     pub ended_sessions: usize,
     /// Whether the archive did not report in time which timelines exist. It may then hold another server's timeline with the
     /// same ID.
@@ -158,6 +160,15 @@ impl Session {
             if woken.elapsed() >= interval {
                 interval = (2 * interval).min(WAKE_INTERVAL_MAX);
                 self.alter(&[], deadline).await?;
+                if ordered.elapsed() >= WORKER_GRACE {
+                    match self.end_awaited_workers(deadline).await {
+                        Ok(pids) => helped.ended.extend(pids),
+                        Err(OperationError::Failed(why)) => {
+                            what = format!("the end of recovery, which may be waiting for a worker: {why}");
+                        }
+                        Err(unknown) => return Err(unknown),
+                    }
+                }
                 if ordered.elapsed() >= CONFLICT_GRACE {
                     let now = sql::lsn(&self.row(REPLAYED, &[], deadline).await?, "replayed")?;
                     if std::mem::replace(&mut replayed, now).is_some_and(|before| Some(before) < now) {
@@ -187,6 +198,18 @@ impl Session {
             pause(deadline, POLL_INTERVAL, &what).await?;
         }
         Ok(helped)
+    }
+
+    /// Terminates the processes whose exit the end of recovery waits for, and returns their PIDs. Some releases of PostgreSQL
+    /// only wake the slot synchronization worker, which then keeps waiting for a lost primary.
+    pub async fn end_awaited_workers(&mut self, deadline: Instant) -> Outcome<Vec<i32>> {
+        self.open(deadline).await?;
+        let rows = self.rows(AWAITED_WORKERS, deadline).await?;
+        let pids = rows.iter().map(|row| row.try_get(0)).collect::<Result<Vec<i32>, _>>()?;
+        for pid in &pids {
+            self.terminate(*pid, deadline).await?;
+        }
+        Ok(pids)
     }
 
     /// Aborts a promotion's lookup in an archive that does not respond, and returns whether there was such a lookup.

@@ -1,8 +1,12 @@
-//! Queries when a PostgreSQL instance started, and which settings are waiting for a restart. This module changes nothing.
+//! Queries when a PostgreSQL instance started, and what a restart would change. This module changes nothing.
 
 use super::link::Connector;
 use super::outcome::Outcome;
+use super::process::{Postmaster, children};
 use super::session::Session;
+use pgfo_system::limited;
+use pgfo_system::os::if_there;
+use std::io;
 use std::path::Path;
 use tokio::time::Instant;
 use tokio_postgres::types::PgLsn;
@@ -42,4 +46,31 @@ pub async fn wal_position(connector: Connector, deadline: Instant) -> Outcome<u6
     let mut session = Session::new(connector, Path::new(""));
     session.open(deadline).await?;
     Ok(session.row(POSITION, &[], deadline).await?.try_get::<_, PgLsn>(0)?.into())
+}
+
+/// Returns the start time in `postmaster.pid`, in microseconds since 1970. It has whole seconds, and is a little earlier than
+/// `pg_postmaster_start_time()`.
+pub fn lock_file_time(data_dir: &Path) -> io::Result<i64> {
+    let text = limited::read(data_dir.join("postmaster.pid"))?;
+    let seconds =
+        String::from_utf8_lossy(&text).lines().nth(2).and_then(|line| line.trim().parse::<i64>().ok());
+    let seconds = seconds.ok_or_else(|| io::Error::other("postmaster.pid has no start time"))?;
+    Ok(seconds.saturating_mul(1_000_000))
+}
+
+/// Returns whether the instance uses a segment of dynamic shared memory that has been removed, as logind's `RemoveIPC` does. No
+/// new process can attach to such a segment, and only a restart replaces it.
+pub fn has_lost_shared_memory(data_dir: &Path) -> io::Result<bool> {
+    let is_lost = |mapping: &str| {
+        mapping.ends_with(" (deleted)")
+            && ["/PostgreSQL.", "/pg_dynshmem/mmap."].iter().any(|name| mapping.contains(name))
+    };
+    let postmaster = Postmaster::open(data_dir).map_err(io::Error::other)?.pid();
+    for pid in [postmaster].into_iter().chain(children(postmaster)?) {
+        let maps = if_there(limited::read(format!("/proc/{pid}/maps")))?.unwrap_or_default();
+        if String::from_utf8_lossy(&maps).lines().any(is_lost) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

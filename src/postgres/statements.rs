@@ -24,6 +24,13 @@ WHERE s.backend_type = 'startup' AND CASE \
  WHEN s.wait_event_type = 'BufferPin' OR s.wait_event = 'RecoveryConflictSnapshot' THEN b.backend_xmin IS NOT NULL \
  ELSE s.wait_event = 'RecoveryConflictTablespace' AND b.xact_start IS NOT NULL END";
 
+/// Finds the processes whose exit the end of recovery waits for: the WAL receiver, the slot synchronization worker, or a session in
+/// `pg_sync_replication_slots()`.
+pub(super) const AWAITED_WORKERS: &str = "\
+SELECT w.pid FROM pg_stat_activity s, pg_stat_activity w WHERE s.backend_type = 'startup' AND CASE lower(s.wait_event) \
+ WHEN 'replicationslotsyncshutdown' THEN w.backend_type = 'slotsync worker' OR w.wait_event ILIKE 'libpqwalreceiver%' \
+ WHEN 'walreceiverexit' THEN w.backend_type = 'walreceiver' END";
+
 /// The statements that a promotion runs.
 pub(super) const PROMOTION: [&str; 4] = [IN_RECOVERY, PROMOTE, WRITES, IN_THE_WAY];
 

@@ -70,7 +70,7 @@ pub enum Rejection {
     Unreachable,
 }
 
-/// How a running primary fails to serve clients.
+/// How a running instance fails to serve clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unserving {
     /// The primary answers queries, but no commit reaches its disk.
@@ -79,6 +79,8 @@ pub enum Unserving {
     NoSessions,
     /// The primary is shutting down but does not exit, because its `archive_command` hangs.
     StopHangs,
+    /// The instance, also as a standby, ends every new session because its shared memory files were removed. A restart helps.
+    MemoryRemoved,
 }
 
 /// The point at which a daemon dies.

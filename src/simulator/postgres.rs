@@ -310,7 +310,7 @@ impl Postgres {
                 Some(ProbeReport::Alive(SignOfLife::AuthenticationFailed))
             }
             Process::Up => Some(match self.unserving(now) {
-                Some(Unserving::NoSessions) => ProbeReport::Alive(UNDEFINED_FILE),
+                Some(Unserving::NoSessions | Unserving::MemoryRemoved) => ProbeReport::Alive(UNDEFINED_FILE),
                 Some(Unserving::StopHangs) => ProbeReport::Alive(SignOfLife::ShuttingDown),
                 Some(Unserving::NoCommits) | None => ProbeReport::Answered(self.answer(histories)),
             }),

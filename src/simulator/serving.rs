@@ -7,14 +7,15 @@ use super::queue::Run;
 use super::time::SimNanos;
 use super::world::World;
 use pgfo_core::Nanos;
-use pgfo_events::{Actor, MemberId, Observation, Service, SignOfLife};
+use pgfo_events::{Actor, MemberId, Observation, Service, SessionFailure, SignOfLife};
 
 /// `escalation.not_serving_max`.
 pub(super) const NOT_SERVING_MAX: Nanos = Nanos::from_millis(10_000);
 /// `escalation.recovery_max`.
 const RECOVERY_MAX: Nanos = Nanos::from_millis(300_000);
-/// `undefined_file`: the data directory is gone.
-pub(super) const UNDEFINED_FILE: SignOfLife = SignOfLife::ServerError(*b"58P01");
+/// `undefined_file`: the data directory or the shared memory is gone.
+const SQLSTATE: [u8; 5] = *b"58P01";
+pub(super) const UNDEFINED_FILE: SignOfLife = SignOfLife::ServerError(SQLSTATE);
 
 /// A fault that prevents one run of a PostgreSQL instance from serving clients, and the end of that fault.
 #[derive(Clone, Copy, Debug)]
@@ -27,19 +28,42 @@ pub struct Unserved {
 impl Postgres {
     /// Returns how the running instance fails to serve clients, if it does.
     pub fn unserving(&self, now: SimNanos) -> Option<Unserving> {
-        self.unserved.filter(|u| u.run == self.run && now < u.until && self.is_writable()).map(|u| u.how)
+        let applies =
+            |how| self.is_writable() || how == Unserving::MemoryRemoved && self.process == Process::Up;
+        self.unserved.filter(|u| u.run == self.run && now < u.until && applies(u.how)).map(|u| u.how)
     }
 }
 
 impl World {
+    /// Opens a new session on a primary or a standby.
+    fn check_session(&mut self, id: MemberId) {
+        let node = self.node(id);
+        let Some(p) = &node.postgres else { return };
+        let how = p.unserving(self.now());
+        let failure =
+            matches!(how, Some(Unserving::NoSessions | Unserving::MemoryRemoved)).then_some(SessionFailure {
+                sqlstate: SQLSTATE,
+                postmaster_started: p.started,
+                restart_helps: how == Some(Unserving::MemoryRemoved) && self.scenario.started_by_pgfo,
+                allowed: NOT_SERVING_MAX,
+            });
+        if failure.is_some() || node.view().is_some_and(|view| view.refuses_sessions()) {
+            self.observe(id, Actor::HeartbeatProber, Observation::SessionChecked(failure));
+        }
+    }
+
     /// Checks whether the primary serves clients, as the daemon does whenever something looks wrong. The check reports each
     /// failure, and reports once when service is restored.
     pub(super) fn check_service(&mut self, id: MemberId) {
+        self.check_session(id);
         let now = self.now();
         let Some(p) = self.node_mut(id).postgres.as_mut() else { return };
         let (service, allowed) = match p.unserving(now) {
             Some(Unserving::StopHangs) => (Service::Stopped, Nanos(0)),
-            Some(Unserving::NoSessions) => (Service::Refused(UNDEFINED_FILE), NOT_SERVING_MAX),
+            Some(Unserving::MemoryRemoved) if p.in_recovery => return,
+            Some(Unserving::NoSessions | Unserving::MemoryRemoved) => {
+                (Service::Refused(UNDEFINED_FILE), NOT_SERVING_MAX)
+            }
             Some(Unserving::NoCommits) => (Service::NoCommit, NOT_SERVING_MAX),
             None if p.process == Process::Starting && !p.signal => {
                 (Service::Refused(SignOfLife::StartingUp), RECOVERY_MAX)

@@ -192,7 +192,11 @@ fn conditions(world: &World, node: &Node, &Host { is_fenced, switches_over, .. }
         (Condition::ShutDown, is_down && !is_fenced && is_clean || unserving == Some(Unserving::StopHangs)),
         (Condition::Fenced, is_down && is_fenced),
         (Condition::Hangs, p.lives() && now < p.frozen.until.max(node.frozen.until).max(node.slow_answers.1)),
-        (Condition::Rejects, p.process == Process::Starting || unserving == Some(Unserving::NoSessions)),
+        (
+            Condition::Rejects,
+            p.process == Process::Starting
+                || matches!(unserving, Some(Unserving::NoSessions | Unserving::MemoryRemoved)),
+        ),
         (Condition::CannotCommit, unserving == Some(Unserving::NoCommits) || !p.commits.waiting.is_empty()),
         (Condition::Partitioned, is_firewalled || world.nodes.iter().any(is_apart)),
     ];

@@ -386,6 +386,11 @@ pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Descrip
             format!("{me} forwards the restart request to {}", w.name(*to)),
         ),
         Decision::RestartNoticeSent(_) => super::restart::sent(scene),
+        Decision::AutomaticRestartOrdered { .. } => description(
+            Level::Warning,
+            "automatic restart ordered",
+            format!("{me} restarts its PostgreSQL, which accepts no new session"),
+        ),
         Decision::RestartOrdered { .. } => description(
             Level::Warning,
             "restart ordered",

@@ -74,6 +74,7 @@ fn observed(observation: &Observation, memory: &mut StoryMemory) -> Option<Noise
             capabilities.includes(Capabilities::CURRENT).then_some(Noise::Step)
         }
         Observation::RejoinReported(report) => of_rejoin(LOCAL, report, memory),
+        Observation::SessionChecked(failure) => if_repeated(memory.repeats("session", LOCAL, failure)),
         Observation::ServiceSeen { service, .. } => if_repeated(memory.repeats("service", LOCAL, service)),
         _ => None,
     }

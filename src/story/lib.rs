@@ -183,6 +183,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::RestartNoticed(_)
         | Observation::RefusedAsDuplicate { .. }
         | Observation::ServiceSeen { .. }
+        | Observation::SessionChecked(_)
         | Observation::PostgresIdentified { .. }
         | Observation::PostmasterUnit { .. }
         | Observation::PostgresLeft { .. }
@@ -322,6 +323,7 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::ResumeForwarded { .. }
         | Decision::RestartForwarded { .. }
         | Decision::RestartOrdered { .. }
+        | Decision::AutomaticRestartOrdered { .. }
         | Decision::RestartNoticeSent(_)
         | Decision::RejoinForwarded { .. }
         | Decision::RequestForwarded(_)

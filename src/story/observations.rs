@@ -123,6 +123,16 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
             let from = from.map_or("an address that belongs to no known member", |m| w.name(m));
             description(Level::Info, "receiver seen", format!("the WAL receiver of {me} streams from {from}"))
         }
+        Observation::SessionChecked(None) => description(
+            Level::Debug,
+            "session checked",
+            format!("PostgreSQL on {me} does not fail new sessions"),
+        ),
+        Observation::SessionChecked(Some(failure)) => {
+            let state = String::from_utf8_lossy(&failure.sqlstate);
+            let text = format!("PostgreSQL on {me} ends every new session with SQLSTATE {state}");
+            description(Level::Warning, "session checked", text)
+        }
         Observation::ServiceSeen { service: seen, .. } => {
             let level = if *seen == Service::Given { Level::Info } else { Level::Warning };
             description(level, "service seen", format!("PostgreSQL on {me} {}", service(seen)))

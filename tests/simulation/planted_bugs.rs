@@ -405,6 +405,10 @@ fn cases() -> Vec<Case> {
             let names = |member| (20_000, Fault::NamesFail { member, for_ms: 40_000 });
             scenario(three(), vec![names(A), names(B), names(C)])
         }),
+        case(Plant::RefusingStaysUp, 0, &["I4"], {
+            let fault = Fault::NotServing { member: B, how: Unserving::MemoryRemoved, for_ms: 40_000 };
+            Scenario { started_by_pgfo: true, ..scenario(three(), vec![(20_000, fault)]) }
+        }),
         case(Plant::AliveIsServing, 0, &["I4"], {
             let fault = Fault::NotServing { member: A, how: Unserving::NoCommits, for_ms: 40_000 };
             scenario(three(), vec![(20_000, fault)])

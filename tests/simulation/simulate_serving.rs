@@ -42,6 +42,7 @@ fn where_no_member_takes_over_a_primary_is_left_alone() {
     replay("174_nobody_else_could_serve", |o| {
         some!(o, Observation::ServiceSeen { .. });
         never!(o, Decision::FenceOrdered { .. });
+        never!(o, Decision::AutomaticRestartOrdered { .. });
     });
 }
 
@@ -61,4 +62,27 @@ fn a_member_that_can_take_over_later_does() {
             once_within(o, &when!(o, HostEvent::Promoted), 43_000.0, 10_000.0);
         },
     );
+}
+
+#[test]
+fn an_instance_that_accepts_no_session_is_restarted() {
+    replay("175_shared_memory_removed", |o| {
+        once_within(o, &when!(o, B, Decision::AutomaticRestartOrdered { .. }), 30_000.0, 3_000.0);
+        once_within(o, &when!(o, A, Decision::AutomaticRestartOrdered { .. }), 60_000.0, 3_000.0);
+        once_within(o, &when!(o, HostEvent::Promoted), 60_000.0, 15_000.0);
+    });
+}
+
+#[test]
+fn restarts_become_rarer_and_need_automatic_mode() {
+    let removed = |member| Fault::NotServing { member, how: Unserving::MemoryRemoved, for_ms: 80_000 };
+    let faults =
+        vec![(20_000, removed(B)), (20_000, removed(C)), (40_000, removed(B)), (100_000, removed(B))];
+    let members = vec![data(), data(), ScenarioMember { automatic: false, ..data() }];
+    let (heal_at_ms, end_at_ms) = (190_000, 370_000);
+    play(&Scenario { started_by_pgfo: true, heal_at_ms, end_at_ms, ..scenario(members, faults) }, |o, _| {
+        let restarts = when!(o, B, Decision::AutomaticRestartOrdered { .. });
+        once_within(o, &restarts[1..], 90_000.0, 4_000.0);
+        never!(o, C, Decision::AutomaticRestartOrdered { .. });
+    });
 }

@@ -11,6 +11,7 @@ use pgfo_postgres::guard::protocol::{GuardState, Reply, Request};
 use pgfo_postgres::guard::{GuardClient, seal};
 use pgfo_postgres::{
     CONFLICT_GRACE, CommandEnd, FirstSegment, OperationError, Outcome, PostmasterStart, Promotion,
+    WORKER_GRACE,
 };
 use pgfo_system::restore_command::{end_asking, forget_question, give_up_partials, let_ask};
 use slog::{debug, info, warn};
@@ -19,7 +20,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The message logged when sessions are terminated for a promotion.
+/// The message logged when sessions or workers are terminated for a promotion.
 pub(super) const HELD_UP: &str = "terminated sessions on the standby that were blocking its promotion";
 /// The message logged when the archive could not be queried.
 const ARCHIVE_SILENT: &str = "timed out checking which timelines exist in the WAL archive: the archive may contain another primary's timeline \
@@ -348,18 +349,24 @@ impl Tools {
         }
     }
 
-    /// Terminates the sessions that block replay while a command promotes, as [`Session::promote`] does itself.
+    /// Terminates the workers and sessions that block a promotion by a command, as [`Session::promote`] does itself.
     async fn keep_replay_going(&self, deadline: Instant) -> Infallible {
+        let begun = Instant::now();
         loop {
-            tokio::time::sleep(CONFLICT_GRACE).await;
-            match self.session.lock().await.end_conflicts(deadline).await {
+            tokio::time::sleep(WORKER_GRACE).await;
+            let mut session = self.session.lock().await;
+            let mut ended = session.end_awaited_workers(deadline).await;
+            if begun.elapsed() >= CONFLICT_GRACE && ended.as_ref().is_ok_and(Vec::is_empty) {
+                ended = session.end_conflicts(deadline).await;
+            }
+            match ended {
                 Ok(ended) if ended.is_empty() => {}
                 Ok(ended) => warn!(self.logger, "{}", HELD_UP; "sessions" => ended.len()),
                 Err(why) => {
                     warn!(self.logger, "could not terminate sessions that may block the promotion"; "why" => %why);
                 }
             }
-            match self.session.lock().await.end_question() {
+            match session.end_question() {
                 Ok(false) => {}
                 Ok(true) => warn!(self.logger, "{}", ARCHIVE_SILENT),
                 Err(why) => {

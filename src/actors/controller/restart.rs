@@ -1,9 +1,9 @@
-//! Stops the local PostgreSQL for a planned restart, forces a shutdown that hangs, and reports a server that does not come back
+//! Stops the local PostgreSQL for a restart, forces a shutdown that hangs, and reports a server that does not come back
 //! (M8). The start itself is a separate decision.
 
 use super::operations::Tools;
 use pgfo_events::{Observation, RestartNotice, StartCheck};
-use pgfo_postgres::{Postmaster, ServerLog, Shutdown, ShutdownLimits, check_start};
+use pgfo_postgres::{Postmaster, ServerLog, Shutdown, ShutdownLimits, check_start, lock_file_time};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -20,8 +20,15 @@ impl Tools {
     /// Stops PostgreSQL for a restart. The postmaster watch reports that PostgreSQL has exited.
     pub(super) async fn restart(&self, postmaster_started: i64) {
         let stopped = async {
-            let answer = self.query_status(self.until(ANSWER_MAX)).await?;
-            if answer.postmaster_started != postmaster_started {
+            let is_named = match self.query_status(self.until(ANSWER_MAX)).await {
+                Ok(answer) => answer.postmaster_started == postmaster_started,
+                // I4: the instance may accept no session. A successor of the named postmaster has a later lock file.
+                Err(why) => {
+                    lock_file_time(&self.config.data_dir).map_err(|e| format!("{why}; {e}"))?
+                        <= postmaster_started
+                }
+            };
+            if !is_named {
                 return Ok(None);
             }
             let postmaster = Postmaster::open(&self.config.data_dir).map_err(|e| e.to_string())?;

@@ -5,11 +5,13 @@ mod order;
 mod plan;
 mod progress;
 
+use super::commit_check::await_commit;
 use super::exclusion::{Absence, Exclusion, await_confirming};
 use super::pause::{PauseArgs, ResumeArgs, pause, resume};
 use super::request::submit;
 use super::switchover::{self, SwitchoverArgs};
 use super::{Target, ask, load, pipe};
+use pgfo_api::requests::Primary;
 use pgfo_api::restart::Run;
 use pgfo_api::status::StatusReport;
 use pgfo_config::{Config, read_duration};
@@ -25,13 +27,15 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 const REPLAY_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a restarted primary may take for its first commit. The pause prevents a failover meanwhile.
+const FIRST_COMMIT_MAX: Duration = Duration::from_secs(30);
 
 /// Arguments of `pgfo restart`.
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "If you interrupt the command while it restarts a primary in place, the cluster stays paused until --timeout has \
-         passed, the start has failed, or you run `pgfo resume`.\n\nExit codes: 0 done; 5 refused; 6 an instance did not \
-         start or come back in time (later standbys are not restarted, and a primary is replaced by failover); 7 the \
+         passed, the start has failed, or you run `pgfo resume`.\n\nExit codes: 0 done; 1 commits wait for a standby; 5 refused; \
+         6 an instance did not start or come back in time (later standbys are not restarted, and a primary is replaced by failover); 7 the \
          daemon is unreachable."
 )]
 pub struct RestartArgs {
@@ -82,7 +86,7 @@ pub fn run(args: &RestartArgs) -> anyhow::Result<Exit> {
 }
 
 fn restart(args: &RestartArgs, config: &Config) -> Result<(), End> {
-    let status: StatusReport = serde_json::from_value(send_request(config, &Request::Status)?)?;
+    let status = query_status(config)?;
     let named = (!args.all).then(|| args.name.as_deref().unwrap_or(&status.member));
     if let Some(name) = named {
         // The daemon reports whether the member does not exist or has no PostgreSQL.
@@ -156,7 +160,11 @@ fn describe(args: &RestartArgs, config: &Config, plan: &Plan) -> Result<(), End>
             (true, true) => "would be restarted by a switchover",
             (true, false) => "would be restarted in place, with writes unavailable meanwhile",
         };
-        let pending = if run.pending.is_empty() { "none".to_owned() } else { run.pending };
+        let pending = match run.pending.as_str() {
+            _ if run.session_error.is_some() => "unknown",
+            "" => "none",
+            names => names,
+        };
         writeln!(out, "{name} {how}; settings pending restart: {pending}")?;
     }
     Ok(())
@@ -204,7 +212,7 @@ fn after_primary(args: &RestartArgs, config: &Config, primary: &str, plan: &Plan
 }
 
 fn restart_primary(args: &RestartArgs, config: &Config, name: &str, switches_over: bool) -> Result<(), End> {
-    let now: StatusReport = serde_json::from_value(send_request(config, &Request::Status)?)?;
+    let now = query_status(config)?;
     if now.primary.as_deref() != Some(name) {
         anstream::eprintln!(
             "pgfo: {name} is no longer the primary, and was not restarted; see `pgfo status`"
@@ -258,6 +266,18 @@ fn back(args: &RestartArgs, config: &Config, name: &str, command: Command) -> Re
     let submitted =
         || submit::<IgnoredAny>(config, command, Duration::from_nanos(args.timeout.0))?.1.outcome();
     let run: Run = reporting(config, name, &format!("{name} to come back"), submitted).map_err(refused)?;
+    if !run.in_recovery {
+        let elected = Primary { primary: name.to_owned(), term: query_status(config)?.term };
+        let until = (begun + Duration::from_nanos(args.timeout.0)).min(Instant::now() + FIRST_COMMIT_MAX);
+        let failed = |exit, why| refused(Refusal { exit, why: format!("the restart is complete: {why}") });
+        let seen =
+            reporting(config, name, &format!("a commit on {name}"), || await_commit(config, elected, until));
+        let seen = seen.map_err(|it| failed(it.exit, it.why))?;
+        let replaced = (seen.on.primary != name).then(|| format!("{} has taken over", seen.on.primary));
+        if let Some(why) = seen.blocked.or(replaced) {
+            return Err(failed(Exit::Degraded, why));
+        }
+    }
     if args.json {
         let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
         writeln!(pipe::stdout(), "{}", json!({ "changed": true, "restarted": name, "took_ms": took_ms }))?;
@@ -267,6 +287,10 @@ fn back(args: &RestartArgs, config: &Config, name: &str, command: Command) -> Re
     let took = begun.elapsed().as_secs_f32();
     writeln!(pipe::stdout(), "{name} was restarted, and {what} again, after {took:.1} s")?;
     Ok(())
+}
+
+fn query_status(config: &Config) -> Result<StatusReport, End> {
+    Ok(serde_json::from_value(send_request(config, &Request::Status)?)?)
 }
 
 /// Returns the current run of a member's PostgreSQL.

@@ -8,7 +8,7 @@ use crate::exclusion::{self, Absence};
 use crate::request::submit;
 use anyhow::Context as _;
 use pgfo_api::call::CallError;
-use pgfo_api::restart::{Checked, MemberLimits, QueryLimits};
+use pgfo_api::restart::{Checked, DescribeFailingRun, MemberLimits, QueryLimits};
 use pgfo_api::status::{Role, StatusReport};
 use pgfo_api::switchover::Answer;
 use pgfo_config::Config;
@@ -60,7 +60,7 @@ impl Plan {
         {
             match limits(config, name)? {
                 Ok(limits) => _ = known.insert(name.as_str(), limits),
-                Err(CallError::Refused(why)) if is_meant(&name) => {
+                Err(CallError::Refused(why)) if is_meant(&name) && !fails_sessions(config, name)? => {
                     return Err(Refusal::refused(why.to_string()));
                 }
                 Err(why) => plan
@@ -145,6 +145,11 @@ impl Plan {
         }
         answer.to
     }
+}
+
+/// Returns whether a member's PostgreSQL fails every new session. It cannot be queried, but may need the restart (I4).
+fn fails_sessions(config: &Config, member: &str) -> Result<bool, Refusal> {
+    Ok(matches!(call(config, member, &DescribeFailingRun {}, QUERY_TIMEOUT)?, Ok(Some(_))))
 }
 
 /// Asks a member's daemon for its limits, because the restricted role cannot read another member's configuration files. The local

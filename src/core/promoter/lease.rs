@@ -140,6 +140,7 @@ impl Promoter {
             Observation::ServiceSeen { .. } if self.view.fails_to_serve() => {
                 self.fence(self.view.announced_term(), FenceReason::NotServing, out);
             }
+            Observation::SessionChecked(Some(_)) => self.restart_if_due(out),
             Observation::QuorumCommit(_) if self.view.stalls_replication() => {
                 self.fence(self.view.announced_term(), FenceReason::ReplicationStalled, out);
             }

@@ -43,7 +43,7 @@ pub(super) struct Starting {
     /// The instance was stopped cleanly for a switchover, and comes back as a standby.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     returns: bool,
-    /// The start time of the postmaster that the operator wants restarted, and the time of that order.
+    /// The start time of the postmaster that is to be restarted, and the time of that order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replaced: Option<(i64, BootNanos)>,
 }
@@ -65,7 +65,7 @@ impl Starting {
         self.returns
     }
 
-    /// Returns whether PostgreSQL is stopping or down because the operator requested a restart.
+    /// Returns whether PostgreSQL is stopping or down for a restart.
     pub(super) fn restarts(&self) -> bool {
         self.replaced.is_some()
     }
@@ -116,7 +116,8 @@ impl Starting {
                 // An instance that starts and dies before it answers is not restarted immediately either.
                 self.again_at = Some(view.after(self.pause()));
             }
-            Decision::RestartOrdered { postmaster_started } => {
+            Decision::RestartOrdered { postmaster_started }
+            | Decision::AutomaticRestartOrdered { postmaster_started } => {
                 self.replaced = Some((*postmaster_started, view.now));
             }
             // G5: the instance is started again although it was stopped cleanly.
@@ -182,7 +183,7 @@ impl Promoter {
             return UNIT_PATIENCE;
         }
         let calm = CALM_HEARTBEATS * view.settings.heartbeat_interval.0;
-        // No election follows when the operator restarts a standby, or a primary during its pause, and clients are waiting.
+        // No election follows the restart of a standby, or of a primary during its pause, and clients are waiting.
         let wanted = self.starting.restarts() && (view.hands_off() || view.primary() != Some(view.me()));
         if view.hears_quorum() && !wanted { Nanos(calm) } else { Nanos(0) }
     }

@@ -44,6 +44,7 @@ impl MemberView {
         self.fold_claim(&record.event);
         self.fold_elections(&record.event);
         self.fold_reach(&record.event);
+        self.fold_sessions(&record.event);
         self.track_outage(&record.event);
         self.fold_quorum_commit(record);
     }

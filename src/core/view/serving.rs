@@ -1,10 +1,32 @@
 //! Whether the local PostgreSQL instance serves as the primary, and whether another member could (I4). An instance that is
-//! alive but does not serve has failed. It must never be stopped if no other member can take over.
+//! alive but does not serve has failed. If no other member can take over, it is stopped only for a restart that helps.
 
 use super::MemberView;
 use crate::{BootNanos, Nanos, Plant, planted};
-use pgfo_events::{Heartbeat, MemberId, ProbeReport, Service, SignOfLife, Unelectable};
+use pgfo_events::{
+    Decision, Event, Heartbeat, MemberId, Observation, ProbeReport, Service, SignOfLife, Unelectable,
+};
 use serde::{Deserialize, Serialize};
+
+/// The time between two automatic restarts. It doubles with each restart up to the maximum, and begins again after twice the
+/// maximum without one.
+const RESTART_INTERVAL_MIN: Nanos = Nanos::from_millis(60_000);
+const RESTART_INTERVAL_MAX: Nanos = Nanos::from_millis(3_600_000);
+
+/// Why an instance that accepts no new session is not restarted automatically.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoRestart {
+    /// Nothing shows that a restart would remove the cause, or PostgreSQL would not start.
+    WouldNotHelp,
+    /// The instance has accepted no session since its last automatic restart.
+    DidNotHelp,
+    /// The cluster is paused, the member is in manual mode, or the instance is not under pgfo's control.
+    NotAutomatic,
+    /// The instance is the primary, and another member takes over instead.
+    Replaced,
+    /// The instance is the primary, and could not be elected again.
+    NotElectable,
+}
 
 /// A PostgreSQL instance that is alive but does not serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -103,6 +125,71 @@ impl MemberView {
         self.pauses.paused.is_none()
             && self.settings.others().any(is_valid)
             && self.is_quorum(|m| self.is_able(m))
+    }
+
+    /// Folds a record that the rest of the view has folded already.
+    pub(super) fn fold_sessions(&mut self, event: &Event) {
+        let (now, local) = (self.now, &mut self.local);
+        match event {
+            _ if self.revision < 11 => {}
+            _ if local.runs == Some(false) => local.session_failure = None,
+            Event::Observed(Observation::SessionChecked(failure)) => {
+                let since = local.session_failure.map_or(now, |(since, _)| since);
+                local.session_failure = failure.map(|failure| (since, failure));
+            }
+            Event::Decided(Decision::AutomaticRestartOrdered { .. }) => {
+                let recent =
+                    local.restarted.filter(|(at, _)| now.nanos_since(*at) < 2 * RESTART_INTERVAL_MAX.0);
+                let interval = recent.map_or(RESTART_INTERVAL_MIN, |(_, last)| Nanos(2 * last.0));
+                local.restarted = Some((now, interval.min(RESTART_INTERVAL_MAX)));
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns whether the local instance, also as a standby, is known to accept no new session.
+    pub fn refuses_sessions(&self) -> bool {
+        self.local.session_failure.is_some()
+    }
+
+    /// Returns the start time that names the running postmaster, and whether it is in recovery. An instance that has refused
+    /// every session of this process is judged by its files.
+    pub fn local_run(&self) -> Option<(i64, bool)> {
+        let answered = self.answer().map(|a| (a.postmaster_started, a.in_recovery));
+        let refused = self.local.session_failure.map(|(_, f)| (f.postmaster_started, self.local.sealed));
+        answered.or(refused).filter(|_| !self.is_unidentified())
+    }
+
+    /// Returns when the local instance is due for a restart because it accepts no new session.
+    pub fn restart_due(&self) -> Result<BootNanos, NoRestart> {
+        let is_primary = self.leadership.tenure.is_some();
+        if is_primary && self.can_be_replaced() {
+            return Err(NoRestart::Replaced);
+        }
+        let curable = self.local.session_failure.filter(|(_, failure)| failure.restart_helps);
+        let (since, failure) = curable.ok_or(NoRestart::WouldNotHelp)?;
+        let is_managed = self.announced().is_some()
+            && !self.settings.is_shadow()
+            && !self.has_left(self.me())
+            && self.local_run().is_some_and(|(_, in_recovery)| in_recovery || is_primary);
+        if !is_managed || !self.settings.automatic || self.pause_known().is_some() {
+            return Err(NoRestart::NotAutomatic);
+        }
+        // L9: a primary comes back sealed. Until then, its open sessions can still write.
+        let is_electable = self.settings.priority > 0
+            && !self.is_unguarded()
+            && !self.health.log_stalled
+            && !self.health.quarantined
+            && self.is_quorum(|m| self.is_able(m));
+        if is_primary && !is_electable {
+            return Err(NoRestart::NotElectable);
+        }
+        let due = since.plus_nanos(failure.allowed.0);
+        match self.local.restarted {
+            Some(_) if self.answer().is_none() => Err(NoRestart::DidNotHelp),
+            Some((at, interval)) => Ok(due.max(at.plus_nanos(interval.0))),
+            None => Ok(due),
+        }
     }
 
     /// Returns how many voters could vote now, as far as this member knows.

@@ -6,9 +6,11 @@ use serde_json::Value;
 use slog::{Logger, info, warn};
 
 /// The calls that change nothing, or only pass on the caller's own state. Their handlers give a witness no configuration.
-const OPEN: [&str; 23] = [
+const OPEN: [&str; 25] = [
+    "check-commit",
     "check-lossless",
     "describe",
+    "describe-failing-run",
     "describe-wal",
     "details",
     "exchange-keys",

@@ -10,7 +10,7 @@ use super::readiness;
 use super::renumbered::removed_primary;
 use super::replication::faults::{member_needed, with_primary};
 use super::replication::waiting;
-use super::serving::unserved;
+use super::serving::{refusing_standby, unserved};
 use pgfo_api::status::{HealthFault, Member, Role, State};
 use pgfo_core::MemberView;
 use pgfo_core::instances::{Diverged, divergence_of, postgres_of};
@@ -341,6 +341,9 @@ fn of_member(
         (State::Running | State::Streaming | State::Unidentified, _) => None,
     };
     let mut found: Vec<HealthFault> = of_its_state.into_iter().collect();
+    if id == view.me() {
+        found.extend(refusing_standby(view).map(|why| HealthFault::new(Heading::PostgresDown, why)));
+    }
     if let Some(obstacle) = inputs.obstacles.get(&id) {
         let what = format!("{name} {}: {obstacle}", obstacle.prevents());
         let heading = match obstacle.prevents_promotion() {

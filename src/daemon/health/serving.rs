@@ -1,7 +1,7 @@
-//! The `pgfo status` message for a primary that runs but does not serve clients (I4): the duration, the symptom and what
+//! The `pgfo status` message for an instance that runs but does not serve clients (I4): the duration, the symptom and what
 //! happens next.
 
-use pgfo_core::{MemberView, Nanos, Unserved};
+use pgfo_core::{MemberView, Nanos, NoRestart, Unserved};
 use pgfo_events::{Service, SignOfLife, Unelectable};
 use pgfo_story::service;
 
@@ -41,9 +41,41 @@ pub(crate) fn unserved(view: &MemberView) -> Option<String> {
 }
 
 fn what_comes(view: &MemberView, seen: &Unserved) -> String {
+    if !view.can_be_replaced() && view.refuses_sessions() {
+        return format!("no other member could take over; {}", next_restart(view));
+    }
     if !view.can_be_replaced() {
         return "no other member could take over, so pgfo leaves it running: check its log, its disk and its data directory".to_owned();
     }
     let left = Nanos(seen.ends().nanos_since(view.now));
     format!("another member takes over in {} s unless this primary recovers", left.0.div_ceil(1_000_000_000))
+}
+
+/// Describes the local standby if it accepts no new session. The other members show this member's finding about its login.
+pub(crate) fn refusing_standby(view: &MemberView) -> Option<String> {
+    let (since, failure) = view.local.session_failure.filter(|_| view.leadership.tenure.is_none())?;
+    Some(format!(
+        "PostgreSQL on {} is running, but has ended every new session with SQLSTATE {} for {} s; {}",
+        view.settings.name(view.me()),
+        String::from_utf8_lossy(&failure.sqlstate),
+        view.now.nanos_since(since) / 1_000_000_000,
+        next_restart(view)
+    ))
+}
+
+fn next_restart(view: &MemberView) -> String {
+    let why = match view.restart_due() {
+        Ok(due) => {
+            return format!("pgfo restarts it in {} s", due.nanos_since(view.now).div_ceil(1_000_000_000));
+        }
+        Err(NoRestart::WouldNotHelp) => "a restart might not help or might fail",
+        Err(NoRestart::DidNotHelp) => "the last restart did not help",
+        Err(NoRestart::NotAutomatic) => "automatic actions are off",
+        Err(NoRestart::Replaced) => "another member takes over",
+        Err(NoRestart::NotElectable) => "it could not be elected again",
+    };
+    let name = view.settings.name(view.me());
+    format!(
+        "pgfo leaves it running, because {why}: read its log, fix the cause, and run `pgfo restart {name}`"
+    )
 }

@@ -87,7 +87,7 @@ impl Commands {
             }
             Command::Resume { confirmed } => pause::resume(confirmed, known).await,
             Command::Restart { name, dry_run } => {
-                restart::restart(&name, dry_run, view, config, &self.start_checks).await
+                restart::restart(&name, dry_run, view, config, &self.start_checks, &self.calls).await
             }
             Command::AwaitRestart { name, started } => restart::await_restart(&name, started, config),
             Command::Adopt(asked) if asked.is_forced() => forced_adoption::force(&asked, view, config).await,
@@ -126,7 +126,9 @@ impl Commands {
             Goal::Switchover { term, to, last } => switchover::step(*term, *to, *last, known.delivery, view),
             Goal::Pause { last, planned } => pause::pause_step(*last, planned, known.delivery, view),
             Goal::Resume => pause::resume_step(view),
-            Goal::Restart(goal) => restart::step(goal, known.timeout, view, config, &self.start_checks).await,
+            Goal::Restart(goal) => {
+                restart::step(goal, known.timeout, view, config, &self.start_checks, &self.calls).await
+            }
             Goal::Adoption(asked) => {
                 let adopted = match asked.is_forced() {
                     true => forced_adoption::adopted(asked, view, config),

@@ -13,6 +13,7 @@ mod forced_adoption;
 mod goal;
 mod may_start;
 pub(super) mod membership;
+pub(crate) mod new_session;
 pub(super) mod pause;
 mod pending;
 pub(super) mod registry;

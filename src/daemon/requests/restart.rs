@@ -2,12 +2,13 @@
 //! run is back.
 
 use super::goal::{Goal, Prepared, Restart, Step};
+use crate::calls::Calls;
 use crate::member_list::unknown;
 use crate::settings;
 use crate::tasks::start_checks::StartChecks;
 use pgfo_actors::Observer;
 use pgfo_api::requests::{Done, Outcome, Receipt};
-use pgfo_api::restart::{Checked, MemberLimits, Run};
+use pgfo_api::restart::{Checked, DescribeFailingRun, MemberLimits, Run};
 use pgfo_config::Config;
 use pgfo_core::{MemberView, Nanos};
 use pgfo_events::{Capability, MemberId, OperatorRequest, StartCheck};
@@ -16,7 +17,7 @@ use pgfo_system::control::ControlError;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 const START_FAILED: &str = "start-failed";
 
 pub(super) async fn restart(
@@ -25,9 +26,10 @@ pub(super) async fn restart(
     view: &MemberView,
     config: &Config,
     start_checks: &StartChecks,
+    calls: &Calls,
 ) -> Result<Prepared, ControlError> {
     let Some(member) = config.membership.id_of(name) else { return Err(unknown(name, config)) };
-    let run = query_run(member, view, config, start_checks).await?;
+    let run = query_run(member, view, config, start_checks, calls).await?;
     if dry_run {
         return Ok(Prepared::only(Receipt::Restart(run)));
     }
@@ -68,14 +70,21 @@ pub(super) async fn step(
     view: &MemberView,
     config: &Config,
     start_checks: &StartChecks,
+    calls: &Calls,
 ) -> Step {
     let name = view.settings.name(goal.member);
-    let run = query_run(goal.member, view, config, start_checks).await;
+    let run = query_run(goal.member, view, config, start_checks, calls).await;
     goal.unchanged = run.as_ref().is_ok_and(|run| run.started == goal.started);
-    match run {
+    let seen = match run {
         Err(why) if why.code == START_FAILED => return Step::Ended(Outcome::Unknown(why.to_string())),
         // The instance does not answer while it is down.
-        Err(_) => {}
+        Err(why) => why.message,
+        Ok(Run { session_error: Some(error), .. }) if !goal.unchanged => {
+            let why = format!(
+                "{name} was restarted, but accepts no new session: {error}; see PostgreSQL's log there"
+            );
+            return Step::Ended(Outcome::Unknown(why));
+        }
         Ok(run) if goal.as_primary && run.in_recovery => {
             let why =
                 format!("{name} came back as a standby, because the pause had ended; see `pgfo status`");
@@ -90,16 +99,22 @@ pub(super) async fn step(
             if goal.back_at.is_some_and(|at| !run.in_recovery || is_heard(at)) {
                 return Step::done(Done::Restarted(run));
             }
+            let seen = match (goal.unchanged, is_back) {
+                (true, _) => "its PostgreSQL has not been stopped",
+                (false, false) => "it accepts sessions, but does not stream",
+                (false, true) => "it streams, but its daemon has not reported that",
+            };
+            seen.to_owned()
         }
-    }
-    Step::Waiting(format!("{name} is not back after {timeout}; `pgfo status` shows why"))
+    };
+    Step::Waiting(format!("{name} is not back after {timeout}: {seen}; `pgfo status` shows why"))
 }
 
 fn refused(why: String, remedy: &str) -> ControlError {
     ControlError::new("no-restart", why, remedy)
 }
 
-fn connector(member: MemberId, name: &str, config: &Config) -> Result<Connector, ControlError> {
+pub(super) fn connector(member: MemberId, name: &str, config: &Config) -> Result<Connector, ControlError> {
     let connectors = settings::targets(config).map(|targets| targets.connectors);
     connectors.ok().and_then(|all| all.get(&member).cloned()).ok_or_else(|| {
         refused(format!("{name} is a witness: it has no PostgreSQL"), "specify another member")
@@ -126,20 +141,25 @@ async fn query_run(
     view: &MemberView,
     config: &Config,
     start_checks: &StartChecks,
+    calls: &Calls,
 ) -> Result<Run, ControlError> {
     let name = view.settings.name(member);
     let connector = connector(member, name, config)?;
-    let run =
-        current_run(connector, Instant::now() + QUERY_TIMEOUT).await.map_err(|why| {
-            match start_checks.failures().get(&member) {
-                Some(failure) => ControlError::new(
-                    START_FAILED,
-                    format!("PostgreSQL did not start on {name}: {failure}"),
-                    "fix the problem there; pgfo retries the start",
-                ),
-                None => refused(format!("PostgreSQL on {name} does not answer: {why}"), "see `pgfo status`"),
-            }
-        })?;
+    let run = current_run(connector, Instant::now() + QUERY_TIMEOUT).await;
+    // If the call fails, the error of the query is the one to report.
+    if run.is_err()
+        && let Ok(Some(run)) = calls.ask(member, &DescribeFailingRun {}, QUERY_TIMEOUT).await
+    {
+        return Ok(run);
+    }
+    let run = run.map_err(|why| match start_checks.failures().get(&member) {
+        Some(failure) => ControlError::new(
+            START_FAILED,
+            format!("PostgreSQL did not start on {name}: {failure}"),
+            "fix the problem there; pgfo retries the start",
+        ),
+        None => refused(format!("PostgreSQL on {name} does not answer: {why}"), "see `pgfo status`"),
+    })?;
     let heard_ms_ago = match member == view.me() {
         true => view.answer().filter(|a| a.postmaster_started == run.started && a.streaming).map(|_| 0),
         false => {
@@ -153,6 +173,7 @@ async fn query_run(
         streams: run.streams,
         pending: run.pending,
         heard_ms_ago,
+        session_error: None,
     })
 }
 

@@ -212,7 +212,7 @@ pub(super) fn step(
             if view.sync_state().is_some() && !Standbys::of(view).is_some_and(|it| it.acknowledges()) =>
         {
             Step::Waiting(format!(
-                "{} is the primary, but its commits wait for a standby; see `pgfo status`",
+                "{} was promoted, but its commits wait for a standby; see `pgfo status`",
                 primary.primary
             ))
         }

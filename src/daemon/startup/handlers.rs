@@ -35,6 +35,7 @@ pub(super) fn register(parts: &Parts) {
         parts.offered_address.clone(),
     );
     crate::requests::switchover_facts::serve(&parts.calls, parts.configured.subscribe());
+    crate::requests::new_session::serve(&parts.calls, parts.view.clone(), parts.configured.subscribe());
     crate::requests::adoption_loss::serve(&parts.calls, parts.view.clone(), parts.request_feed.clone());
     crate::poolers::serve(&parts.calls, parts.driven.subscribe(), parts.poolers.clone());
     let config = parts.configured.subscribe();

@@ -370,7 +370,9 @@ impl StoreTask {
         deadline: Instant,
     ) -> Result<(ReplicationLink, WalLayout, Lsn), Interruption> {
         let name = self.parts.config.borrow().node.name.clone();
-        let mut link = self.connector(winner)?.open_replication(&name, deadline).await?;
+        // A file that a login misses is not WAL.
+        let mut link =
+            self.connector(winner)?.open_replication(&name, deadline).await.map_err(Interruption::Link)?;
         let server = link.identify().await?;
         let newest = winner.lineage.timeline;
         if server.in_recovery || (server.system_id, server.timeline) != (winner.system_id, newest) {

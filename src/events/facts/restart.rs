@@ -3,6 +3,7 @@
 use crate::MemberId;
 use crate::prelude::*;
 use crate::readiness::bounded;
+use pgfo_replay::Nanos;
 use serde::{Deserialize, Serialize};
 
 /// A notice that a daemon records and sends to all other members.
@@ -31,6 +32,19 @@ pub enum StartCheck {
     Failed(String),
     /// The check itself could not be completed, for this reason.
     Unknown(String),
+}
+
+/// A running PostgreSQL instance that ends every new session with an error of the server itself (I4). A refused login, a lack of
+/// connections and a timeout are no such error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SessionFailure {
+    pub sqlstate: [u8; 5],
+    /// The start time in `postmaster.pid`, in microseconds since 1970. It names a postmaster that has never answered.
+    pub postmaster_started: i64,
+    /// Whether the cause lies in the running processes, and PostgreSQL would start again.
+    pub restart_helps: bool,
+    /// The configured time for which the instance may remain in that state.
+    pub allowed: Nanos,
 }
 
 impl RestartNotice {

@@ -187,6 +187,9 @@ fn decided(decision: &Decision) -> Option<(What, Option<Term>)> {
         Decision::LeaseExpired { .. } => (What::Expired, None),
         Decision::LeaseRefused { ask, .. } => (What::LeaseRefused, Some(ask.term)),
         Decision::FenceOrdered { why, .. } => (What::Fence(Some(*why)), None),
+        Decision::AutomaticRestartOrdered { .. } => {
+            (What::Serves(Service::Refused(pgfo_events::SignOfLife::ShuttingDown)), None)
+        }
         Decision::SwitchoverOrdered { switchover, .. } => {
             (What::SwitchesOver(switchover.to), Some(switchover.term))
         }

@@ -5,6 +5,9 @@ use super::super::answer::ProbeOutcome;
 use super::super::conninfo::{ConnInfo, Environment};
 use super::super::link::LinkError;
 
+const SERVER_FAILS: &str = "that server itself fails new sessions: read its log, and if its shared memory was removed, run \
+     `pgfo restart` there and set RemoveIPC=no in logind.conf";
+
 /// The result of a failed login attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refused {
@@ -25,6 +28,7 @@ pub enum Refused {
 pub fn refused(error: &LinkError, conninfo: &ConnInfo) -> Refused {
     let words = error.detail.clone();
     match error.outcome {
+        _ if error.server_failure().is_some() => Refused::ForGood { words, remedy: SERVER_FAILS.to_owned() },
         ProbeOutcome::AuthenticationFailed | ProbeOutcome::TlsFailed | ProbeOutcome::OtherServerError(_) => {
             let remedy = remedy(&words, conninfo, false);
             Refused::ForGood { words, remedy }
@@ -45,7 +49,9 @@ pub fn refused(error: &LinkError, conninfo: &ConnInfo) -> Refused {
 /// Like [`refused`], for a replication connection.
 pub fn refused_replication(error: &LinkError, conninfo: &ConnInfo) -> Refused {
     match refused(error, conninfo) {
-        Refused::ForGood { words, .. } => Refused::ForGood { remedy: remedy(&words, conninfo, true), words },
+        Refused::ForGood { words, .. } if error.server_failure().is_none() => {
+            Refused::ForGood { remedy: remedy(&words, conninfo, true), words }
+        }
         other => other,
     }
 }

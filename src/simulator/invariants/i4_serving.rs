@@ -1,6 +1,8 @@
-//! I4: a primary that runs but does not serve clients is replaced, if a standby can take over.
+//! I4: a primary that runs but does not serve clients is replaced, if a standby can take over. Any other instance that
+//! accepts no new session is restarted, if that helps.
 //!
-//! The invariant counts only the time in which the primary's daemon was able to act and knew of a standby and a quorum.
+//! The invariant counts only the time in which the member's daemon was able to act, and knew of a standby and a quorum or of no
+//! reason against a restart.
 
 use super::{Hearing, Invariant};
 use crate::node::Node;
@@ -14,9 +16,9 @@ use std::collections::BTreeMap;
 const SLACK: Nanos = Nanos::from_millis(6_000);
 
 pub(super) fn invariant() -> Invariant {
-    // Since when each member's PostgreSQL instance has failed to serve clients although it could be replaced.
+    // Since when each member's PostgreSQL instance has failed to serve clients although it could be replaced or restarted.
     let mut failing: BTreeMap<MemberId, SimNanos> = BTreeMap::new();
-    let says = "a primary that runs but does not serve clients is replaced, if a standby can take over";
+    let says = "an instance that runs but does not serve clients is replaced or restarted, if that helps";
     // Every primary requests a renewal with each heartbeat.
     Invariant::new("I4", &[Hearing::Renewal, Hearing::Rest], says, move |world, _| {
         let strikes = |n: &Node| n.postgres.as_ref().is_some_and(|p| p.unserved.is_some());
@@ -32,7 +34,7 @@ pub(super) fn invariant() -> Invariant {
             let lasted = now.since(*failing.entry(node.id).or_insert(now)).0;
             if lasted > NOT_SERVING_MAX.0 + SLACK.0 {
                 return Err(format!(
-                    "m{} has not served clients for {} s, but is still the primary",
+                    "m{} has not served clients for {} s, but was neither replaced nor restarted",
                     node.id.0,
                     lasted / 1_000_000_000
                 ));
@@ -65,5 +67,11 @@ fn fails(node: &Node, now: SimNanos) -> bool {
     let leads = |l: &pgfo_core::MemberView| {
         l.leadership.tenure.is_some() && l.leadership.tenure == Some(l.announced_term())
     };
-    acts && node.view().is_some_and(|view| leads(view) && view.can_be_replaced())
+    // An election may postpone the restart.
+    let is_due = |view: &pgfo_core::MemberView| {
+        view.restart_due().is_ok_and(|due| view.now >= due) && !view.primary_status.verdict.is_down()
+    };
+    acts && node
+        .view()
+        .is_some_and(|view| leads(view) && p.is_writable() && view.can_be_replaced() || is_due(view))
 }

@@ -68,13 +68,19 @@ pub(super) fn invariant() -> Invariant {
                         ));
                     }
                 }
-                Decision::AutomaticRejoinOrdered { .. } => {
+                Decision::AutomaticRejoinOrdered { .. } | Decision::AutomaticRestartOrdered { .. } => {
                     let node = world.node(*member);
                     if !node.settings.automatic {
-                        return Err(format!("m{} rejoins automatically in manual mode", member.0));
+                        return Err(format!(
+                            "m{} rejoins or restarts automatically in manual mode",
+                            member.0
+                        ));
                     }
                     if let Some(pause) = node.view().and_then(|view| view.pauses.paused) {
-                        return Err(format!("m{} rejoins automatically during pause {pause:?}", member.0));
+                        return Err(format!(
+                            "m{} rejoins or restarts automatically during pause {pause:?}",
+                            member.0
+                        ));
                     }
                 }
                 // E9: a pause that was agreed in the previous term is over.

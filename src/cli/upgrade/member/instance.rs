@@ -138,5 +138,12 @@ pub(super) fn adopt(member: &Member, term: u64) -> anyhow::Result<()> {
     if status.term > term {
         return Ok(());
     }
-    member.pgfo(&["adopt", &member.config.node.name, "--replace-history", "--accept-data-loss", "--yes"])
+    member.pgfo(&[
+        "adopt",
+        &member.config.node.name,
+        "--replace-history",
+        "--accept-data-loss",
+        "--yes",
+        "--no-commit-check",
+    ])
 }

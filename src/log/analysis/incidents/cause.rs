@@ -11,8 +11,8 @@ use crate::analysis::span;
 use crate::detection::What;
 use pgfo_core::Quorum;
 use pgfo_events::{
-    Event, FenceReason, LogFound, MemberId, Observation, ProbeFailure, ProcessIdentity, Service, Settings,
-    SignOfLife,
+    Decision, Event, FenceReason, LogFound, MemberId, Observation, ProbeFailure, ProcessIdentity, Service,
+    Settings, SignOfLife,
 };
 use pgfo_replay::Seq;
 use serde::Serialize;
@@ -361,6 +361,13 @@ impl<'a> Case<'a> {
 
     /// Describes how PostgreSQL exited before pgfo fenced it.
     fn exited(&self, log: &Gathered, end: &Kept) -> Cause {
+        let before = log.kept.iter().rev().filter(|k| k.record.seq < end.record.seq);
+        let mut run = before.take_while(|k| !matches!(k.action.what, What::PostmasterSeen { .. }));
+        if let Some(order) =
+            run.find(|k| matches!(k.record.event, Event::Decided(Decision::AutomaticRestartOrdered { .. })))
+        {
+            return Cause::new(Why::NotServing, order.text.clone());
+        }
         // The kind of exit is recorded shortly afterwards. After another start, such a record is about a later exit.
         let later = log.kept.iter().filter(|k| k.record.seq > end.record.seq);
         let mut later =

@@ -1,0 +1,55 @@
+//! Serves the calls with which a command learns what a new client gets from PostgreSQL.
+
+use super::commands::shadow_refusal;
+use super::restart::{QUERY_TIMEOUT, connector};
+use crate::calls::Calls;
+use pgfo_api::requests::{CheckCommit, CommitChecked, Primary};
+use pgfo_api::restart::{DescribeFailingRun, Run};
+use pgfo_config::Config;
+use pgfo_core::MemberView;
+use pgfo_postgres::commit_as_client;
+use pgfo_system::control::ControlError;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+const COMMIT_TIMEOUT_MAX: Duration = Duration::from_secs(60);
+
+pub(crate) fn serve(calls: &Calls, view: watch::Receiver<MemberView>, config: watch::Receiver<Config>) {
+    let (known, configured) = (view.clone(), config.clone());
+    calls.serve(move |_, DescribeFailingRun {}| {
+        failing_run(known.borrow().clone(), configured.borrow().clone())
+    });
+    calls.serve(move |_, call| check_commit(call, view.borrow().clone(), config.borrow().clone()));
+}
+
+async fn check_commit(
+    call: CheckCommit,
+    view: MemberView,
+    config: Config,
+) -> Result<CommitChecked, ControlError> {
+    if config.shadow {
+        return Err(shadow_refusal());
+    }
+    let unknown =
+        || ControlError::new("no-primary", "its daemon knows no primary", "`pgfo status` shows why");
+    let member = view.primary().ok_or_else(unknown)?;
+    let on = Primary { primary: view.settings.name(member).to_owned(), term: view.announced_term().0 };
+    let deadline = Instant::now() + Duration::from_millis(call.timeout_ms).min(COMMIT_TIMEOUT_MAX);
+    let commit = commit_as_client(&connector(member, &on.primary, &config)?, deadline).await;
+    Ok(CommitChecked { on, commit })
+}
+
+async fn failing_run(view: MemberView, config: Config) -> Result<Option<Run>, ControlError> {
+    let Some((started, in_recovery)) = view.local_run() else { return Ok(None) };
+    let opened =
+        connector(view.me(), &config.node.name, &config)?.open(None, Instant::now() + QUERY_TIMEOUT).await;
+    Ok(opened.err().filter(|error| error.server_failure().is_some()).map(|error| Run {
+        started,
+        in_recovery,
+        streams: false,
+        pending: String::new(),
+        heard_ms_ago: None,
+        session_error: Some(error.detail),
+    }))
+}
