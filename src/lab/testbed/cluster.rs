@@ -3,7 +3,7 @@
 
 use super::daemon::{LogFollower, LogMark};
 use super::error::{DemoError, Result};
-use super::networks::Networks;
+use super::networks::{Filter, Networks};
 use super::node::Node;
 use super::sandbox::Sandbox;
 use super::status::Status;
@@ -100,6 +100,11 @@ impl Cluster {
     /// Drops this percentage of the packets to every node. 0 ends the packet loss. Requires `nftables`.
     pub fn lose(&self, percent: u8) -> Result<()> {
         self.networks()?.lose(percent)
+    }
+
+    /// Adds a packet filter to `node`, or removes it. Requires `nftables`.
+    pub fn filter(&self, node: &str, filter: Filter<'_>, is_active: bool) -> Result<()> {
+        self.networks()?.filter(node, filter, is_active)
     }
 
     fn others(&self, node: &str) -> impl Iterator<Item = &str> {

@@ -49,6 +49,20 @@ pub fn networks_possible() -> bool {
     ip(&format!("netns add {probe}")).and_then(|()| ip(&format!("netns del {probe}"))).is_ok()
 }
 
+/// The packets that vanish at one node.
+#[derive(Clone, Copy, Debug)]
+pub enum Filter<'a> {
+    /// Those from other nodes to this TCP port, as behind a firewall.
+    Port(u16),
+    /// The large ones to and from `peer`, as with a wrong MTU.
+    LargePackets { peer: &'a str },
+}
+
+/// Returns whether packets can be filtered in a network namespace.
+pub fn filters_possible() -> bool {
+    super::host::run("unshare", |probe| _ = probe.args(["--net", "nft", "add table inet probe"])).is_ok()
+}
+
 impl Networks {
     /// Creates a namespace for each of `nodes`, and a link between every pair. `prefix` distinguishes clusters.
     ///
@@ -101,6 +115,32 @@ impl Networks {
         let lose =
             |node: &String| ip(&format!("netns exec {} nft flush ruleset {rules}", self.namespace(node)));
         self.nodes.iter().try_for_each(lose)
+    }
+
+    /// Adds or removes a filter. It acts at the receiver, so that the sender gets no error.
+    pub(crate) fn filter(&self, node: &str, filter: Filter<'_>, is_active: bool) -> Result<()> {
+        let own = address(self.index(node)?);
+        let (table, at, rule) = match filter {
+            Filter::Port(port) => {
+                (format!("port_{node}"), vec![node], format!("iifname != lo tcp dport {port}"))
+            }
+            Filter::LargePackets { peer } => {
+                let ends = format!("{{ {own}, {} }}", address(self.index(peer)?));
+                (
+                    format!("large_{node}"),
+                    vec![node, peer],
+                    format!("iifname != lo ip saddr {ends} meta length > 1400"),
+                )
+            }
+        };
+        let commands = match is_active {
+            true => format!(
+                "add table inet {table} ; add chain inet {table} in {{ type filter hook input priority 0 ; }} \
+                 ; add rule inet {table} in {rule} drop"
+            ),
+            false => format!("delete table inet {table}"),
+        };
+        at.into_iter().try_for_each(|node| ip(&format!("netns exec {} nft {commands}", self.namespace(node))))
     }
 
     fn lay_cable(&self, low: usize, high: usize) -> Result<()> {

@@ -1,9 +1,10 @@
-//! What happens to a node's host and its disk: a power cut, a boot, a full disk, and the restore of a backup.
+//! What happens to a node's host and its disk: a power cut, a boot, a full or faulty disk, and the restore of a backup.
 
 use super::error::{DemoError, Result};
 use super::host::{self, Host};
 use super::node::Node;
 use super::sandbox::run_to_end;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -51,6 +52,19 @@ impl Node {
     pub fn fill_disk(&self, free: Option<u64>) -> Result<()> {
         let shared = || DemoError::State(format!("{} has no disk of its own", self.name()));
         self.host.as_ref().ok_or_else(shared)?.fill(free)
+    }
+
+    /// Inverts one byte of a file in `pg_wal`, and flushes it.
+    pub fn damage_wal(&self, file: &str, offset: u64) -> Result<()> {
+        let path = self.data_directory()?.join("pg_wal").join(file);
+        let path = self.host.as_ref().map(|host| host.reach(&path)).transpose()?.unwrap_or(path);
+        let damaged = std::fs::File::options().read(true).write(true).open(&path).and_then(|file| {
+            let mut byte = [0];
+            file.read_exact_at(&mut byte, offset)?;
+            file.write_all_at(&[!byte[0]], offset)?;
+            file.sync_data()
+        });
+        damaged.map_err(DemoError::io("damage", &path))
     }
 
     /// Takes a base backup of this node, and keeps it outside its disk.

@@ -68,6 +68,11 @@ impl Copies {
                 Kind::Switchover | Kind::Adopt => self.may_have_election = true,
                 // During a pause, only the primary counts as complete. A restart pauses the cluster.
                 Kind::Pause | Kind::Restart => self.may_be_paused = true,
+                // The standby goes on confirming commits that it cannot replay.
+                Kind::WalDamaged => _ = self.needed.insert(primary),
+                Kind::LargePacketsLost => {
+                    self.may_have_election |= [fault.member, fault.peer].contains(&primary)
+                }
                 Kind::PolicyChanged => self.may_change_policy = true,
                 Kind::Rebuild => _ = self.replaced.insert(fault.member),
                 Kind::PostmasterKilled | Kind::ProcessCrashed | Kind::ReplicationFrozen => {
@@ -137,7 +142,11 @@ impl Copies {
                 && (!may_wait || self.confirming(*candidate).count() >= standbys.min(holders - 1))
         };
         let may_wait_for_operator = self.may_be_paused && self.may_have_election;
+        // Whether a link that loses large packets still carries votes and WAL is unknown, and a second fault may depend on it.
+        let is_in_doubt =
+            self.active.len() > 1 && self.active.iter().any(|fault| fault.kind == Kind::LargePacketsLost);
         !may_wait_for_operator
+            && !is_in_doubt
             && self.needed.iter().all(|member| self.has_copy(*member))
             && !candidates.is_empty()
             && candidates.iter().all(can_commit)
@@ -162,7 +171,7 @@ impl Copies {
     /// Returns whether the WAL of a member that holds WAL can be used.
     fn has_copy(&self, member: usize) -> bool {
         let hangs = |kind| match kind {
-            Kind::PostmasterFrozen | Kind::CheckpointerFrozen => true,
+            Kind::PostmasterFrozen | Kind::CheckpointerFrozen | Kind::PortBlocked => true,
             Kind::ReplicationFrozen => member != self.roles.primary,
             _ => false,
         };
@@ -171,12 +180,12 @@ impl Copies {
 
     /// Returns the members that can confirm the commits of `primary`.
     fn confirming(&self, primary: usize) -> impl Iterator<Item = usize> {
-        let streams = |member| !has(&self.active, member, |kind| kind == Kind::ReplicationFrozen);
+        let streams = move |member| !self.active.iter().any(|fault| fault.stalls(primary, member));
         let is_full =
             self.active.iter().any(|fault| matches!(fault.kind, Kind::StoreFull | Kind::StoreDiskFull));
         (0..self.quorum.holders).filter(move |member| {
             let has_room = *member < self.roles.data || !is_full;
-            let is_connected = self.are_linked(primary, *member) && streams(primary) && streams(*member);
+            let is_connected = self.are_linked(primary, *member) && streams(*member);
             *member != primary && self.has_copy(*member) && is_connected && has_room
         })
     }

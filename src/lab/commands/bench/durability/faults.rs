@@ -1,8 +1,9 @@
 //! Injects faults and heals them. Several faults may be active at once, also on the same member.
 
+use super::damage::damage_wal;
 use super::kinds::{Fault, Kind, has};
 use super::pressure::{BACKLOG, FILL_STORE, Pressure};
-use crate::testbed::{Cluster, Node, Signal};
+use crate::testbed::{Cluster, Filter, Node, Session, Signal};
 use anyhow::Result;
 use std::collections::BTreeSet;
 use std::thread::Scope;
@@ -16,6 +17,8 @@ pub(super) struct Faults<'s, 'e> {
     cluster: &'e Cluster,
     active: Vec<Fault>,
     pressures: Vec<(Fault, Pressure<'s>)>,
+    /// The sessions that keep a standby from replaying its damaged WAL.
+    reports: Vec<(Fault, Session)>,
     cut: BTreeSet<(usize, usize)>,
     /// The members whose daemons were killed, and have not been started again.
     killed: BTreeSet<usize>,
@@ -26,7 +29,16 @@ pub(super) struct Faults<'s, 'e> {
 impl<'s, 'e> Faults<'s, 'e> {
     pub(super) fn new(scope: &'s Scope<'s, 'e>, cluster: &'e Cluster) -> Self {
         let (cut, killed) = (BTreeSet::new(), BTreeSet::new());
-        Self { scope, cluster, active: Vec::new(), pressures: Vec::new(), cut, killed, filled: None }
+        Self {
+            scope,
+            cluster,
+            active: Vec::new(),
+            pressures: Vec::new(),
+            reports: Vec::new(),
+            cut,
+            killed,
+            filled: None,
+        }
     }
 
     pub(super) fn active(&self) -> &[Fault] {
@@ -48,6 +60,12 @@ impl<'s, 'e> Faults<'s, 'e> {
         let writes = |sql| self.cluster.nodes()[primary].query(sql).is_ok();
         let applies = match fault.kind {
             Kind::Isolated | Kind::LinkCut => true,
+            Kind::PortBlocked | Kind::LargePacketsLost => self.filter(fault, true).map(|()| true)?,
+            Kind::WalDamaged if !self.active.is_empty() => false,
+            Kind::WalDamaged => {
+                let report = damage_wal(self.cluster, &self.cluster.nodes()[primary], node)?;
+                report.map(|report| self.reports.push((fault, report))).is_some()
+            }
             Kind::PowerCut | Kind::DataRestored | Kind::HostFrozen => node.freeze_node().map(|()| true)?,
             Kind::PostmasterKilled => node.signal_postmaster(Signal::KILL)?,
             Kind::PostmasterFrozen => node.signal_postmaster(Signal::STOP)?,
@@ -115,6 +133,8 @@ impl<'s, 'e> Faults<'s, 'e> {
             node.restore_backup()?;
         }
         self.update_links()?;
+        self.filter(fault, false)?;
+        self.reports.retain(|(of, _)| *of != fault);
         if let Some(at) = self.pressures.iter().position(|(kept_up, _)| *kept_up == fault) {
             self.pressures.swap_remove(at).1.end()?;
         }
@@ -144,6 +164,17 @@ impl<'s, 'e> Faults<'s, 'e> {
             node.start_daemon()?;
         }
         Ok(())
+    }
+
+    /// Adds or removes the packet filter of a fault that has one.
+    fn filter(&self, fault: Fault, is_active: bool) -> Result<()> {
+        let (node, peer) = (&self.cluster.nodes()[fault.member], &self.cluster.nodes()[fault.peer]);
+        let filter = match fault.kind {
+            Kind::PortBlocked => Filter::Port(node.postgres_port()?),
+            Kind::LargePacketsLost => Filter::LargePackets { peer: peer.name() },
+            _ => return Ok(()),
+        };
+        Ok(self.cluster.filter(node.name(), filter, is_active)?)
     }
 
     /// Cuts exactly those links that an active fault cuts.

@@ -28,6 +28,9 @@ pub(in super::super) enum Kind {
     Adopt,
     TimingChanged,
     PolicyChanged,
+    WalDamaged,
+    PortBlocked,
+    LargePacketsLost,
 }
 
 /// The members that a fault can hit.
@@ -41,7 +44,7 @@ pub(super) enum Target {
 }
 
 /// Each kind with its name, its weight and its target.
-const KINDS: [(Kind, &str, u64, Target); 23] = [
+const KINDS: [(Kind, &str, u64, Target); 26] = [
     (Kind::Isolated, "isolated", 3, Target::Any),
     (Kind::LinkCut, "link cut", 2, Target::Any),
     (Kind::PowerCut, "power cut", 4, Target::Any),
@@ -65,13 +68,17 @@ const KINDS: [(Kind, &str, u64, Target); 23] = [
     (Kind::Adopt, "adopt", 1, Target::Standby),
     (Kind::TimingChanged, "timing changed", 1, Target::Any),
     (Kind::PolicyChanged, "policy changed", 1, Target::Any),
+    (Kind::WalDamaged, "wal damaged", 1, Target::Standby),
+    (Kind::PortBlocked, "port blocked", 1, Target::Data),
+    (Kind::LargePacketsLost, "large packets lost", 1, Target::Data),
 ];
 
 /// The pairs that are hardest on a cluster, and that chance would rarely produce. The first fault hits a standby, and the second
 /// the primary. The flag says whether the primary is healed first.
-pub(super) const HARD_PAIRS: [(Kind, Kind, bool); 8] = [
+pub(super) const HARD_PAIRS: [(Kind, Kind, bool); 9] = [
     (Kind::PowerCut, Kind::DataRestored, true),
     (Kind::PowerCut, Kind::PowerCut, false),
+    (Kind::WalDamaged, Kind::PowerCut, false),
     (Kind::ReplaySlowed, Kind::PowerCut, true),
     (Kind::StoreFull, Kind::PostmasterKilled, true),
     (Kind::ConnectionsExhausted, Kind::PowerCut, true),
@@ -125,7 +132,7 @@ pub(super) struct Roles {
 pub(super) struct Fault {
     pub(super) kind: Kind,
     pub(super) member: usize,
-    /// The other end of a link that is cut.
+    /// The other end of a link that is cut or loses packets.
     pub(super) peer: usize,
 }
 
@@ -142,6 +149,16 @@ impl Fault {
             Target::Witness => roles.members - 1,
         };
         Self { kind, member, peer: other(member, roles.members, place.again()) }
+    }
+
+    /// Returns whether WAL cannot stream from `sender` to `receiver`, although their daemons may still talk.
+    pub(super) fn stalls(self, sender: usize, receiver: usize) -> bool {
+        match self.kind {
+            Kind::ReplicationFrozen => [sender, receiver].contains(&self.member),
+            Kind::PortBlocked => sender == self.member,
+            Kind::LargePacketsLost => Self { kind: Kind::LinkCut, ..self }.cuts(sender, receiver),
+            _ => false,
+        }
     }
 
     pub(super) fn cuts(self, one: usize, other: usize) -> bool {

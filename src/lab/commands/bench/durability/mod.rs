@@ -4,6 +4,7 @@
 
 mod arena;
 mod bound;
+mod damage;
 mod faults;
 mod history;
 mod kinds;
@@ -18,7 +19,7 @@ pub(super) use kinds::Kind;
 use super::members::{AUTOMATIC_REJOIN, Replication, lease_of};
 use super::{Bench, Measured, healthy, word};
 use crate::commands::bar;
-use crate::testbed::{Cluster, Deadline, Node, check_hosts, networks_possible};
+use crate::testbed::{Cluster, Deadline, Node, check_hosts, filters_possible, networks_possible};
 use anyhow::{bail, ensure};
 use arena::{Arena, RECOVERED_WITHIN};
 use bound::Quorum;
@@ -69,6 +70,7 @@ pub(super) struct Plan<'a> {
 #[derive(Clone, Copy, Debug)]
 struct Means {
     networks: bool,
+    filters: bool,
     disks: bool,
 }
 
@@ -88,7 +90,12 @@ impl Means {
                 "no link is cut in this run; run the benchmark as root, with iproute2 installed".into(),
             );
         }
-        (Self { networks, disks: hosts.is_ok() }, warnings)
+        let filters = networks && filters_possible();
+        if networks && !filters {
+            warnings
+                .push("no port is blocked and no large packet is lost in this run; install nftables".into());
+        }
+        (Self { networks, filters, disks: hosts.is_ok() }, warnings)
     }
 }
 
@@ -97,6 +104,9 @@ impl Plan<'_> {
     fn kinds(self, means: Means) -> anyhow::Result<Vec<Kind>> {
         let lacks = |kind: Kind| match kind {
             Kind::Isolated | Kind::LinkCut if !means.networks => Some("root and iproute2"),
+            Kind::PortBlocked | Kind::LargePacketsLost if !means.filters => {
+                Some("root, iproute2 and nftables")
+            }
             Kind::DataRestored | Kind::StoreFull | Kind::StoreDiskFull | Kind::PolicyChanged
                 if self.replication != Replication::Quorum =>
             {
@@ -202,7 +212,12 @@ fn build(bench: &Bench, plan: Plan<'_>, means: Means) -> anyhow::Result<Cluster>
     if plan.replication == Replication::Quorum {
         cluster.wait_quorum(plan.layout.holders() - 1, Deadline::after(SETTLED_WITHIN))?;
     }
-    cluster.node(&primary).query(&format!("{}; {}", workload::CREATE, pressure::CREATE))?;
+    cluster.node(&primary).query(&format!(
+        "{}; {}; {}",
+        workload::CREATE,
+        pressure::CREATE,
+        damage::CREATE
+    ))?;
     Ok(cluster)
 }
 

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// The time for an election and a promotion, in addition to the lease that may have to expire first.
 const TAKEOVER: Duration = Duration::from_millis(1_500);
-/// The time for a command to take effect, and for restored data to be elected wrongly or to catch up by itself.
+/// The time for a command to take effect, and for restored or damaged data to be elected wrongly or to catch up by itself.
 const REACTION: Duration = Duration::from_secs(6);
 /// The age of a backup when it is restored. pgfo does not promise to detect a restore of the last two seconds.
 const BACKUP_AGE: Duration = Duration::from_secs(3);
@@ -39,7 +39,7 @@ const ORDER: u64 = 3;
 pub(super) struct Injected {
     pub(super) what: &'static str,
     pub(super) member: String,
-    /// The other end of a link that was cut.
+    /// The other end of a link that was cut or lost packets.
     pub(super) peer: Option<String>,
     pub(super) to_primary: bool,
     /// The wall-clock times, for comparison with the members' logs.
@@ -166,7 +166,8 @@ impl<'s, 'e> Play<'s, 'e> {
         if let [first, _] = active[..] {
             self.heal(first)?;
             let is_restored = self.copies.replaced().contains(&self.injected[first].member);
-            let patience = self.arena.lease + if is_restored { REACTION } else { TAKEOVER };
+            let is_damaged = self.injected[first].kind == Kind::WalDamaged;
+            let patience = self.arena.lease + if is_restored || is_damaged { REACTION } else { TAKEOVER };
             self.hold(count, (reversed.is_some() || is_restored).then_some(patience))?;
         }
         self.unhealed().into_iter().try_for_each(|at| self.heal(at))
@@ -201,7 +202,8 @@ impl<'s, 'e> Play<'s, 'e> {
             self.round.faults.push(Injected {
                 what: kind.name(),
                 member: node.name().to_owned(),
-                peer: (kind == Kind::LinkCut).then(|| nodes[fault.peer].name().to_owned()),
+                peer: matches!(kind, Kind::LinkCut | Kind::LargePacketsLost)
+                    .then(|| nodes[fault.peer].name().to_owned()),
                 to_primary: fault.member == roles.primary,
                 at,
                 healed_at: None,
