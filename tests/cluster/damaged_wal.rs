@@ -29,6 +29,12 @@ fn await_marks(cluster: &Cluster, node: &Node, count: &str) {
     await_answer(cluster, node, "SELECT count(*) FROM marks", count);
 }
 
+fn run(node: &Node, arguments: &[&str]) {
+    let config = node.config_file();
+    let (code, said) = support::pgfo(node, &[arguments, &["--config", config.to_str().unwrap()]].concat());
+    assert_eq!(code, 0, "{said}");
+}
+
 fn pause_replay(cluster: &Cluster, node: &Node) {
     node.query("SELECT pg_wal_replay_pause()").unwrap();
     await_answer(cluster, node, "SELECT pg_get_wal_replay_pause_state()", "paused");
@@ -66,7 +72,7 @@ impl Place {
 
 fn fail_over(cluster: &Cluster, meanwhile: impl FnOnce()) {
     let first = cluster.node("node1");
-    let term = first.status().unwrap().term.0;
+    let term = cluster.nodes().last().unwrap().status().unwrap().term.0;
     first.kill_node().unwrap();
     meanwhile();
     assert_eq!(await_primary_above(cluster, term, false, within(30)).primary.as_deref(), Some("node2"));
@@ -93,6 +99,7 @@ fn a_standby_is_repaired_from_the_primary_and_after_a_restart_from_the_store() {
     pause_replay(&cluster, second);
     let [removed, damaged, _] = [(); 3].map(|()| Place::commit(first));
     wait_received(&cluster, first, second);
+    first.freeze_node().unwrap();
     second.kill_node().unwrap();
     std::fs::remove_file(removed.file(second)).unwrap();
     damaged.damage(second);
@@ -133,13 +140,15 @@ fn without_an_intact_copy() -> Cluster {
         wait_received(&cluster, first, node);
         place.damage(node);
     }
-    let marks = standbys.map(Node::log_mark);
     first.kill_node().unwrap();
     for node in standbys {
         node.query("SELECT pg_wal_replay_resume()").unwrap();
     }
     await_status(&cluster, standbys[0], DAMAGED, true);
-    await_said(&cluster, standbys[0], marks[0], "the source has no intact WAL");
+    // A whole election passes between two freezes.
+    for _ in 0..2 {
+        await_said(&cluster, standbys[0], standbys[0].log_mark(), "its WAL is damaged");
+    }
     assert!(standbys.iter().all(|node| node.is_in_recovery().unwrap()));
     cluster
 }
@@ -158,14 +167,12 @@ fn without_an_intact_copy_the_election_waits_for_the_primary() {
 fn without_an_intact_copy_the_operator_can_accept_the_loss() {
     let cluster = without_an_intact_copy();
     let second = cluster.node("node2");
-    let config = second.config_file();
-    let (code, said) = support::pgfo(
-        second,
-        &["adopt", "node2", "--accept-data-loss", "--config", config.to_str().unwrap()],
-    );
-    assert_eq!(code, 0, "{said}");
-    support::wait_followed(&cluster, second, &["node3"], within(20));
-    await_marks(&cluster, second, "0");
+    run(second, &["adopt", "node2", "--accept-data-loss"]);
+    // The other standby has the lost commit after the fork, and keeps it in a copy of its old data.
+    await_status(&cluster, cluster.node("node3"), "cannot follow", true);
+    run(cluster.node("node3"), &["rejoin", "node3", "--rebuild"]);
+    second.query("INSERT INTO marks DEFAULT VALUES").unwrap();
+    await_marks(&cluster, cluster.node("node3"), "1");
     finish(&cluster);
 }
 
@@ -181,10 +188,7 @@ fn a_standby_is_rebuilt_if_the_primary_has_the_same_damage() {
     second.query("SELECT pg_wal_replay_resume()").unwrap();
     await_status(&cluster, first, "pgfo rejoin node2 --rebuild", true);
     assert_eq!(first.status().unwrap().exit_code, 1);
-    let config = second.config_file();
-    let (code, said) =
-        support::pgfo(second, &["rejoin", "node2", "--rebuild", "--config", config.to_str().unwrap()]);
-    assert_eq!(code, 0, "{said}");
+    run(second, &["rejoin", "node2", "--rebuild"]);
     await_marks(&cluster, second, "2");
     await_status(&cluster, first, DAMAGED, false);
     finish(&cluster);

@@ -5,8 +5,7 @@ use super::operations::Tools;
 use super::wal_source::StoredWal;
 use pgfo_events::{Lsn, MemberId, SystemId, Timeline};
 use pgfo_postgres::{
-    ImportStart, LocalWal, OperationError, Outcome, ReplayState, Session, WalDamage, WalImport,
-    newer_timeline_in_wal,
+    LocalWal, OperationError, Outcome, ReplayState, Session, WalDamage, WalImport, newer_timeline_in_wal,
 };
 use slog::warn;
 use std::io;
@@ -14,8 +13,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
-/// The first record of a timeline ends within this distance from the fork.
-const FIRST_RECORD_BYTES_MAX: u64 = 256;
 
 /// Returns whether the positions alone show that no WAL is left. The first WAL receiver after a restart reports the start of a
 /// segment before it has received anything.
@@ -92,16 +89,7 @@ impl Tools {
             let repaired = async {
                 let source = self.describe_source(from).await?;
                 self.repair(&wal, &mut damage, (from, &source), source.end.lsn, deadline).await?;
-                let (at, timeline) = (damage.at, wal.layout().timeline_of_segment(damage.at.0));
-                let is_primary = self.winner().is_some_and(|winner| winner.primary == from);
-                if at < damage.end && is_primary && source.layout.end_of(timeline) == Some(at) {
-                    // The primary's timeline begins at the damage. No WAL receiver lives long enough to learn that.
-                    let until = source.end.lsn.min(Lsn(at.0 + FIRST_RECORD_BYTES_MAX));
-                    let start = ImportStart { replayed: at, end: at, timeline, archives: true };
-                    let import = WalImport::new(&self.config.data_dir, source.layout.clone(), start, until);
-                    return Ok(self.copy((from, &source), import, until, until).await? > at);
-                }
-                Outcome::Ok(at >= damage.end)
+                Outcome::Ok(damage.at >= damage.end)
             };
             match repaired.await {
                 Ok(true) => {

@@ -124,7 +124,7 @@ impl LocalWal {
             other => other?.unwrap_or(received),
         };
         // A damaged length looks like a split record, but valid records follow it.
-        Ok(self.last_record_end(by_lengths.0, received.0)?.map_or(by_lengths, Lsn))
+        Ok(self.last_record_end(replayed.0, received.0)?.map_or(by_lengths, |end| by_lengths.max(Lsn(end))))
     }
 
     /// Returns whether replay can read the record that begins at `at`.
