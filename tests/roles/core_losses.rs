@@ -252,6 +252,7 @@ fn a_fork_before_the_proven_position_is_a_loss_also_after_the_next_election() {
         Announcement { forked: Some((lineage(1, 1), Lsn(500))), ..announcement(2, C, lineage(2, 2)) };
     for (floor, is_state_first) in [(500, true), (501, true), (501, false)] {
         let (mut b, is_short) = (standby(), floor > 500);
+        b.probe_own(Answer { streaming: true, receiver: true, ..answer(true, 1) });
         let proven = SyncState { floor: Some(at(floor)), ..state(2, 3, C, SyncRule::Blocked) };
         if is_state_first {
             b.learns(proven.clone());
