@@ -234,6 +234,9 @@ impl Machine for Witness {
                     _ => self.ask_for_history(out),
                 }
             }
+            // The end of the fence follows, and causes a heartbeat.
+            Event::Observed(Observation::WalEndRead { end: Some(_) })
+                if self.view.revision >= 11 && self.view.voting.freeze.is_none() => {}
             // E14: a candidate must receive the end of the WAL before it receives this member's response to its freeze
             // request.
             Event::Observed(Observation::WalEndRead { .. } | Observation::PostgresLeft { .. })

@@ -55,7 +55,12 @@ impl World {
             Happening::GuardReplied(report) => self.observe(id, hand, Observation::GuardReported(report)),
             Happening::GuardFound => self.guard_found(id),
             Happening::FencesAlone => self.fence(id, false),
-            Happening::FenceEnded(outcome) => self.observe(id, hand, Observation::FenceCompleted(*outcome)),
+            Happening::FenceEnded(outcome) => {
+                if outcome.nothing_left {
+                    self.report_wal_end(id);
+                }
+                self.observe(id, hand, Observation::FenceCompleted(*outcome));
+            }
             Happening::FreezeEnded { turn, .. }
             | Happening::PromotionEnded { turn, .. }
             | Happening::FollowPoll { turn, .. }
@@ -315,11 +320,8 @@ impl World {
         };
         match checked {
             Some(outcome) => {
-                if outcome == FreezeOutcome::NothingRuns
-                    && node.view().is_some_and(|view| view.primary() == Some(id))
-                {
-                    let read = Observation::WalEndRead { end: Some(p.lsn) };
-                    self.observe(id, Actor::PostgresController, read);
+                if outcome == FreezeOutcome::NothingRuns {
+                    self.report_wal_end(id);
                 }
                 let observed = Observation::FreezeCompleted { term, outcome };
                 self.observe(id, Actor::PostgresController, observed);
@@ -328,6 +330,15 @@ impl World {
                 let outcome = Some(Box::new(unseen("the check timed out")));
                 self.for_daemon(id, late, Happening::FreezeEnded { turn, term, outcome });
             }
+        }
+    }
+
+    /// E14: reads where the WAL of the announced primary ends.
+    fn report_wal_end(&mut self, id: MemberId) {
+        let node = self.node(id);
+        if node.view().is_some_and(|view| view.primary() == Some(id)) {
+            let end = node.postgres.as_ref().map(|p| p.lsn);
+            self.observe(id, Actor::PostgresController, Observation::WalEndRead { end });
         }
     }
 

@@ -23,10 +23,15 @@ impl World {
         self.asked(at, OperatorRequest::Rejoin { member, request });
     }
 
-    /// Returns whether the standby streams from a primary with a matching history.
+    /// Returns whether the standby streams from a primary, and has reached its timeline.
     pub(super) fn has_rejoined(&self, id: MemberId) -> bool {
         let streams = |p: &Postgres| {
-            !p.spoilt && p.receiver.is_some_and(|r| !r.loops && self.writers().contains(&r.source))
+            let is_on_timeline =
+                |source| self.node(source).postgres.as_ref().is_some_and(|it| it.branch == p.branch);
+            !p.spoilt
+                && p.receiver.is_some_and(|r| {
+                    !r.loops && is_on_timeline(r.source) && self.writers().contains(&r.source)
+                })
         };
         self.node(id).postgres.as_ref().is_some_and(streams)
     }
@@ -41,7 +46,8 @@ impl World {
     /// Returns the primary that the member's daemon names, unless the real command would refuse to follow it.
     pub(super) fn rejoin_source(&self, id: MemberId) -> Option<MemberId> {
         let view = self.node(id).view().filter(|view| !view.lease_is_valid())?;
-        view.primary().filter(|p| *p != id && self.writers().contains(p) && self.network.both_ways(*p, id))
+        view.primary()
+            .filter(|p| *p != id && self.writers().contains(p) && self.network.streams(self.now(), id, *p))
     }
 
     /// Runs the rejoin.

@@ -55,7 +55,7 @@ impl World {
         let holds = |other: MemberId| {
             let p = self.node(other).postgres.as_ref()?;
             let streams = p.receiver.is_some_and(|r| r.source == id && !r.loops) && p.process == Process::Up;
-            let silent = !self.network.both_ways(id, other) || !self.node(other).runs(now);
+            let silent = !self.network.streams(now, other, id) || !self.node(other).runs(now);
             let until = if silent { now.plus(HANGS_MAX) } else { p.lags_until };
             streams.then_some(until)
         };

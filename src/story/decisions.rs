@@ -227,7 +227,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Descrip
         }
         Decision::VoteRequested(ask) => {
             let at = ask.position.as_ref().map_or(String::new(), |p| format!(", {}", position(p)));
-            let loss = if ask.accepts_loss {
+            let loss = if ask.accepts_loss && ask.extensions.proof.is_none() {
                 "; it accepts a loss of WAL, because the member with more WAL cannot be promoted"
             } else {
                 ""

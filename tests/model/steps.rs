@@ -199,7 +199,7 @@ impl ClusterModel {
 
     fn send(&self, s: &mut State, id: MemberId, to: MemberId, message: &Message) {
         match message {
-            // Heartbeats and pre-vote responses are received in one action or not at all. No member acts on a refused lease.
+            // Heartbeats and pre-vote responses are received in one action or not at all. A refused lease only brings the next request forward.
             Message::Heartbeat(_) | Message::PreVoteAnswered(_) => {}
             // A refusal has the same effect as a deadline, only earlier.
             m if is_idle_refusal(m) => {}

@@ -171,7 +171,7 @@ fn the_operators_word_outweighs_more_wal_but_no_newer_line() {
     let (own, newer) = (lineage(1, 1), lineage(2, 2));
     let cases = [
         (false, own, true, Then::YieldsTo(C)),
-        (true, own, true, Then::AsksForVotes),
+        (true, own, true, Then::StreamsFrom(C)),
         (true, newer, true, Then::YieldsTo(C)),
         (true, own, false, Then::StreamsFrom(C)),
     ];

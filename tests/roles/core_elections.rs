@@ -200,7 +200,7 @@ fn who_gave_way_waits_for_its_rank_again() {
     let said = answers_pre_vote(&mut b, C, &asked, is_ahead);
     assert!(delay(&b, &said).is_some_and(|ns| ns < b.settings.rank_delay.0), "{said:?}");
     let term = opened(&b.pass(Deadline::CandidacyDue));
-    assert_eq!(then(&compares(&mut b, term, on(lineage(1, 1), 0x300), true, 100)), Then::YieldsTo(C));
+    assert_eq!(then(&compares(&mut b, term, on(lineage(2, 2), 0x300), true, 100)), Then::YieldsTo(C));
     b.now = b.now.plus_nanos(5 * SECOND);
     let asked = b.flushed();
     let said = answers_pre_vote(&mut b, C, &asked, is_ahead);

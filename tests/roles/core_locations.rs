@@ -66,13 +66,14 @@ fn a_member_of_priority_0_is_not_preferred_in_any_location() {
 }
 
 #[test]
-fn a_candidate_compares_the_position_then_the_location_then_the_priority() {
+fn a_candidate_compares_the_location_then_the_position_then_the_priority() {
     /// Priority 100 with rank 1, as release 0.2 sends it.
     const PACKED: u32 = 2_097_252;
     let (near, far) = (["a", "a", "b"], ["a", "b", "a"]);
     let cases = [
         (near, 0, 1_000_000, 0x200, Then::AsksForVotes),
-        (near, 0, 1, 0x300, Then::YieldsTo(C)),
+        (near, 0, 1, 0x300, Then::StreamsFrom(C)),
+        (near, 1, 1, 0x300, Then::YieldsTo(C)),
         (near, 1, 101, 0x200, Then::YieldsTo(C)),
         (near, 1, 99, 0x200, Then::AsksForVotes),
         (far, 1, 1, 0x200, Then::YieldsTo(C)),

@@ -9,9 +9,9 @@ use crate::member_support::{
 };
 use pgfo_events::SyncRule::Blocked;
 use pgfo_events::{
-    CandidacyKind, Deadline, Decision, Fencing, FollowOutcome, GuardReport, Lsn, MemberId, Message,
-    NoElection, Observation, OperatorRequest, PauseId, Position, PromotionOutcome, Refusal, SyncDecision,
-    SyncProof, SyncState, Term, Timeline, Unelectable, VoteAsk,
+    CandidacyKind, Deadline, Decision, Fencing, FollowOutcome, FreezeOutcome, GuardReport, Lsn, MemberId,
+    Message, NoElection, Observation, OperatorRequest, PauseId, Position, PromotionOutcome, Refusal,
+    ReplayOutcome, SyncDecision, SyncProof, SyncState, Term, Timeline, Unelectable, VoteAsk,
 };
 use std::sync::Arc;
 
@@ -166,7 +166,8 @@ fn a_data_member_is_a_source_only_while_it_runs_on_the_same_timeline() {
         b.frozen(TERM, 0x200);
         outcome(&b.proves(C, TERM, Some(proven)))
     };
-    assert_eq!(with(Some(at(0x200)), at(0x300)), Fetches(C, 0x300));
+    assert_eq!(with(Some(at(0x100)), at(0x300)), Fetches(C, 0x300), "its damage lies before the missing WAL");
+    assert_eq!(with(Some(at(0x200)), at(0x300)), Needs(vec![A, C]), "the next record is the damaged one");
     assert_eq!(with(None, at(0x300)), Needs(vec![A, C]));
     assert_eq!(
         with(Some(at(0x200)), Position { lineage: lineage(2, 2), lsn: Lsn(0x300) }),
@@ -400,6 +401,7 @@ fn only_an_acceptance_in_quorum_commit_continues_a_promotion() {
 
 fn loses_setting(b: &mut Host) {
     b.see(Observation::PostmasterSeen { pid: 1, sealed: false });
+    b.frozen(TERM, 0x280);
 }
 
 #[test]
@@ -514,4 +516,67 @@ fn a_former_primary_that_is_elected_again_blocks_commits_like_any_winner() {
         loss_bytes_max: None,
     });
     assert_eq!(steps(&a.probe_own(answer(true, 6))), [Sets(Blocked)]);
+}
+
+/// `B` wins with WAL up to 0x280 that it has received and not replayed.
+fn wins_with_backlog() -> Host {
+    let mut b = freezing(false, healthy());
+    b.probe_own(pgfo_events::Answer { receiver: true, ..streaming(0x200) });
+    let (lsn, timeline) = (Some(Lsn(0x280)), Timeline(1));
+    let outcome =
+        FreezeOutcome::FrozenAt { lsn, received: true, settled: false, system_id: SYSTEM, timeline };
+    let asked =
+        [b.see(Observation::FreezeCompleted { term: TERM, outcome }), b.proves(C, TERM, Some(at(0x200)))]
+            .concat();
+    assert_eq!(steps(&wins(&mut b, &asked)), [], "the floor waits for the replay");
+    assert_eq!(is_guarded(&mut b, TERM), [Decision::ReplayOrdered { term: TERM, until: Lsn(0x280) }]);
+    b
+}
+
+#[test]
+fn a_winner_records_its_floor_only_after_it_has_replayed_its_wal() {
+    let ends = |b: &mut Host, outcome| b.see(Observation::ReplayCompleted { term: TERM, outcome });
+    assert_eq!(steps(&ends(&mut wins_with_backlog(), ReplayOutcome::Reached)), [Records(Blocked)]);
+
+    let mut b = wins_with_backlog();
+    assert_eq!(ends(&mut b, ReplayOutcome::Unknown { why: String::new() }), []);
+    assert!(b.probe_own(answer(true, 5)).iter().any(|d| matches!(d, Decision::ReplayOrdered { .. })));
+
+    ends(&mut b, ReplayOutcome::Stopped { at: Lsn(0x240) });
+    assert_eq!((b.view.leadership.tenure, b.state()), (None, healthy()));
+    assert_eq!(
+        (b.view.frozen_position(TERM), b.view.sync_position(TERM)),
+        (Some(at(0x240)), Some(at(0x280)))
+    );
+}
+
+#[test]
+fn a_restart_does_not_hide_what_a_damaged_standby_has_confirmed() {
+    let mut b = freezing(false, healthy());
+    let outcome = FreezeOutcome::Damaged {
+        replayed: Lsn(0x240),
+        end: Lsn(0x280),
+        system_id: SYSTEM,
+        timeline: Timeline(1),
+    };
+    b.see(Observation::FreezeCompleted { term: TERM, outcome });
+    b.see(Observation::PostmasterSeen { pid: 2, sealed: true });
+    b.frozen(TERM, 0x240);
+    assert_eq!(outcome_of_proof(&mut b), Needs(vec![A, B]));
+}
+
+fn outcome_of_proof(b: &mut Host) -> Outcome {
+    outcome(&b.proves(C, TERM, Some(at(0x200))))
+}
+
+#[test]
+fn a_promotion_that_forks_before_the_proven_position_is_fenced_and_not_announced() {
+    let (mut b, _) = proven(healthy(), |_| {});
+    is_guarded(&mut b, TERM);
+    assert!(promotes(&b.accepted_by(C)));
+    let outcome =
+        PromotionOutcome::Promoted { timeline: Timeline(2), switched_at: Lsn(0x240), system_id: SYSTEM };
+    let said = b.see(Observation::PromotionCompleted { term: TERM, outcome, commands: vec![] });
+    assert!(said.iter().any(|d| matches!(d, Decision::FenceOrdered { .. })), "{said:?}");
+    assert!(b.view.announced_term() < TERM && b.view.diverged());
 }

@@ -79,7 +79,8 @@ fn a_standby_with_a_replay_backlog_ranks_last() {
     hear(&mut a, C, reach(Ready));
     hear_changed(&mut a, B, |heartbeat| {
         heartbeat.extensions.reach = reach(Ready);
-        heartbeat.postgres.as_mut().unwrap().received = Some(Lsn(1 << 28));
+        let postgres = heartbeat.postgres.as_mut().unwrap();
+        (postgres.received, postgres.replayed) = (Some(Lsn(1 << 28)), Some(Lsn(1)));
     });
     assert_eq!(a.view.reachable_successor(), Ok(C));
 }

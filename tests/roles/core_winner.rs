@@ -108,7 +108,7 @@ fn a_restarted_winner_promotes_only_under_a_lease_of_its_own_and_a_guard() {
         let term = is_elected(&mut b, &asked, 1);
         b.start(LogFound::Intact);
         happens(&mut b, term);
-        let said = b.probe_own(answer(true, 5));
+        let said = b.probe_own(Answer { replayed: Some(Lsn(0x400)), ..answer(true, 5) });
         assert_eq!(promotes(&said), expected, "{why}: {said:?}");
         assert!(!promotes(&b.probe_own(answer(true, 5))), "once is enough");
     }

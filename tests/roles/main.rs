@@ -4,6 +4,7 @@ mod core_assertions;
 mod core_automatic_rejoin;
 mod core_ballots;
 mod core_candidate;
+mod core_choice;
 mod core_copies;
 mod core_departures;
 mod core_disturbed;

@@ -307,7 +307,7 @@ fn cases() -> Vec<Case> {
             let timings = Timings { escalation_ms: 3_000, ..Timings::default() };
             Scenario { timings, ..scenario(with_witness(), vec![cut, daemon(A, 20_000, 20_000)]) }
         }),
-        case(Plant::PreVotePositionCounts, 14, &["S6"], {
+        case(Plant::PreVotePositionCounts, 18, &["S6"], {
             let s = scenario(
                 vec![data(), priority(50), priority(150)],
                 vec![lag(C, 20_300, 60_000), kill(21_000)],
@@ -336,7 +336,7 @@ fn cases() -> Vec<Case> {
             let stop = (19_000, Fault::StopPostgres { member: B, for_ms: 100 });
             quick(scenario(three(), vec![lag(C, 14_000, 60_000), stop, kill(20_000)]))
         }),
-        case(Plant::TornRecordCounts, 0, &["V4"], {
+        case(Plant::TornRecordCounts, 0, &["E18"], {
             scenario(three(), vec![(20_000, Fault::TornRecord { bytes: 1_000_000 })])
         }),
         case(Plant::FencedStaysDown, 0, &["E12"], all_apart()),
@@ -484,6 +484,9 @@ fn cases() -> Vec<Case> {
             &["V7"],
             kept("368_winner_loses_power_before_it_leaves_recovery"),
         ),
+        case(Plant::ReceivedCountsAsReplayed, 0, &["Q3"], kept("413_damaged_wal_beside_an_intact_store")),
+        case(Plant::DamageHidesCommits, 0, &["Q3"], kept("414_only_reachable_copy_is_damaged")),
+        case(Plant::FailedWinnerKeepsRank, 0, &["H5"], kept("415_port_of_the_primary_is_blocked")),
         case(Plant::StallEndsWaiting, 0, &["Q11"], kept("370_replication_stalls_before_the_primary_dies")),
         case(Plant::AdoptsWithoutFetching, 0, &["Q12"], kept("371_loss_is_accepted_beside_a_full_wal_store")),
         case(Plant::FrozenSystemUnchecked, 1, &["V7"], kept("373_data_replaced_just_before_the_election")),

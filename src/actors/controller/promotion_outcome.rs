@@ -42,6 +42,10 @@ impl Tools {
         // Taken before the fence is reported, because the next promotion may be ordered as soon as it is.
         let ended = self.attempt.borrow_mut().take_if(|attempt| attempt.is_ended_by(&fence));
         self.date(&fence).await;
+        // E14: a service manager may start PostgreSQL again before a candidate asks where its WAL ends.
+        if fence.outcome.nothing_left {
+            self.report_wal_end().await;
+        }
         self.observer.report(Observation::FenceCompleted(fence.outcome)).await;
         let Some(Attempt { term, known, .. }) = ended else { return };
         if known.is_none() || self.known_timelines().await == known {

@@ -46,9 +46,9 @@ impl Evidence<'_> {
     pub fn skips_timeline(&self, me: MemberId, own: Position) -> bool {
         let failed_in = self.copy(me).merit.failed_in;
         let runs_on_newer = self.placed(me).any(|(copy, at)| {
-            at.lineage > own.lineage
-                && !self.history.is_superseded(at.lineage)
-                && copy.merit.failed_in <= failed_in
+            let could_serve =
+                copy.is_electable && copy.merit.failed_in <= failed_in || self.history.revision <= 10;
+            could_serve && at.lineage > own.lineage && !self.history.is_superseded(at.lineage)
         });
         if runs_on_newer || self.history.revision < 10 {
             return false;

@@ -58,16 +58,23 @@ impl Candidate<'_> {
     /// E5: lets a preferred member try first, unless its history has forked from the one that counts. A candidate does not yield
     /// forever, because too few voters may be able to reach that member.
     fn yield_to_preferred(&self) -> Option<Step> {
-        let Evidence { attempt, history, .. } = self.evidence;
+        let attempt = &self.evidence.attempt;
         if attempt.is_named || attempt.is_successor || attempt.was_yielded_to || attempt.yields >= YIELDS_MAX
         {
             return None;
         }
         yield_to_best(self.evidence, self.copy.member, |rival, at| {
-            let can_follow =
-                history.covers(at, self.own) || history.relation(at, self.own) == Relation::Behind;
-            can_follow && self.evidence.advantage(rival, &self.copy).is_some()
+            self.can_catch_up(at) && self.evidence.advantage(rival, &self.copy).is_some()
         })
+    }
+
+    /// Returns whether a history can be continued up to the furthest copy that counts.
+    fn can_catch_up(&self, from: Position) -> bool {
+        let history = &self.evidence.history;
+        let ends = self.evidence.copies.iter().filter_map(|copy| copy.position.or(copy.bound));
+        let furthest = ends.filter(|end| !history.is_superseded(end.lineage)).max().unwrap_or(from);
+        !matches!(history.relation(from, furthest), Relation::Forked | Relation::Unknown)
+            || planted(Plant::TimelineIgnored)
     }
 
     /// E7: fetches from the member that is furthest ahead. The state's primary comes last, because its additional WAL is usually
@@ -91,7 +98,7 @@ impl Candidate<'_> {
         Some(Step::Fetch { from, until: end.lsn })
     }
 
-    /// Yields to a member that has WAL which the candidate needs and could not fetch.
+    /// Yields to a member that has, or may be able to get, WAL which the candidate needs and could not fetch.
     fn yield_to_needed(&self) -> Option<Step> {
         let Evidence { attempt, history, .. } = self.evidence;
         yield_to_best(self.evidence, self.copy.member, |rival, at| match history.state {
@@ -99,6 +106,7 @@ impl Candidate<'_> {
             _ if self.is_proven => {
                 at.lineage > self.own.lineage && !self.evidence.skips_timeline(self.copy.member, self.own)
             }
+            _ if !self.can_catch_up(self.own) && self.can_catch_up(at) && attempt.yields < YIELDS_MAX => true,
             // E18: a damaged copy may be able to repair itself from the candidate's.
             Some(_) => {
                 !history.covers(self.own, at) || rival.bound > Some(self.own) && attempt.yields < YIELDS_MAX

@@ -40,7 +40,9 @@ impl Promoter {
             is_tried: self.candidate.tries.accepts_loss,
             ..view.contender(voter, Some(at))
         };
-        let copies = vec![view.contender(view.me(), view.frozen_position(term)), theirs];
+        // A freeze that is being repeated has no position yet.
+        let own = view.frozen_position(term).or(view.rough_position().filter(|_| view.revision >= 11));
+        let copies = vec![view.contender(view.me(), own), theirs];
         Evidence { history: History { state: None, ..view.history() }, copies, attempt: self.attempt() }
     }
 

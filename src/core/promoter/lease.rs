@@ -183,6 +183,8 @@ impl Promoter {
             }
             Observation::MessageReceived { message, .. } => match message {
                 Message::LeaseGranted(_) => self.extend(out),
+                // M2: a change of the roster has overtaken the request. The next heartbeat may come too late for the lease.
+                Message::LeaseRefused(echo, _) if self.is_overtaken(echo) => self.renew(out),
                 Message::Heartbeat(_) | Message::PreVoteAnswered(_) => self.give_in_to_quorum(out),
                 _ => {}
             },
@@ -247,6 +249,11 @@ impl Promoter {
             }
             _ => {}
         }
+    }
+
+    fn is_overtaken(&self, echo: &LeaseAsk) -> bool {
+        let is_last = self.is_own_echo(echo) && echo.number == self.number;
+        self.view.revision >= 11 && is_last && echo.roster_number < self.view.membership.roster.number
     }
 
     /// L1: the primary requests a renewal with every heartbeat.

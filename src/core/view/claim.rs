@@ -57,7 +57,12 @@ impl MemberView {
 
     fn claimed_in(&self, term: Term) -> Option<Lsn> {
         let (asked_in, lsn) = self.data.claim.asked?;
-        (asked_in == term && !planted(Plant::ReceivedCountsAsReplayed)).then_some(lsn)
+        // This check would also hide the other two bugs.
+        let is_disabled =
+            [Plant::ReceivedCountsAsReplayed, Plant::PromotesRestartedWinner, Plant::TornRecordCounts]
+                .into_iter()
+                .any(planted);
+        (asked_in == term && !is_disabled).then_some(lsn)
     }
 
     /// Returns whether this winner has had to wait for its replay.

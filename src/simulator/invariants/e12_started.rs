@@ -21,7 +21,9 @@ const UNIT_HAS: Nanos = Nanos::from_millis(30_000);
 struct Started {
     daemon_since: BTreeMap<MemberId, SimNanos>,
     down_since: BTreeMap<MemberId, SimNanos>,
-    apart_at: BTreeMap<MemberId, SimNanos>,
+    apart_since: BTreeMap<MemberId, SimNanos>,
+    /// The end and the length of the last period without a quorum.
+    apart_at: BTreeMap<MemberId, (SimNanos, Nanos)>,
 }
 
 pub(super) fn invariant() -> Invariant {
@@ -42,8 +44,11 @@ impl Started {
             } else {
                 self.down_since.remove(&node.id);
             }
-            if !hears_quorum(node) {
-                self.apart_at.insert(node.id, now);
+            if hears_quorum(node) {
+                self.apart_since.remove(&node.id);
+            } else {
+                self.apart_at
+                    .insert(node.id, (now, now.since(*self.apart_since.entry(node.id).or_insert(now))));
             }
         }
         match fact {
@@ -52,21 +57,21 @@ impl Started {
             }
             Fact::Decided {
                 member,
-                decision: Decision::ElectionWon { kind: CandidacyKind::Failover, .. },
-            } => return self.judge(world, *member),
+                decision: Decision::ElectionWon { kind: CandidacyKind::Failover, voters, .. },
+            } => return self.judge(world, *member, voters),
             _ => {}
         }
         Ok(())
     }
 
-    fn judge(&self, world: &World, winner: MemberId) -> Result<(), String> {
+    fn judge(&self, world: &World, winner: MemberId, voters: &[MemberId]) -> Result<(), String> {
         let now = world.now();
         let node = world.node(winner);
         let Some(won) = node.postgres.as_ref() else { return Ok(()) };
         let long = |since: Option<&SimNanos>| since.is_some_and(|at| now.since(*at) >= STARTED_AFTER);
         // The member's clock may run 1 % fast.
         let patience = Nanos(node.settings.lease_duration.0 / 100 * 98);
-        let reunited = self.apart_at.get(&winner).is_some_and(|at| now.since(*at) < patience);
+        let reunited = self.apart_at.get(&winner).filter(|(at, _)| now.since(*at) < patience);
         let passed_over = world.nodes.iter().filter(|n| n.id != winner).find(|n| {
             let Some((daemon, p)) = n.daemon.as_ref().zip(n.postgres.as_ref()) else { return false };
             let view = daemon.roles.promoter_view();
@@ -85,7 +90,12 @@ impl Started {
             let only_down = starts && hears(node, n.id) && long(pgfos_since.as_ref());
             let is_linked =
                 world.network.both_ways(winner, n.id) && !world.network.is_clogged(now, winner, n.id);
-            let soon_back = reunited && !hears(node, n.id) && p.lives() && is_linked;
+            // An interruption of less than a heartbeat is no outage, so only a voter that has reconnected makes the candidate wait.
+            let is_awaited = |(_, lasted): &(SimNanos, Nanos)| {
+                *lasted > node.settings.heartbeat_interval
+                    || voters.iter().any(|voter| hears(world.node(*voter), n.id))
+            };
+            let soon_back = reunited.is_some_and(is_awaited) && !hears(node, n.id) && p.lives() && is_linked;
             more && may && starts && awake && !inactive && (only_down || soon_back)
         });
         match passed_over {

@@ -59,7 +59,9 @@ fn streams(world: &World, member: MemberId, view: &MemberView) -> bool {
     let opened = |a: &Announcement| a.lineage.timeline == timeline && view.sender() == Some(a.primary);
     let newer = view.data.lineage.is_some_and(|mine| mine.timeline < timeline);
     let reported = !newer || view.winners.history.iter().any(opened);
+    // The data of a stopped instance may have been replaced since its daemon last saw it.
     writes
+        && own.process == Process::Up
         && announced
         && reported
         && world.histories.fit(own.branch, own.lsn, primary.branch, primary.lsn) == Fit::Streams

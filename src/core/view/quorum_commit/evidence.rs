@@ -179,10 +179,22 @@ impl MemberView {
         }
     }
 
+    /// Q7: returns whether a member would hold up the winner's first commits. A member that was listed has shown that it keeps up.
+    fn lags(&self, member: MemberId, proof: &SyncProof) -> bool {
+        let gap_max = if self.is_synchronous(member) { TAKEOVER_GAP_MAX } else { UNLISTED_GAP_MAX };
+        let heard = || self.heartbeat(member)?.postgres.and_then(|it| it.received.max(it.replayed));
+        let end = self.reported_sync_position(member, proof.term).map(|at| at.lsn).or_else(heard);
+        end.is_some_and(|end| proof.own.lsn.bytes_since(end) > gap_max)
+    }
+
     fn conclude_evidence(&mut self, decision: &Decision) {
         match decision {
             Decision::CatchUpOrdered { from, until, .. } if self.revision >= 10 => {
                 self.begin_fetch(*from, *until)
+            }
+            Decision::QuorumCommit(SyncDecision::Proven(proof)) if self.revision >= 11 => {
+                self.quorum_commit.evidence.lagging =
+                    self.settings.others().filter(|it| self.lags(*it, proof)).collect();
             }
             // This member has stopped waiting for the fetch. Another candidate's interruption says nothing about the source.
             Decision::FreezePromised { candidate, .. } if *candidate == self.me() => {
@@ -210,9 +222,6 @@ impl MemberView {
             }
             Decision::QuorumCommit(SyncDecision::Proven(proof)) => {
                 evidence.proven = Some((proof.term, proof.own));
-                if self.revision >= 11 {
-                    evidence.lagging = lagging_members(proof);
-                }
             }
             Decision::CandidacyYielded { .. } if self.revision >= 11 => evidence.fetched_from.clear(),
             // The data of an announced primary is the cluster's data.
@@ -322,14 +331,4 @@ impl MemberView {
         let evidence = &mut self.quorum_commit.evidence;
         evidence.high_water = evidence.high_water.max(replayed.map(|lsn| Position { lsn, ..own }));
     }
-}
-
-/// Q7: returns the members that would hold up the winner's first commits. A member that was listed has shown that it keeps up.
-fn lagging_members(proof: &SyncProof) -> Vec<MemberId> {
-    let gap_max = |member| {
-        if proof.state.rule.standbys().contains(member) { TAKEOVER_GAP_MAX } else { UNLISTED_GAP_MAX }
-    };
-    let lagging =
-        proof.positions.iter().filter(|(member, at)| proof.own.lsn.bytes_since(at.lsn) > gap_max(member));
-    lagging.map(|(member, _)| *member).collect()
 }
