@@ -89,7 +89,9 @@ impl MemberView {
             clients if clients.can_serve() && is_settling => ClientAccess::NotReady,
             clients => clients,
         };
-        Reach { clients, missed: own.missed.clone(), is_missed: self.is_missed(), gives_way: own.gives_way }
+        // I4: no member can connect to an instance that fails every new session.
+        let is_missed = self.is_missed() || self.refuses_sessions();
+        Reach { clients, missed: own.missed.clone(), is_missed, gives_way: own.gives_way }
     }
 
     /// Returns whether all members that would remain after a failover cannot connect to the local PostgreSQL instance. The primary's
