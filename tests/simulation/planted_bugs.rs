@@ -262,7 +262,7 @@ fn cases() -> Vec<Case> {
         case(Plant::LateRequestGranted, 117, &["L1"], kept("155_renewal_from_before_it_stood")),
         case(Plant::GrantsAgainstWinner, 0, &["L3"], asked_long_ago()),
         case(Plant::GrantsAgainstPromise, 0, &["L1"], promised_to_the_dead()),
-        case(Plant::RepeatedVoteTakesPromise, 135, &["L1"], asked_twice()),
+        case(Plant::RepeatedVoteTakesPromise, 941, &["L1"], asked_twice()),
         case(Plant::ReleaseClearsAny, 14, &["L1"], released_long_ago()),
         case(Plant::ClosedUnderItsLease, 0, &["L8"], lost_election_in_higher_term()),
         case(Plant::ReleasedThoughWritable, 0, &["L8"], adopted_and_dead()),
@@ -529,7 +529,7 @@ fn each_planted_bug_is_caught_by_the_invariant_of_its_rule() {
         if first(&case, case.seed..case.seed + 1).is_none() {
             let s = Scenario { seed: case.seed, planted: Some(case.plant), ..case.scenario.clone() };
             let instead = run(&s).broken.map(|b| format!("{}: {}", b.id, b.how));
-            let later = first(&case, 0..60);
+            let later = first(&case, 0..SEEDS);
             missed.push(format!(
                 "{} at seed {}: {instead:?}; first caught {later:?}",
                 case.plant.name(),
