@@ -112,8 +112,12 @@ impl LocalWal {
 
     /// Returns the end of the last record that was received completely, whether or not it is intact.
     pub fn received_end(&self, replayed: Lsn, received: Lsn) -> io::Result<Lsn> {
-        if received <= replayed || self.may_be_abandoned(received.0)? {
+        if received <= replayed {
             return Ok(replayed);
+        }
+        // The padding after a segment switch looks abandoned too, so the records of the current history decide.
+        if self.may_be_abandoned(received.0)? {
+            return Ok(self.last_record_end(replayed.0, received.0)?.map_or(replayed, Lsn));
         }
         // A WAL sender splits a record only at a page boundary.
         if received.0 % self.layout.page_bytes > LONG_HEADER_BYTES {

@@ -335,6 +335,20 @@ fn recycled_abandoned_and_foreign_wal_is_no_damage() {
 }
 
 #[test]
+fn received_wal_that_ends_with_a_segment_switch_counts_after_a_fork() {
+    let (data, mut wal) = (tempfile::tempdir().unwrap(), Wal::default());
+    let fork = Lsn(wal.record(24, 0x40));
+    save(data.path(), &wal);
+    fs::write(data.path().join("pg_wal/00000002.history"), format!("1\t{fork}\treason\n")).unwrap();
+    wal.2 = 1;
+    let [replayed, _, received] =
+        [(200, 0), (200, 0), (24, 0x40)].map(|(total, info)| Lsn(wal.record(total, info)));
+    let local = save(data.path(), &wal);
+    assert_eq!(local.received_end(replayed, received).unwrap(), received);
+    assert_eq!(local.end(replayed, Some(received)).unwrap(), received);
+}
+
+#[test]
 fn a_damaged_source_repairs_what_it_can_and_overwrites_no_intact_wal() {
     let (data, mut wal) = (tempfile::tempdir().unwrap(), Wal::default());
     let [at, repaired, end] = [104, 70_000, 30_000].map(|total| Lsn(wal.record(total, 0)));
