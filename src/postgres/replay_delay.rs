@@ -14,5 +14,12 @@ const DELAY: &str =
 pub async fn replay_delay(connector: Connector, deadline: Instant) -> Outcome<i64> {
     let mut session = Session::new(connector, Path::new(""));
     session.open(deadline).await?;
-    Ok(session.row(DELAY, &[], deadline).await?.try_get(0)?)
+    session.replay_delay(deadline).await
+}
+
+impl Session {
+    /// Returns the replay delay in milliseconds.
+    pub async fn replay_delay(&mut self, deadline: Instant) -> Outcome<i64> {
+        Ok(self.row(DELAY, &[], deadline).await?.try_get(0)?)
+    }
 }

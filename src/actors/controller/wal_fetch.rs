@@ -84,7 +84,9 @@ impl Tools {
             }
             let replayed = self.await_replay(None, deadline).await?.replayed;
             let is_far = until.bytes_since(replayed) > STREAMED_BYTES_MIN;
-            if !(may_stream && is_far && self.accepts_connections(from).await) {
+            // Imported WAL counts only when it has been replayed, but streamed WAL counts when it has been received.
+            let is_delayed = self.session.lock().await.replay_delay(deadline).await? > 0;
+            if !(may_stream && (is_far || is_delayed) && self.accepts_connections(from).await) {
                 match self.import((from, &source), until, deadline).await {
                     Err(why) if may_stream => info!(self.logger, "{}", STREAMS; "why" => %why),
                     other => return other,
