@@ -99,7 +99,8 @@ impl OwnWal {
         );
         let remedy = format!(
             "check the storage of pg_wal; pgfo fetches that WAL from another member after failover.follow_timeout, or in an election; \
-             if no member has an intact copy, run `pgfo rejoin {name} --rebuild`"
+             if no member has an intact copy, run `pgfo rejoin {name} --rebuild`, or `pgfo adopt {name} --accept-data-loss` if no \
+             primary can be elected"
         );
         Finding::new(Check::WalDamaged, what, remedy)
     }
