@@ -250,10 +250,10 @@ fn a_standby_at_its_connection_limit_takes_over() {
     finish(&cluster);
 }
 
-/// A standby that cannot finish replay within `promote_timeout` is stopped, because the outcome of its promotion is unknown.
-/// After a restart, it replays the remaining WAL and is promoted.
+/// A standby that cannot finish replay within `promote_timeout` gives up its term, but keeps running (E18). It is promoted
+/// when its replay continues.
 #[test]
-fn a_promotion_that_was_cut_short_is_made_up_for() {
+fn a_winner_whose_replay_stalls_is_promoted_in_a_later_term() {
     let patience = "[failover]\npromote_timeout = \"3s\"\n";
     let cluster = healthy(support::quick_cluster().data(2).witness(1).toml(patience));
     let (old, standby) = (cluster.node("node1"), cluster.node("node2"));
@@ -265,11 +265,12 @@ fn a_promotion_that_was_cut_short_is_made_up_for() {
     let mark = standby.log_mark();
     // A killed primary would be restarted and would win the election in the meantime.
     old.stop_postgres(StopMode::Fast).unwrap();
-    await_said(&cluster, standby, mark, "PostgreSQL was stopped before it left recovery");
+    await_said(&cluster, standby, mark, "node2 released the lease");
+    assert!(cluster.writable_nodes().is_empty());
     let said = std::fs::read_to_string(standby.dir().join("postgres.log")).unwrap();
     let reloads = said.matches("received SIGHUP").count();
     assert!(reloads < 25, "{reloads} reloads in 3 s");
-    standby.start_postgres().unwrap();
+    rustix::process::kill_process(replay, rustix::process::Signal::CONT).unwrap();
     let new = cluster.wait_primary(Some("node1"), within(30)).unwrap();
     assert_eq!((new.name(), new.timeline().unwrap().0), ("node2", 2));
     finish(&cluster);
