@@ -142,6 +142,10 @@ async fn a_command_asks_again_for_its_outcome_and_exits_accordingly() {
         let Incoming { request, reply, .. } = incoming.recv().await.unwrap();
         assert_eq!(request, Request::Outcome { id: pgfo_events::RequestId(7) });
         reply.done(outcome).unwrap();
+        if code == 0 {
+            let checked = json!({ "on": { "primary": "n1", "term": 4 }, "commit": "acknowledged" });
+            incoming.recv().await.unwrap().reply.done(json!({ "Ok": checked })).unwrap();
+        }
         let ended = resuming.await.unwrap();
         let text = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
         assert!(ended.status.code() == Some(code) && text.contains(says), "{text}");
@@ -164,7 +168,13 @@ async fn a_command_works_with_the_daemon_of_an_earlier_release() {
         assert_eq!(request, expected);
         reply.done(answer).unwrap();
     }
+    // Neither the primary's daemon nor the local one can test a commit.
+    for _ in 0..2 {
+        let unknown = ControlError::new("bad-request", "unknown variant `call`", "upgrade");
+        incoming.recv().await.unwrap().reply.error(unknown).unwrap();
+    }
     let ended = resuming.await.unwrap();
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("no commit was tested"), "{ended:?}");
     assert!(String::from_utf8_lossy(&ended.stdout).contains("n1 is the primary of term 4"), "{ended:?}");
 }
 
