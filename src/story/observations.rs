@@ -414,12 +414,14 @@ fn frozen(me: &str, term: Term, outcome: &FreezeOutcome) -> Description {
         | FreezeOutcome::FrozenOn { lsn, settled, .. }
         | FreezeOutcome::FrozenAt { lsn, settled, .. } => {
             let at = lsn.map_or("an unknown position".to_owned(), |lsn| lsn.to_string());
-            let counts = if *settled {
+            // The position of a standby whose WAL receiver has run counts although it has a replay backlog (E4).
+            let is_reliable = *settled || matches!(outcome, FreezeOutcome::FrozenAt { received: true, .. });
+            let counts = if is_reliable {
                 ""
             } else {
                 "; this position is not reliable yet: PostgreSQL was restarted and has not replayed all of its WAL"
             };
-            let level = if *settled { Level::Info } else { Level::Warning };
+            let level = if is_reliable { Level::Info } else { Level::Warning };
             description(
                 level,
                 "frozen",

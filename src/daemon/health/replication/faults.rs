@@ -247,7 +247,7 @@ pub(crate) fn member_needed(view: &MemberView, refused: Option<&[MemberId]>) -> 
         false => format!("no standby takes over, because an acknowledged commit may be only on {}", names(view, &needed)),
     }];
     parts.extend(needed.iter().map(|member| {
-        let why = unusable(view, *member).unwrap_or("its WAL could not be read or fetched");
+        let why = unusable(view, *member).unwrap_or("its WAL is damaged, or could not be read or fetched");
         format!("the election cannot use the position of {}, because {why}", view.settings.name(*member))
     }));
     // Q2: the winner of an unfinished promotion has every acknowledged commit, although it cannot run for election.
@@ -259,13 +259,17 @@ pub(crate) fn member_needed(view: &MemberView, refused: Option<&[MemberId]>) -> 
         parts.push(format!("{name} won the last election and has every commit: start its PostgreSQL, and run `pgfo adopt {name}`"));
         return Some(HealthFault::new(Heading::MemberNeeded, parts.join("; ")));
     }
-    let placed = standbys(view).filter_map(|member| {
+    // The former primary may be running as a standby too.
+    let placed = members(view).filter_map(|member| {
         let postgres = postgres_of(view, member).filter(|it| it.alive && it.in_recovery == Some(true))?;
         Some((postgres.timeline, postgres.received.max(postgres.replayed), member))
     });
     let best = placed.max().map_or("NAME", |(.., member)| view.settings.name(member));
     let bring = match needed.as_slice() {
         [] => "bring back a member that has that WAL".to_owned(),
+        all if all.iter().all(|member| unusable(view, *member).is_none()) => {
+            format!("check pg_wal on {}, and restore damaged segments from a WAL archive", names(view, all))
+        }
         [one] => format!("bring {} back with its data", view.settings.name(*one)),
         _ => "bring one of them back with its data".to_owned(),
     };
