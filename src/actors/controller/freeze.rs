@@ -77,8 +77,10 @@ impl Tools {
             return Ok(ends_at(replay));
         }
         let at = known.map_or(replayed, |damage| damage.at);
+        // A startup process that pgfo's role cannot see may have stopped at damage, so the files decide.
+        let is_replaying = !startup_wait.has_replayed_local_wal() && startup_wait != StartupWait::NotVisible;
         let read = self.read_wal(system_id, timeline, deadline, move |wal| {
-            if !startup_wait.has_replayed_local_wal() && known.is_none() {
+            if is_replaying && known.is_none() {
                 return Ok((wal.received_end(at, receive.unwrap_or(at))?, true));
             }
             let end = wal.end(at, receive)?;
