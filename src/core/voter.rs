@@ -284,6 +284,9 @@ impl Machine for Voter {
             Event::Decided(Decision::QuorumCommit(SyncDecision::Proposed { state, roster_number })) => {
                 self.accept_sync_state(me, state, *roster_number, out);
             }
+            Event::Observed(Observation::HeartbeatDue { .. }) => {
+                out.extend(self.view.confirm_undone_promotion())
+            }
             // Requests from this member's own promoter are handled like those of any other member.
             Event::Decided(Decision::LeaseRequested(ask)) => self.grant_or_refuse(me, ask, false, out),
             Event::Decided(Decision::RenewalRequested(ask)) => self.grant_or_refuse(me, ask, true, out),

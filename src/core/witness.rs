@@ -231,7 +231,10 @@ impl Machine for Witness {
                         self.send_readiness(Some(*member), out);
                         self.share_losses(Some(*member), out);
                     }
-                    _ => self.ask_for_history(out),
+                    _ => {
+                        self.ask_for_history(out);
+                        out.extend(self.view.confirm_undone_promotion());
+                    }
                 }
             }
             // The end of the fence follows, and causes a heartbeat.

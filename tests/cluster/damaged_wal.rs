@@ -213,6 +213,19 @@ fn a_delayed_winner_is_verified_and_repaired_without_waiting_for_its_delay() {
 }
 
 #[test]
+fn a_delayed_candidate_fetches_wal_without_waiting_for_its_delay() {
+    let cluster = start(support::quick_cluster().node_toml("node3", NEVER_PRIMARY));
+    let [first, second, third] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+    second.query("ALTER SYSTEM SET recovery_min_apply_delay = '1h'").unwrap();
+    second.stop_postgres(StopMode::Fast).unwrap();
+    Place::commit(first);
+    wait_received(&cluster, first, third);
+    fail_over(&cluster, || second.start_postgres().unwrap());
+    await_marks(&cluster, second, "1");
+    finish(&cluster);
+}
+
+#[test]
 fn wal_is_fetched_from_a_standby_whose_postgresql_refuses_to_stream() {
     let cluster = start(support::quick_cluster().node_toml("node3", NEVER_PRIMARY));
     let [first, second, third] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
@@ -227,4 +240,21 @@ fn wal_is_fetched_from_a_standby_whose_postgresql_refuses_to_stream() {
     fail_over(&cluster, || second.start_postgres().unwrap());
     await_marks(&cluster, second, "9");
     finish(&cluster);
+}
+
+#[test]
+fn damage_is_repaired_although_the_role_cannot_see_the_startup_process() {
+    let cluster = start(support::quick_cluster().node_toml("node3", NEVER_PRIMARY));
+    let [first, second, third] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+    let grants = crate::readiness::grants().join("; ").replace("pg_monitor", "pg_read_all_settings");
+    first.query(&grants).unwrap();
+    await_answer(&cluster, second, "SELECT rolsuper FROM pg_roles WHERE rolname = 'pgfo'", "f");
+    pause_replay(&cluster, second);
+    let [place, _] = [(); 2].map(|()| Place::commit(first));
+    wait_received(&cluster, first, second);
+    wait_received(&cluster, first, third);
+    place.damage(second);
+    first.kill_node().unwrap();
+    await_answer(&cluster, second, "SELECT pg_is_in_recovery()", "f");
+    await_marks(&cluster, second, "2");
 }

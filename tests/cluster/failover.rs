@@ -250,10 +250,9 @@ fn a_standby_at_its_connection_limit_takes_over() {
     finish(&cluster);
 }
 
-/// A standby that cannot finish replay within `promote_timeout` gives up its term, but keeps running (E18). It is promoted
-/// when its replay continues.
+/// A standby that cannot finish replay within `promote_timeout` gives up its term, and is restarted (E18).
 #[test]
-fn a_winner_whose_replay_stalls_is_promoted_in_a_later_term() {
+fn a_winner_whose_replay_stalls_is_restarted_and_promoted() {
     let patience = "[failover]\npromote_timeout = \"3s\"\n";
     let cluster = healthy(support::quick_cluster().data(2).witness(1).toml(patience));
     let (old, standby) = (cluster.node("node1"), cluster.node("node2"));
@@ -266,11 +265,9 @@ fn a_winner_whose_replay_stalls_is_promoted_in_a_later_term() {
     // A killed primary would be restarted and would win the election in the meantime.
     old.stop_postgres(StopMode::Fast).unwrap();
     await_said(&cluster, standby, mark, "node2 released the lease");
-    assert!(cluster.writable_nodes().is_empty());
     let said = std::fs::read_to_string(standby.dir().join("postgres.log")).unwrap();
     let reloads = said.matches("received SIGHUP").count();
     assert!(reloads < 25, "{reloads} reloads in 3 s");
-    rustix::process::kill_process(replay, rustix::process::Signal::CONT).unwrap();
     let new = cluster.wait_primary(Some("node1"), within(30)).unwrap();
     assert_eq!((new.name(), new.timeline().unwrap().0), ("node2", 2));
     finish(&cluster);

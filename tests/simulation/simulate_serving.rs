@@ -86,3 +86,14 @@ fn restarts_become_rarer_and_need_automatic_mode() {
         never!(o, C, Decision::AutomaticRestartOrdered { .. });
     });
 }
+
+#[test]
+fn a_standby_that_accepts_no_session_ranks_last() {
+    let faults = vec![
+        (20_000, Fault::NotServing { member: B, how: Unserving::MemoryRemoved, for_ms: 20_000 }),
+        (24_000, Fault::KillPostgres { member: A }),
+    ];
+    play(&scenario(vec![data(), priority(200), data()], faults), |o, _| {
+        once_within(o, &when!(o, C, HostEvent::Promoted), 24_000.0, 4_000.0);
+    });
+}

@@ -155,7 +155,11 @@ impl Promoter {
                     && self.now() >= *ends_at
                     && (*ordered || !self.view.is_writable())
                 {
-                    self.release_or_fence(*term, FenceReason::PromotionUnknown, out);
+                    // E18: only a restart can help a replay that hangs.
+                    match self.view.revision >= 12 && self.view.unreplayed_claim(*term).is_some() {
+                        true => self.fence(*term, FenceReason::PromotionFailed, out),
+                        false => self.release_or_fence(*term, FenceReason::PromotionUnknown, out),
+                    }
                 }
             }
             Observation::PromotionCompleted { term, outcome, .. }

@@ -103,7 +103,7 @@ impl MemberView {
                     self.elections = Elections::default();
                 }
             }
-            // E18: a replay that does not end costs the term, but needs no fence.
+            // E18: a replay that does not end costs the term, with or without a fence.
             Event::Observed(Observation::DeadlinePassed(Deadline::PromotionEnds))
                 if self.has_ordered_replay() =>
             {

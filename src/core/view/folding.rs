@@ -304,7 +304,9 @@ impl MemberView {
             self.instance.answered_at = self.now;
             self.local.last_started = answer.postmaster_started;
             self.see_replay(&answer);
-            if answer.receiver {
+            // E4: a WAL receiver may have run between two probes, and a delayed standby never shows the end of its WAL.
+            let has_received = self.revision >= 12 && answer.in_recovery && answer.received > answer.replayed;
+            if answer.receiver || has_received {
                 self.local.receiver_ran_in = Some(answer.postmaster_started);
             } else if answer.in_recovery && answer.received.is_none() {
                 // E4: a backend crashed, and the same postmaster reinitialized shared memory. Replay starts again from the

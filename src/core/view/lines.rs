@@ -3,7 +3,9 @@
 
 use super::{HISTORY_MAX, MemberView};
 use crate::{BootNanos, Plant, planted};
-use pgfo_events::{Announcement, Answer, Frozen, HistoryCheck, Lineage, MemberId, Position, Term, Timeline};
+use pgfo_events::{
+    Announcement, Answer, Decision, Event, Frozen, HistoryCheck, Lineage, MemberId, Position, Term, Timeline,
+};
 
 impl MemberView {
     /// Returns the local PostgreSQL's answer, if it is up.
@@ -286,6 +288,13 @@ impl MemberView {
             && !self.is_unidentified();
         let applies = self.revision >= 10 && !planted(Plant::InterruptedPromotionDiverges);
         (applies && is_void && is_unchanged && !self.promotion_failed_lately()).then_some(lineage)
+    }
+
+    /// E16: a role that failed on the outcome of a promotion still takes the data for diverged, although the Promoter does not.
+    /// Such a role confirms the lineage itself, by the same evidence.
+    pub(crate) fn confirm_undone_promotion(&self) -> Option<Event> {
+        let unchanged = self.lineage_after_undone_promotion().filter(|_| self.revision >= 12)?;
+        Some(Event::Decided(Decision::LineageConfirmed(unchanged)))
     }
 
     /// Returns how many bytes this member is behind the primary's last reported position.
