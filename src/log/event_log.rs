@@ -150,6 +150,7 @@ impl<E: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> EventLog<E
             retry_at: None,
             oldest: None,
             lock: started.lock,
+            stand_in: started.stand_in,
         };
         let thread = std::thread::Builder::new()
             .name("pgfo-log".to_string())

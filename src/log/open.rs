@@ -6,6 +6,7 @@ use super::entry::Header;
 use super::hash::Hash;
 use super::head::{Head, HeadFile, HeadFound, read_head};
 use super::packer::PackOptions;
+use super::stand_in::StandIn;
 use super::store::{CACHE_BYTES_DEFAULT, Store, StoreError};
 use super::verify::{CheckError, Checked, check};
 use pgfo_events::Incarnation;
@@ -94,6 +95,8 @@ pub enum OpenError {
     /// The store failed because of a system error, not because its files are damaged.
     #[error("could not open event log {}: {why}; check the disk and the permissions, then try again", dir.display())]
     Store { dir: PathBuf, why: String },
+    #[error("{source}; the disk is full, and the log could not be read from a copy in /dev/shm: {why}")]
+    Full { source: Box<Self>, why: io::Error },
 }
 
 /// A log that is ready to be written.
@@ -106,6 +109,8 @@ pub(crate) struct Started {
     pub(crate) condition: Condition,
     /// Held as long as the log is open.
     pub(crate) lock: File,
+    /// Present if `store` is only a copy, because the disk accepts no writes.
+    pub(crate) stand_in: Option<StandIn>,
 }
 
 /// Opens the log in `dir`, creating it if there is none.
@@ -121,9 +126,50 @@ pub(crate) fn start(dir: &Path, options: &LogOptions) -> Result<Started, OpenErr
             begin(dir, options, &lock)
         }
         started => started,
-    }?;
-    ballast.restore();
-    Ok(started)
+    };
+    match started {
+        // Another process may have taken the ballast's space, or the file system may reserve that space for root.
+        Err(error @ (OpenError::Io { .. } | OpenError::Store { .. })) if is_full(dir) => {
+            begin_stalled(dir, options, lock).map_err(|why| OpenError::Full { source: Box::new(error), why })
+        }
+        started => started.inspect(|_| {
+            ballast.restore();
+            // A killed daemon may have left a copy, which only takes memory.
+            let _left = StandIn::remove(&dir.join(STORE_NAME));
+        }),
+    }
+}
+
+fn is_full(dir: &Path) -> bool {
+    super::writer::probe(dir)
+        .is_err_and(|why| matches!(why.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
+}
+
+/// Reads an intact log from a copy in memory. Any other log would need a new incarnation, which only the disk can keep.
+fn begin_stalled(dir: &Path, options: &LogOptions, lock: File) -> io::Result<Started> {
+    let not_intact = || io::Error::other("it is new or not intact");
+    let HeadFound::Present(head, generation) = read_head(&dir.join(HEAD_NAME))? else {
+        return Err(not_intact());
+    };
+    let stand_in = StandIn::copy(&dir.join(STORE_NAME))?;
+    let store =
+        Store::open(stand_in.path(), options.cache_bytes).map_err(|why| io::Error::other(why.to_string()))?;
+    let is_intact = |checked: &Checked| {
+        checked.header.origin == head.origin
+            && head.last <= checked.last
+            && (head.last < checked.header.first || checked.met == Some(head.hash))
+    };
+    let checked = check(&store, Some(head.last)).ok().flatten().filter(is_intact).ok_or_else(not_intact)?;
+    Ok(Started {
+        store,
+        head_file: HeadFile::open(&dir.join(HEAD_NAME), generation)?,
+        head: Head { last: checked.last, hash: checked.hash, ..head },
+        header: checked.header,
+        hot_first: checked.hot_first,
+        condition: Condition::Intact,
+        lock,
+        stand_in: Some(stand_in),
+    })
 }
 
 fn begin(dir: &Path, options: &LogOptions, lock: &File) -> Result<Started, OpenError> {
@@ -144,7 +190,7 @@ fn begin(dir: &Path, options: &LogOptions, lock: &File) -> Result<Started, OpenE
     // verified.
     let _ = link_head(dir);
     let hot_first = checked.hot_first;
-    Ok(Started { store, head_file, head, header: checked.header, hot_first, condition, lock })
+    Ok(Started { store, head_file, head, header: checked.header, hot_first, condition, lock, stand_in: None })
 }
 
 /// Links the head into the store's directory, replacing any file left there by an older log or a copy.

@@ -8,13 +8,14 @@ use super::head::{Head, HeadFile};
 use super::notices::{LogCondition, Notices};
 use super::packer::Packer;
 use super::shared::LogShared;
+use super::stand_in::StandIn;
 use super::store::{Store, StoreError};
 use super::upkeep::{Task, Upkeep};
 use pgfo_replay::{Record, Seq};
 use serde::Serialize;
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -75,6 +76,7 @@ pub(crate) struct Writer<E> {
     /// When the oldest unflushed batch was received.
     pub(crate) oldest: Option<Instant>,
     pub(crate) lock: File,
+    pub(crate) stand_in: Option<StandIn>,
 }
 
 /// The result of waiting on the channel.
@@ -87,6 +89,9 @@ enum Received {
 impl<E: Serialize> Writer<E> {
     /// Runs until the log is closed. The error names the records that could not be flushed, and the reason.
     pub(crate) fn run(mut self) -> Result<(), String> {
+        if self.stand_in.is_some() {
+            self.stall("the disk is full".to_owned());
+        }
         loop {
             let received = self.receive();
             if matches!(received, Received::Closed) {
@@ -171,17 +176,18 @@ impl<E: Serialize> Writer<E> {
                 self.notices.push(LogCondition::Recovered);
             }
             (Ok(()), None) => {}
-            (Err(error), stalled) => {
-                self.retry_at = Some(Instant::now() + RETRY_PAUSE);
-                self.shared.stalled.store(true, Ordering::Release);
-                // The requester may be a daemon that is shutting down, and it must not wait for the disk.
-                for upkeep in self.upkeep.drain(..) {
-                    upkeep.give_up(STALLED);
-                }
-                if stalled.is_none() {
-                    self.notices.push(LogCondition::Stalled { why: error.to_string() });
-                }
-            }
+            (Err(error), _) => self.stall(error.to_string()),
+        }
+    }
+
+    fn stall(&mut self, why: String) {
+        self.shared.stalled.store(true, Ordering::Release);
+        // The requester may be a daemon that is shutting down, and it must not wait for the disk.
+        for upkeep in self.upkeep.drain(..) {
+            upkeep.give_up(STALLED);
+        }
+        if self.retry_at.replace(Instant::now() + RETRY_PAUSE).is_none() {
+            self.notices.push(LogCondition::Stalled { why });
         }
     }
 
@@ -253,8 +259,9 @@ impl<E: Serialize> Writer<E> {
     /// Reopens the store after an error, because sled refuses every operation after the first error. Then writes the batches
     /// that the store lacks.
     fn recover(&mut self) -> Result<(), StoreError> {
-        self.probe()?;
+        probe(&self.dir)?;
         self.shared.set_store(None);
+        self.stand_in = None;
         let store = Store::open(&self.store_path, self.cache_bytes)?;
         let (last, hash) = self.end(&store)?;
         if !self.backlog.reconcile(last, hash, (self.head.last, self.head.hash)) {
@@ -281,17 +288,6 @@ impl<E: Serialize> Writer<E> {
         Ok((Seq(first.0 + entry.count() - 1), hash))
     }
 
-    /// Fails while the disk is full. Reopening the store needs space, and would only fail later.
-    fn probe(&self) -> io::Result<()> {
-        let path = self.dir.join("probe");
-        let written = File::create(&path).and_then(|mut file| {
-            file.write_all(&vec![0; PROBE_BYTES])?;
-            file.sync_all()
-        });
-        let removed = std::fs::remove_file(&path);
-        written.and(removed)
-    }
-
     /// Flushes the remaining batches without repeated retries, so that a failed disk does not prevent a shutdown.
     fn close(mut self) -> Result<(), String> {
         while let Ok(job) = self.jobs.try_recv() {
@@ -309,8 +305,20 @@ impl<E: Serialize> Writer<E> {
         });
         // Dropping the store releases sled's lock. Release the directory lock last.
         self.shared.set_store(None);
+        drop(self.stand_in);
         drop(self.lock);
         debug_assert!(result.is_err() || self.backlog.is_empty());
         result
     }
+}
+
+/// Fails while the disk is full. Reopening the store needs space, and would only fail later.
+pub(crate) fn probe(dir: &Path) -> io::Result<()> {
+    let path = dir.join("probe");
+    let written = File::create(&path).and_then(|mut file| {
+        file.write_all(&vec![0; PROBE_BYTES])?;
+        file.sync_all()
+    });
+    let removed = std::fs::remove_file(&path);
+    written.and(removed)
 }

@@ -229,16 +229,21 @@ fn a_log_with_ballast_begins_and_ends_on_a_full_disk() {
     opened.log.close().unwrap();
     // Once it is used up, there is none until the disk has room again.
     disk.fill();
-    let refused = Log::open(&dir, LogOptions::default()).err().map(|why| why.to_string());
-    assert!(refused.as_ref().is_some_and(|why| why.contains("check the disk")), "{refused:?}");
+    let mut stalled = open(&dir);
+    assert_eq!((stalled.condition, stalled.incarnation), (Condition::Intact, opened.incarnation));
+    assert!(matches!(stalled.conditions.blocking_recv(), Some(LogCondition::Stalled { .. })));
+    assert_eq!(stalled.log.records(Seq(1)).flatten().count(), 1_000);
+    let receipt = append_one(&stalled.log, records(1_001..=1_001), Durability::Flushed);
     std::fs::remove_file(filler).unwrap();
+    receipt.wait().unwrap();
+    stalled.log.close().unwrap();
 
-    // What the refused start left half written is no damage: the member would have forgotten its votes.
+    // What the start left half written is no damage: the member would have forgotten its votes.
     let opened = open(&dir);
-    assert_eq!((opened.condition, opened.last.map(|(seq, _)| seq)), (Condition::Intact, Some(Seq(1_000))));
+    assert_eq!((opened.condition, opened.last.map(|(seq, _)| seq)), (Condition::Intact, Some(Seq(1_001))));
     let log = opened.log;
     disk.fill();
-    let mut seq = 1_000;
+    let mut seq = 1_001;
     while !log.stats().stalled {
         seq += 2;
         append_one(&log, records(seq - 1..=seq - 1), Durability::Flushed);
