@@ -4,6 +4,7 @@
 mod relay;
 mod replication;
 mod rows;
+mod socket;
 
 pub use relay::Relay;
 pub use replication::{ReplicationLink, ServerIdentity, WalBatch};
@@ -42,6 +43,9 @@ pub const NO_TIMEOUT_OPTIONS: &str = "-c statement_timeout=0 -c lock_timeout=0 -
 pub const NO_TIMEOUTS: &str = "SELECT n FROM pg_catalog.unnest(ARRAY['statement_timeout', 'lock_timeout', \
  'idle_in_transaction_session_timeout', 'idle_session_timeout', 'transaction_timeout']) n WHERE CASE WHEN \
  pg_catalog.current_setting(n, true) IS NOT NULL THEN pg_catalog.set_config(n, '0', false) IS NULL END";
+/// Without these options, each network outage would leave the probes' sessions on the server for hours.
+const PROBE_OPTIONS: &str = "-c tcp_keepalives_idle=10 -c tcp_keepalives_interval=5 -c tcp_keepalives_count=2 \
+ -c tcp_user_timeout=20000 -c client_connection_check_interval=1000 ";
 const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
 
 /// A connection failure: the outcome for the protocol, and the message for the operator.
@@ -185,6 +189,7 @@ pub struct Connector {
     passwords: Passwords,
     /// Whether sessions are opened without session-level settings.
     plain: bool,
+    is_probing: bool,
 }
 
 impl std::fmt::Debug for Connector {
@@ -198,12 +203,17 @@ impl Connector {
     pub fn new(conninfo: ConnInfo) -> Result<Self, ConnInfoError> {
         let passwords = Passwords::read(&conninfo)?;
         let tls = tls::client(&conninfo)?;
-        Ok(Self { conninfo: Arc::new(conninfo), tls, passwords, plain: false })
+        Ok(Self { conninfo: Arc::new(conninfo), tls, passwords, plain: false, is_probing: false })
     }
 
     /// Returns the same connector for a server that is not PostgreSQL. PgBouncer rejects clients that pass settings.
     pub fn without_settings(self) -> Self {
         Self { plain: true, ..self }
+    }
+
+    /// Returns the same connector for probes, whose sessions the server ends once their client is gone.
+    pub(super) fn probing(self) -> Self {
+        Self { is_probing: true, ..self }
     }
 
     /// Returns why the password file could not be read the last time it was needed. Its previous contents were used instead.
@@ -295,7 +305,7 @@ impl Connector {
             let stream = timeout_at(limit, pgfo_system::tcp::connect(address)).await;
             let stream = stream.map_err(|_| LinkError::timed_out(Step::Connect))?;
             match stream.and_then(|s| self.tune(&s).map(|()| s)) {
-                Ok(stream) => return self.handshake(stream, host, &config, limit).await,
+                Ok(stream) => return self.handshake(socket::Socket::new(stream), host, &config, limit).await,
                 Err(error) => last.follow(LinkError::io(&error)),
             }
         }
@@ -306,8 +316,11 @@ impl Connector {
     fn options(&self, timeout: Option<Duration>) -> String {
         let own = self.conninfo.get("options").unwrap_or_default();
         let timeout = timeout.map_or(0, |t| t.as_millis().max(1));
+        let probing = if self.is_probing { PROBE_OPTIONS } else { "" };
         // Only the built-in functions must be used, whatever else the database contains.
-        format!("{own} -c search_path=pg_catalog {NO_TIMEOUT_OPTIONS} -c statement_timeout={timeout}")
+        format!(
+            "{probing}{own} -c search_path=pg_catalog {NO_TIMEOUT_OPTIONS} -c statement_timeout={timeout}"
+        )
     }
 
     fn application_name(&self) -> &str {

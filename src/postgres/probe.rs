@@ -41,8 +41,8 @@ pub struct Prober {
 
 impl Prober {
     /// Returns a prober that renews its connection once it is `renew_after` old.
-    pub const fn new(connector: Connector, renew_after: Duration) -> Self {
-        Self { connector, renew_after, is_needed: false, link: None, statement: None }
+    pub fn new(connector: Connector, renew_after: Duration) -> Self {
+        Self { connector: connector.probing(), renew_after, is_needed: false, link: None, statement: None }
     }
 
     /// Returns the prober for a daemon's own instance. If it has no connection and gets no ordinary one, it uses a WAL sender.
