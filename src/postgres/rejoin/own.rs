@@ -9,11 +9,12 @@ use crate::{Link, end_of_wal, newer_timeline_in_wal};
 use pgfo_events::{Lsn, Timeline};
 use std::path::Path;
 
+/// A WAL sender in the state `startup` sends nothing. pgfo's check of the replication login opens such connections.
 const RUNNING: &str = "SELECT pg_is_in_recovery(), \
     greatest(c.timeline_id, m.min_recovery_end_timeline, w.received_tli), \
     greatest(pg_last_wal_replay_lsn(), pg_last_wal_receive_lsn()), coalesce(w.status, '') = 'streaming', \
     (SELECT string_agg(coalesce(nullif(application_name, ''), usename), ', ') FROM pg_stat_replication \
-     WHERE pid <> pg_backend_pid()), \
+     WHERE pid <> pg_backend_pid() AND state IS DISTINCT FROM 'startup'), \
     pg_last_wal_replay_lsn() \
     FROM pg_control_checkpoint() c CROSS JOIN pg_control_recovery() m LEFT JOIN pg_stat_wal_receiver w ON true";
 
