@@ -36,6 +36,7 @@ mod settle;
 mod source;
 mod state;
 mod streaming;
+mod thin;
 mod timeline_identity;
 mod timelines;
 mod tools;

@@ -49,10 +49,14 @@ impl Room {
 
     /// Returns the work area that holds the unfinished work of an earlier run, if there is one.
     pub(super) fn existing(data_dir: &Path) -> Result<Option<Self>, RejoinError> {
+        Ok(Self::possible(data_dir)?.into_iter().find(|room| room.work().exists()))
+    }
+
+    /// Returns the work areas that earlier runs may have created.
+    pub(super) fn possible(data_dir: &Path) -> Result<[Self; 2], RejoinError> {
         let data = data_dir.canonicalize().map_err(at("could not resolve the path", data_dir))?;
         let places = [PathBuf::from(format!("{}.pgfo", data.display())), data.join(INSIDE)];
-        let mut rooms = places.into_iter().map(|path| Self { data: data.clone(), path });
-        Ok(rooms.find(|room| room.work().exists()))
+        Ok(places.map(|path| Self { data: data.clone(), path }))
     }
 
     /// Returns the work area that an earlier run created.

@@ -79,7 +79,7 @@ pub fn run(
         State::load(&job.state_dir).map_err(at("could not read the rejoin state in", &job.state_dir))?;
     let mut run = Run { job, tools: &tools, primary, lock, names, on_news };
     let done = match unfinished {
-        None => run.begin(),
+        None => run.shrink_kept_wal().and_then(|()| run.begin()),
         Some(state) => run.go_on(state),
     }?;
     if let Err(why) = super::timelines::adopt_those_of_primary(&tools, job, &run.primary) {

@@ -7,7 +7,7 @@ use crate::rejoin::names::learn;
 use crate::rejoin::own::Own;
 use crate::rejoin::removed::Removed;
 use crate::rejoin::room::{Room, data_in};
-use crate::rejoin::{copy, kept, settle};
+use crate::rejoin::{copy, kept, settle, thin};
 use pgfo_events::rejoin::{News, Step};
 use std::path::Path;
 
@@ -23,6 +23,16 @@ impl Run<'_> {
                 "the data of an earlier rejoin is kept in {}",
                 place.display()
             )));
+        }
+        Ok(())
+    }
+
+    /// Frees the space that earlier rejoins do not need. This rejoin may succeed without that space.
+    pub(super) fn shrink_kept_wal(&mut self) -> Result<(), RejoinError> {
+        for room in Room::possible(&self.job.data_dir)? {
+            if let Err(why) = thin::earlier_rejoins(room.path()) {
+                (self.on_news)(News::Note(format!("the WAL of earlier rejoins keeps its size: {why}")));
+            }
         }
         Ok(())
     }
