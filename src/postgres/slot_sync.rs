@@ -37,7 +37,8 @@ const STATE: &str = "SELECT pg_is_in_recovery(), CASE WHEN NOT pg_is_in_recovery
  EXISTS (SELECT FROM pg_replication_slots WHERE synced AND temporary), \
  (SELECT w.pid FROM pg_stat_activity w, pg_stat_activity r WHERE w.backend_type = 'slotsync worker' \
   AND w.wait_event_type = 'Client' AND r.backend_type = 'walreceiver' AND w.backend_start < r.backend_start), \
- (SELECT pid FROM pg_stat_activity WHERE backend_type = 'slotsync worker'); \
+ (SELECT pid FROM pg_stat_activity WHERE backend_type = 'slotsync worker'), \
+ pg_is_in_recovery() AND current_setting('recovery_min_apply_delay') <> '0'; \
  SELECT r.application_name, s.slot_name, s.restart_lsn - '0/0', r.sync_state <> 'async' \
  FROM pg_stat_replication r LEFT JOIN pg_replication_slots s ON s.active_pid = r.pid \
  WHERE r.state = 'streaming' AND s.slot_type IS DISTINCT FROM 'logical'";
@@ -70,6 +71,8 @@ pub struct SlotSync {
     /// How many synchronous standbys each commit waits for.
     pub confirmations: usize,
     pub is_switched_on: bool,
+    /// Whether this is a delayed standby. Its feedback would hold back vacuum for the whole delay, so it copies no slots.
+    pub is_delayed: bool,
     pub has_slot_name: bool,
     pub has_dbname: bool,
     pub has_failover_slots: bool,
@@ -110,6 +113,7 @@ impl SlotSync {
             awaited,
             confirmations: quorum(&text(server, 3), &[]).map_or(0, |quorum| quorum.needed),
             is_switched_on: text(server, 4) == "t",
+            is_delayed: text(server, 11) == "t",
             has_slot_name: !text(server, 5).is_empty(),
             has_dbname: parameters.get("dbname").is_some_and(|name| !name.is_empty()),
             has_failover_slots: text(server, 7) == "t",
@@ -134,8 +138,9 @@ impl SlotSync {
             let names: Vec<&str> = awaited.iter().filter_map(|name| valid_slot_name(name)).collect();
             statements.push(alter_set(AWAITED_SLOTS, &names.join(", ")));
         }
-        if !self.is_switched_on {
-            statements.extend(SWITCHES.map(|name| alter_set(name, "on")));
+        if self.is_switched_on == self.is_delayed {
+            statements
+                .extend(SWITCHES.map(|name| alter_set(name, if self.is_delayed { "off" } else { "on" })));
         }
         if self.flushed.is_some() && !self.has_slot_name {
             statements.push(alter_set("primary_slot_name", own_slot));

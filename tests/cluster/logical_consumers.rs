@@ -311,3 +311,25 @@ fn the_copy_of_a_slot_follows_at_once_on_an_idle_cluster() {
     await_standby("SELECT count(*) = 1 FROM pg_replication_slots WHERE slot_name = 'late'", 15);
     finish(&cluster);
 }
+
+#[test]
+fn a_delayed_standby_does_not_hold_back_vacuum() {
+    let cluster = healthy(with_version(support::quick_cluster(), 17).data(2).witness(1).toml(SYNCHRONIZE));
+    let await_feedback = |expected: &str| {
+        let held = "SELECT count(xmin) + (SELECT count(backend_xmin) FROM pg_stat_replication) > 0 FROM pg_replication_slots";
+        let seen = || match cluster.node("node1").query_one(held) {
+            Ok(answer) if answer == expected => Ok(()),
+            other => Err(format!("{other:?}")),
+        };
+        cluster.wait_until("the standby's feedback to change", within(30), seen).unwrap();
+    };
+    await_feedback("t");
+    for (delay, expected) in [("1h", "f"), ("0", "t")] {
+        cluster
+            .node("node2")
+            .query(&format!("ALTER SYSTEM SET recovery_min_apply_delay = '{delay}'"))
+            .unwrap();
+        cluster.node("node2").query("SELECT pg_reload_conf()").unwrap();
+        await_feedback(expected);
+    }
+}

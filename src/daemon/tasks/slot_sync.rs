@@ -196,7 +196,9 @@ impl SlotSyncTask {
         let streams = view.answer().is_some_and(|answer| answer.streaming) && view.voting.freeze.is_none();
         // PostgreSQL copies slots only from a primary.
         let is_direct = config.this_member().upstream.is_none();
-        let Some(winner) = leading(view).filter(|_| streams && is_direct) else { return Ok(Vec::new()) };
+        let Some(winner) = leading(view).filter(|_| streams && is_direct && !state.is_delayed) else {
+            return Ok(Vec::new());
+        };
         let link = match run.primary.take().filter(|(to, link)| *to == winner.primary && !link.is_closed()) {
             Some((_, link)) => link,
             None => self.connect(winner.primary).await?,

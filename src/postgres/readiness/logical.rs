@@ -81,7 +81,8 @@ pub(super) const QUERIES: &[Query] = &[
         "SELECT format('as a standby, this member cannot copy the failover slots, because it lacks %s', string_agg(name, ', ')), \
          'pgfo sets that with failover.synchronize_slots = true, and reports a fault if it cannot' FROM pg_settings WHERE name IN ('primary_slot_name', \
          'sync_replication_slots', 'hot_standby_feedback') AND setting IN ('', 'off') AND {followers} > 0 AND EXISTS (SELECT FROM \
-         pg_replication_slots WHERE failover AND NOT temporary AND slot_name::text !~ '{expendable}') HAVING count(*) > 0",
+         pg_replication_slots WHERE failover AND NOT temporary AND slot_name::text !~ '{expendable}') \
+         AND (current_setting('recovery_min_apply_delay') = '0' OR NOT pg_is_in_recovery()) HAVING count(*) > 0",
     )
     .since(170_000),
     Query::new(Check::LogicalSlotIdle, idle_slots!("")),
