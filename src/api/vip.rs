@@ -4,7 +4,8 @@ use pgfo_config::Config;
 use pgfo_set_up::network::server_of;
 use serde::{Deserialize, Serialize};
 
-/// The file in the run directory that lists the clients of the former holder, with one address and port on each line.
+/// The file in the run directory that lists the clients of the former holder, with one address and port on each line. The
+/// server's port follows after a space, unless it is PostgreSQL's.
 pub const CLIENTS_FILE: &str = "vip-clients";
 
 /// The settings that a daemon has loaded. `pgfo vip` reads the configuration file again when they differ from its own. It never

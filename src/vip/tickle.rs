@@ -17,8 +17,12 @@ const BUFFER_BYTES: usize = 16 << 20;
 pub(super) fn send(server: SocketAddr, file: &Path) -> anyhow::Result<()> {
     let listed = os::if_there(limited::read_to_string(file));
     let listed = listed.with_context(|| format!("could not read {}", file.display()))?.unwrap_or_default();
-    let clients = listed.lines().filter_map(|line| line.parse::<SocketAddr>().ok());
-    let mut clients = clients.filter(|client| client.is_ipv4() == server.is_ipv4()).peekable();
+    let clients = listed.lines().filter_map(|line| {
+        let (client, port) =
+            line.split_once(' ').map_or((line, Ok(server.port())), |(client, port)| (client, port.parse()));
+        Some((SocketAddr::new(server.ip(), port.ok()?), client.parse::<SocketAddr>().ok()?))
+    });
+    let mut clients = clients.filter(|(_, client)| client.is_ipv4() == server.is_ipv4()).peekable();
     if clients.peek().is_none() {
         return Ok(());
     }
@@ -30,7 +34,7 @@ pub(super) fn send(server: SocketAddr, file: &Path) -> anyhow::Result<()> {
     bind(&socket, &SocketAddr::new(server.ip(), 0)).context("could not bind a raw socket")?;
     sockopt::set_socket_send_buffer_size_force(&socket, BUFFER_BYTES)
         .or_else(|_| sockopt::set_socket_send_buffer_size(&socket, BUFFER_BYTES))?;
-    let tickle = |client: SocketAddr| {
+    let tickle = |(server, client): (SocketAddr, SocketAddr)| {
         let sent = sendto(
             &socket,
             &frames::tickle(server, client),

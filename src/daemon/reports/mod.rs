@@ -96,6 +96,8 @@ sections! {
     fetching: Option<MemberId>,
     /// The clients that were connected to the virtual address when this member last served it.
     vip_clients: Vec<std::net::SocketAddr>,
+    /// The same for the ports other than PostgreSQL's, each client with its server's port.
+    vip_other_clients: Vec<(u16, std::net::SocketAddr)>,
     /// Whether this member gets health checks regularly.
     is_checked: bool,
     /// The commits that waited on the primary at the last refresh.
@@ -111,7 +113,7 @@ sections! {
 impl MemberReport {
     /// Removes what a witness may not read: PostgreSQL's configuration, and the addresses of clients.
     fn conceal(&mut self) {
-        self.vip_clients = Section::default();
+        (self.vip_clients, self.vip_other_clients) = Default::default();
         if let Some(host) = self.host.get() {
             self.host.set(Rc::new(Description::clone(host).concealed()));
         }

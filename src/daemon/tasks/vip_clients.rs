@@ -10,7 +10,6 @@ use pgfo_events::{ClientAccess, MemberId};
 use slog::{Logger, warn};
 use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr};
-use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -21,7 +20,8 @@ const CLIENTS_MAX: usize = 15_000;
 /// The kernel's codes for `ESTABLISHED`, `FIN_WAIT1` and `LAST_ACK`. In each of these states, the client may still be waiting.
 const OPEN_STATES: [&str; 3] = ["01", "04", "09"];
 
-type Clients = Rc<Vec<SocketAddr>>;
+/// The clients of PostgreSQL, and those of other services on the address, such as a pooler, each with the service's port.
+type Clients = (Vec<SocketAddr>, Vec<(u16, SocketAddr)>);
 
 /// Runs for as long as the daemon does.
 pub(crate) async fn share(
@@ -30,7 +30,7 @@ pub(crate) async fn share(
     reports: Reports,
     logger: Logger,
 ) {
-    let (mut former, mut written, mut failure) = (None::<MemberId>, None::<Clients>, None);
+    let (mut former, mut written, mut failure) = (None::<MemberId>, None, None);
     loop {
         let (server, file) = {
             let config = config.borrow_and_update();
@@ -47,11 +47,16 @@ pub(crate) async fn share(
         };
         let round = async {
             former = view.borrow().primary().filter(|primary| *primary != view.borrow().me()).or(former);
-            let theirs = former.and_then(|member| reports.of(member).vip_clients.get().cloned());
-            if let Some(clients) =
-                theirs.filter(|new| written.as_ref().is_none_or(|old| !Rc::ptr_eq(old, new)))
-            {
-                let text: String = clients.iter().map(|client| format!("{client}\n")).collect();
+            let theirs = former.map(|member| reports.of(member)).and_then(|report| {
+                Some((
+                    report.vip_clients.get()?.clone(),
+                    report.vip_other_clients.get().cloned().unwrap_or_default(),
+                ))
+            });
+            if let Some(clients) = theirs.filter(|new| written.as_ref() != Some(new)) {
+                let others = clients.1.iter().map(|(port, client)| format!("{client} {port}\n"));
+                let text: String =
+                    clients.0.iter().map(|client| format!("{client}\n")).chain(others).collect();
                 // The file is useless after a reboot, so it is not flushed.
                 let new = file.with_extension("new");
                 in_thread(move || std::fs::write(&new, text).and_then(|()| std::fs::rename(new, file)))
@@ -59,10 +64,11 @@ pub(crate) async fn share(
                 written = Some(clients);
             }
             if is_serving(&view.borrow()) {
-                let clients = in_thread(move || clients_of(server)).await?;
+                let (clients, others) = in_thread(move || clients_of(server)).await?;
                 // A member that has stopped serving has closed connections whose clients may not have heard of that.
                 if is_serving(&view.borrow()) {
                     reports.publish(|own| &mut own.vip_clients, clients);
+                    reports.publish(|own| &mut own.vip_other_clients, others);
                 }
             }
             Ok::<(), String>(())
@@ -81,22 +87,29 @@ fn is_serving(view: &MemberView) -> bool {
     view.primary() == Some(view.me()) && view.is_writable() && !is_cut_off
 }
 
-/// Returns the clients that are connected to `server`, sorted.
-fn clients_of(server: SocketAddr) -> io::Result<Vec<SocketAddr>> {
+/// Returns the clients that are connected to the address of `server`, sorted.
+fn clients_of(server: SocketAddr) -> io::Result<Clients> {
     let table = if server.is_ipv4() { "/proc/self/net/tcp" } else { "/proc/self/net/tcp6" };
-    let mut clients = Vec::new();
+    let (mut clients, mut others) = Clients::default();
     for line in BufReader::new(std::fs::File::open(table)?).lines() {
         let line = line?;
         if let [_, local, remote, state] = line.split_whitespace().take(4).collect::<Vec<_>>()[..]
             && OPEN_STATES.contains(&state)
-            && endpoint(local) == Some(server)
+            && let Some((local, remote)) = endpoint(local).zip(endpoint(remote))
+            && local.ip() == server.ip()
         {
-            clients.extend(endpoint(remote));
+            match local.port() {
+                port if port == server.port() => clients.push(remote),
+                port => others.push((port, remote)),
+            }
         }
     }
     clients.sort_unstable();
     clients.truncate(CLIENTS_MAX);
-    Ok(clients)
+    others.sort_unstable();
+    // These entries are longer.
+    others.truncate((CLIENTS_MAX - clients.len()) * 2 / 3);
+    Ok((clients, others))
 }
 
 /// Parses an address of the kernel's table, which consists of 32-bit words in the byte order of this host.
@@ -117,11 +130,13 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[test]
-    fn only_the_clients_of_the_address_and_the_port_are_listed() {
+    fn the_clients_of_other_ports_are_listed_apart() {
         let [server, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [client, _unrelated] =
+        let [client, pooled] =
             [&server, &other].map(|it| TcpStream::connect(it.local_addr().unwrap()).unwrap());
-        let _accepted = server.accept().unwrap();
-        assert_eq!(clients_of(server.local_addr().unwrap()).unwrap(), [client.local_addr().unwrap()]);
+        let _accepted = [&server, &other].map(|it| it.accept().unwrap());
+        let (clients, others) = clients_of(server.local_addr().unwrap()).unwrap();
+        assert_eq!(clients, [client.local_addr().unwrap()]);
+        assert!(others.contains(&(other.local_addr().unwrap().port(), pooled.local_addr().unwrap())));
     }
 }
