@@ -86,6 +86,9 @@ pub fn run(config: Config, file: &Path, mut warnings: Vec<Warning>) -> anyhow::R
     for warning in warnings {
         warn!(logger, "{}", warning);
     }
+    if let Err(why) = lock_memory() {
+        warn!(logger, "could not lock the daemon's memory, so memory pressure may delay its lease"; "why" => %why);
+    }
     go_to_root_directory().context("could not change to the root directory")?;
     let system = actix::System::new();
     // The runtime polls its main future at every wake-up, so the service runs as a task of its own.
@@ -106,4 +109,13 @@ pub fn run(config: Config, file: &Path, mut warnings: Vec<Warning>) -> anyhow::R
     // was closed when `serve` returned.
     journal::report(Priority::Error, format_args!("pgfo: the daemon is exiting: {why:#}"));
     Ok(Exit::Internal)
+}
+
+/// Keeps the pages that the daemon has used in memory. Under a finite limit, that could make a later allocation fail.
+fn lock_memory() -> rustix::io::Result<()> {
+    use rustix::mm::{MlockAllFlags as Flags, mlockall};
+    match rustix::process::getrlimit(rustix::process::Resource::Memlock).current {
+        None => mlockall(Flags::CURRENT | Flags::FUTURE | Flags::ONFAULT),
+        Some(_) => Ok(()),
+    }
 }
