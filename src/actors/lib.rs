@@ -66,5 +66,4 @@ pub use records::{Delivery, DurableRecords, RecordStream};
 pub use role_shell::{Answer, Deliver, Ping, Rebuild, RoleShell};
 pub use sequencer::{GetLog, GetView, RecordLogger, Sequencer, SequencerConfig};
 pub use service::ServiceLimits;
-pub use storage::StorageWatch;
 pub use watchdog::Watchdog;

@@ -11,7 +11,7 @@ use super::service::{ServiceLimits, ServiceWatch};
 use actix::prelude::*;
 use pgfo_core::{Nanos, Watch};
 use pgfo_events::{Announcement, MemberId, Observation, ProbeFailure, ProbeKind, ProbeReport, SignOfLife};
-use pgfo_postgres::{Connector, Probe, ProbeOutcome, Prober};
+use pgfo_postgres::{Connector, Probe, ProbeOutcome, Prober, Step};
 use slog::{Logger, o};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -170,6 +170,8 @@ impl HeartbeatProber {
         let local = own.then(|| (self.targets.clone(), self.reported_sender.clone()));
         let receivers = self.receivers.clone().filter(|_| own);
         let service = self.service.clone().filter(|_| own);
+        // A hung disk may keep the probe itself from ending.
+        service.iter().for_each(ServiceWatch::report_storage);
         let held = prober.clone();
         let identities = self.identities.clone();
         // Only one probe per target is outstanding. While one is in progress, this heartbeat is skipped.
@@ -180,7 +182,7 @@ impl HeartbeatProber {
                 a.receive_lsn = receivers.records.of(a.replay_lsn, a.receive_lsn, deadline).await;
                 a.timeline = receivers.timeline_of(a, deadline).await;
             }
-            let report = reported(&probe, &asked, &complaint);
+            let report = reported(&probe, &asked, service.as_deref(), &complaint);
             if is_evidence(&report) {
                 prober.disconnect();
                 // The message is lost only if the prober has stopped, and its trust in the connection ends with it.
@@ -269,6 +271,7 @@ impl Handler<Massage> for HeartbeatProber {
         let complaint = self.complaint(target);
         let me = ctx.address();
         let identities = self.identities.clone().filter(|_| target == self.targets.me);
+        let service = self.service.clone().filter(|_| target == self.targets.me);
         let begun = Instant::now();
         let probing = async move {
             let asked = connector.clone();
@@ -277,7 +280,7 @@ impl Handler<Massage> for HeartbeatProber {
             if let (Some(identities), ProbeOutcome::Answered(answer)) = (identities, &probe.outcome) {
                 identities.identify_instance(&mut prober, answer).await;
             }
-            let report = reported(&probe, &asked, &complaint);
+            let report = reported(&probe, &asked, service.as_deref(), &complaint);
             if is_evidence(&report) {
                 let _ = me.try_send(Distrust(target));
             }
@@ -323,7 +326,11 @@ impl Handler<Retime> for HeartbeatProber {
     type Result = ();
 
     fn handle(&mut self, Retime(targets): Retime, _: &mut Context<Self>) {
-        self.service = service_of(&targets, &self.observer, &self.logger);
+        let earlier =
+            std::mem::replace(&mut self.service, service_of(&targets, &self.observer, &self.logger));
+        if let Some((new, earlier)) = self.service.as_ref().zip(earlier) {
+            new.continue_from(&earlier);
+        }
         self.targets = targets;
         self.kept.clear();
     }
@@ -366,8 +373,21 @@ const fn is_evidence(report: &ProbeReport) -> bool {
 
 /// Returns the report for a probe. Also logs a warning if the probe could not be made, or if a password file can no longer be
 /// read.
-fn reported(probe: &Probe, asked: &Connector, complaint: &Complaint) -> ProbeReport {
-    let report = report_of(&probe.outcome);
+fn reported(
+    probe: &Probe,
+    asked: &Connector,
+    local: Option<&ServiceWatch>,
+    complaint: &Complaint,
+) -> ProbeReport {
+    let report = match probe.outcome {
+        // D5: an old connection also times out if the host is lost.
+        ProbeOutcome::TimedOut { step }
+            if local.map_or(probe.fresh && step != Step::Connect, ServiceWatch::can_postmaster_run) =>
+        {
+            ProbeReport::Failed(ProbeFailure::Unanswered)
+        }
+        _ => report_of(&probe.outcome),
+    };
     match (&report, asked.password_trouble()) {
         (ProbeReport::Failed(ProbeFailure::NotAsked), _) => {
             complaint

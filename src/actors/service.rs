@@ -11,6 +11,7 @@ use pgfo_events::{Observation, Service, SignOfLife};
 use pgfo_postgres::{
     Connector, LinkError, Pace, Probe, ProbeOutcome, Prober, Proven, Stopping, recovery_work,
 };
+use pgfo_system::os::ProcessStat;
 use slog::Logger;
 use std::cell::Cell;
 use std::fs::OpenOptions;
@@ -76,6 +77,7 @@ pub(super) struct ServiceWatch {
     /// The work that recovery had done when it was last seen to make progress, and that time.
     recovery: Cell<Option<(u64, Instant)>>,
     storage: StorageWatch,
+    is_hang_reported: Cell<bool>,
     /// When PostgreSQL is next asked whether its WAL is stalled.
     stall_due: Cell<Option<Instant>>,
     /// The flush position at which a process was last seen to wait for a write of WAL.
@@ -112,9 +114,52 @@ impl ServiceWatch {
             shut_down: Cell::default(),
             recovery: Cell::default(),
             storage: StorageWatch::default(),
+            is_hang_reported: Cell::default(),
             stall_due: Cell::default(),
             wal_wait: Cell::default(),
         })
+    }
+
+    /// Takes over the report of a watch that this one replaces.
+    pub(super) fn continue_from(&self, earlier: &Self) {
+        self.is_hang_reported.set(earlier.is_hang_reported.get());
+    }
+
+    /// D5: returns false for a postmaster that is gone, or that a signal or a debugger has stopped. It is not merely slow.
+    pub(super) fn can_postmaster_run(&self) -> bool {
+        self.storage.postmaster().is_none_or(|pid| match ProcessStat::read(pid) {
+            Ok(stat) => stat.is_some_and(|stat| !matches!(stat.state, 'T' | 't' | 'Z')),
+            Err(_) => true,
+        })
+    }
+
+    /// D5: reports when the storage begins or ceases to hang. A standby with such storage is no successor.
+    pub(super) fn report_storage(self: &Rc<Self>) {
+        let hangs = self.storage.poll(&self.limits.data_dir).is_some();
+        if self.is_hang_reported.replace(hangs) != hangs {
+            let observer = self.observer.clone();
+            actix::spawn(async move { observer.report(Observation::StorageChecked { hangs }).await });
+        }
+    }
+
+    /// D5: a commit proves that a slow primary is alive, however long its login takes.
+    fn check_patiently(self: &Rc<Self>) {
+        if self.standby.get() || self.is_checking.replace(true) {
+            return;
+        }
+        let this = self.clone();
+        actix::spawn(async move {
+            let deadline = Instant::now() + Duration::from_nanos(this.limits.sign_of_life_max.0);
+            // The probes report why a login fails.
+            if let Ok(link) = this.sessions.connector.open(None, deadline).await
+                && let Some(service) = this.committed(link.commit()).await
+            {
+                // Each of these commits is evidence, so it is reported even if the last one succeeded too.
+                this.last_reported.set(this.last_reported.get().filter(|last| *last != Service::Given));
+                this.report(service).await;
+            }
+            this.is_checking.set(false);
+        });
     }
 
     /// Records the result of a heartbeat probe. Runs a closer check if the result is abnormal or the next test commit is due.
@@ -136,6 +181,7 @@ impl ServiceWatch {
             | ProbeOutcome::OtherServerError(_)
             | ProbeOutcome::Reset
             | ProbeOutcome::Closed => true,
+            ProbeOutcome::TimedOut { .. } => return self.check_patiently(),
             // No server is listening, the probe could not be made, or only pgfo's own role is refused.
             _ => return,
         };
@@ -182,7 +228,7 @@ impl ServiceWatch {
             ProbeOutcome::TimedOut { .. } | ProbeOutcome::TooManyClients => !self.standby.get(),
             _ => false,
         };
-        if is_primary && self.storage.poll(&self.limits.data_dir).is_some() {
+        if is_primary && self.storage.hung_for().is_some() {
             let this = self.clone();
             actix::spawn(async move { this.report(Service::NoCommit).await });
         }

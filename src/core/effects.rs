@@ -191,6 +191,8 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::ArchiveHandled(_)
         | Observation::ReplayCompleted { .. }
         | Observation::SlotsCompared { .. }
+        | Observation::StorageChecked { .. }
+        | Observation::ShutdownChecked { .. }
         | Observation::ReadinessChecked(_)
         | Observation::PostgresIdentified { .. }
         | Observation::PostmasterUnit { .. }
@@ -313,6 +315,9 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::ReadinessSent { .. }
         | Decision::SwitchoverForwarded { .. }
         | Decision::SwitchoverNeeded { .. }
+        | Decision::StopAnnounced
+        | Decision::StopApproved { .. }
+        | Decision::VotersAwaited(_)
         | Decision::ReplayOrdered { .. }
         | Decision::SwitchoverRefused { .. }
         | Decision::SwitchoverGivenUp { .. }
@@ -612,6 +617,9 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
             ..
         }
         | Decision::SwitchoverNeeded { .. }
+        | Decision::StopAnnounced
+        | Decision::StopApproved { .. }
+        | Decision::VotersAwaited(_)
         | Decision::SwitchoverRefused { to: None, .. } => {}
     }
 }

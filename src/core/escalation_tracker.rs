@@ -1,4 +1,4 @@
-//! The EscalationTracker forms one member's verdict about the primary (D1 to D4). It orders heart massages, and declares
+//! The EscalationTracker forms one member's verdict about the primary (D1 to D5). It orders heart massages, and declares
 //! *confirmed down* only for its own node. It never votes.
 
 mod projection;
@@ -85,6 +85,11 @@ impl EscalationTracker {
             }
             ProbeReport::Answered(_) => Class::Up,
             ProbeReport::Failed(ProbeFailure::NotAsked) => self.by_word_of_its_daemon(target, report),
+            ProbeReport::Failed(ProbeFailure::Unanswered)
+                if !self.is_over() && self.view.is_only_slow(target) =>
+            {
+                Class::Bearable
+            }
             // D3, L8: an instance that starts after its primary was confirmed down comes back sealed.
             ProbeReport::Alive(_) if self.is_over() => Class::Down(report),
             ProbeReport::Alive(_) if self.sign_of_life_counts(target) => Class::Bearable,
@@ -332,7 +337,22 @@ impl Machine for EscalationTracker {
                 };
                 if confirmed {
                     self.change(Verdict::ConfirmedDown, None, out);
+                } else if self.view.primary_unanswered_for().is_some()
+                    && !self.is_over()
+                    && self.view.is_only_slow(primary)
+                {
+                    // D5: the next probe may end too late for the lease.
+                    self.change(Verdict::Reachable, Some(ProbeReport::Failed(ProbeFailure::Unanswered)), out);
                 }
+            }
+            // D5: the primary's persistent connection does not show that new ones are slow.
+            Event::Observed(Observation::MessageReceived { message: Message::Heartbeat(heard), .. })
+                if primary == me
+                    && heard.extensions.primary_is_slow
+                    && self.view.primary_status.verdict == Verdict::Reachable
+                    && !self.view.finds_primary_slow() =>
+            {
+                self.order_massage(1, out);
             }
             Event::Observed(Observation::DeadlinePassed(Deadline::MassageDue)) => {
                 if let Some(e) = &self.escalation

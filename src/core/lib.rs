@@ -47,8 +47,8 @@ pub use view::instances;
 pub use view::reach::{KeepsRole, LocalReach};
 pub use view::{
     Adoption, Freeze, Health, Leadership, Lease, Local, LocalData, LocalInstance, LossRisk, MemberView,
-    Membership, NoRestart, Pauses, Peer, PrimaryStatus, Promise, QuorumCommit, RESTART_WAIT, RoleFailures,
-    TAKEOVER_GAP_MAX, Unserved, Vote, Voting, Winners,
+    Membership, NoRestart, Pauses, Peer, PrimaryStatus, Promise, QuorumCommit, RECURRENCE_WINDOW,
+    RESTART_WAIT, RoleFailures, TAKEOVER_GAP_MAX, Unserved, Vote, Voting, Winners,
 };
 pub use voter::Voter;
 pub use watch::Watch;

@@ -7,6 +7,7 @@
 mod adoption;
 mod claim;
 mod copies;
+mod disturbances;
 mod earlier_position;
 mod elections;
 mod folding;
@@ -38,6 +39,8 @@ mod winners;
 use crate::{BootNanos, Nanos, Plant, planted};
 pub use adoption::Adoption;
 use alloc::sync::Arc;
+use disturbances::Disturbances;
+pub use disturbances::RECURRENCE_WINDOW;
 use elections::Elections;
 pub use former_primary::{RESTART_WAIT, TAKEOVER_GAP_MAX};
 pub use health::{Health, RoleFailures};
@@ -154,6 +157,7 @@ pub struct MemberView {
     pub quorum_commit: QuorumCommit,
     pub reach: LocalReach,
     pub elections: Elections,
+    pub disturbances: Disturbances,
 }
 
 impl MemberView {
@@ -182,6 +186,7 @@ impl MemberView {
             quorum_commit: QuorumCommit::default(),
             reach: LocalReach::default(),
             elections: Elections::default(),
+            disturbances: Disturbances::default(),
         }
     }
 
@@ -369,8 +374,12 @@ impl MemberView {
     /// Returns whether the daemon can confirm that the local PostgreSQL instance is alive, although the instance may not answer
     /// every client (D2).
     pub fn confirms_alive(&self) -> bool {
+        let is_slow = self.primary() == Some(self.me())
+            && self.primary_unanswered_for().is_some()
+            && !self.primary_status.verdict.is_down();
         self.local.runs == Some(true)
-            && matches!(self.local.report, Some(ProbeReport::Answered(_) | ProbeReport::Alive(_)))
+            && (is_slow
+                || matches!(self.local.report, Some(ProbeReport::Answered(_) | ProbeReport::Alive(_))))
     }
 
     /// Returns the state of the local PostgreSQL instance for heartbeats, or `None` while nothing is known about it. An

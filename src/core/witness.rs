@@ -67,6 +67,12 @@ impl Witness {
                 reach: view.own_reach(),
                 failed_in: view.failed_in(view.me()),
                 missing_slots: view.data.missing_slots,
+                primary_is_slow: view.finds_primary_slow(),
+                storage_stalls: view.has_stalled_storage(view.me()),
+                is_stopping: view.is_stopping(view.me()),
+                may_stop: view.approved_stops().to_vec(),
+                primary_fault: view.primary_fault_of(view.me()),
+                keeps_role: view.keeps_role(),
                 ..HeartbeatExtensions::default()
             },
         })))
@@ -259,6 +265,23 @@ impl Machine for Witness {
             // E5, G6: the other members rank this member by its last heartbeat, and report the reason for its switchover.
             Event::Observed(Observation::ReachChecked(_) | Observation::SlotsCompared { .. })
             | Event::Decided(Decision::SwitchoverNeeded { .. }) => {
+                out.push(self.heartbeat());
+            }
+            // E7: a candidate fetches the newest timeline only from a member whose heartbeat shows a running standby on it.
+            Event::Decided(Decision::FreezePromised { .. })
+                if self.view.revision >= 12
+                    && self.view.primary() == Some(self.view.me())
+                    && self.view.failed_to_serve(self.view.me()) =>
+            {
+                out.push(self.heartbeat());
+            }
+            // D5, M12: the primary's lease depends on what these heartbeats say.
+            Event::Decided(Decision::StopAnnounced | Decision::StopApproved { .. }) => {
+                out.push(self.heartbeat())
+            }
+            Event::Observed(Observation::ProbeCompleted { .. })
+                if self.view.has_just_found_primary_slow() =>
+            {
                 out.push(self.heartbeat());
             }
             Event::Observed(Observation::RestartNoticed(notice)) => {

@@ -29,6 +29,8 @@ pub enum Capability {
     Calls = 9,
     /// Quorum commit (Q1 to Q9).
     QuorumCommit = 10,
+    /// The approval of a voter's clean stop (M12).
+    StopNotices = 11,
 }
 
 /// A set of capabilities. It may contain capabilities of later releases.
@@ -50,7 +52,8 @@ impl Capabilities {
         .with(Capability::DetailedReasons)
         .with(Capability::Requests)
         .with(Capability::Calls)
-        .with(Capability::QuorumCommit);
+        .with(Capability::QuorumCommit)
+        .with(Capability::StopNotices);
 
     #[must_use]
     pub const fn with(self, capability: Capability) -> Self {

@@ -46,6 +46,8 @@ pub enum NoElection {
     OldPrimaryRestarts { member: MemberId, lacking_bytes: u64 },
     /// The candidate may lack an acknowledged commit that only these members have (Q3).
     MayLackCommits { needed: Vec<MemberId> },
+    /// The primary has crashed on several hosts, so the candidate waits for this one to restart (E19).
+    FaultFollowsPrimary { member: MemberId },
 }
 
 /// The values of one member that a candidate compared to rank the candidates (E5).
@@ -575,6 +577,14 @@ pub enum Decision {
     AutomaticRestartOrdered {
         postmaster_started: i64,
     },
+    /// This voter's daemon is to stop, and waits for the primary's approval (M12).
+    StopAnnounced,
+    /// This primary keeps running without that voter (M12).
+    StopApproved {
+        member: MemberId,
+    },
+    /// The pause that was just planned ends once enough voters are back (M12).
+    VotersAwaited(PauseId),
 }
 
 impl Decision {

@@ -152,7 +152,8 @@ macro_rules! extensions {
         impl ::core::hash::Hash for $name {
             fn hash<H: ::core::hash::Hasher>(&self, state: &mut H) {
                 if !self.is_empty() {
-                    ::core::hash::Hash::hash(&($(&self.$field,)* &self.unknown), state);
+                    $(::core::hash::Hash::hash(&self.$field, state);)*
+                    ::core::hash::Hash::hash(&self.unknown, state);
                 }
             }
         }

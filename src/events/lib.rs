@@ -45,8 +45,8 @@ pub use facts::*;
 pub use hook::{HookEnd, HookRun};
 pub use ids::{BootId, Incarnation, Lsn, LsnParseError, MemberId, SystemId, Term, Timeline};
 pub use message::{
-    CandidacyKind, Heartbeat, HeartbeatExtensions, Message, PostgresState, PreVoteResponse, VoteAsk,
-    VoteExtensions,
+    CandidacyKind, Heartbeat, HeartbeatExtensions, Message, PostgresState, PreVoteResponse, PrimaryFault,
+    VoteAsk, VoteExtensions,
 };
 pub use observation::{Deadline, GuardReport, LogFound, Observation, ProcessStart};
 pub use older::for_peer;

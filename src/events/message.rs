@@ -81,6 +81,37 @@ crate::extensions! {
         5 => failed_in: Term,
         /// The number of failover slots of which the sender has no usable copy (E5).
         6 => missing_slots: u32,
+        /// Whether the sender's probes have lately found the primary slow (D5).
+        7 => primary_is_slow: bool,
+        /// Whether the storage of the sender's PostgreSQL hangs, or has just recovered (D5).
+        8 => storage_stalls: bool,
+        /// Whether the sender's daemon is about to stop cleanly (M12).
+        9 => is_stopping: bool,
+        /// The stopping voters that the sender, as the primary, can spare (M12).
+        10 => may_stop: Vec<MemberId>,
+        /// The fault that has lately ended a tenure of the sender (E19).
+        11 => primary_fault: Option<PrimaryFault>,
+        /// Whether the sender is the primary, and is to be elected again after a crash (E19).
+        12 => keeps_role: bool,
+    }
+}
+
+/// A fault of a primary's PostgreSQL that the clients' work can cause on any host (E19).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum PrimaryFault {
+    /// The postmaster exited without a clean shutdown.
+    Crash,
+    /// PostgreSQL kept running, but completed no commit.
+    Stall,
+}
+
+impl crate::extension::Field for PrimaryFault {
+    fn put(&self, out: &mut Vec<u64>) {
+        out.push(*self as u64);
+    }
+
+    fn take(numbers: &mut impl Iterator<Item = u64>) -> Option<Self> {
+        [Self::Crash, Self::Stall].get(usize::try_from(numbers.next()?).ok()?).copied()
     }
 }
 

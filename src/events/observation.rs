@@ -320,4 +320,12 @@ pub enum Observation {
     /// The result of opening a new session on the local instance, whatever its role. Recorded while new sessions fail, and once
     /// when they no longer do (I4).
     SessionChecked(Option<super::SessionFailure>),
+    /// Whether a file system of the local instance hangs, whatever its role. Recorded when it changes (D5).
+    StorageChecked {
+        hangs: bool,
+    },
+    /// Whether the control file of a primary that has just been fenced shows a clean shutdown (E19).
+    ShutdownChecked {
+        clean_shutdown: bool,
+    },
 }

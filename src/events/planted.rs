@@ -172,6 +172,11 @@ ruled! {
     FirstFlushHidesRollback, "M7", "A rollback goes unnoticed if the first flush after it passes the position that the peers remember.";
     PromotesRestartedWinner, "E11", "A winner promotes a standby that was restarted after the election.";
     SkippedTimelineBlocks, "Q13", "A timeline that a failed winner skipped blocks later elections.";
+    BlipBlamesStandbys, "Q14", "A primary that is cut off for a moment gives up its synchronous standbys.";
+    SlowIsDead, "D5", "A primary that commits is given up because it answers new connections slowly.";
+    StalledStandbySucceeds, "D5", "A primary is given up for a standby whose storage hangs too.";
+    VoterStopsUnannounced, "M12", "A voter stops although the primary's lease needs it.";
+    FaultMovesPrimary, "E19", "Every crash moves the primary, although the crashes follow it from host to host.";
 }
 
 /// Whether this build includes the planted bugs.

@@ -57,6 +57,7 @@ impl World {
             Happening::FencesAlone => self.fence(id, false),
             Happening::FenceEnded(outcome) => {
                 if outcome.nothing_left {
+                    self.report_shutdown(id);
                     self.report_wal_end(id);
                 }
                 self.observe(id, hand, Observation::FenceCompleted(*outcome));
@@ -189,6 +190,9 @@ impl World {
         let back = Nanos(back.0 + slow.0);
         let (at, report) = match found {
             Some(report) if now.plus(back) < deadline => (now.plus(back), report),
+            Some(ProbeReport::Answered(_)) if slow > Nanos(0) && !self.scenario.slow_is_unreachable => {
+                (deadline, ProbeReport::Failed(ProbeFailure::Unanswered))
+            }
             _ => (deadline, timed_out),
         };
         if let Some(run) = self.node(id).daemon_run() {
@@ -216,7 +220,10 @@ impl World {
         if id == target && matches!(report, ProbeReport::Answered(_)) && self.histories.has_stray() {
             self.check_history(id);
         }
-        if id == target && kind == ProbeKind::Heartbeat && !matches!(report, ProbeReport::Failed(_)) {
+        if id == target
+            && kind == ProbeKind::Heartbeat
+            && !matches!(report, ProbeReport::Failed(why) if why != ProbeFailure::Unanswered)
+        {
             self.check_service(id);
         }
     }

@@ -81,6 +81,8 @@ pub enum Unserving {
     StopHangs,
     /// The instance, also as a standby, ends every new session because its shared memory files were removed. A restart helps.
     MemoryRemoved,
+    /// A file system of the instance hangs, also on a standby. A primary commits nothing.
+    StorageHangs,
 }
 
 /// The point at which a daemon dies.

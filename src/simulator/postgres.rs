@@ -299,6 +299,10 @@ impl Postgres {
         Answer { system_id: OTHER_SYSTEM, postmaster_started: 1, ..own }
     }
 
+    pub(super) fn was_stopped_cleanly(&self, now: SimNanos) -> bool {
+        now < self.stopped_until || self.stopped_cleanly == Some(self.run)
+    }
+
     /// Returns the result of a probe that reaches this host, or `None` if there is no response.
     pub fn probed(&self, now: SimNanos, histories: &Histories) -> Option<ProbeReport> {
         match self.process {
@@ -312,7 +316,7 @@ impl Postgres {
             Process::Up => Some(match self.unserving(now) {
                 Some(Unserving::NoSessions | Unserving::MemoryRemoved) => ProbeReport::Alive(UNDEFINED_FILE),
                 Some(Unserving::StopHangs) => ProbeReport::Alive(SignOfLife::ShuttingDown),
-                Some(Unserving::NoCommits) | None => ProbeReport::Answered(self.answer(histories)),
+                Some(_) | None => ProbeReport::Answered(self.answer(histories)),
             }),
         }
     }

@@ -185,6 +185,9 @@ pub struct Scenario {
     /// Whether a probe times out while its link is clogged. Otherwise it fails only when it arrives, as if the prober were stalled.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub clogged_probes_time_out: bool,
+    /// Whether a probe that is answered too late looks like one that could not connect, so that D5 does not apply.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub slow_is_unreachable: bool,
     /// Whether the fence after a postmaster's exit starts before its flush if no other effect is waiting, as in a real daemon
     /// (L7). Otherwise the fence waits as if it were queued behind another effect.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -223,6 +226,7 @@ impl Default for Scenario {
             rejoin_loss_max: None,
             repoints: false,
             clogged_probes_time_out: false,
+            slow_is_unreachable: false,
             sweeps_at_once: false,
         }
     }

@@ -30,7 +30,15 @@ impl Postgres {
     pub fn unserving(&self, now: SimNanos) -> Option<Unserving> {
         let applies =
             |how| self.is_writable() || how == Unserving::MemoryRemoved && self.process == Process::Up;
-        self.unserved.filter(|u| u.run == self.run && now < u.until && applies(u.how)).map(|u| u.how)
+        match self.affliction(now).filter(|how| applies(*how))? {
+            Unserving::StorageHangs => Some(Unserving::NoCommits),
+            how => Some(how),
+        }
+    }
+
+    /// Returns the fault of the running instance, even if it has no effect on clients.
+    fn affliction(&self, now: SimNanos) -> Option<Unserving> {
+        self.unserved.filter(|u| u.run == self.run && now < u.until).map(|u| u.how)
     }
 }
 
@@ -56,7 +64,12 @@ impl World {
     /// failure, and reports once when service is restored.
     pub(super) fn check_service(&mut self, id: MemberId) {
         self.check_session(id);
-        let now = self.now();
+        let (now, node) = (self.now(), self.node(id));
+        let is_slow = node.view().is_some_and(|view| view.primary_unanswered_for().is_some());
+        let hangs = node.postgres.as_ref().and_then(|p| p.affliction(now)) == Some(Unserving::StorageHangs);
+        if node.view().is_some_and(|view| view.storage_hangs() != hangs) {
+            self.observe(id, Actor::HeartbeatProber, Observation::StorageChecked { hangs });
+        }
         let Some(p) = self.node_mut(id).postgres.as_mut() else { return };
         let (service, allowed) = match p.unserving(now) {
             Some(Unserving::StopHangs) => (Service::Stopped, Nanos(0)),
@@ -64,11 +77,11 @@ impl World {
             Some(Unserving::NoSessions | Unserving::MemoryRemoved) => {
                 (Service::Refused(UNDEFINED_FILE), NOT_SERVING_MAX)
             }
-            Some(Unserving::NoCommits) => (Service::NoCommit, NOT_SERVING_MAX),
+            Some(_) => (Service::NoCommit, NOT_SERVING_MAX),
             None if p.process == Process::Starting && !p.signal => {
                 (Service::Refused(SignOfLife::StartingUp), RECOVERY_MAX)
             }
-            None if p.unserved_reported => (Service::Given, Nanos(0)),
+            None if p.unserved_reported || is_slow && p.is_writable() => (Service::Given, Nanos(0)),
             None => return,
         };
         p.unserved_reported = service != Service::Given;

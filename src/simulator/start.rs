@@ -30,9 +30,20 @@ impl World {
         }
         let now = self.now();
         let Some(p) = &self.node(id).postgres else { return };
-        let clean_shutdown = now < p.stopped_until || p.stopped_cleanly == Some(p.run);
+        let clean_shutdown = p.was_stopped_cleanly(now);
         let left = Box::new(Observation::PostgresLeft { clean_shutdown, end: Some(p.lsn) });
         self.for_daemon(id, REMAINS_REPORTED_AFTER, Happening::Observed(Actor::PostgresController, left));
+    }
+
+    /// E19: reports whether the announced primary, which has just been fenced, was shut down cleanly.
+    pub(super) fn report_shutdown(&mut self, id: MemberId) {
+        let node = self.node(id);
+        if let Some(p) =
+            node.postgres.as_ref().filter(|_| node.view().is_some_and(|view| view.primary() == Some(id)))
+        {
+            let clean_shutdown = p.was_stopped_cleanly(self.now());
+            self.observe(id, Actor::PostgresController, Observation::ShutdownChecked { clean_shutdown });
+        }
     }
 
     /// Stops PostgreSQL cleanly for a restart. The component that is responsible for the instance then starts it.

@@ -100,6 +100,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> (Scenario, Stage) {
         rejoin_loss_max: super::swarm_rare::rejoin_loss_max(seed),
         repoints,
         clogged_probes_time_out: true,
+        slow_is_unreachable: false,
         sweeps_at_once: sweeps_at_once(seed),
     };
     add_partial_faults(&mut scenario, stage);

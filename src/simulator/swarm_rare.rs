@@ -170,6 +170,7 @@ pub(super) fn serving_faults(stage: &Stage) -> Vec<TimedFault> {
         // The first member with PostgreSQL, starting from `first`.
         let member = stage.data.iter().find(|m| **m >= first).copied().unwrap_or(stage.data[0]);
         let how = match dice.next().below(5) {
+            0 if for_ms.is_multiple_of(2) => Unserving::StorageHangs,
             0 => Unserving::NoCommits,
             1 if for_ms.is_multiple_of(2) => Unserving::MemoryRemoved,
             1 => Unserving::NoSessions,

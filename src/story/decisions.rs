@@ -386,6 +386,21 @@ pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Descrip
             format!("{me} forwards the restart request to {}", w.name(*to)),
         ),
         Decision::RestartNoticeSent(_) => super::restart::sent(scene),
+        Decision::StopAnnounced => description(
+            Level::Info,
+            "stop announced",
+            format!("{me} tells the primary that its daemon is about to stop"),
+        ),
+        Decision::StopApproved { member } => description(
+            Level::Info,
+            "stop approved",
+            format!("{me} can keep running without the daemon of {}", w.name(*member)),
+        ),
+        Decision::VotersAwaited(_) => description(
+            Level::Warning,
+            "voters awaited",
+            format!("{me} keeps the cluster paused until enough voters can renew its lease"),
+        ),
         Decision::AutomaticRestartOrdered { .. } => description(
             Level::Warning,
             "automatic restart ordered",

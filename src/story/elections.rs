@@ -158,6 +158,10 @@ pub(super) fn abandoned(scene: &Scene<'_>, term: Option<Term>, why: &NoElection)
             super::grouped(*lacking_bytes),
             w.name(*member)
         ),
+        NoElection::FaultFollowsPrimary { member } => format!(
+            "the primary has crashed on several hosts, so it waits for PostgreSQL on {} to restart",
+            w.name(*member)
+        ),
         NoElection::NotFrozen => "it could not verify that its WAL receiver has stopped".to_owned(),
         NoElection::TooFewVotes { granted, refused, needed } => {
             let refused = match refused.as_slice() {

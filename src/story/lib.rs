@@ -203,6 +203,8 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::ReachChecked(_)
         | Observation::ArchiveHandled(_)
         | Observation::SlotsCompared { .. }
+        | Observation::StorageChecked { .. }
+        | Observation::ShutdownChecked { .. }
         | Observation::ReadinessChecked(_)
         | Observation::SettingsChanged { .. } => None,
     }
@@ -351,6 +353,9 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::HistoryRequested
         | Decision::ReadinessSent { .. }
         | Decision::SwitchoverNeeded { .. }
+        | Decision::StopAnnounced
+        | Decision::StopApproved { .. }
+        | Decision::VotersAwaited(_)
         | Decision::RosterShared { .. }
         | Decision::RosterNumberTaken { .. }
         | Decision::QuorumCommit(_)

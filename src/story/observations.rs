@@ -259,6 +259,24 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
             };
             description(Level::Info, "slots compared", text)
         }
+        Observation::StorageChecked { hangs: true } => description(
+            Level::Warning,
+            "storage checked",
+            format!("a file system of PostgreSQL on {me} hangs"),
+        ),
+        Observation::StorageChecked { hangs: false } => description(
+            Level::Info,
+            "storage checked",
+            format!("the file systems of PostgreSQL on {me} respond"),
+        ),
+        Observation::ShutdownChecked { clean_shutdown } => {
+            let how = if *clean_shutdown { "with" } else { "without" };
+            description(
+                Level::Debug,
+                "shutdown checked",
+                format!("PostgreSQL on {me} has exited {how} a clean shutdown"),
+            )
+        }
         Observation::ArchiveHandled(action) => super::archive::handled(me, *action),
         Observation::SwitchoverPrepared => switchover::prepared(scene),
         Observation::OperatorRequested(OperatorRequest::Rejoin { member, request }) => {

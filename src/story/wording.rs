@@ -344,6 +344,7 @@ fn probe_failure(failure: &ProbeFailure) -> String {
         ProbeFailure::PostmasterGone => "the postmaster exited".to_owned(),
         ProbeFailure::Other => "an error that does not show that PostgreSQL is running".to_owned(),
         ProbeFailure::NotAsked => "this member could not send the probe".to_owned(),
+        ProbeFailure::Unanswered => "connected, but timed out".to_owned(),
         ProbeFailure::NotServing => "PostgreSQL is running but not serving clients".to_owned(),
     }
 }

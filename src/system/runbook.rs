@@ -36,6 +36,8 @@ headings! {
     NoFailover = "nobody-takes-over", "No standby takes over";
     ElectionsRepeat = "elections-repeat", "Elections repeat without success";
     PrimaryNotServing = "primary-not-serving", "The primary is running but cannot serve clients";
+    PrimarySlow = "primary-slow", "The primary is slow";
+    FaultFollows = "fault-follows", "A fault follows the primary";
     Paused = "paused", "The cluster is paused";
     NeverAdopted = "never-adopted", "The cluster has no first primary yet";
     LogsLost = "logs-lost", "The event logs of most members are lost";

@@ -15,6 +15,7 @@ mod daemon_restart;
 mod damaged_wal;
 mod demo_acts;
 mod demo_cluster;
+mod disturbances;
 mod drivers;
 mod durability;
 mod endurance;

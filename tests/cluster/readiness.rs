@@ -9,7 +9,7 @@ use serde_json::Value;
 use support::{finish, healthy, signal, within};
 
 /// Returns the grants of `docs/privileges.md`, for the role that the harness created as a superuser.
-pub fn grants() -> Vec<String> {
+pub(crate) fn grants() -> Vec<String> {
     let text = include_str!("../../docs/privileges.md");
     let sql: String = text.split("```sql").skip(1).filter_map(|part| part.split("```").next()).collect();
     let lines = sql.lines().filter(|line| !line.trim_start().starts_with("--"));

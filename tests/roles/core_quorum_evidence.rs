@@ -74,8 +74,13 @@ fn a_stopped_former_primary_proves_with_the_end_of_its_wal() {
         view.sync_position(TERM)
     };
     assert_eq!(proves(|_| {}), Some(at(0x280)));
+    let recovers = |view: &mut MemberView| {
+        view.observes(Observation::PostmasterSeen { pid: 2, sealed: true });
+        promises(view);
+    };
+    assert_eq!(proves(recovers), Some(at(0x280)));
     let doubts: [fn(&mut MemberView); 9] = [
-        promises,
+        |view| view.decides(Decision::FenceOrdered { term: Term(1), why: pgfo_events::FenceReason::NoLease }),
         |view| view.leadership.tenure = Some(Term(1)),
         |view| view.local.runs = None,
         |view| view.data.strayed = true,
@@ -83,7 +88,7 @@ fn a_stopped_former_primary_proves_with_the_end_of_its_wal() {
         |view| view.instance.unidentified = Some(PostgresIdentity::OutOfSight { why: String::new() }),
         |view| view.decides(Decision::AnnouncementAdopted(announcement(2, B, lineage(1, 1)))),
         |view| {
-            view.observes(Observation::PostmasterSeen { pid: 2, sealed: true });
+            view.observes(Observation::PostmasterSeen { pid: 2, sealed: false });
             view.observes(Observation::PostmasterGone { sealed: true });
         },
         |view| {
@@ -199,6 +204,9 @@ fn only_replayed_wal_is_known_to_be_on_a_standbys_disk() {
     view.probes(B, Answer { replayed: Some(Lsn(0x280)), ..streaming(0x300) });
     view.probes(B, Answer { replayed: Some(Lsn(0x100)), ..streaming(0x300) });
     assert_eq!(view.quorum_commit.evidence.high_water, Some(at(0x280)));
+    view.observes(Observation::PostmasterSeen { pid: 2, sealed: true });
+    view.probes(B, Answer { waits_for_wal: false, receiver: false, received: None, ..streaming(0x290) });
+    assert_eq!((view.settled(), view.quorum_commit.evidence.high_water), (false, Some(at(0x290))));
 }
 
 #[test]

@@ -24,6 +24,8 @@ fn primary(policy: SyncPolicy) -> MemberView {
 /// After `millis`, a check finds the end of the WAL and the standbys' positions. Returns the members that commits should wait for.
 fn after(view: &mut MemberView, millis: u64, wal_end: u64, flushed: &[(MemberId, u64)]) -> Vec<MemberId> {
     view.waits(millis);
+    // The renewals that these tests omit are no blip (Q14).
+    view.disturbances = MemberView::new(view.settings.clone()).disturbances;
     let setting = view.quorum_commit.setting.report.as_ref().map_or(Blocked, |report| report.setting.clone());
     view.finds(None, SyncReport { wal_end: Lsn(wal_end), senders: senders(flushed), ..report(setting) });
     confirming(view)

@@ -118,8 +118,7 @@ fn t7_t8_a_primary_that_hangs_is_replaced_within_seconds() {
     // It accepts connections and answers nothing, with the host alive (SIGSTOP), and with its packets dropped.
     let hung = (20_000, Fault::FreezePostgres { member: A, for_ms: 60_000 });
     let dropped = split(&[A], &[B, C], 20_000, 60_000);
-    let slow = (20_000, Fault::SlowPostgres { member: A, by_ms: 5_000, for_ms: 60_000 });
-    for fault in [hung, dropped, slow] {
+    for fault in [hung, dropped] {
         play(&scenario(with_witness(), vec![fault.clone()]), |o, w| {
             once_within(o, &when!(o, B, HostEvent::Promoted), 20_000.0, 8_500.0);
             let fences = when!(o, A, HostEvent::FenceBegan { .. });

@@ -18,7 +18,7 @@ impl Tools {
     pub(super) async fn freeze(&self, term: Term) {
         let outcome = self.freeze_now().await;
         if outcome == FreezeOutcome::NothingRuns {
-            self.report_wal_end().await;
+            self.report_wal_end(false).await;
         }
         self.observer.report(Observation::FreezeCompleted { term, outcome }).await;
     }

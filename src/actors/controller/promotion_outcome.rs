@@ -44,7 +44,7 @@ impl Tools {
         self.date(&fence).await;
         // E14: a service manager may start PostgreSQL again before a candidate asks where its WAL ends.
         if fence.outcome.nothing_left {
-            self.report_wal_end().await;
+            self.report_wal_end(true).await;
         }
         self.observer.report(Observation::FenceCompleted(fence.outcome)).await;
         let Some(Attempt { term, known, .. }) = ended else { return };

@@ -67,7 +67,10 @@ impl Promoter {
         let evidence = self.evidence(*term, own, answers);
         // E16: this member has every acknowledged commit, and its own timeline cannot be continued with any other WAL.
         if promoted.is_some() {
-            let skips_timeline = evidence.skips_timeline(self.view.me(), own);
+            // Q13: its promotion has skipped any newer timeline already, and its attempts would keep the members there from winning.
+            let has_skipped = self.view.revision >= 12
+                && self.view.announced().is_some_and(|newest| own.lineage < newest.lineage);
+            let skips_timeline = has_skipped || evidence.skips_timeline(self.view.me(), own);
             let extensions = VoteExtensions { skips_timeline, ..VoteExtensions::default() };
             return self.request_votes_with(*term, CandidacyKind::Failover, Some(own), None, extensions, out);
         }

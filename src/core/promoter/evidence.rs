@@ -51,7 +51,7 @@ impl Promoter {
         Attempt {
             is_named: tries.named,
             is_successor: self.is_successor(),
-            was_yielded_to: tries.preferred,
+            was_yielded_to: tries.preferred || self.view.keeps_role(),
             yields: tries.yields,
             has_fetch_failed: tries.accepts_loss,
             has_waited: self.has_waited_for_freezes(),

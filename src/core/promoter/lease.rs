@@ -2,7 +2,7 @@
 
 use super::candidate::Phase;
 use super::{Promoter, decided, guard_said};
-use crate::{BootNanos, MemberView, Plant, Quorum, kth_largest, planted};
+use crate::{BootNanos, MemberView, Nanos, Plant, Quorum, kth_largest, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Deadline, Decision, Event, FenceReason, GuardReport, LeaseAsk, MemberId, Message, Observation,
@@ -90,7 +90,12 @@ impl LeaseHolder {
 
 /// Returns when a grant for this request expires. The time counts from sending the request, not from receiving the grant (L1).
 pub(super) fn counts_until(echo: &LeaseAsk) -> BootNanos {
-    echo.sent_at.plus_nanos(echo.duration.0 / 100 * LEASE_PERCENT)
+    echo.sent_at.plus_nanos(counted(echo.duration).0)
+}
+
+/// Returns the part of a promise that its holder relies on.
+pub(super) const fn counted(promise: Nanos) -> Nanos {
+    Nanos(promise.0 / 100 * LEASE_PERCENT)
 }
 
 impl Promoter {

@@ -5,6 +5,7 @@
 //! decisions (`apply`). The rules in its file make the decisions, and may read all machines. `AutomaticRejoin` and `Repoint` decide
 //! from their own state and the view alone.
 
+mod absence;
 mod automatic_rejoin;
 mod candidacy;
 mod candidate;
@@ -253,8 +254,9 @@ impl Machine for Promoter {
         if self.is_inactive() {
             if matches!(record.event, Event::Observed(Observation::OperatorRequested(OperatorRequest::Stop)))
             {
-                out.push(Event::Decided(Decision::StopAllowed));
+                out.extend(self.stop_as_voter().map(decided));
             }
+            self.decide_absence(record, out);
             self.decide_request(record, out);
             return self.decide_forced_adoption(&record.event, out);
         }
@@ -279,6 +281,7 @@ impl Machine for Promoter {
                 self.answer_planned_pause(d, record.wall, out);
             }
         }
+        self.decide_absence(record, out);
         self.decide_request(record, out);
         self.decide_forced_adoption(&record.event, out);
     }

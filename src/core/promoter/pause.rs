@@ -92,7 +92,7 @@ impl Promoter {
         Ok(())
     }
 
-    fn may_pause(&self) -> RequestAnswer {
+    pub(super) fn may_pause(&self) -> RequestAnswer {
         let view = &self.view;
         if view.primary() != Some(view.me()) || view.leadership.tenure != Some(view.announced_term()) {
             return Err(RequestRefusal::NotPrimary);
@@ -106,7 +106,14 @@ impl Promoter {
         Ok(())
     }
 
-    fn begin_pause(&self, since: WallNanos, until: WallNanos, by: &str, why: &str, out: &mut Vec<Event>) {
+    pub(super) fn begin_pause(
+        &self,
+        since: WallNanos,
+        until: WallNanos,
+        by: &str,
+        why: &str,
+        out: &mut Vec<Event>,
+    ) -> PauseId {
         let view = &self.view;
         // A pause that still protects the primary is extended. A new pause would replace it before any member had agreed to
         // the new one.
@@ -121,6 +128,7 @@ impl Promoter {
             // The guard may already have been armed for the lease that was to follow the pause.
             begin_again(pause, out);
         }
+        pause
     }
 
     pub(super) fn resume_on_request(
@@ -141,7 +149,7 @@ impl Promoter {
     }
 
     /// The operator resumes, so the pause expires now.
-    fn resume(&self, pause: PauseId, now: WallNanos, out: &mut Vec<Event>) {
+    pub(super) fn resume(&self, pause: PauseId, now: WallNanos, out: &mut Vec<Event>) {
         let view = &self.view;
         let planned = view.pauses.planned_pause.as_ref().filter(|p| view.hands_off() && p.pause == pause);
         match planned {
@@ -183,6 +191,9 @@ impl Promoter {
             return;
         }
         if view.hands_off() {
+            if self.review_absence(now, out) {
+                return;
+            }
             let starts = self.starting.restarts() || !self.is_vain();
             let heartbeats = if starts { SETTLES_HEARTBEATS } else { STARTS_HEARTBEATS };
             let patience = heartbeats * self.settings().heartbeat_interval.0;
@@ -199,7 +210,9 @@ impl Promoter {
             }
         } else if planned.pause.term < view.announced_term() && view.planned_pause_over_for(now).is_none() {
             // E9: the primary was re-elected in the meantime, which ends the pause agreed in the previous term.
-            if self.may_pause().is_ok() {
+            if self.may_pause().is_ok() && view.awaits_voters() {
+                self.await_voters(now, out);
+            } else if self.may_pause().is_ok() {
                 self.begin_pause(now, planned.until, &planned.by, &planned.why, out);
             }
         } else {

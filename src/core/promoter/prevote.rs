@@ -140,6 +140,9 @@ impl Promoter {
             out.push(decided(Decision::CandidacyWithheld { why, holders, rank }));
             return;
         }
+        if let Some(member) = self.view.returning_primary().filter(|_| !self.is_named()) {
+            return self.abandon(None, NoElection::FaultFollowsPrimary { member }, out);
+        }
         // The last probe may be a heartbeat old, so the first attempt continues to the freeze, which finds the exact position.
         let exact = self
             .view
@@ -161,6 +164,7 @@ impl Promoter {
         // has no position to be ranked by (Q3).
         let first = self.candidate.tries.preferred
             || self.is_successor()
+            || self.view.keeps_role()
             || self.view.unannounced_promotion().is_some();
         let ranked = if first { 0 } else { u64::from(rank) * self.settings().rank_delay.0 };
         let delay = ranked.max(self.successor_head_start().0);
@@ -257,7 +261,12 @@ impl Promoter {
                 Ok(()) => answers.get(&p.member).is_some_and(silent),
                 Err(why) => matches!(why, Unelectable::PostgresDown | Unelectable::Unsettled),
             };
-            just_started && p.position > own
+            // Q3: the proof shows whether the former primary's further WAL has an acknowledged commit.
+            let view = &self.view;
+            let is_judged_by_proof = view.revision >= 12
+                && view.binding_sync_state().is_some()
+                && view.primary() == Some(p.member);
+            just_started && p.position > own && !is_judged_by_proof
         };
         placements.iter().find(starts).and_then(|p| Some((p.member, p.position?)))
     }

@@ -228,7 +228,7 @@ impl Promoter {
         }
     }
 
-    fn stop(&self, out: &mut Vec<Event>) {
+    pub(super) fn stop(&self, out: &mut Vec<Event>) {
         if self.view.hands_off() && self.departure.pausing.is_none() {
             // M5: the guard is already disarmed, so it does not matter which members are reachable now.
             return out.push(decided(Decision::StopAllowed));
@@ -241,7 +241,7 @@ impl Promoter {
         let view = &self.view;
         let runs = view.leases() && view.local.runs != Some(false) && !self.orders.fencing;
         let Some(term) = view.leadership.tenure.filter(|_| runs) else {
-            return out.push(decided(Decision::StopAllowed));
+            return out.extend(self.stop_as_voter().map(decided));
         };
         // G2: a pause in the middle of a switchover would leave no member able to take over.
         if view.health.log_stalled || !view.registered() || self.starting.returns() {

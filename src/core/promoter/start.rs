@@ -185,6 +185,6 @@ impl Promoter {
         let calm = CALM_HEARTBEATS * view.settings.heartbeat_interval.0;
         // No election follows the restart of a standby, or of a primary during its pause, and clients are waiting.
         let wanted = self.starting.restarts() && (view.hands_off() || view.primary() != Some(view.me()));
-        if view.hears_quorum() && !wanted { Nanos(calm) } else { Nanos(0) }
+        if view.hears_quorum() && !wanted && !view.keeps_role() { Nanos(calm) } else { Nanos(0) }
     }
 }

@@ -45,6 +45,7 @@ impl MemberView {
         self.fold_elections(&record.event);
         self.fold_reach(&record.event);
         self.fold_sessions(&record.event);
+        self.fold_disturbances(&record.event);
         self.track_outage(&record.event);
         self.fold_quorum_commit(record);
     }
@@ -157,7 +158,7 @@ impl MemberView {
                 }
             }
             Observation::FreezeCompleted { term, outcome } => {
-                let mut outcome = outcome.clone();
+                let mut outcome = self.freeze_outcome(outcome);
                 if outcome.frozen().is_some_and(|f| f.received == Some(false)) {
                     self.local.receiver_ran_in = None;
                 }

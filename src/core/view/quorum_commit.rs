@@ -107,9 +107,13 @@ impl MemberView {
     /// Q2: returns whether a blocking set has accepted the newest state, which this member recorded. During a change of voters,
     /// that takes a blocking set of each list.
     pub fn sync_state_is_in_force(&self) -> bool {
+        self.is_blocking(|member| self.quorum_commit.accepted_by.contains(&member))
+    }
+
+    /// Returns whether every quorum has one of these members.
+    pub fn is_blocking(&self, of: impl Fn(MemberId) -> bool) -> bool {
         let blocks = |voters: &[MemberId]| {
-            let accepted = voters.iter().filter(|m| self.quorum_commit.accepted_by.contains(m)).count();
-            accepted >= Quorum { voters: voters.len() }.blocking()
+            voters.iter().filter(|m| of(**m)).count() >= Quorum { voters: voters.len() }.blocking()
         };
         let voters: Vec<MemberId> = self.settings.ids().filter(|m| self.settings.votes(*m)).collect();
         blocks(&voters) && blocks(self.voters_before())

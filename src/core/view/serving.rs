@@ -4,7 +4,8 @@
 use super::MemberView;
 use crate::{BootNanos, Nanos, Plant, planted};
 use pgfo_events::{
-    Decision, Event, Heartbeat, MemberId, Observation, ProbeReport, Service, SignOfLife, Unelectable,
+    Decision, Event, Heartbeat, MemberId, Observation, PrimaryFault, ProbeReport, Service, SignOfLife,
+    Unelectable,
 };
 use serde::{Deserialize, Serialize};
 
@@ -110,7 +111,13 @@ impl MemberView {
     /// Returns whether the local instance is the announced primary, is alive, has not served for longer than allowed, and can
     /// be replaced.
     pub fn fails_to_serve(&self) -> bool {
-        self.own_unserved().is_some_and(|u| self.now >= u.ends())
+        // D5: the test commit may be waiting behind those of the clients.
+        let is_slow = |u: Unserved| {
+            u.service == Service::NoCommit
+                && self.primary_commits(Nanos(u.allowed.0 / 2))
+                && !self.storage_hangs()
+        };
+        self.own_unserved().is_some_and(|u| self.now >= u.ends() && !is_slow(u))
             && self.leadership.tenure.is_some_and(|term| term == self.announced_term())
             && self.can_be_replaced()
             && !planted(Plant::AliveIsServing)
@@ -118,13 +125,32 @@ impl MemberView {
 
     /// Returns whether the other members would elect a new primary if the local instance stopped. That needs a standby that
     /// runs for election automatically, and a quorum that can vote. PostgreSQL is left alone in manual mode, during a pause,
-    /// and if either is missing.
+    /// if either is missing, and for a stall that would follow the role (E19).
     pub fn can_be_replaced(&self) -> bool {
-        let is_valid = |m| self.heard_in_term(m).is_some_and(|h| h.electable.is_ok());
+        self.can_be_replaced_by(|member| self.as_successor(member) == Some(Ok(())))
+    }
+
+    pub(super) fn can_be_replaced_by(&self, succeeds: impl Fn(MemberId) -> bool) -> bool {
+        let stalls = self
+            .own_unserved()
+            .map_or(self.primary_unanswered_for().is_some(), |u| u.service == Service::NoCommit);
         // The other members' last heartbeats may be from before the pause.
         self.pauses.paused.is_none()
-            && self.settings.others().any(is_valid)
+            && self.settings.others().any(succeeds)
             && self.is_quorum(|m| self.is_able(m))
+            && !(stalls && self.follows_primary(PrimaryFault::Stall))
+    }
+
+    /// Returns a member's electability, unless it is unreachable or its storage would not let it serve.
+    fn as_successor(&self, member: MemberId) -> Option<Result<(), Unelectable>> {
+        let electable =
+            if member == self.me() { self.electable() } else { self.heard_in_term(member)?.electable };
+        (!self.has_stalled_storage(member)).then_some(electable)
+    }
+
+    /// Returns whether a member could take over, if need be at the operator's command. That command needs the lease to end.
+    pub(crate) fn could_be_adopted(&self, member: MemberId) -> bool {
+        matches!(self.as_successor(member), Some(Ok(()) | Err(Unelectable::Manual)))
     }
 
     /// Folds a record that the rest of the view has folded already.

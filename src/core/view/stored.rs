@@ -2,6 +2,7 @@
 //! the view may change. This layout may change only by a field that is omitted while it has its default value.
 
 use super::claim::Claim;
+use super::disturbances::Disturbances;
 use super::earlier_position::PrimarySamples;
 use super::elections::Elections;
 use super::former_primary::Outage;
@@ -140,6 +141,8 @@ pub(super) struct Stored {
     reach: LocalReach,
     #[serde(default, skip_serializing_if = "Elections::is_default")]
     elections: Elections,
+    #[serde(default, skip_serializing_if = "Disturbances::is_default")]
+    disturbances: Disturbances,
     #[serde(default, skip_serializing_if = "Claim::is_default")]
     claim: Claim,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -171,6 +174,7 @@ impl From<MemberView> for Stored {
             data,
             reach,
             elections,
+            disturbances,
         } = view;
         let Health {
             log_stalled,
@@ -313,6 +317,7 @@ impl From<MemberView> for Stored {
             quorum_commit,
             reach,
             elections,
+            disturbances,
         }
     }
 }
@@ -332,6 +337,7 @@ impl From<Stored> for MemberView {
             quorum_commit: s.quorum_commit,
             reach: s.reach,
             elections: s.elections,
+            disturbances: s.disturbances,
             health: Health {
                 log_stalled: s.log_stalled,
                 quarantined: s.quarantined,

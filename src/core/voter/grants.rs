@@ -113,6 +113,8 @@ impl Voter {
             && view.pauses.paused.is_none()
             && view.primary_status.verdict.is_down()
             && view.quorum_holds_down()
+            // D5: without a successor, the end of the lease would only cut off the clients that still reach the primary.
+            && (view.revision < 12 || view.holders_of_down().contains(&from) || view.settings.ids().any(|m| view.could_be_adopted(m)))
         {
             let holders = u8::try_from(view.holders_of_down().len()).unwrap_or(u8::MAX);
             return Some(Refusal::QuorumHoldsDown { holders });

@@ -6,7 +6,7 @@ use super::{command_checks, duplicates};
 use crate::certificate;
 use crate::credentials::Credentials;
 use actix::Addr;
-use pgfo_actors::{GetView, GuardSeen, Observer, PoolersSeen, Sequencer, StorageWatch, sleep_about};
+use pgfo_actors::{GetView, GuardSeen, Observer, PoolersSeen, Sequencer, sleep_about};
 use pgfo_api::http_endpoint::HttpEndpoint;
 use pgfo_api::reload::NotApplied;
 use pgfo_config::{Config, FencingMode};
@@ -44,7 +44,6 @@ pub(crate) struct OwnParts {
     pub(crate) refused_reload: watch::Receiver<Option<NotApplied>>,
     pub(crate) saved_config: SavedConfig,
     pub(crate) upkeep: watch::Receiver<Option<String>>,
-    pub(crate) storage: StorageWatch,
     /// The state of the connection poolers, while this member is the primary.
     pub(crate) poolers: watch::Receiver<PoolersSeen>,
     pub(crate) peers: certificate::Peers,
@@ -88,7 +87,8 @@ impl OwnParts {
                 .map(|problem| Finding::new(Check::Certificate, problem, certificate::REMEDY)),
         );
         let data = config.postgres.as_ref().map(|postgres| &postgres.data_directory);
-        found.extend(data.filter(|data| self.storage.poll(data).is_some()).map(|data| {
+        let hangs = self.sequencer.send(GetView).await.is_ok_and(|view| view.storage_hangs());
+        found.extend(data.filter(|_| hangs).map(|data| {
             let what = format!("a file system used by PostgreSQL in {} hangs", data.display());
             let remedy = "check its storage and the kernel log, or thaw it with `fsfreeze -u`";
             Finding::new(Check::Storage, what, remedy)

@@ -125,6 +125,7 @@ pub(crate) fn faults(
     };
     found.extend(view.settings.ids().zip(members).filter(is_expected).flat_map(of_member));
     found.extend(of_sync);
+    found.extend(super::disturbances::faults(view, primary));
     found.extend(super::losses::faults(view));
     found.extend(readiness::faults(view));
     found.extend(inputs.certificate.clone().map(|why| HealthFault::new(Heading::CertificateExpires, why)));
@@ -248,7 +249,8 @@ fn paused(view: &MemberView, primary: Option<MemberId>) -> Option<String> {
             }
         };
         let who = pgfo_story::planned(planned);
-        return Some(format!("paused {who}: automatic failover is off; `pgfo resume` ends the pause{more}"));
+        let end = if view.awaits_voters() { "" } else { "; `pgfo resume` ends the pause" };
+        return Some(format!("paused {who}: automatic failover is off{end}{more}"));
     }
     let lost = match primary {
         Some(_) => "",

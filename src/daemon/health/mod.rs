@@ -3,6 +3,7 @@
 pub(super) mod ahead;
 pub(super) mod command_checks;
 pub(super) mod components;
+pub(crate) mod disturbances;
 mod duplicates;
 pub(super) mod exposure;
 pub(super) mod faults;

@@ -32,6 +32,13 @@ pub(crate) fn last_known(view: &MemberView) -> String {
             None => format!("{} unreachable since this daemon started", name(m)),
         })
         .collect();
+    if view.awaits_voters() && view.hands_off() {
+        return format!(
+            "{me} cannot reach a quorum ({}), but stays the primary, because it paused the cluster before the last voter \
+             stopped; start the daemons of those members",
+            silent.join(", ")
+        );
+    }
     let knew = match view.announced() {
         Some(a) if a.primary == view.me() => {
             format!("at the last contact it was itself the primary of term {}", a.term)

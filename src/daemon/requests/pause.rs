@@ -96,6 +96,13 @@ pub(super) async fn resume(
             ),
         ));
     }
+    if view.awaits_voters() && !view.is_blocking(|member| view.reaches(member)) {
+        return Err(ControlError::new(
+            "voters-missing",
+            "too few voters are running to grant the primary's lease",
+            "start the daemons of the other members; the pause then ends by itself",
+        ));
+    }
     if has_other_data(view, pause.primary) {
         return Err(other_data_refusal(view, pause.primary));
     }

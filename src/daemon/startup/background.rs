@@ -27,8 +27,8 @@ use crate::tasks::standby_settings;
 use crate::tasks::{vip, vip_clients};
 use crate::wal_store::{self, LoginChecks, OwnWal, SharedFiles, StoreParts, StoreTask};
 use pgfo_actors::{
-    PoolerDrivers, StorageWatch, Watchdog, beat, listen_to_peers, run_readiness_checks, sleep_about,
-    spawn_vital, watch_postmaster,
+    PoolerDrivers, Watchdog, beat, listen_to_peers, run_readiness_checks, sleep_about, spawn_vital,
+    watch_postmaster,
 };
 use pgfo_api::call::CallError;
 use pgfo_config::Config;
@@ -199,7 +199,6 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
         refused_reload: parts.refused_reload.subscribe(),
         saved_config: SavedConfig::new(&parts.path),
         upkeep: keeper.trouble(),
-        storage: StorageWatch::default(),
         poolers: parts.poolers_seen.subscribe(),
         peers: parts.peers.clone(),
         credentials: Rc::clone(&parts.credentials),

@@ -98,7 +98,7 @@ impl OwnWal {
             format!("replay has stopped at damaged WAL at {at}, but the WAL ends at {end}"),
         );
         let remedy = format!(
-            "check the storage of pg_wal; pgfo fetches that WAL from another member after failover.follow_timeout, or in an election; \
+            "check the storage of pg_wal; pgfo fetches that WAL from another member within failover.follow_timeout, or in an election; \
              if no member has an intact copy, run `pgfo rejoin {name} --rebuild`, or `pgfo adopt {name} --accept-data-loss` if no \
              primary can be elected"
         );

@@ -51,6 +51,8 @@ pub enum ProbeFailure {
     NotAsked,
     /// The instance is running but not serving clients (I4).
     NotServing,
+    /// PostgreSQL did not answer in time, although its host accepted the new connection or its local postmaster is running (D5).
+    Unanswered,
 }
 
 /// Errors that fail a probe but show that PostgreSQL is running (D2).

@@ -54,9 +54,12 @@ impl Status {
         })
     }
 
-    /// Returns whether the cluster is healthy, or would be if the operator acknowledged the commits that a failover lost.
+    /// Returns whether the cluster is healthy, or would be if the operator acknowledged the commits that a failover lost, and the
+    /// injected crashes were forgotten.
     pub fn is_restored(&self) -> bool {
-        let only_losses = |faults: &Vec<Value>| faults.iter().all(|fault| fault["kind"] == "commits-lost");
+        let only_losses = |faults: &Vec<Value>| {
+            faults.iter().all(|fault| fault["kind"] == "commits-lost" || fault["kind"] == "fault-follows")
+        };
         self.exit_code == 0 || self.exit_code == 1 && self.raw["faults"].as_array().is_some_and(only_losses)
     }
 

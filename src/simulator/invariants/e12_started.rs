@@ -20,6 +20,7 @@ const UNIT_HAS: Nanos = Nanos::from_millis(30_000);
 #[derive(Default)]
 struct Started {
     daemon_since: BTreeMap<MemberId, SimNanos>,
+    alive_at: BTreeMap<MemberId, SimNanos>,
     down_since: BTreeMap<MemberId, SimNanos>,
     apart_since: BTreeMap<MemberId, SimNanos>,
     /// The end and the length of the last period without a quorum.
@@ -39,7 +40,12 @@ impl Started {
         }
         let now = world.now();
         for node in &world.nodes {
-            if node.postgres.as_ref().is_some_and(|p| !p.lives() && now >= p.stopped_until) {
+            // pgfo does not start an instance that the operator has stopped.
+            let Some(p) = &node.postgres else { continue };
+            if p.lives() {
+                self.alive_at.insert(node.id, now);
+            }
+            if !p.lives() && self.alive_at.get(&node.id).is_some_and(|at| *at >= p.stopped_until) {
                 self.down_since.entry(node.id).or_insert(now);
             } else {
                 self.down_since.remove(&node.id);

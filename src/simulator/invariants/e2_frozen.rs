@@ -45,6 +45,9 @@ fn streams(node: &Node, probe_deadline: Nanos) -> Option<(Run, SimNanos)> {
         p.frozen.until,
         p.crowded_until,
         p.locked_until,
+        p.unserved
+            .filter(|it| it.run == p.run && it.how == crate::Unserving::MemoryRemoved)
+            .map_or(SimNanos(0), |it| it.until),
         unanswered_until,
         p.full_until,
         node.losing.iter().map(|(_, _, until)| *until).max().unwrap_or_default(),

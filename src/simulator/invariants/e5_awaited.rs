@@ -72,7 +72,12 @@ impl BetterAwaited {
         let starts = |p: &&Placement| {
             matches!(p.electable, Err(Unelectable::PostgresDown | Unelectable::Unsettled)) && p.position > own
         };
-        let Some(better) = placements.iter().find(starts) else { return Ok(()) };
+        // Q3: with quorum commit, the proof decides whether the former primary is needed.
+        let Some(view) = world.node(member).view() else { return Ok(()) };
+        let former = view.binding_sync_state().and(view.primary());
+        let Some(better) = placements.iter().filter(|p| Some(p.member) != former).find(starts) else {
+            return Ok(());
+        };
         let waited = self.since.get(&member).map_or(0, |since| world.now().since(*since).0);
         // The member's clock may run 1 % fast.
         if waited >= world.node(member).settings.lease_duration.0 / 100 * 98 {

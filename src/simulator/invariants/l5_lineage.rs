@@ -7,7 +7,7 @@
 use super::{ALL, Fact, Invariant, World};
 use crate::postgres::BranchId;
 use pgfo_core::Quorum;
-use pgfo_events::{CandidacyKind, Decision, MemberId, Message, Term};
+use pgfo_events::{CandidacyKind, Decision, MemberId, Message, SyncDecision, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An announced primary.
@@ -25,7 +25,8 @@ struct Announced {
 type Primaries = BTreeMap<Term, Announced>;
 
 pub(super) fn invariant() -> Invariant {
-    let mut primaries = Primaries::new();
+    // A winner that crashes at once has no view that would show its proof.
+    let (mut primaries, mut proven) = (Primaries::new(), BTreeSet::new());
     let says = "if a blocking set kept a primary writable, no member is elected that lacks the history of that primary";
     Invariant::new("L5", ALL, says, move |world, fact| {
         match fact {
@@ -41,7 +42,7 @@ pub(super) fn invariant() -> Invariant {
                 // E10: the operator's choice replaces the comparison, including the comparison with earlier primaries.
                 if kind.is_by_name() {
                     primaries.clear();
-                } else if *kind == CandidacyKind::Failover && is_proven(world, *member, *term) {
+                } else if *kind == CandidacyKind::Failover && proven.contains(&(*member, *term)) {
                     let tip = world.node(*member).postgres.as_ref().map(|p| p.branch).unwrap_or_default();
                     primaries.retain(|_, a| world.histories.shared(a.branch, tip).is_some());
                 } else if *kind == CandidacyKind::Failover {
@@ -64,6 +65,9 @@ pub(super) fn invariant() -> Invariant {
                     a.granted.insert(*from);
                 }
             }
+            Fact::Decided { member, decision: Decision::QuorumCommit(SyncDecision::Proven(proof)) } => {
+                proven.insert((*member, proof.term));
+            }
             Fact::LogLost { member, .. } => {
                 for a in primaries.values_mut() {
                     a.granted.remove(member);
@@ -73,11 +77,6 @@ pub(super) fn invariant() -> Invariant {
         }
         Ok(())
     })
-}
-
-fn is_proven(world: &World, winner: MemberId, term: Term) -> bool {
-    let proven = world.node(winner).view().and_then(|view| view.quorum_commit.evidence.proven);
-    proven.is_some_and(|(proven_in, _)| proven_in == term)
 }
 
 fn judge(primaries: &Primaries, world: &World, winner: MemberId, term: Term) -> Result<(), String> {

@@ -6,6 +6,7 @@ mod e12_started;
 mod e13_stray;
 mod e14_stale;
 mod e18_replayed;
+mod e19_recurrence;
 mod e1_sees;
 mod e2_frozen;
 mod e3_spoilt;
@@ -17,6 +18,7 @@ mod h2_one_per_cause;
 mod h3_ping_pong;
 mod h4_early;
 mod h5_failed_winner;
+mod h6_needless_fence;
 mod i1_shown;
 mod i4_serving;
 mod i5_clones;
@@ -39,6 +41,7 @@ mod o3_changed_data;
 mod q10_on_history;
 mod q11_stall;
 mod q12_fetched;
+mod q14_blip;
 mod q2_new_log;
 mod q3_acknowledged;
 mod q7_strict;
@@ -220,6 +223,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         e12_started::invariant(),
         e14_stale::invariant(),
         e18_replayed::invariant(),
+        e19_recurrence::invariant(),
         g4_successor::invariant(),
         g6_reachable::invariant(),
         q2_new_log::invariant(),
@@ -229,6 +233,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         q10_on_history::invariant(),
         q11_stall::invariant(),
         q12_fetched::invariant(),
+        q14_blip::invariant(),
         r1_rejoin::invariant(),
         r2_one_rejoin::invariant(),
         r4_discard::invariant(),
@@ -240,6 +245,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         h3_ping_pong::invariant(),
         h4_early::invariant(),
         h5_failed_winner::invariant(),
+        h6_needless_fence::invariant(),
         i4_serving::invariant(),
         i1_shown::invariant(),
         i5_clones::invariant(),

@@ -5,13 +5,14 @@
 
 use super::{Fact, Invariant, REST};
 use crate::postgres::BranchId;
-use pgfo_events::{CandidacyKind, Decision, MemberId, Term};
-use std::collections::BTreeMap;
+use pgfo_events::{CandidacyKind, Decision, MemberId, SyncDecision, Term};
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn invariant() -> Invariant {
     // Whether each vote compared a position, and the term in which each branch was first announced.
     let mut votes: BTreeMap<(MemberId, Term), bool> = BTreeMap::new();
     let mut announced: BTreeMap<BranchId, Term> = BTreeMap::new();
+    let mut proven = BTreeSet::new();
     let says = "the promoted standby has at least as much WAL as every voter that elected it";
     Invariant::new("S6", REST, says, move |world, fact| {
         let Fact::Decided { member, decision } = fact else { return Ok(()) };
@@ -35,7 +36,8 @@ pub(super) fn invariant() -> Invariant {
                     };
                     let lines = |b| std::iter::successors(Some(b), |b| left(*b));
                     let opened = |b| lines(b).find_map(|b| announced.get(&b).copied()).unwrap_or_default();
-                    if opened(p.branch) > opened(winner.branch) {
+                    // Q13: a proven winner may skip a timeline. Q3 and Q8 check that it had no commit.
+                    if opened(p.branch) > opened(winner.branch) && !proven.contains(&(*member, *term)) {
                         return Err(format!("voter m{} is on a newer history than the winner", voter.0));
                     }
                     if p.branch == winner.branch && p.intact_until() > winner.lsn {
@@ -44,6 +46,7 @@ pub(super) fn invariant() -> Invariant {
                     }
                 }
             }
+            Decision::QuorumCommit(SyncDecision::Proven(proof)) => _ = proven.insert((*member, proof.term)),
             Decision::PrimaryAnnounced(a) => {
                 if let Some(p) = &world.node(*member).postgres {
                     announced.entry(p.branch).or_insert(a.term);

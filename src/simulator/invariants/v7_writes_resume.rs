@@ -18,15 +18,21 @@ const LATE_AFTER_MS: u64 = 3_000;
 pub(super) fn invariant() -> Invariant {
     let mut since = SimNanos(0);
     let mut acknowledged_at = SimNanos(0);
+    let mut had_choice = false;
     let says =
         "with quorum commit, writes resume within a bound if a majority and a complete copy are reachable";
     Invariant::new("V7", &[Hearing::Tick, Hearing::Commit, Hearing::Rest], says, move |world, fact| {
         let (now, idle) = (world.now(), world.now().since(since));
         match fact {
             Fact::Acknowledged { .. } => (since, acknowledged_at) = (now, now),
+            Fact::Decided { decision: pgfo_events::Decision::ElectionWon { .. }, .. } => {
+                had_choice = could_commit(world)
+            }
             Fact::FaultBegan(_) | Fact::Healed => since = now,
             Fact::Tick if idle < Nanos::from_millis(world.scenario.write_every_ms) => {}
-            Fact::Tick if !could_commit(world) || winner_replays(world, acknowledged_at) => since = now,
+            Fact::Tick if !could_commit(world) || winner_replays(world, acknowledged_at, had_choice) => {
+                since = now
+            }
             Fact::Tick if idle > resumes_within(&world.scenario) => {
                 return Err(format!("no commit has been acknowledged for {idle}"));
             }
@@ -36,13 +42,14 @@ pub(super) fn invariant() -> Invariant {
     })
 }
 
-/// Returns whether a winner is replaying its WAL, and became slow too shortly before the outage for the members to know (E15).
-fn winner_replays(world: &World, outage_began: SimNanos) -> bool {
+/// Returns whether a winner is replaying its WAL, and was the only choice or became slow too shortly before the outage for the
+/// members to know (E15).
+fn winner_replays(world: &World, outage_began: SimNanos, had_choice: bool) -> bool {
     let noticed_ms = LATE_AFTER_MS + 2 * world.scenario.timings.heartbeat_ms;
     world.scenario.faults.iter().any(|timed| {
         let Fault::SlowReplay { member, .. } = timed.fault else { return false };
         let node = world.node(member);
-        SimNanos::from_millis(timed.at_ms + noticed_ms) > outage_began
+        (!had_choice || SimNanos::from_millis(timed.at_ms + noticed_ms) > outage_began)
             && node.view().is_some_and(|view| view.leadership.tenure.is_some())
             && node.postgres.as_ref().is_some_and(|p| p.in_recovery && p.slow_replay.is_some())
     })
@@ -126,7 +133,11 @@ fn can_confirm(world: &World, view: &MemberView, node: &Node, place: (BranchId, 
         .as_ref()
         .is_some_and(|store| store.failure(world.now()).is_none() && store.size_max > 1 << 20);
     let follows = known_standby(world, node).is_some_and(|(own, p)| {
-        world.histories.fit(p.branch, p.lsn, place.0, place.1) == Fit::Streams && !own.diverged()
+        // E3: a member that the operator named may not have known which history it forked from. Its standbys then need a rejoin.
+        let needs_rejoin = super::is_named(world) && own.past_fork_bytes().is_none();
+        world.histories.fit(p.branch, p.lsn, place.0, place.1) == Fit::Streams
+            && !own.diverged()
+            && !needs_rejoin
     });
     let is_willing = node.view().is_some_and(MemberView::registered) && !node.settings.extensions.nosync;
     view.votes(node.id) && is_willing && (stores || follows)

@@ -183,6 +183,7 @@ impl Noted {
                 NoElection::NotFrozen
                 | NoElection::NotElectable(_)
                 | NoElection::MayLackCommits { .. }
+                | NoElection::FaultFollowsPrimary { .. }
                 | NoElection::OldPrimaryRestarts { .. } => None,
             },
             Decision::ElectionPlanned { free_at, .. } => Mark::PromisesAwaited.when(*free_at > now),

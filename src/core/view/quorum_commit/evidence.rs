@@ -4,8 +4,8 @@
 use crate::{BootNanos, MemberView, Plant, TAKEOVER_GAP_MAX, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    Announcement, Answer, BootId, Decision, Event, Heartbeat, Lsn, MemberId, Message, Observation, Position,
-    ProbeReport, SyncDecision, SyncMessage, SyncObservation, SyncProof, Term,
+    Announcement, Answer, BootId, Decision, Event, FreezeOutcome, Heartbeat, Lsn, MemberId, Message,
+    Observation, Position, ProbeReport, SyncDecision, SyncMessage, SyncObservation, SyncProof, Term,
 };
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +30,7 @@ pub struct Evidence {
     pub gone_back: Option<GoneBack>,
     /// The boot in which PostgreSQL last ran with `fsync = off`.
     pub unsynced_in: Option<BootId>,
-    /// The end of the stopped former primary's WAL, as read for the current freeze.
+    /// The end of the stopped former primary's WAL, as read since it last accepted writes.
     pub wal_end: Option<Lsn>,
     /// The source of the fetch in progress, and the end of the local WAL at its beginning.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -152,9 +152,26 @@ impl MemberView {
     fn stopped_primary_position(&self) -> Option<Position> {
         let lineage = self.announced().filter(|winner| winner.primary == self.me())?.lineage;
         let intact = self.data.lineage == Some(lineage) && !self.diverged() && !self.is_unidentified();
-        let stopped = self.local.runs == Some(false) && self.leadership.tenure.is_none();
+        // Q3: a sealed instance acknowledges nothing more, so the end of its WAL stays valid during its crash recovery.
+        let recovers = self.revision >= 12
+            && self.local.runs == Some(true)
+            && self.local.sealed
+            && self.answer().is_none();
+        let stopped = (self.local.runs == Some(false) || recovers) && self.leadership.tenure.is_none();
         let lsn = self.quorum_commit.evidence.wal_end.filter(|_| intact && stopped)?;
         Some(Position { lineage, lsn })
+    }
+
+    /// E2: a former primary cannot be frozen during its crash recovery. It has no upstream (Q10) and a known position, so it
+    /// counts as stopped until it answers.
+    pub(in crate::view) fn freeze_outcome(&self, observed: &FreezeOutcome) -> FreezeOutcome {
+        let recovers = self.revision >= 12
+            && self.binding_sync_state().is_some()
+            && self.stopped_primary_position().is_some();
+        match observed {
+            FreezeOutcome::NotObserved { .. } if recovers => FreezeOutcome::NothingRuns,
+            other => other.clone(),
+        }
     }
 
     pub(super) fn fold_evidence(&mut self, event: &Event) {
@@ -211,7 +228,14 @@ impl MemberView {
             Decision::CandidacyOpened { term, .. } => {
                 (evidence.term, evidence.reported) = (*term, Vec::new())
             }
-            Decision::FreezePromised { .. } => evidence.wal_end = None,
+            Decision::FreezePromised { .. } if self.revision < 12 => evidence.wal_end = None,
+            Decision::PromotionOrderedOf { .. }
+            | Decision::LeaseExtended { .. }
+            | Decision::FenceOrdered { .. }
+                if self.revision >= 12 =>
+            {
+                evidence.wal_end = None;
+            }
             Decision::CatchUpOrdered { from, .. } if !evidence.fetched_from.contains(from) => {
                 evidence.fetched_from.push(*from);
             }
@@ -246,7 +270,9 @@ impl MemberView {
             }
             Observation::WalEndRead { end } => evidence.wal_end = *end,
             Observation::CatchUpCompleted { .. } => evidence.end_fetch(),
-            Observation::PostmasterSeen { .. } => evidence.wal_end = None,
+            Observation::PostmasterSeen { sealed, .. } if !sealed || self.revision < 12 => {
+                evidence.wal_end = None
+            }
             Observation::QuorumCommit(SyncObservation::Checked { outcome: Ok(report), .. }) => {
                 evidence.unsynced_in = (!report.fsync).then_some(boot);
             }
@@ -255,12 +281,20 @@ impl MemberView {
                 self.see_own_wal(end, end);
             }
             Observation::ProbeCompleted { target, report: ProbeReport::Answered(answer), took, .. } => {
+                evidence
+                    .wal_end
+                    .take_if(|_| *target == me && self.revision >= 12 && self.local.runs == Some(true));
                 if *target != me {
                     self.see_primary_wal(*target, answer, BootNanos(self.now.0.saturating_sub(took.0)));
-                } else if let Some(own) =
-                    self.rough_position().filter(|_| answer.in_recovery && self.settled())
-                {
-                    self.see_own_wal(Some(own), answer.replayed.map(|lsn| Position { lsn, ..own }));
+                } else if let Some(own) = self.rough_position().filter(|_| answer.in_recovery) {
+                    let replayed = answer.replayed.map(|lsn| Position { lsn, ..own });
+                    if self.settled() {
+                        self.see_own_wal(Some(own), replayed);
+                    } else if self.revision >= 12 && !planted(Plant::RefusedFreezeHidesCopy) {
+                        // Q5: the WAL may go on, but what has been replayed was on disk. This would also hide that bug.
+                        let known = &mut self.quorum_commit.evidence.high_water;
+                        *known = replayed.max(*known);
+                    }
                 }
             }
             Observation::MessageReceived { from, message, .. } => match message {

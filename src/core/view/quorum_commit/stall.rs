@@ -32,18 +32,13 @@ impl MemberView {
         Some(Stall { healthy: stalls.len() as u64, lasted_units })
     }
 
-    pub(super) fn stall_unit(&self) -> Nanos {
+    pub(in crate::view) fn stall_unit(&self) -> Nanos {
         self.settings.lease_duration.max(UNIT_MIN)
     }
 
     /// Returns whether a member's daemon has just responded, and knows no reason why the member should not confirm commits.
     fn is_healthy_standby(&self, member: MemberId) -> bool {
-        // A lost host's last heartbeat counts as recent for longer than its loss may hold up commits.
-        let interval = self.settings.heartbeat_interval.0;
-        let responds = self
-            .peer(member)
-            .is_some_and(|peer| self.now.nanos_since(peer.heard_at) <= interval + interval / 2);
-        self.heartbeat(member).filter(|_| responds && !self.is_leaving_sync(member)).is_some_and(
+        self.heartbeat(member).filter(|_| self.responds(member) && !self.is_leaving_sync(member)).is_some_and(
             |heartbeat| {
                 matches!(heartbeat.extensions.sync.obstacle, None | Some(SyncObstacle::MayHaveGoneBack))
                     && heartbeat.postgres.is_none_or(|postgres| postgres.alive)

@@ -71,6 +71,7 @@ impl MemberView {
             self.quorum_commit.standbys.wal_end.replace(report.wal_end).unwrap_or(report.wal_end);
         let limits_lag = self.revision >= 10 && !self.quorum_commit.policy().strict;
         let lag_max = LAG_UNITS * self.stall_unit().0;
+        let in_blip = self.patience_in_blip();
         for member in self.settings.others() {
             let may_attach =
                 now < self.quorum_commit.standbys.follow_until && self.heartbeat(member).is_some();
@@ -89,6 +90,9 @@ impl MemberView {
             if let Some((_, at)) = progress.owes.filter(|(_, at)| now.nanos_since(*at) >= lag_max) {
                 progress.stuck_since = Some(at);
             }
+            // Q10: a disconnected standby may come back with other data, so a blip does not keep it listed.
+            let patience =
+                in_blip.filter(|_| sender.is_some() && !progress.has_failed).map_or(patience, |it| it.0);
             let is_stuck = progress.stuck_since.is_some_and(|at| now.nanos_since(at) >= patience);
             progress.has_failed = match sender {
                 Some(sender) => is_stuck || sender.is_ambiguous,

@@ -419,7 +419,9 @@ impl<'a> Case<'a> {
     /// Detects that the local daemon's probes timed out after the record `served`.
     fn hung(&self, log: &Gathered, served: Seq) -> Option<Cause> {
         let later = log.probes(self.old()).filter(|(at, g)| g.seq > served && *at <= self.until);
-        let timeouts = later.take_while(|(_, g)| g.failure == Some(ProbeFailure::TimedOut)).count();
+        let timeouts = later
+            .take_while(|(_, g)| matches!(g.failure, Some(ProbeFailure::TimedOut | ProbeFailure::Unanswered)))
+            .count();
         let name = self.name();
         let words = format!(
             "PostgreSQL on {name} hung: it was running but did not respond, even to the local daemon"
@@ -462,8 +464,9 @@ impl<'a> Case<'a> {
         let since = self.written.unwrap_or(i64::MIN);
         let probes = tied(self.logs, self.incident.tied).flat_map(|log| log.probes(old));
         let failures = probes.filter(|(at, _)| since < *at).filter_map(|(at, g)| Some((at, g.failure?)));
-        let silence =
-            failures.filter(|(_, why)| matches!(why, ProbeFailure::TimedOut | ProbeFailure::Unreachable));
+        let silence = failures.filter(|(_, why)| {
+            matches!(why, ProbeFailure::TimedOut | ProbeFailure::Unanswered | ProbeFailure::Unreachable)
+        });
         let silent_at = silence.map(|(at, _)| at).min().filter(|at| *at <= self.until);
         let confirmed = self.marks().find(|(at, k)| {
             since < *at && k.action.heard && k.action.who == old && k.action.what == What::Confirmed
