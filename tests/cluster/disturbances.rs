@@ -69,7 +69,7 @@ fn crashes_that_follow_the_primary_stop_moving_it() {
         primary = crash(&cluster, primary);
         assert_eq!(primary.name(), expected);
     }
-    await_status(&cluster, cluster.node("witness1"), "crashed on node1 and node2", true);
+    await_status(&cluster, cluster.node("witness1"), "fault-follows", true);
     primary.kill_node().unwrap();
     cluster.wait_primary(Some("node1"), within(30)).unwrap();
     finish(&cluster);

@@ -216,6 +216,12 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     let reported = hosts.run(past, &format!("cat {}.pgfo/*/lost.json", hosts.layout(past).data_directory()));
     assert!(reported.contains("public.lost"), "{reported}");
 
+    // The runbook's step after a drill, without which a third crash would not move the primary.
+    for host in NODES {
+        hosts.run(host, "systemctl restart pgfo");
+    }
+    await_healthy(&hosts, "the daemons were restarted");
+
     // In manual mode, the command from the runbook rejoins it from another host.
     let past = primary(&hosts, &NODES);
     hosts.run(

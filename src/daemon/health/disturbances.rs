@@ -11,12 +11,25 @@ use pgfo_system::runbook::Heading;
 const SLOW_MIN: Nanos = Nanos::from_millis(3_000);
 
 pub(super) fn faults(view: &MemberView, primary: Option<MemberId>) -> impl Iterator<Item = HealthFault> {
-    let following =
-        [PrimaryFault::Crash, PrimaryFault::Stall].into_iter().filter(|fault| view.follows_primary(*fault));
-    primary
-        .and_then(|primary| slow(view, primary))
-        .into_iter()
-        .chain(following.map(|fault| recurring(view, fault)))
+    let recurring = recurring(view, true).map(|what| HealthFault::new(Heading::FaultFollows, what));
+    primary.and_then(|primary| slow(view, primary)).into_iter().chain(recurring)
+}
+
+pub(crate) fn hints(view: &MemberView, primary: Option<MemberId>) -> impl Iterator<Item = String> {
+    primary.and_then(|primary| last_voters(view, primary)).into_iter().chain(recurring(view, false))
+}
+
+/// Describes the faults that follow the primary, and have or have not kept it in place yet. Two failovers alone may be a drill.
+fn recurring(view: &MemberView, has_kept: bool) -> impl Iterator<Item = String> {
+    let is_kept = |fault| match (fault, &view.winners.history[..]) {
+        (PrimaryFault::Crash, [.., before, last]) => {
+            before.primary == last.primary && view.primary_fault_of(last.primary) == Some(fault)
+        }
+        (PrimaryFault::Crash, _) => false,
+        (PrimaryFault::Stall, _) => super::serving::unserved(view).is_some(),
+    };
+    let applies = move |fault: &PrimaryFault| view.follows_primary(*fault) && is_kept(*fault) == has_kept;
+    [PrimaryFault::Crash, PrimaryFault::Stall].into_iter().filter(applies).map(|fault| describe(view, fault))
 }
 
 fn slow(view: &MemberView, primary: MemberId) -> Option<HealthFault> {
@@ -38,22 +51,21 @@ fn slow(view: &MemberView, primary: MemberId) -> Option<HealthFault> {
     Some(HealthFault::new(Heading::PrimarySlow, what).about(name))
 }
 
-fn recurring(view: &MemberView, fault: PrimaryFault) -> HealthFault {
+fn describe(view: &MemberView, fault: PrimaryFault) -> String {
     let (did, next) = match fault {
         PrimaryFault::Crash => ("crashed", "restarts the primary on its own host after a crash"),
         PrimaryFault::Stall => ("stopped committing", "leaves a stalled primary running"),
     };
-    let what = format!(
+    format!(
         "repeated failovers have not removed a fault: the primary's PostgreSQL {did} on {}; pgfo {next} until that has not \
          happened for {} minutes, but still replaces a lost host; look for the cause in PostgreSQL's log",
         names(view, view.struck_by(fault)),
         RECURRENCE_WINDOW.as_millis() / 60_000
-    );
-    HealthFault::new(Heading::FaultFollows, what)
+    )
 }
 
 /// Returns the warning that the primary's lease needs every voter that is left.
-pub(crate) fn last_voters(view: &MemberView, primary: MemberId) -> Option<String> {
+fn last_voters(view: &MemberView, primary: MemberId) -> Option<String> {
     let runs = |member| member == view.me() || view.heartbeat(member).is_some();
     let is_needed =
         |lost: &MemberId| *lost != primary && !view.is_blocking(|member| member != *lost && runs(member));

@@ -55,8 +55,8 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
     let is_current = !snapshot.is_stale() && !is_apart(view);
     let of_sync =
         is_current.then(|| replication::faults::hints(view, primary, &inputs.sync.excluded, &faults));
-    let last_voters = primary.and_then(|primary| crate::health::disturbances::last_voters(view, primary));
-    let hints = last_voters.into_iter().chain(hints).chain(of_sync.into_iter().flatten());
+    let hints =
+        crate::health::disturbances::hints(view, primary).chain(hints).chain(of_sync.into_iter().flatten());
     let members: Vec<Member> =
         ids.zip(members).filter(|(id, _)| !view.has_left(*id)).map(|(_, member)| member).collect();
     let settling = view.settings.ids().any(|m| inputs.is_settling(view, m)).then(|| SETTLING.to_owned());
