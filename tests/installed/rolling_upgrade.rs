@@ -21,11 +21,35 @@ fn an_existing_cluster_is_hardened_while_it_runs() {
     hosts.run("node1", "pgfo invite witness1 --address 10.0.0.9 --witness > witness1.invite");
     carry(&hosts, "node1", "witness1");
     hosts.run("witness1", "pgfo join witness1.invite; cp /etc/pgfo/pgpass former");
+    // A release that has this command sets up a cluster that does not need it.
+    let needs_hardening = !hosts.try_run("node1", "pgfo harden --help").status.success();
     upgrade(&hosts, "node2", dir.path());
-    refused(&hosts, "node2", "pgfo harden --yes", 5, "upgrade it first");
+    if needs_hardening {
+        refused(&hosts, "node2", "pgfo harden --yes", 5, "upgrade it first");
+    }
     upgrade(&hosts, "node1", dir.path());
     hosts.copy(&hosts::package(dir.path(), Some("99")), "witness1", "/root/newer.deb");
     hosts.run("witness1", "dpkg -i newer.deb");
+    if needs_hardening {
+        harden(&hosts);
+    }
+    hosts.await_run("node1", "healthy", "pgfo status", HEALTHY_WITHIN);
+    let nice = hosts.run("node1", "ps -o ni= -p $(systemctl show --value -p MainPID pgfo)");
+    assert_eq!(nice.trim(), "-10");
+    assert_least_privilege(&hosts);
+    // An open transaction of the witness's role does not hold up the change of its password.
+    let holding = "PGPASSFILE=own psql -h 10.0.0.1 -U pgfo_w_witness1 postgres -c \"begin; alter role current_user password 'x'; select pg_sleep(600)\"";
+    hosts.run("witness1", &format!("{holding} >/dev/null 2>&1 &"));
+    let holds =
+        format!("{} -XAtc 'select wait_event from pg_stat_activity' | grep PgSleep", hosts.psql("node1"));
+    hosts.await_run("node1", "locked by the witness", &holds, HEALTHY_WITHIN);
+    hosts.run("node1", "pgfo rotate password");
+    hosts.await_run("witness1", "healthy", "pgfo status", HEALTHY_WITHIN);
+    hosts.run("node1", "pgfo switchover");
+    hosts.await_run("witness1", "healthy", "pgfo status", HEALTHY_WITHIN);
+}
+
+fn harden(hosts: &Hosts) {
     hosts.await_run(
         "witness1",
         "given a hint",
@@ -35,7 +59,7 @@ fn an_existing_cluster_is_hardened_while_it_runs() {
 
     let state = || {
         (
-            ["node1", "node2"].map(|host| postmaster(&hosts, host)),
+            ["node1", "node2"].map(|host| postmaster(hosts, host)),
             hosts.run("node1", "pgfo status --json | jq .term"),
         )
     };
@@ -53,16 +77,5 @@ fn an_existing_cluster_is_hardened_while_it_runs() {
     }
     assert_eq!(state(), before);
     let former = "PGPASSFILE=former psql -w -h 10.0.0.1 -U pgfo postgres -c ''";
-    refused(&hosts, "witness1", former, 2, "password authentication failed");
-    assert_least_privilege(&hosts);
-    // An open transaction of the witness's role does not hold up the change of its password.
-    let holding = "PGPASSFILE=own psql -h 10.0.0.1 -U pgfo_w_witness1 postgres -c \"begin; alter role current_user password 'x'; select pg_sleep(600)\"";
-    hosts.run("witness1", &format!("{holding} >/dev/null 2>&1 &"));
-    let holds =
-        format!("{} -XAtc 'select wait_event from pg_stat_activity' | grep PgSleep", hosts.psql("node1"));
-    hosts.await_run("node1", "locked by the witness", &holds, HEALTHY_WITHIN);
-    hosts.run("node1", "pgfo rotate password");
-    hosts.await_run("witness1", "healthy", "pgfo status", HEALTHY_WITHIN);
-    hosts.run("node1", "pgfo switchover");
-    hosts.await_run("witness1", "healthy", "pgfo status", HEALTHY_WITHIN);
+    refused(hosts, "witness1", former, 2, "password authentication failed");
 }
