@@ -80,7 +80,10 @@ fn fail_over(cluster: &Cluster, meanwhile: impl FnOnce()) {
 
 #[test]
 fn a_standby_is_repaired_from_the_primary_and_after_a_restart_from_the_store() {
-    let cluster = start(support::quick_cluster().data(2).witness(1).wal_store("").toml(QUORUM));
+    let quick = "[failover]\nmode = \"automatic\"\nfollow_timeout = \"5s\"";
+    let cluster = start(
+        support::quick_cluster().data(2).witness(1).wal_store("").toml(QUORUM).node_toml("node2", quick),
+    );
     let (first, second) = (cluster.node("node1"), cluster.node("node2"));
     await_synchronous(&cluster, first, "node2 witness1");
     pause_replay(&cluster, second);

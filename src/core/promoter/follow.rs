@@ -19,7 +19,7 @@ const UNATTACHED_HEARTBEATS: u64 = 2;
 const DOUBT_HEARTBEATS: u64 = 10;
 const DOUBT_MIN: Nanos = Nanos::from_millis(10_000);
 
-/// Commits may be waiting for a standby whose WAL is damaged, so its repair does not wait for the follow timeout.
+/// The longest wait for a standby without which no commit completes (Q7).
 const REPAIR_AFTER: Nanos = Nanos::from_millis(8_000);
 
 /// The last attempt to follow.
@@ -307,12 +307,10 @@ impl Promoter {
     /// never attaches to a primary below a term that it knows it froze for.
     fn is_detached(&self) -> bool {
         let view = &self.view;
-        // E18: replay that waits although more WAL was received has stopped at damage, which following repairs. A restart hides
-        // that sign, so a standby for which commits wait does not need it.
+        // E18: its replay may have stopped at damage, which following repairs.
         let is_urgent = view.revision >= 12
-            && view.answer().is_some_and(|a| {
-                a.waits_for_wal && (a.received > a.replayed || view.is_needed_for_commits())
-            });
+            && view.answer().is_some_and(|a| a.waits_for_wal)
+            && view.is_needed_for_commits();
         let timeout = self.settings().follow_timeout;
         let patience = if is_urgent { timeout.min(REPAIR_AFTER).0 } else { timeout.0 };
         view.primary_status.verdict == Verdict::Reachable
