@@ -175,7 +175,7 @@ fn conditions(world: &World, node: &Node, &Host { is_fenced, switches_over, .. }
     let Some(p) = &node.postgres else { return u16::from(!node.powered) << Condition::PowerOff as u16 };
     let now = world.now();
     let is_down = node.powered && !p.lives();
-    let is_clean = now < p.stopped_until || p.stopped_cleanly == Some(p.run);
+    let is_clean = p.was_stopped_cleanly(now);
     let unserving = p.unserving(now);
     let is_apart = |other: &Node| {
         let is_away = other.daemon.is_none() || now < other.daemon_frozen_until();

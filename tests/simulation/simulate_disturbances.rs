@@ -38,15 +38,18 @@ fn a_slow_primary_is_replaced_only_once_it_stops_committing() {
 }
 
 #[test]
-fn the_operator_can_replace_a_hung_primary_in_manual_mode() {
+fn the_operator_can_replace_a_hung_primary_in_manual_mode_and_with_priority_zero() {
     let stalls = Fault::NotServing { member: A, how: Unserving::NoCommits, for_ms: 60_000 };
     let mut scenario = varied(
         "421_slow_primary_commits",
         1,
         vec![(20_000, stalls), (50_000, Fault::Adopt { at: B, member: B })],
     );
-    scenario.members.iter_mut().for_each(|member| member.automatic = false);
-    play(&scenario, |o, _| once_within(o, &when!(o, B, HostEvent::Promoted), 50_000.0, 8_000.0));
+    for (automatic, priority) in [(false, 100), (true, 0)] {
+        scenario.members.iter_mut().for_each(|member| member.automatic = automatic);
+        scenario.members[1].priority = priority;
+        play(&scenario, |o, _| once_within(o, &when!(o, B, HostEvent::Promoted), 50_000.0, 8_000.0));
+    }
 }
 
 #[test]

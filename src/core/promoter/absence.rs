@@ -59,7 +59,7 @@ impl Promoter {
         if !view.settings.others().any(|member| waits(&member)) || self.departure.pausing.is_some() {
             return;
         }
-        if view.hands_off() || !view.leases() || !view.is_writable() || self.has_lasting_grants() {
+        if view.hands_off() || !view.leases() || self.is_vain() || self.has_lasting_grants() {
             out.extend(
                 view.settings.others().filter(waits).map(|member| decided(Decision::StopApproved { member })),
             );

@@ -150,7 +150,8 @@ impl MemberView {
 
     /// Returns whether a member could take over, if need be at the operator's command. That command needs the lease to end.
     pub(crate) fn could_be_adopted(&self, member: MemberId) -> bool {
-        matches!(self.as_successor(member), Some(Ok(()) | Err(Unelectable::Manual)))
+        use Unelectable::{Lagging, Manual, PriorityZero};
+        matches!(self.as_successor(member), Some(Ok(()) | Err(Manual | PriorityZero | Lagging { .. })))
     }
 
     /// Folds a record that the rest of the view has folded already.
