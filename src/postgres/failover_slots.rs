@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 use tokio::time::Instant;
 
 const POSSIBLE: &str = "SELECT WHERE current_setting('server_version_num')::int >= 170000 AND current_setting('wal_level') = 'logical'";
-/// A copy that is still temporary does not survive a promotion.
+/// A copy that is still temporary does not survive a promotion, and a delayed standby does not update its copies.
 const USABLE: &str = "SELECT slot_name::text FROM pg_replication_slots s, to_jsonb(s) j WHERE slot_type = 'logical' \
- AND NOT temporary AND j ->> 'invalidation_reason' IS NULL AND (j ->> 'synced' = 'true' OR NOT pg_is_in_recovery())";
+ AND NOT temporary AND j ->> 'invalidation_reason' IS NULL \
+  AND (j ->> 'synced' = 'true' AND current_setting('recovery_min_apply_delay') = '0' OR NOT pg_is_in_recovery())";
 
 /// The queries for one value of `failover.expendable_slots`.
 #[derive(Debug)]

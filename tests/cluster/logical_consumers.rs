@@ -333,3 +333,21 @@ fn a_delayed_standby_does_not_hold_back_vacuum() {
         await_feedback(expected);
     }
 }
+
+#[test]
+fn the_copies_of_a_standby_that_becomes_delayed_are_reported_as_unusable() {
+    Consumed::through(support::quick_cluster().data(2).witness(1), 17, |consumed| {
+        let standby = consumed.cluster.node("node2");
+        consumed.await_copies(standby);
+        for (delay, is_reported) in [("0", false), ("100ms", true), ("0", false)] {
+            standby.query(&format!("ALTER SYSTEM SET recovery_min_apply_delay = '{delay}'")).unwrap();
+            standby.query("SELECT pg_reload_conf()").unwrap();
+            let seen = || {
+                let status = format!("{:?}", standby.status().unwrap());
+                let is_as_expected = status.contains("no usable copy of the failover slot") == is_reported;
+                is_as_expected.then_some(()).ok_or(status)
+            };
+            consumed.cluster.wait_until("the report about the copies", within(60), seen).unwrap();
+        }
+    });
+}

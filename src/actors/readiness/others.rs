@@ -335,7 +335,8 @@ fn no_copy(slot: &str) -> Finding {
         "this member has no usable copy of the failover slot {slot}, so a failover to it would lose that slot"
     );
     let remedy = "a copy needs failover.synchronize_slots = true on every data member, room in max_replication_slots, a standby \
-         that streams directly from the primary, and a consumer that reads; PostgreSQL's log says which one is missing";
+         that streams directly from the primary without recovery_min_apply_delay, and a consumer that reads; see also \
+         PostgreSQL's log";
     Finding::new(Check::LogicalSlotCopy, what, remedy)
 }
 

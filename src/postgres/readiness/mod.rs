@@ -145,7 +145,8 @@ const IDENTITY: &str = "SELECT coalesce((extract(epoch FROM pg_conf_load_time())
  current_setting('primary_slot_name'), (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, \
  (SELECT concat_ws(' ', pid, sender_port, sender_host) FROM pg_stat_wal_receiver WHERE status = 'streaming'), \
  (SELECT string_agg(slot_name, ' ') FROM pg_replication_slots s, to_jsonb(s) j WHERE j ->> 'failover' = 'true' AND NOT temporary \
-  AND j ->> 'invalidation_reason' IS NULL AND (j ->> 'synced' = 'true' OR NOT pg_is_in_recovery()) AND slot_name::text !~ '{expendable}'), \
+  AND j ->> 'invalidation_reason' IS NULL \
+  AND (j ->> 'synced' = 'true' AND current_setting('recovery_min_apply_delay') = '0' OR NOT pg_is_in_recovery()) AND slot_name::text !~ '{expendable}'), \
  (SELECT string_agg(concat(slot_name, temporary, active AND NOT is_copy), ' ') FROM pg_replication_slots s, \
   coalesce(pg_is_in_recovery() AND (to_jsonb(s) ->> 'synced')::bool, false) is_copy \
   WHERE slot_type = 'logical' AND (is_copy OR NOT temporary))";
