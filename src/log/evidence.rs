@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// sled's directories are two levels deep.
 const DEPTH_MAX: usize = 2;
 
-/// A copy of a directory in the system's temporary directory. It is removed on drop.
+/// A temporary copy of a store. It is removed on drop.
 pub(crate) struct Evidence {
     path: PathBuf,
 }
@@ -18,7 +18,11 @@ impl Evidence {
     /// Copies the store in `original`.
     pub(crate) fn copy(original: &Path) -> io::Result<Self> {
         let name = format!("pgfo-evidence-{:016x}", rand::random::<u64>());
-        let path = std::env::temp_dir().join(name);
+        Self::copy_to(original, std::env::temp_dir().join(name))
+    }
+
+    /// Copies the store in `original` to the new directory `path`.
+    pub(crate) fn copy_to(original: &Path, path: PathBuf) -> io::Result<Self> {
         DirBuilder::new().mode(0o700).create(&path)?;
         // Create the value first, so that a failed copy is also removed.
         let evidence = Self { path };

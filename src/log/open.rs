@@ -3,10 +3,11 @@
 
 use super::ballast::Ballast;
 use super::entry::Header;
+use super::evidence::Evidence;
 use super::hash::Hash;
 use super::head::{Head, HeadFile, HeadFound, read_head};
 use super::packer::PackOptions;
-use super::stand_in::StandIn;
+use super::stand_in;
 use super::store::{CACHE_BYTES_DEFAULT, Store, StoreError};
 use super::verify::{CheckError, Checked, check};
 use pgfo_events::Incarnation;
@@ -110,7 +111,7 @@ pub(crate) struct Started {
     /// Held as long as the log is open.
     pub(crate) lock: File,
     /// Present if `store` is only a copy, because the disk accepts no writes.
-    pub(crate) stand_in: Option<StandIn>,
+    pub(crate) stand_in: Option<Evidence>,
 }
 
 /// Opens the log in `dir`, creating it if there is none.
@@ -135,7 +136,7 @@ pub(crate) fn start(dir: &Path, options: &LogOptions) -> Result<Started, OpenErr
         started => started.inspect(|_| {
             ballast.restore();
             // A killed daemon may have left a copy, which only takes memory.
-            let _left = StandIn::remove(&dir.join(STORE_NAME));
+            let _left = stand_in::remove(&dir.join(STORE_NAME));
         }),
     }
 }
@@ -151,7 +152,7 @@ fn begin_stalled(dir: &Path, options: &LogOptions, lock: File) -> io::Result<Sta
     let HeadFound::Present(head, generation) = read_head(&dir.join(HEAD_NAME))? else {
         return Err(not_intact());
     };
-    let stand_in = StandIn::copy(&dir.join(STORE_NAME))?;
+    let stand_in = stand_in::copy(&dir.join(STORE_NAME))?;
     let store =
         Store::open(stand_in.path(), options.cache_bytes).map_err(|why| io::Error::other(why.to_string()))?;
     let is_intact = |checked: &Checked| {

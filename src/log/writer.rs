@@ -4,11 +4,11 @@
 
 use super::backlog::{Backlog, Reply};
 use super::ballast::Ballast;
+use super::evidence::Evidence;
 use super::head::{Head, HeadFile};
 use super::notices::{LogCondition, Notices};
 use super::packer::Packer;
 use super::shared::LogShared;
-use super::stand_in::StandIn;
 use super::store::{Store, StoreError};
 use super::upkeep::{Task, Upkeep};
 use pgfo_replay::{Record, Seq};
@@ -76,7 +76,7 @@ pub(crate) struct Writer<E> {
     /// When the oldest unflushed batch was received.
     pub(crate) oldest: Option<Instant>,
     pub(crate) lock: File,
-    pub(crate) stand_in: Option<StandIn>,
+    pub(crate) stand_in: Option<Evidence>,
 }
 
 /// The result of waiting on the channel.

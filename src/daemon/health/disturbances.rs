@@ -1,10 +1,10 @@
 //! Describes the disturbances that pgfo rides out: a slow primary (D5), a lease without a spare voter (M12), and a fault that
 //! follows the primary (E19).
 
+use super::names;
 use pgfo_api::status::{HealthFault, seconds};
 use pgfo_core::{MemberView, Nanos, RECURRENCE_WINDOW};
 use pgfo_events::{MemberId, PrimaryFault, Refusal};
-use pgfo_story::listed;
 use pgfo_system::runbook::Heading;
 
 /// One late answer is not worth a report.
@@ -59,7 +59,7 @@ fn describe(view: &MemberView, fault: PrimaryFault) -> String {
     format!(
         "repeated failovers have not removed a fault: the primary's PostgreSQL {did} on {}; pgfo {next} until that has not \
          happened for {} minutes, but still replaces a lost host; look for the cause in PostgreSQL's log",
-        names(view, view.struck_by(fault)),
+        names(view, &view.struck_by(fault)),
         RECURRENCE_WINDOW.as_millis() / 60_000
     )
 }
@@ -83,12 +83,8 @@ fn last_voters(view: &MemberView, primary: MemberId) -> Option<String> {
         || {
             format!(
                 "one more lost voter would stop the primary, because its lease needs {}; {stop}",
-                names(view, needed)
+                names(view, &needed)
             )
         },
     )
-}
-
-fn names(view: &MemberView, members: Vec<MemberId>) -> String {
-    listed(&members.into_iter().map(|member| view.settings.name(member)).collect::<Vec<_>>())
 }

@@ -23,3 +23,11 @@ mod serving;
 pub(super) mod sites;
 pub(super) mod stalls;
 pub(crate) mod vip;
+
+use pgfo_core::MemberView;
+use pgfo_events::MemberId;
+use pgfo_story::listed;
+
+fn names(view: &MemberView, members: &[MemberId]) -> String {
+    listed(&members.iter().map(|member| view.settings.name(*member)).collect::<Vec<_>>())
+}

@@ -2,11 +2,12 @@
 
 use super::commits::{Confirmations, is_paused};
 use super::election::{awaited, older_voters, unusable, would_await};
+use crate::health::names;
 use pgfo_api::status::HealthFault;
 use pgfo_core::MemberView;
 use pgfo_core::instances::postgres_of;
 use pgfo_events::{Capability, Fencing, MemberId, SyncObstacle, SyncPolicy, SyncRule};
-use pgfo_story::{listed, sync_obstacle, sync_rule};
+use pgfo_story::{sync_obstacle, sync_rule};
 use pgfo_system::runbook::Heading;
 
 /// What the daemon remembers about quorum commit beyond the view.
@@ -18,10 +19,6 @@ pub(crate) struct SyncSeen {
     pub(crate) excluded: Vec<MemberId>,
     /// The members whose positions this member's last candidacy lacked.
     pub(crate) refused: Option<Vec<MemberId>>,
-}
-
-fn names(view: &MemberView, members: &[MemberId]) -> String {
-    listed(&members.iter().map(|member| view.settings.name(*member)).collect::<Vec<_>>())
 }
 
 /// Returns the members that have joined and have not been removed.
