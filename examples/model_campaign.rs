@@ -42,6 +42,16 @@ fn models() -> Vec<Bounds> {
             ..leases()
         },
         Bounds {
+            name: "suspension: a crash of any host, clocks 2 % apart",
+            crashes: 1,
+            mortal: 0b111,
+            hosts: true,
+            starts: 1,
+            rates: vec![98, 100, 100],
+            ticks: 4,
+            ..model_support::suspension()
+        },
+        Bounds {
             name: "five members, two crashes",
             data: 4,
             crashes: 2,

@@ -45,7 +45,7 @@ use pgfo_core::{BootNanos, Effect, Watch};
 use pgfo_events::{Announcement, FenceDate, FenceReason, GuardReport, Observation, Term};
 use pgfo_peer::PeerHandle;
 use pgfo_postgres::Session;
-use pgfo_postgres::guard::protocol::{GuardState, Reply, Request};
+use pgfo_postgres::guard::protocol::{GuardState, Notice, Reply, Request};
 use pgfo_postgres::guard::{GuardClient, GuardError, GuardEvent, GuardEvents, describe, kept};
 use pgfo_story::fence_reason;
 use promotion::Order;
@@ -276,6 +276,17 @@ impl PostgresController {
         );
     }
 
+    /// L14: the guard reports the outcome in a notice.
+    fn order_in_suspension(&self, request: Request) {
+        let logger = self.tools.logger.clone();
+        self.ask_guard(request, GUARD_ANSWER_MAX, move |answer| {
+            if answer != Ok(Reply::Ok) {
+                warn!(logger, "an order for the suspended primary has failed"; "answer" => describe::answer(&answer));
+            }
+            answer.is_err().then_some(Observation::GuardReported(GuardReport::Lost))
+        });
+    }
+
     /// L6: returns a closure that saves a deadline for the next guard, for use when the current guard is gone.
     fn say(&self, term: Term, until: BootNanos) -> impl FnOnce() + use<> {
         let (run_dir, incarnation) = (self.tools.config.run_dir.clone(), self.process);
@@ -439,7 +450,7 @@ impl Handler<GuardReached> for PostgresController {
                     );
                 }
                 match event {
-                    GuardEvent::Notice(pgfo_postgres::guard::protocol::Notice::Fenced { outcome }) => {
+                    GuardEvent::Notice(Notice::Fenced { outcome }) => {
                         let (dir, held) = (dir.clone(), held.clone());
                         let (tools, logger) = (tools.clone(), logger.clone());
                         // The daemon's own fence may wait for a disk. It runs in a separate task, so that further notices from
@@ -448,12 +459,24 @@ impl Handler<GuardReached> for PostgresController {
                             tools.report_fence(judged(&outcome, dir, &held, &logger).await).await;
                         });
                     }
-                    GuardEvent::Notice(pgfo_postgres::guard::protocol::Notice::FenceStarted { why }) => {
+                    GuardEvent::Notice(Notice::FenceStarted { why }) => {
                         warn!(logger, "the guard is fencing PostgreSQL: {}", why; "why" => %why);
                         let lease_over =
                             matches!(why, pgfo_postgres::guard::protocol::FenceReason::Deadline { .. });
                         let begun = GuardReport::FenceBegun { lease_over };
                         observer.report(Observation::GuardReported(begun)).await;
+                    }
+                    GuardEvent::Notice(Notice::Suspended { term, since, why }) => {
+                        warn!(logger, "the guard has suspended PostgreSQL: {}", why; "why" => %why);
+                        tools.poolers.revoke();
+                        observer
+                            .report(Observation::GuardReported(GuardReport::Suspended { term, since }))
+                            .await;
+                    }
+                    GuardEvent::Notice(Notice::Resumed { term, since }) => {
+                        observer
+                            .report(Observation::GuardReported(GuardReport::Resumed { term, since }))
+                            .await;
                     }
                     GuardEvent::Notice(notice) => info!(logger, "{}", notice; "what" => %notice),
                     GuardEvent::Lagged { missed } => {
@@ -526,6 +549,10 @@ impl Handler<Perform> for PostgresController {
             }
             Effect::ArmGuard { term, until } if self.tools.config.guarded => self.arm(term, until),
             Effect::ReleaseGuard { term } if self.tools.config.guarded => self.release(term),
+            Effect::KeepSuspended { until } => self.order_in_suspension(Request::KeepSuspended { until }),
+            Effect::Resume { since, until, .. } => {
+                self.order_in_suspension(Request::Resume { since, deadline: until })
+            }
             Effect::StandDownGuard => self.stand_down(),
             Effect::ArmGuard { .. } | Effect::ReleaseGuard { .. } => {}
             Effect::Send { .. }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use toml::de::DeValue;
 
 /// The events of repmgr that have an equivalent in pgfo.
-pub const REPMGR_EVENTS: [&str; 11] = [
+pub const REPMGR_EVENTS: [&str; 12] = [
     "standby_promote",
     "repmgrd_failover_promote",
     "standby_switchover",
@@ -20,6 +20,7 @@ pub const REPMGR_EVENTS: [&str; 11] = [
     "repmgrd_promote_error",
     "repmgrd_upstream_disconnect",
     "repmgrd_local_disconnect",
+    "repmgrd_local_reconnect",
     "repmgrd_start",
     "primary_register",
 ];

@@ -263,6 +263,9 @@ table! {
         /// Sets the time at the end of the lease that is reserved for stopping PostgreSQL. It must be less than half of
         /// `lease.duration`.
         reserve: Nanos = presets("500ms", "100ms", "1s"), values::duration, NeedsRestart, DataMembers;
+        /// Sets how long a primary whose lease has ended stays [suspended](disturbances.md#a-suspended-primary) before it is
+        /// killed. The maximum is 10 minutes. With `"0s"`, it is killed at once.
+        suspend_max: Nanos = default("30s"), values::suspension, Live, DataMembers;
     }
 
     /// `[replication]`: the durability of an acknowledged commit. The overrides store and send this type as JSON.

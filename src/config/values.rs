@@ -70,6 +70,16 @@ pub(super) fn duration(value: &DeValue<'_>) -> Result<Nanos, ConfigFault> {
     }
 }
 
+/// Reads the limit of a suspension, which may be zero.
+pub(super) fn suspension(value: &DeValue<'_>) -> Result<Nanos, ConfigFault> {
+    if value.as_str().and_then(|text| humantime::parse_duration(text).ok()).is_some_and(|it| it.is_zero()) {
+        return Ok(Nanos(0));
+    }
+    Some(duration(value)?)
+        .filter(|limit| *limit <= pgfo_core::guard::state::ARM_AHEAD_MAX)
+        .ok_or_else(|| ConfigFault::new("a suspension cannot last that long", "write at most \"10m\""))
+}
+
 pub(super) fn age(value: &DeValue<'_>) -> Result<Nanos, ConfigFault> {
     match value {
         DeValue::Integer(number) => Err(units::bare_age(number.as_str())),

@@ -43,6 +43,16 @@ pub enum Effect {
         term: Term,
         until: BootNanos,
     },
+    /// Let the guard keep PostgreSQL suspended (L14).
+    KeepSuspended {
+        until: BootNanos,
+    },
+    /// Give the guard a new deadline, and have it end the suspension that began at `since` (L14).
+    Resume {
+        term: Term,
+        since: BootNanos,
+        until: BootNanos,
+    },
     /// Notify the guard that the tenure is over (L8).
     ReleaseGuard {
         term: Term,
@@ -240,6 +250,8 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::LeaseRequested(_)
         | Decision::RenewalRequested(_)
         | Decision::LeaseExtended { .. }
+        | Decision::SuspensionKept { .. }
+        | Decision::ResumptionOrdered { .. }
         | Decision::HeartbeatSent(_)
         | Decision::StandDownRepeated(_)
         | Decision::HistoryRequested => Urgency::Overtakes,
@@ -317,6 +329,7 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::SwitchoverNeeded { .. }
         | Decision::StopAnnounced
         | Decision::StopApproved { .. }
+        | Decision::SuspensionAbandoned { .. }
         | Decision::VotersAwaited(_)
         | Decision::ReplayOrdered { .. }
         | Decision::SwitchoverRefused { .. }
@@ -444,6 +457,10 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         Decision::RenewalRequested(ask) => everybody(Message::RenewalRequested(*ask), out),
         Decision::LeaseExtended { term, until } | Decision::ElectionWon { term, until, .. } => {
             out.push(Effect::ArmGuard { term: *term, until: *until });
+        }
+        Decision::SuspensionKept { until, .. } => out.push(Effect::KeepSuspended { until: *until }),
+        Decision::ResumptionOrdered { term, since, until } => {
+            out.push(Effect::Resume { term: *term, since: *since, until: *until });
         }
         Decision::FenceOrdered { why, .. } => out.push(Effect::Fence { why: *why }),
         Decision::LeaseReleased { term, last_number } => {
@@ -619,6 +636,7 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
         | Decision::SwitchoverNeeded { .. }
         | Decision::StopAnnounced
         | Decision::StopApproved { .. }
+        | Decision::SuspensionAbandoned { .. }
         | Decision::VotersAwaited(_)
         | Decision::SwitchoverRefused { to: None, .. } => {}
     }

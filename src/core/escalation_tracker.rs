@@ -65,6 +65,10 @@ impl EscalationTracker {
     /// D1, D2: classifies a report about the announced primary.
     fn classify(&self, target: MemberId, report: ProbeReport) -> Class {
         match report {
+            // L14: this verdict keeps the member from voting or reporting a position before it has killed the instance.
+            ProbeReport::Failed(_) if target == self.view.me() && self.view.suspended().is_some() => {
+                Class::Bearable
+            }
             // I4: PostgreSQL may answer the probe, but it does not serve clients.
             _ if target == self.view.me() && self.view.fails_to_serve() => {
                 Class::Down(ProbeReport::Failed(ProbeFailure::NotServing))
@@ -120,6 +124,14 @@ impl EscalationTracker {
     fn is_over(&self) -> bool {
         self.view.primary_status.verdict == Verdict::ConfirmedDown
             || self.view.voting.released >= self.view.announced_term()
+    }
+
+    /// L14: returns whether the primary's message says that it lacks only its lease. A suspension explains the failed probes.
+    fn can_resume(&self, message: &Message, term: Term) -> bool {
+        matches!(message, Message::Heartbeat(h) if h.extensions.can_resume && h.term_seen == term)
+            && self.view.revision >= 13
+            && self.view.term_seen() == term
+            && !self.is_over()
     }
 
     fn sign_of_life_counts(&self, target: MemberId) -> bool {
@@ -337,6 +349,8 @@ impl Machine for EscalationTracker {
                 };
                 if confirmed {
                     self.change(Verdict::ConfirmedDown, None, out);
+                } else if self.can_resume(message, term) {
+                    self.change(Verdict::Reachable, None, out);
                 } else if self.view.primary_unanswered_for().is_some()
                     && !self.is_over()
                     && self.view.is_only_slow(primary)

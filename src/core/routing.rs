@@ -42,7 +42,11 @@ impl Route {
         let announced = view.announced().filter(|a| a.primary == view.me() && !view.settings.is_shadow());
         Self {
             lease: announced.map(|a| PrimaryLease { term: a.term, end: lease_end(view) }),
-            writable: view.local.answer.as_ref().map(|answer| !answer.in_recovery),
+            writable: view
+                .local
+                .answer
+                .as_ref()
+                .map(|answer| !answer.in_recovery && view.suspended().is_none()),
         }
     }
 }

@@ -305,7 +305,9 @@ impl MemberView {
     pub fn lease_is_valid(&self) -> bool {
         match (self.leadership.tenure, self.leadership.lease) {
             (Some(_), _) if !self.leases() => true,
-            (Some(term), Some(lease)) => lease.term == term && self.now < lease.until,
+            (Some(term), Some(lease)) => {
+                lease.term == term && self.now < lease.until && self.suspended().is_none()
+            }
             (_, None) | (None, _) => false,
         }
     }

@@ -6,9 +6,9 @@ use alloc::sync::Arc;
 use pgfo_events::loss::{Count, LostCommits};
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    Announcement, Capability, Deadline, Decision, Event, FlushedMark, Heartbeat, HeartbeatExtensions,
-    MemberId, Message, NoSwitchover, Observation, OperatorRequest, PreVoteResponse, Record, RequestEnvelope,
-    RequestId, RequestRefusal, Settings, SyncDecision, Verdict,
+    Announcement, Capability, Deadline, Decision, Event, FlushedMark, GuardReport, Heartbeat,
+    HeartbeatExtensions, MemberId, Message, NoSwitchover, Observation, OperatorRequest, PreVoteResponse,
+    Record, RequestEnvelope, RequestId, RequestRefusal, Settings, SyncDecision, Verdict,
 };
 use pgfo_replay::Machine;
 use serde::{Deserialize, Serialize};
@@ -73,6 +73,8 @@ impl Witness {
                 may_stop: view.approved_stops().to_vec(),
                 primary_fault: view.primary_fault_of(view.me()),
                 keeps_role: view.keeps_role(),
+                is_suspended: view.suspended().is_some(),
+                can_resume: view.can_resume(),
                 ..HeartbeatExtensions::default()
             },
         })))
@@ -179,6 +181,10 @@ impl Witness {
         {
             self.learn(winner, out);
         }
+        // L14: the request for the lease follows the heartbeat.
+        if view.can_resume() && view.has_just_reconnected() {
+            out.push(self.heartbeat());
+        }
         // M3: the end of a pause is sent again to a member that missed it, after that end has been flushed.
         if let Some(pause) =
             h.paused.filter(|p| p.primary == view.me() && view.pauses.resumed.is_some_and(|r| r >= *p))
@@ -275,8 +281,11 @@ impl Machine for Witness {
             {
                 out.push(self.heartbeat());
             }
-            // D5, M12: the primary's lease depends on what these heartbeats say.
-            Event::Decided(Decision::StopAnnounced | Decision::StopApproved { .. }) => {
+            // D5, L14, M12: the primary's lease depends on what these heartbeats say.
+            Event::Decided(
+                Decision::StopAnnounced | Decision::StopApproved { .. } | Decision::SuspensionKept { .. },
+            )
+            | Event::Observed(Observation::GuardReported(GuardReport::Resumed { .. })) => {
                 out.push(self.heartbeat())
             }
             Event::Observed(Observation::ProbeCompleted { .. })

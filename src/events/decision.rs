@@ -585,6 +585,22 @@ pub enum Decision {
     },
     /// The pause that was just planned ends once enough voters are back (M12).
     VotersAwaited(PauseId),
+    /// The guard may keep PostgreSQL suspended until this instant (L14).
+    SuspensionKept {
+        term: Term,
+        until: BootNanos,
+    },
+    /// Grants that were requested during the suspension prove that no other member is elected before `until` (L14).
+    ResumptionOrdered {
+        term: Term,
+        since: BootNanos,
+        until: BootNanos,
+    },
+    /// The suspended primary is not resumed. The order to fence follows.
+    SuspensionAbandoned {
+        term: Term,
+        why: super::NoResumption,
+    },
 }
 
 impl Decision {

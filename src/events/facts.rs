@@ -17,7 +17,7 @@ mod standing;
 mod switchover;
 
 pub use adoption::{DataChange, NoAdoption};
-pub use fence::{FenceDate, FenceOutcome, FenceReason};
+pub use fence::{FenceDate, FenceOutcome, FenceReason, NoResumption};
 pub use history::{Announcement, HistoryCheck, Lineage, Position};
 pub use instances::{
     Answer, PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport, Service, SignOfLife, Verdict,

@@ -93,6 +93,10 @@ crate::extensions! {
         11 => primary_fault: Option<PrimaryFault>,
         /// Whether the sender is the primary, and is to be elected again after a crash (E19).
         12 => keeps_role: bool,
+        /// Whether the sender is the primary, and its guard has suspended PostgreSQL (L14).
+        13 => is_suspended: bool,
+        /// Whether that primary hears enough voters again to get its lease back.
+        14 => can_resume: bool,
     }
 }
 

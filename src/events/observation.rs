@@ -102,6 +102,17 @@ pub enum GuardReport {
         /// True if the lease expired. Otherwise the fence was requested, or the guard found that the host had been stalled.
         lease_over: bool,
     },
+    /// The guard has stopped every process of the primary instead of killing it (L14).
+    Suspended {
+        term: Term,
+        /// When the suspension began, which also identifies it.
+        since: BootNanos,
+    },
+    /// The guard holds a new deadline, and has ended that suspension.
+    Resumed {
+        term: Term,
+        since: BootNanos,
+    },
 }
 
 /// A fact from the outside world.

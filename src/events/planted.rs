@@ -177,6 +177,8 @@ ruled! {
     StalledStandbySucceeds, "D5", "A primary is given up for a standby whose storage hangs too.";
     VoterStopsUnannounced, "M12", "A voter stops although the primary's lease needs it.";
     FaultMovesPrimary, "E19", "Every crash moves the primary, although the crashes follow it from host to host.";
+    ResumesUnproven, "L14", "A suspended primary is resumed on its own grant alone.";
+    ExpiryKills, "L14", "A primary is killed at the end of its lease, although no member can be elected.";
 }
 
 /// Whether this build includes the planted bugs.

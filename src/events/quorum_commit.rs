@@ -344,6 +344,7 @@ macro_rules! struct_field {
 struct_field!(MemberId { 0 });
 struct_field!(Term { 0 });
 struct_field!(Lsn { 0 });
+struct_field!(Nanos { 0 });
 struct_field!(Timeline { 0 });
 struct_field!(Lineage { opened, timeline });
 struct_field!(Position { lineage, lsn });

@@ -109,6 +109,8 @@ crate::extensions! {
         5 => wal_store: bool,
         /// Whether this member has the tag `nosync`.
         6 => nosync: bool,
+        /// For how long a primary without a lease may stay suspended (L14).
+        7 => suspend_max: Nanos,
     }
 }
 

@@ -4,7 +4,7 @@
 use crate::last_role;
 use pgfo_api::member_state::KnownMember;
 use pgfo_api::routing::Routing;
-use pgfo_core::routing::{PrimaryCheck, PrimaryLease};
+use pgfo_core::routing::{LeaseEnd, PrimaryCheck, PrimaryLease};
 use pgfo_events::ClientAccess;
 use pgfo_postgres::guard::procs::{self, Watched};
 use pgfo_postgres::guard::protocol::Postmaster;
@@ -62,8 +62,16 @@ impl LocalRole {
     /// postmaster at the moment of the call. It touches neither a disk nor another process.
     pub fn is_primary(&self) -> bool {
         // The process is checked first, so that a stall between the two steps cannot extend the lease.
-        let is_running = self.postgres_is_running();
+        let is_running = self.postgres_is_running() && !self.may_be_suspended_after_pause();
         self.check.is_primary(os::boot_now(), is_running)
+    }
+
+    /// L14: a subscriber that has missed the end of a pause knows no end of the lease, and a suspended postmaster does not exit.
+    fn may_be_suspended_after_pause(&self) -> bool {
+        let is_active =
+            |it: Postmaster| matches!(os::ProcessStat::read(it.pid), Ok(Some(stat)) if stat.state != 'T');
+        self.lease().is_some_and(|lease| lease.end == LeaseEnd::Open)
+            && !self.check.postmaster().is_some_and(is_active)
     }
 
     /// Returns whether the last postmaster that answered the daemon is running at this moment.

@@ -384,6 +384,7 @@ impl World {
         }
         self.fact(Fact::DaemonEnded { member: id, differs: differs.flatten() });
         self.log_line(|_| format!("m{} daemon exited", id.0));
+        self.doubt_suspension(id);
         for peer in self.scenario.ids().filter(|p| *p != id) {
             let known = self.node(peer).daemon.as_ref().and_then(|d| d.connected[usize::from(id.0)]);
             if known == Some(run) {
@@ -589,6 +590,8 @@ impl World {
             Effect::ArmGuard { .. } | Effect::ReleaseGuard { .. }
                 if self.node(id).settings.fencing == Fencing::Off => {}
             Effect::ArmGuard { term, until } => self.arm_guard(id, term, until),
+            Effect::KeepSuspended { until } => self.keep_suspended(id, until),
+            Effect::Resume { since, until, .. } => self.resume_suspended(id, since, until),
             Effect::ReleaseGuard { term } => {
                 self.end_promotion(id, term);
                 let node = self.node_mut(id);

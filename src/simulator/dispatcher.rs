@@ -291,7 +291,7 @@ impl World {
         let Some(p) = self.node_mut(id).postgres.as_mut() else { return };
         // Only a running instance receives the order. An instance that starts later starts its WAL receiver as it was
         // configured.
-        let reported = p.process == Process::Up && now >= p.frozen.until;
+        let reported = p.process == Process::Up && !p.is_halted(now);
         // While replay is paused, the WAL receiver keeps streaming for some time after the order.
         p.freezes = reported && now < unseen_until && p.receiver.is_some();
         p.held |= reported && !p.freezes;
@@ -319,7 +319,7 @@ impl World {
         let late = Nanos(node.settings.freeze_timeout.0.saturating_sub(100_000_000));
         let checked = match p.process {
             _ if outcome.is_some() => outcome.clone(),
-            _ if now < node.freeze_unseen_until || now < p.frozen.until => None,
+            _ if now < node.freeze_unseen_until || p.is_halted(now) => None,
             Process::Down => Some(FreezeOutcome::NothingRuns),
             Process::Starting => None,
             Process::Up if !p.in_recovery || p.receiver.is_some() || !p.held => None,

@@ -168,6 +168,7 @@ pub(super) fn is_of_interest(decision: &Decision) -> bool {
         Decision::ElectionWon { .. }
             | Decision::VoteGranted { .. }
             | Decision::LeaseGranted { first: true, .. }
+            | Decision::ResumptionOrdered { .. }
             | Decision::PrimaryAnnounced(_)
             | Decision::AnnouncementAdopted(_)
             | Decision::FreezePromised { .. }

@@ -318,7 +318,8 @@ impl World {
         let outlives = self.takes_us(id, 0, 4_000_000);
         let node = self.node_mut(id);
         let Some(p) = node.postgres.as_mut() else { return };
-        let wrote = p.is_writable();
+        // Stopped backends stay stopped. Each has a session of its own, so the kernel sends it no SIGCONT as an orphan.
+        let wrote = p.is_writable() && !p.suspended;
         let run = p.run;
         self.postgres_killed(id, run);
         let outlives = Some(outlives).filter(|o| wrote && o.0 < 2_300_000_000);
@@ -405,8 +406,10 @@ impl World {
             let boot = node.boot(now);
             let late = node.guard.armed().is_some_and(|(_, until)| until <= boot);
             if late || self.frozen_long(id) {
-                self.fence(id, true);
+                self.suspend_or_fence(id);
             }
+        } else if host_thawed && self.frozen_long(id) {
+            self.doubt_suspension(id);
         }
     }
 

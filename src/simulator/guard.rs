@@ -3,7 +3,7 @@
 use super::queue::Run;
 use pgfo_core::guard::state::Held;
 use pgfo_core::{Nanos, Plant, planted};
-use pgfo_events::{Incarnation, Term};
+use pgfo_events::{GuardReport, Incarnation, Term};
 use pgfo_replay::BootNanos;
 
 /// An armed guard fences at once if the host was suspended for at least this long.
@@ -23,6 +23,12 @@ pub enum GuardState {
     /// The guard was ordered to stop guarding.
     StoodDown,
     Fenced,
+    /// PostgreSQL is suspended, and is fenced at `until` (L14).
+    Suspended {
+        term: Term,
+        since: BootNanos,
+        until: BootNanos,
+    },
 }
 
 /// The guard of one host.
@@ -73,6 +79,7 @@ impl Guard {
         };
         let left = match self.state {
             GuardState::Armed { term, until } => held(term, until, false),
+            GuardState::Suspended { term, since, .. } => held(term, since, true),
             GuardState::Fenced if self.fencing => held(self.ended, now, true),
             _ => None,
         };
@@ -117,7 +124,7 @@ impl Guard {
 
     /// Returns the parts of the guard's state that affect its future behavior, excluding the deadline.
     pub fn shape(&self) -> impl std::hash::Hash + use<> {
-        let armed = self.armed().map(|a| a.0);
+        let armed = (self.armed().map(|a| a.0), self.suspended().map(|(since, _)| since));
         (std::mem::discriminant(&self.state), armed, self.fencing, self.marked, self.highest, self.ended)
     }
 
@@ -143,6 +150,9 @@ impl Guard {
         until: BootNanos,
         of: Incarnation,
     ) -> bool {
+        if self.suspended().is_some() {
+            return false;
+        }
         if self.terms_of != Some(of) && self.armed().is_none() {
             self.terms_of = Some(of);
             (self.highest, self.ended) = (Term(0), Term(0));
@@ -161,6 +171,36 @@ impl Guard {
         (self.inherited, self.late) = (false, false);
         self.state = GuardState::Armed { term, until };
         true
+    }
+
+    /// Returns the beginning and the limit of the suspension.
+    pub const fn suspended(&self) -> Option<(BootNanos, BootNanos)> {
+        match self.state {
+            GuardState::Suspended { since, until, .. } => Some((since, until)),
+            _ => None,
+        }
+    }
+
+    /// Begins a suspension that lasts until the deadline, and returns its report.
+    pub fn suspend(&mut self, since: BootNanos) -> Option<GuardReport> {
+        let (term, until) = self.armed().filter(|_| !self.fencing)?;
+        self.state = GuardState::Suspended { term, since, until };
+        Some(GuardReport::Suspended { term, since })
+    }
+
+    pub const fn keep_suspended(&mut self, limit: BootNanos) {
+        if let GuardState::Suspended { until, .. } = &mut self.state {
+            *until = limit;
+        }
+    }
+
+    /// Ends the suspension that began at `began`, if the new lease outlasts `needed`. Returns the report of that.
+    pub fn resume(&mut self, began: BootNanos, needed: BootNanos, until: BootNanos) -> Option<GuardReport> {
+        let GuardState::Suspended { term, since, .. } = self.state else { return None };
+        (since == began && needed < until && !self.fencing).then(|| {
+            self.state = GuardState::Armed { term, until };
+            GuardReport::Resumed { term, since }
+        })
     }
 
     /// Begins a fence, which ends every tenure that this guard knows.
@@ -196,11 +236,12 @@ impl Guard {
         }
     }
 
-    /// Disarms the guard, unless a fence is in progress. Returns whether the guard was disarmed.
+    /// Disarms the guard, unless a fence or a suspension is in progress. Returns whether the guard was disarmed.
     pub fn stand_down(&mut self) -> bool {
-        if !self.fencing {
+        let may = !self.fencing && self.suspended().is_none();
+        if may {
             self.state = GuardState::StoodDown;
         }
-        !self.fencing
+        may
     }
 }

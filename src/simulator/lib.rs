@@ -48,6 +48,7 @@ mod snapshots;
 mod start;
 mod stray_timeline;
 mod subscribers;
+mod suspension;
 mod swarm;
 mod swarm_copies;
 mod swarm_partial;

@@ -181,6 +181,7 @@ impl Node {
     pub fn is_lease_over(&self, now: SimNanos) -> bool {
         let due = |until: BootNanos| until.0.saturating_sub(self.settings.fence_reserve.0);
         self.guard.armed().is_some_and(|(_, until)| due(until) <= self.boot(now).0)
+            || self.guard.suspended().is_some()
     }
 
     /// Returns whether the host runs at this instant.
@@ -218,6 +219,6 @@ impl Node {
             && self
                 .postgres
                 .as_ref()
-                .is_some_and(|p| now >= p.frozen.until && (p.is_writable() || now < p.orphans_until))
+                .is_some_and(|p| !p.is_halted(now) && (p.is_writable() || now < p.orphans_until))
     }
 }

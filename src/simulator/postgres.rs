@@ -189,6 +189,8 @@ pub struct Postgres {
     pub freezes: bool,
     /// The suspension (SIGSTOP) of the daemon.
     pub frozen: Frozen,
+    /// Whether the guard has stopped the processes (L14).
+    pub suspended: bool,
     /// The instance must not be started before this time.
     pub stopped_until: SimNanos,
     pub crowded_until: SimNanos,
@@ -247,10 +249,15 @@ impl Postgres {
     /// Ends all processes of the instance.
     pub fn end(&mut self, next: Run) {
         (self.process, self.run, self.receiver) = (Process::Down, next, None);
-        (self.orphans_until, self.frozen) = (SimNanos(0), Frozen::default());
+        (self.orphans_until, self.frozen, self.suspended) = (SimNanos(0), Frozen::default(), false);
         self.commits.waiting.clear();
         self.slow_replay = None;
         self.reach_damage();
+    }
+
+    /// Returns whether a fault or the guard has stopped the processes.
+    pub fn is_halted(&self, now: SimNanos) -> bool {
+        self.suspended || now < self.frozen.until
     }
 
     /// Returns whether the instance has any processes.
@@ -307,7 +314,7 @@ impl Postgres {
     pub fn probed(&self, now: SimNanos, histories: &Histories) -> Option<ProbeReport> {
         match self.process {
             Process::Down => Some(ProbeReport::Failed(ProbeFailure::Refused)),
-            _ if now < self.frozen.until => None,
+            _ if self.is_halted(now) => None,
             Process::Starting => Some(ProbeReport::Alive(SignOfLife::StartingUp)),
             Process::Up if now < self.crowded_until => Some(ProbeReport::Alive(SignOfLife::TooManyClients)),
             Process::Up if now < self.locked_until => {

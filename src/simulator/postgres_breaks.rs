@@ -22,8 +22,7 @@ impl World {
         if node.guard.fencing {
             return;
         }
-        let Some(p) = node.postgres.as_mut().filter(|p| p.process == Process::Up && now >= p.frozen.until)
-        else {
+        let Some(p) = node.postgres.as_mut().filter(|p| p.process == Process::Up && !p.is_halted(now)) else {
             return;
         };
         // Q8: with quorum commit, a primary has `restart_after_crash = off`.

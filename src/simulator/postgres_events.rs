@@ -38,12 +38,13 @@ impl World {
         self.for_daemon(id, Nanos(200_000), Happening::GuardReplied(report));
     }
 
-    /// Schedules the guard's fence at its deadline minus the reserve.
+    /// Schedules the guard's fence at its deadline minus the reserve, or at the limit of a suspension.
     pub(super) fn await_deadline(&mut self, id: MemberId) {
         let now = self.now();
         let node = self.node(id);
-        if let Some((_, until)) = node.guard.armed() {
-            let due = BootNanos(until.0.saturating_sub(node.settings.fence_reserve.0));
+        let reserve = node.guard.armed().map_or(0, |_| node.settings.fence_reserve.0);
+        if let GuardState::Armed { until, .. } | GuardState::Suspended { until, .. } = node.guard.state {
+            let due = BootNanos(until.0.saturating_sub(reserve));
             let deadline = Event::GuardDeadline(id, node.guard.run, until);
             let at = node.clock.instant(due).max(now);
             self.queue.at(at, deadline);
@@ -55,8 +56,13 @@ impl World {
             return;
         }
         let guard = &self.node(id).guard;
-        if guard.run == run && matches!(guard.state, GuardState::Armed { until: u, .. } if u == until) {
-            self.fence(id, true);
+        if guard.run == run
+            && matches!(guard.state, GuardState::Armed { until: u, .. } | GuardState::Suspended { until: u, .. } if u == until)
+        {
+            // The event for the deadline minus the reserve may have been queued twice.
+            if guard.suspended().is_none() || self.now() >= self.node(id).clock.instant(until) {
+                self.suspend_or_fence(id);
+            }
         }
     }
 
@@ -77,7 +83,7 @@ impl World {
         let guard = &self.node(id).guard;
         if guard.run == run && guard.armed().is_some() {
             self.log_line(|_| format!("m{} guard interprets the clock jump as a suspended host", id.0));
-            self.fence(id, true);
+            self.suspend_or_fence(id);
         }
     }
 
@@ -87,7 +93,7 @@ impl World {
             return self.fence_blindly(id);
         }
         let now = self.now();
-        let was_writable = self.node(id).writes(now);
+        let was_writable = self.node(id).writes(now) || self.node(id).guard.suspended().is_some();
         let reserve_us = self.node(id).settings.fence_reserve.0 / 1_000;
         let kill = self.takes_us(id, 3_000, (reserve_us * 7 / 10).clamp(3_001, 350_000));
         self.fact(Fact::FenceBegan { member: id, by_guard, was_writable });
@@ -176,6 +182,7 @@ impl World {
             self.for_daemon(id, Nanos(10_000_000), Happening::PromotionEnded { turn, term, outcome });
         }
         self.lose_streams(id);
+        self.doubt_suspension(id);
         if let Some(ms) = restart {
             let at = now.plus(Nanos::from_millis(ms)).max(stopped);
             if !std::mem::replace(&mut self.node_mut(id).start_queued, true) {
@@ -322,7 +329,7 @@ impl World {
             && there.runs(now)
             && !p.is_stuck()
             && self.network.connects(now, id, source)
-            && there.postgres.as_ref().is_some_and(|s| s.process == Process::Up && now >= s.frozen.until);
+            && there.postgres.as_ref().is_some_and(|s| s.process == Process::Up && !s.is_halted(now));
         // A standby may be ahead of a new (M11) or restored upstream, which rejects it until it has caught up.
         let lags = |s: &&super::postgres::Postgres| {
             (self.scenario.repoints || self.tracks_commits)

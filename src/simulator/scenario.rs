@@ -192,6 +192,9 @@ pub struct Scenario {
     /// (L7). Otherwise the fence waits as if it were queued behind another effect.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub sweeps_at_once: bool,
+    /// `fencing.suspend_max`. Without it, the guard kills a primary at the end of its lease.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub suspend_ms: Option<u64>,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde requires a reference")]
@@ -228,6 +231,7 @@ impl Default for Scenario {
             clogged_probes_time_out: false,
             slow_is_unreachable: false,
             sweeps_at_once: false,
+            suspend_ms: None,
         }
     }
 }
@@ -280,6 +284,7 @@ impl Scenario {
                 },
                 wal_store: self.wal_store_bytes(me).is_some(),
                 nosync: own.nosync,
+                suspend_max: ms(self.suspend_ms.unwrap_or(0)),
                 ..SettingsExtensions::default()
             },
         }

@@ -35,7 +35,9 @@ impl Subscribers {
 impl Node {
     /// Returns whether a check passes on this host now.
     pub(super) fn passes(&self, check: &Check, now: SimNanos) -> bool {
-        let is_running = |started| self.postgres.as_ref().is_some_and(|p| p.lives() && p.started == started);
+        let is_open = check.lease().is_some_and(|lease| lease.end == LeaseEnd::Open);
+        let postgres = self.postgres.as_ref().filter(|p| p.lives() && !(is_open && p.suspended));
+        let is_running = |started| postgres.is_some_and(|p| p.started == started);
         check.is_primary(self.boot(now), check.postmaster().is_some_and(is_running))
     }
 

@@ -102,6 +102,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> (Scenario, Stage) {
         clogged_probes_time_out: true,
         slow_is_unreachable: false,
         sweeps_at_once: sweeps_at_once(seed),
+        suspend_ms: s.pick(&[None, Some(5_000), Some(30_000), Some(30_000)]),
     };
     add_partial_faults(&mut scenario, stage);
     (scenario, drawn)

@@ -84,7 +84,7 @@ impl World {
             let streams = |p: &&mut Postgres| p.receiver.is_some_and(|r| r.source == id && !r.loops);
             if let Some(p) = self.node_mut(other).postgres.as_mut().filter(streams)
                 && now >= p.full_until
-                && now >= p.frozen.until
+                && !p.is_halted(now)
             {
                 (p.branch, p.lsn, p.torn) = (last.0, last.1, 0);
             }

@@ -46,7 +46,7 @@ impl World {
         if p.process != Process::Up || is_refused || session.is_some_and(|run| run != p.run) {
             return self.end_sync_order(id, Err("PostgreSQL does not accept the connection"));
         }
-        if now < p.frozen.until {
+        if p.is_halted(now) {
             return match is_late {
                 true => self.end_sync_order(id, Err("PostgreSQL did not answer in time")),
                 false => self.for_daemon(id, VERIFY_AGAIN, again(session)),

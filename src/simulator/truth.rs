@@ -183,7 +183,7 @@ fn conditions(world: &World, node: &Node, &Host { is_fenced, switches_over, .. }
     };
     let is_firewalled = node.rejects.is_some_and(|(_, until)| now < until);
     let all = [
-        (Condition::Serves, node.runs(now) && now >= p.frozen.until && p.is_writable()),
+        (Condition::Serves, node.runs(now) && !p.is_halted(now) && p.is_writable()),
         (Condition::SwitchesOver, switches_over),
         (Condition::PowerOff, !node.powered),
         (Condition::Suspended, now < node.daemon_frozen_until()),

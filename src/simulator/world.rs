@@ -402,6 +402,10 @@ impl World {
             | Event::PostgresReplayed(id, _) => {
                 let node = self.node(*id);
                 match &node.postgres {
+                    // The end of a suspension is not known yet. A common grid keeps the waiting events in order.
+                    Some(p) if p.suspended => {
+                        SimNanos((now.0 + 1).next_multiple_of(Nanos::from_millis(100).0))
+                    }
                     Some(p) if now >= node.frozen.until => p.frozen.holds_until(now),
                     _ => node.frozen.holds_until(now),
                 }

@@ -5,7 +5,9 @@ use super::wording::{fence_reason, grouped, in_term, left, lineage, position, re
 use super::{
     Description, Level, Scene, description, elections, membership, pause, rejoin, standby, switchover,
 };
-use pgfo_events::{Actor, Decision, FenceReason, LeaseAsk, MemberId, ProbeReport, Term, Verdict};
+use pgfo_events::{
+    Actor, Decision, FenceReason, LeaseAsk, MemberId, NoResumption, ProbeReport, Term, Verdict,
+};
 
 pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Description {
     let (me, w) = (scene.me(), &scene.words);
@@ -396,6 +398,32 @@ pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Descrip
             "stop approved",
             format!("{me} can keep running without the daemon of {}", w.name(*member)),
         ),
+        Decision::SuspensionKept { until, .. } => description(
+            Level::Warning,
+            "suspension kept",
+            format!(
+                "{me} waits up to {} for a new lease before it kills its PostgreSQL",
+                left(scene.record, *until)
+            ),
+        ),
+        Decision::ResumptionOrdered { .. } => description(
+            Level::Info,
+            "resumption ordered",
+            format!("{me} has new grants, which prove that no other member was elected"),
+        ),
+        Decision::SuspensionAbandoned { why, .. } => {
+            let why = match why {
+                NoResumption::TimeLimit => "fencing.suspend_max has passed",
+                NoResumption::LaterTerm => "an election has begun in a later term",
+                NoResumption::NotGranted => "the voters are reachable, but do not grant the lease",
+                NoResumption::Unsettled => {
+                    "it had failed, or a pause, a switchover or an election was in progress"
+                }
+                NoResumption::GuardLost => "the guard does not respond",
+            };
+            let text = format!("{me} does not resume its suspended PostgreSQL: {why}");
+            description(Level::Warning, "suspension abandoned", text)
+        }
         Decision::VotersAwaited(_) => description(
             Level::Warning,
             "voters awaited",

@@ -63,7 +63,9 @@ fn observed(observation: &Observation, memory: &mut StoryMemory) -> Option<Noise
             GuardReport::Lost => if_repeated(memory.repeats("guard", LOCAL, 3)),
             GuardReport::StoodDown => if_repeated(memory.repeats("guard", LOCAL, 4)),
             GuardReport::Fenced { term } => if_repeated(memory.repeats("guard", LOCAL, (5, Some(*term)))),
-            GuardReport::FenceBegun { .. } => None,
+            GuardReport::FenceBegun { .. } | GuardReport::Suspended { .. } | GuardReport::Resumed { .. } => {
+                None
+            }
         },
         Observation::QuorumCommit(observation) => super::quorum_commit::noise_observed(observation, memory),
         Observation::RejoinChecked(check) => if_repeated(memory.repeats("rejoin check", LOCAL, check)),

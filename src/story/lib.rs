@@ -274,6 +274,9 @@ fn decided_term(decision: &Decision) -> Option<Term> {
         | Decision::FreezeRefused { term, .. }
         | Decision::LeaseExtended { term, .. }
         | Decision::LeaseExpired { term, .. }
+        | Decision::SuspensionKept { term, .. }
+        | Decision::ResumptionOrdered { term, .. }
+        | Decision::SuspensionAbandoned { term, .. }
         | Decision::LeaseReleased { term, .. }
         | Decision::CandidacyOpened { term, .. }
         | Decision::CandidacyYielded { term, .. }

@@ -554,6 +554,15 @@ fn guard(scene: &Scene<'_>, said: &GuardReport) -> Description {
             );
             description(Level::Info, "guard present", text)
         }
+        GuardReport::Suspended { .. } => {
+            let text =
+                format!("the guard of {me} has suspended its PostgreSQL, because the lease may have ended");
+            description(Level::Critical, "suspended", text)
+        }
+        GuardReport::Resumed { .. } => {
+            let text = format!("the guard of {me} has resumed its PostgreSQL with its sessions");
+            description(Level::Warning, "resumed", text)
+        }
         GuardReport::FenceBegun { lease_over } => {
             let why = if *lease_over { ": the lease ran out" } else { "" };
             description(
@@ -569,9 +578,11 @@ fn guard(scene: &Scene<'_>, said: &GuardReport) -> Description {
 pub(super) fn guard_term(said: &GuardReport) -> Option<Term> {
     match said {
         GuardReport::Present { armed } => armed.map(|(term, _)| term),
-        GuardReport::Armed { term, .. } | GuardReport::Refused { term } | GuardReport::Fenced { term } => {
-            Some(*term)
-        }
+        GuardReport::Armed { term, .. }
+        | GuardReport::Refused { term }
+        | GuardReport::Fenced { term }
+        | GuardReport::Suspended { term, .. }
+        | GuardReport::Resumed { term, .. } => Some(*term),
         GuardReport::Lost | GuardReport::StoodDown | GuardReport::FenceBegun { .. } => None,
     }
 }

@@ -34,6 +34,7 @@ pub fn describe_settings_changes(old: &Settings, new: &Settings) -> Vec<String> 
                 sync_policy,
                 wal_store,
                 nosync,
+                suspend_max,
                 unknown: _,
             },
     } = new;
@@ -63,6 +64,7 @@ pub fn describe_settings_changes(old: &Settings, new: &Settings) -> Vec<String> 
         ("election.freeze_timeout", old.freeze_timeout, *freeze_timeout),
         ("lease.duration", old.lease_duration, *lease_duration),
         ("fencing.reserve", old.fence_reserve, *fence_reserve),
+        ("fencing.suspend_max", old.extensions.suspend_max, *suspend_max),
         ("failover.promote_timeout", old.promote_timeout, *promote_timeout),
         ("failover.follow_timeout", old.follow_timeout, *follow_timeout),
     ] {

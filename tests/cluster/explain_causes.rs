@@ -149,7 +149,7 @@ fn two_primaries_are_the_first_thing_on_the_page() {
         return;
     }
     let off = "[fencing]\nmode = \"off\"\n";
-    let cluster = support::quick_cluster().data(3).networks().toml(off).build().unwrap();
+    let cluster = support::cluster_with_daemons().data(3).networks().toml(off).build().unwrap();
     let old = cluster.wait_primary(None, within(40)).unwrap();
     cluster.wait_streaming(old, 2, within(40)).unwrap();
     let client = writing(&cluster);

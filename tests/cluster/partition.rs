@@ -2,6 +2,7 @@
 //! primary's own daemon can stop their writes.
 
 use crate::support;
+use crate::wal_store::await_status;
 
 use pgfo_lab::testbed::{Cluster, Deadline, Node};
 use std::time::{Duration, Instant};
@@ -94,6 +95,39 @@ fn an_isolated_primary_of_two_with_a_witness_is_fenced_and_replaced() {
     if let Some(cluster) = networked(2, 1) {
         an_isolated_primary_is_fenced(&cluster, ["node2", "witness1"]);
     }
+}
+
+/// L14. The primary is resumed if no member could be elected, and killed as soon as it learns of a successor.
+#[test]
+fn a_suspended_primary_keeps_its_sessions_unless_it_was_replaced() {
+    if !support::networks_possible() {
+        return;
+    }
+    let builder = support::cluster_with_daemons().toml("[fencing]\nsuspend_max = \"10m\"");
+    let cluster = healthy(builder.data(2).witness(1).networks());
+    let old = cluster.node("node1");
+    let said = |command| support::pgfo(old, &[command, "--config", old.config_file().to_str().unwrap()]).1;
+    let mut session = old.session().unwrap();
+    session.query("CREATE UNLOGGED TABLE cache AS SELECT 1", LONG_ENOUGH).unwrap();
+    never_two_primaries(&cluster, || {
+        cluster.cut("node2", "witness1").unwrap();
+        cluster.isolate("node1").unwrap();
+        await_status(&cluster, old, "primary-suspended", true);
+        cluster.reconnect("node1").unwrap();
+        cluster.restore_link("node2", "witness1").unwrap();
+        assert_eq!(session.query("TABLE cache", Duration::from_secs(30)).unwrap().len(), 1);
+        cluster.wait_healthy(within(30)).unwrap();
+        for (command, words) in [("explain", "then resumed with its sessions"), ("events", "has resumed")] {
+            assert!(said(command).contains(words), "{}", said(command));
+        }
+
+        cluster.isolate("node1").unwrap();
+        replaced(&cluster, &["node2", "witness1"], "node1", within(30));
+        await_status(&cluster, old, "primary-suspended", true);
+        cluster.reconnect("node1").unwrap();
+        read_only_again(&cluster, old);
+    });
+    finish(&cluster);
 }
 
 /// Asserts for `LONG_ENOUGH` that `node1` remains the primary, holds a lease, and accepts the client's writes.

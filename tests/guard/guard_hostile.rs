@@ -201,9 +201,11 @@ async fn the_guard_inside_the_daemon_fences_too() {
     let daemon = Daemon::over(client, 7).await;
     let deadline = now().plus_nanos(1_200_000_000);
     assert_eq!(daemon.arm(1, deadline).await, Reply::Ok);
+    expect_notice(&mut events, |n| matches!(n, Notice::Suspended { .. })).await;
+    assert!(now() < deadline);
     let fenced = expect_notice(&mut events, |n| matches!(n, Notice::Fenced { .. })).await;
     assert!(matches!(fenced, Notice::Fenced { outcome } if outcome.is_complete()));
-    assert!(now() < deadline && bed.processes().is_empty());
+    assert!(bed.processes().is_empty());
     // It would seal for as long as this process lives; stood down, it ends with its client.
     daemon.stand_down().await;
     drop(daemon);

@@ -3,5 +3,6 @@
 mod guard_hostile;
 mod guard_process;
 mod guard_support;
+mod guard_suspension;
 #[path = "../shared/once.rs"]
 mod once;

@@ -119,6 +119,8 @@ pub struct Bounds {
     pub sync_faults: u8,
     /// How often the host of a primary or a winner is lost for good. Its promises then expire, and all members lose contact with it.
     pub host_losses: u8,
+    /// Whether the guard suspends a primary at the end of its lease (L14). No time limit ends the suspension.
+    pub suspends: bool,
 }
 
 impl Default for Bounds {
@@ -167,6 +169,7 @@ impl Default for Bounds {
             exclusions: 0,
             sync_faults: 0,
             host_losses: 0,
+            suspends: false,
         }
     }
 }
@@ -239,6 +242,7 @@ impl Bounds {
             extensions: SettingsExtensions {
                 sync_policy: self.policy,
                 wal_store: self.keeps_wal(me),
+                suspend_max: if self.suspends { FRESH } else { none },
                 ..SettingsExtensions::default()
             },
         }

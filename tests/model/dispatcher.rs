@@ -2,11 +2,12 @@
 
 use super::actions::Mishap;
 use super::commits::Commit;
+use super::judge::RESUMED;
 use super::state::{Postgres, State, Task};
 use super::steps::ClusterModel;
 use pgfo_core::Nanos;
 use pgfo_events::{
-    FenceOutcome, FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, PromotionOutcome,
+    FenceOutcome, FollowOutcome, FreezeOutcome, GuardReport, Lsn, MemberId, Observation, PromotionOutcome,
     SwitchoverFailure, Term,
 };
 
@@ -60,6 +61,20 @@ impl ClusterModel {
                     self.observe(s, id, &Observation::WalEndRead { end });
                 }
                 self.observe(s, id, &Observation::FreezeCompleted { term, outcome });
+            }
+            Task::ReportSuspended(term, since) => {
+                self.observe(s, id, &Observation::GuardReported(GuardReport::Suspended { term, since }));
+            }
+            Task::Resume(since, until) => {
+                let resumed = host.guard.resume(since, host.boot(s.now), until);
+                let Some((p, report)) = host.postgres.as_mut().zip(resumed) else { return };
+                (p.suspended, p.sealed) = (false, false);
+                let term = host.guard.armed().map(|(term, _)| term);
+                if s.ghosts.winners.iter().any(|(won, winner)| *winner != id && Some(*won) > term) {
+                    s.break_it("L14", format!("member {} was resumed after another member had won", id.0));
+                }
+                self.pass(RESUMED);
+                self.observe(s, id, &Observation::GuardReported(report));
             }
             Task::Drain => self.observe(s, id, &Observation::SwitchoverPrepared),
             Task::StopCleanly => self.stop_cleanly(s, id),

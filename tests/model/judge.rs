@@ -9,7 +9,7 @@ use pgfo_events::{CandidacyKind, Decision, MemberId, Message, SyncRule, Term};
 use std::sync::atomic::Ordering;
 
 /// The name and the statement of each invariant.
-pub const INVARIANTS: [(&str, &str); 18] = [
+pub const INVARIANTS: [(&str, &str); 19] = [
     ("S1", "at most one member wins the election of a term"),
     ("S2", "two PostgreSQL instances never accept writes at the same time (no split brain)"),
     ("S3", "the terms in which a member votes never decrease, even across crashes"),
@@ -33,6 +33,7 @@ pub const INVARIANTS: [(&str, &str); 18] = [
         "L8",
         "a lease is released only when the instance can no longer accept writes, and is not used afterwards",
     ),
+    ("L14", "a suspended primary is not resumed after another member has won a later term"),
     ("E1", "a member that does not consider the primary down votes for no other member"),
     ("E2", "a member that promised to stop replication follows no older primary"),
     ("E11", "a promotion is ordered only under grants that the same process requested"),
@@ -133,7 +134,7 @@ impl ClusterModel {
             Decision::LeaseGranted { to, ask, .. } => Self::judge_grant(s, id, *to, ask.term),
             Decision::LeaseReleased { term, .. } => {
                 let host = &s.hosts[usize::from(id.0)];
-                if host.postgres.is_some_and(|p| !p.in_recovery && !p.sealed) {
+                if host.postgres.is_some_and(|p| !p.in_recovery && !p.sealed || p.suspended) {
                     s.break_it(
                         "L8",
                         format!(
@@ -288,9 +289,11 @@ pub const UNREGISTERED: &str = "a member with an unregistered event log refused 
 pub const RESTARTED: &str = "a voter restarted after its vote";
 /// A crash discarded unflushed records, and that changed the state.
 pub const LOST: &str = "a member restarted without its unflushed records";
+/// The guard has ended a suspension (L14).
+pub const RESUMED: &str = "a suspended primary was resumed";
 
 /// The marks that are visible in no state.
-pub const PASSING: [&str; 4] = [REFUSED, UNREGISTERED, RESTARTED, LOST];
+pub const PASSING: [&str; 5] = [REFUSED, UNREGISTERED, RESTARTED, LOST, RESUMED];
 
 impl ClusterModel {
     /// Returns whether a mark that is visible in no state has been reached so far.

@@ -22,6 +22,6 @@ mod steps;
 pub use actions::{Action, Mishap};
 pub use bounds::{Bounds, Start};
 pub use commits::SyncMishap;
-pub use judge::{INVARIANTS, LOST, Marks, PASSING, REFUSED, RESTARTED, UNREGISTERED};
+pub use judge::{INVARIANTS, LOST, Marks, PASSING, REFUSED, RESTARTED, RESUMED, UNREGISTERED};
 pub use state::{Envelope, Ghosts, Host, State};
 pub use steps::ClusterModel;

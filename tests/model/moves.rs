@@ -3,7 +3,7 @@
 use super::actions::Action;
 use super::bounds::FRESH;
 use super::judge::{LOST, RESTARTED};
-use super::state::{Postgres, State, Task};
+use super::state::{Host, Postgres, State, Task};
 use super::steps::ClusterModel;
 use pgfo_core::{CORE_REVISION, Effect, Nanos, Plant, planted};
 use pgfo_events::rejoin::{RejoinRequest, RunId};
@@ -250,6 +250,10 @@ impl ClusterModel {
         let host = &mut s.hosts[usize::from(id.0)];
         let Some(p) = &mut host.postgres else { return };
         p.sealed |= seal;
+        if std::mem::take(&mut p.suspended) {
+            host.guard.begin_fence();
+            host.guard.fencing = false;
+        }
         p.receiver = None;
         if std::mem::replace(&mut p.up, false) {
             host.tasks.insert(Task::ReportGone);
@@ -295,7 +299,8 @@ impl ClusterModel {
         lost: Option<LogFound>,
     ) {
         let bit = 1_u8 << id.0;
-        if host_too {
+        // L14: the guard kills a suspended primary whose daemon exits.
+        if host_too || s.hosts[usize::from(id.0)].guard.suspended().is_some() {
             Self::go_down(s, id, false);
         }
         let host = &mut s.hosts[usize::from(id.0)];
@@ -393,11 +398,16 @@ impl ClusterModel {
         }
         for id in self.bounds.ids() {
             let boot = s.hosts[usize::from(id.0)].boot(s.now);
-            let guard = &mut s.hosts[usize::from(id.0)].guard;
+            let Host { guard, postgres, tasks, .. } = &mut s.hosts[usize::from(id.0)];
             if planted(Plant::WritesWithoutLease) || planted(Plant::GuardForgets) {
                 continue;
             }
-            if guard.armed().is_some_and(|(_, until)| until <= boot) {
+            let Some((term, _)) = guard.armed().filter(|(_, until)| *until <= boot) else { continue };
+            if let Some(p) = postgres.as_mut().filter(|p| self.bounds.suspends && p.writes() && !p.sealed) {
+                guard.suspend(boot);
+                (p.suspended, p.sealed) = (true, true);
+                tasks.insert(Task::ReportSuspended(term, boot));
+            } else {
                 guard.begin_fence();
                 guard.fencing = false;
                 Self::go_down(s, id, true);

@@ -75,6 +75,7 @@ fn adopted(model: &ClusterModel) -> State {
                 up: true,
                 in_recovery: !first,
                 sealed: false,
+                suspended: false,
                 line: BranchId::default(),
                 lsn: 10 - behind,
                 receiver: (!first).then_some(MemberId(0)),

@@ -140,6 +140,7 @@ pub(super) struct Postgres {
     pub(super) in_recovery: bool,
     /// Whether a fence created `standby.signal`.
     pub(super) sealed: bool,
+    pub(super) suspended: bool,
     pub(super) line: BranchId,
     /// The end of the instance's WAL.
     pub(super) lsn: u64,
@@ -152,7 +153,7 @@ pub(super) struct Postgres {
 
 impl Postgres {
     pub(super) const fn writes(&self) -> bool {
-        self.up && !self.in_recovery
+        self.up && !self.in_recovery && !self.suspended
     }
 
     pub(super) fn answer(&self, lines: &Histories) -> Answer {
@@ -190,6 +191,10 @@ pub enum Task {
     Rejoin,
     /// Start PostgreSQL again with the data of the given member.
     PutBack(MemberId),
+    /// Report the suspension that began at this instant.
+    ReportSuspended(Term, BootNanos),
+    /// End the suspension that began at the first instant, with a lease until the second.
+    Resume(BootNanos, BootNanos),
 }
 
 /// One member, with its daemon, its guard and its PostgreSQL instance.

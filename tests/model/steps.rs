@@ -176,6 +176,7 @@ impl ClusterModel {
             Effect::WalStore(order) => return self.order_store(s, id, *order),
             Effect::PrepareSwitchover { .. } => Task::Drain,
             Effect::SwitchOver { .. } => Task::StopCleanly,
+            Effect::Resume { since, until, .. } => Task::Resume(*since, *until),
             Effect::Rejoin(_) => Task::Rejoin,
             Effect::Fence { .. } => Task::Fence,
             Effect::Freeze { term } => Task::Freeze(*term),
@@ -184,6 +185,7 @@ impl ClusterModel {
             Effect::CatchUp { term, from, .. } => Task::CatchUp(*term, *from),
             Effect::WatchPrimary(_)
             | Effect::Replay { .. }
+            | Effect::KeepSuspended { .. }
             | Effect::Stop
             | Effect::StayRunning
             | Effect::Start { .. }

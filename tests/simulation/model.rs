@@ -6,9 +6,10 @@ use crate::model_support;
 use model_support::quorum::{degraded, essentials, stored, three, unconfirmed, without_renewals};
 use model_support::{
     Exploration, Reach, catching_up, explore, failover, gone, killed, leases, log_lost, pause,
-    paused_at_the_witness, rejoin, rejoined_at_the_witness, switchover, voters,
+    paused_at_the_witness, raced_at_the_witness, rejoin, rejoined_at_the_witness, suspension, switchover,
+    voters,
 };
-use pgfo_model::{Action, Bounds, ClusterModel, LOST, REFUSED, RESTARTED, State, UNREGISTERED};
+use pgfo_model::{Action, Bounds, ClusterModel, LOST, REFUSED, RESTARTED, RESUMED, State, UNREGISTERED};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// More states than any of these models has.
@@ -67,6 +68,25 @@ fn who_lost_its_log_binds_itself_to_nothing() {
 #[ignore = "takes long: run `make test-long`"]
 fn voters_change_while_the_primary_is_lost_from_sight() {
     check_all(voters(), 50_000, &["a change of voters was settled"]);
+}
+
+fn check_suspension(bounds: Bounds, distinct_min: usize) {
+    let reach = Reach { may: raced_at_the_witness, ..Reach::all(GENERATED_MAX) };
+    check(bounds, reach, distinct_min, &[RESUMED, "a standby was promoted"]);
+}
+
+/// L14.
+#[test]
+fn a_suspended_primary_is_resumed_or_replaced_but_never_both() {
+    check_suspension(suspension(), 1_000);
+}
+
+/// With four steps of the clock, the promises to the successor end too.
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn a_suspended_primary_is_not_resumed_after_a_crash_of_the_voter_or_the_lease_of_its_successor() {
+    check_suspension(Bounds { crashes: 1, ticks: 3, ..suspension() }, 400_000);
+    check_suspension(Bounds { ticks: 4, ..suspension() }, 100_000);
 }
 
 /// E7.
@@ -292,7 +312,7 @@ mod planted {
 
     #[test]
     fn bugs_of_leases_are_caught() {
-        caught(&["L1", "L3", "L8", "H1"]);
+        caught(&["L1", "L3", "L8", "L14", "H1"]);
     }
 
     #[test]

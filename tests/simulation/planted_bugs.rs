@@ -488,6 +488,8 @@ fn cases() -> Vec<Case> {
         case(Plant::DamageHidesCommits, 0, &["Q3"], kept("414_only_reachable_copy_is_damaged")),
         case(Plant::FailedWinnerKeepsRank, 0, &["H5"], kept("415_port_of_the_primary_is_blocked")),
         case(Plant::BlipBlamesStandbys, 0, &["Q14"], kept("420_blip_before_a_lost_host")),
+        case(Plant::ExpiryKills, 0, &["H6"], kept("425_all_links_fail")),
+        case(Plant::ResumesUnproven, 0, &["L14"], kept("426_suspended_primary_is_replaced")),
         case(Plant::SlowIsDead, 0, &["H6"], kept("421_slow_primary_commits")),
         case(Plant::StalledStandbySucceeds, 0, &["H6"], kept("422_all_storage_hangs")),
         case(Plant::VoterStopsUnannounced, 0, &["H6"], kept("423_both_voters_stop")),

@@ -97,3 +97,62 @@ fn recurring_crashes_stop_moving_the_primary_but_a_lost_host_is_replaced() {
         once_within(o, &when!(o, B, HostEvent::Promoted)[1..], 90_000.0, 6_000.0);
     });
 }
+
+/// Returns an outage of all links in which those of the primary return `later_ms` after the others.
+fn all_links_fail(for_ms: u64, later_ms: u64) -> Vec<(u64, Fault)> {
+    vec![
+        (20_000, Fault::Split { one: vec![A], other: vec![B, C], for_ms: for_ms + later_ms }),
+        (20_000, Fault::Split { one: vec![B], other: vec![C], for_ms }),
+    ]
+}
+
+#[test]
+fn a_primary_survives_an_outage_of_all_links_and_can_be_replaced_right_afterwards() {
+    for for_ms in (3_000..8_000).step_by(250).chain([15_000, 30_000]) {
+        for later_ms in [0, 400] {
+            let mut faults = all_links_fail(for_ms, later_ms);
+            let lost_at = 23_000 + for_ms;
+            faults.push((lost_at, lost(A)));
+            play(&varied("425_all_links_fail", 0, faults), |o, _| {
+                never!(o, Decision::SuspensionAbandoned { .. });
+                once_within(o, &when!(o, B, HostEvent::Promoted), lost_at as f64, 8_000.0);
+            });
+        }
+    }
+}
+
+#[test]
+fn a_suspended_primary_is_killed_at_the_limit_when_a_winner_is_known_and_in_doubt() {
+    let interrupted = |fault| [all_links_fail(20_000, 0), vec![(30_000, fault)]].concat();
+    for (faults, killed_at) in [
+        (all_links_fail(60_000, 0), 53_000.0),
+        (all_links_fail(1, 15_000), 35_000.0),
+        (interrupted(Fault::KillGuard { member: A }), 30_000.0),
+        (interrupted(Fault::StopDaemon { member: A, for_ms: 5_000 }), 30_000.0),
+    ] {
+        play(&varied("425_all_links_fail", 0, faults), |o, _| {
+            never!(o, Decision::ResumptionOrdered { .. });
+            once_within(o, &when!(o, A, HostEvent::PostgresExited)[..1], killed_at, 2_000.0);
+        });
+    }
+}
+
+#[test]
+fn a_primary_whose_lease_the_voters_have_ended_on_purpose_is_not_kept_suspended() {
+    let faults = vec![(20_000, Fault::BlockPort { member: A, for_ms: 60_000 })];
+    play(&varied("425_all_links_fail", 0, faults), |o, _| {
+        never!(o, Decision::SuspensionKept { .. });
+        once_within(o, &when!(o, A, HostEvent::PostgresExited)[..1], 20_000.0, 10_000.0);
+    });
+}
+
+#[test]
+fn a_step_of_the_wall_clock_costs_one_round_trip() {
+    play(
+        &varied("425_all_links_fail", 0, vec![(20_000, Fault::WallStep { member: A, by_s: 60 })]),
+        |o, _| {
+            never!(o, Decision::FenceOrdered { .. });
+            once_within(o, &when!(o, A, Decision::ResumptionOrdered { .. })[..1], 20_000.0, 300.0);
+        },
+    );
+}

@@ -11,7 +11,7 @@ use std::process::{Command, Output};
 /// `pgfo simulate --seeds 0..10000` tells the first seed of each mark. These seeds run without quorum commit.
 const SEEDS: &[u64] = &[
     5, 8, 30, 32, 33, 44, 56, 64, 71, 84, 90, 121, 123, 124, 174, 178, 202, 224, 243, 244, 274, 401, 434,
-    469, 582, 585, 713, 987, 1013, 1408, 2003, 2552, 3495, 4077, 4722, 6499, 7310,
+    469, 582, 585, 713, 987, 1013, 1408, 2003, 2552, 3495, 4077, 4722, 6499, 7310, 9_200_208, 9_200_352,
 ];
 
 /// Scenarios for what no seed of the swarm was seen to reach.

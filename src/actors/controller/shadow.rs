@@ -54,6 +54,8 @@ impl PostgresController {
             Effect::WatchPrimary(_)
             | Effect::Replay { .. }
             | Effect::ReleaseGuard { .. }
+            | Effect::KeepSuspended { .. }
+            | Effect::Resume { .. }
             | Effect::Restart { .. }
             | Effect::Rejoin(_)
             | Effect::RunRejoinJob(_)

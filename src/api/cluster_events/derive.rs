@@ -59,6 +59,8 @@ pub struct Deriver {
     /// The term of the last fence. It is 0 for an instance that had no tenure.
     fenced: Option<Term>,
     fenced_by_guard: Option<Term>,
+    /// Whether a resumption was ordered, and no fence since.
+    may_resume: bool,
     followed: Option<Lineage>,
     /// The successor in a switchover, and when the switchover expires.
     successor: Option<(MemberId, BootNanos)>,
@@ -85,6 +87,7 @@ impl Deriver {
             leads: None,
             fenced: None,
             fenced_by_guard: None,
+            may_resume: false,
             followed: None,
             successor: None,
             paused: None,
@@ -160,6 +163,16 @@ impl Deriver {
             Observation::PeerConnected { member, .. } => return self.connection(record, *member, true),
             Observation::PeerDisconnected { member, .. } => return self.connection(record, *member, false),
             Observation::GuardReported(GuardReport::Fenced { term }) => self.fenced_by_guard = Some(*term),
+            // A hook that gives up an address must not wait for the end of a suspension, because a successor may need it.
+            Observation::GuardReported(GuardReport::Suspended { term, .. }) => {
+                let why = "it is suspended until it has a lease again, or is killed";
+                return self.fence(record, *term, fence_word(FenceReason::LeaseExpired), why);
+            }
+            Observation::GuardReported(GuardReport::Resumed { .. }) if self.may_resume => {
+                self.fenced = None;
+                let reason = Some("resumption".to_owned());
+                return Some(ClusterEvent { reason, ..self.described(EventKind::Promote, record) });
+            }
             // An instance without a tenure can be started, and fenced, any number of times.
             Observation::FenceCompleted(outcome) if outcome.nothing_left => {
                 self.fenced = self.fenced.filter(|term| term.0 > 0);
@@ -205,7 +218,9 @@ impl Deriver {
             Decision::PrimaryAnnounced(winner) => return self.promoted(record, winner),
             Decision::AnnouncementAdopted(winner) => return self.adopted(record, winner),
             Decision::LineageConfirmed(lineage) => return self.follows(record, *lineage),
+            Decision::ResumptionOrdered { .. } => self.may_resume = true,
             Decision::FenceOrdered { term, why } => {
+                self.may_resume = false;
                 return self.fence(record, *term, fence_word(*why), &pgfo_story::fence_reason(why));
             }
             // PostgreSQL is already a standby, so no fence is ordered. That happens if it was restarted while the daemon was down.

@@ -48,6 +48,14 @@ pub enum Input {
     /// The clocks disagree about how much time has passed: the host was stalled for this long.
     HostStalled(Nanos),
     TerminationAsked,
+    /// Every process of PostgreSQL was seen to be stopped.
+    Stopped,
+    /// The seal of the suspension was removed, for a lease with this deadline.
+    Unsealed(BootNanos),
+    /// The processes have been continued, for a lease with this deadline.
+    Continued(BootNanos),
+    /// A step of the suspension has failed, or something else has interfered with it.
+    SuspensionFailed(String),
 }
 
 /// An action for the loop. Actions are performed in order.
@@ -78,4 +86,16 @@ pub enum Action {
     /// Reply, and exit if the next guard will know the deadline.
     MakeRoom(Asker),
     Exit,
+    /// Stop every process of PostgreSQL before this instant, and begin to seal the data.
+    Stop(BootNanos),
+    /// Remove the seal of the suspension before `by`.
+    Unseal {
+        by: BootNanos,
+        deadline: BootNanos,
+    },
+    /// Continue the stopped processes before `by`.
+    Continue {
+        by: BootNanos,
+        deadline: BootNanos,
+    },
 }

@@ -74,6 +74,15 @@ pub enum Request {
     /// Asks a guard that a daemon started to exit, so that a service manager's guard can replace it. The deadline remains in
     /// force.
     MakeRoom,
+    /// Postpones the fence of a suspended primary, which is otherwise due before the end of its lease (L14).
+    KeepSuspended {
+        until: BootNanos,
+    },
+    /// Ends the suspension that began at `since`, and arms the guard again for the same term.
+    Resume {
+        since: BootNanos,
+        deadline: BootNanos,
+    },
 }
 
 /// The guard's reply to one request.
@@ -135,6 +144,10 @@ pub enum Refusal {
     /// The guard does not exit in favour of another guard.
     #[error("this guard keeps running: {why}")]
     Stays { why: String },
+    #[error("PostgreSQL is suspended")]
+    Suspended,
+    #[error("that suspension has ended")]
+    NotSuspended,
 }
 
 /// The state of the guard.
@@ -161,6 +174,14 @@ pub enum GuardState {
         at: BootNanos,
         /// The outcome of the last pass, or `None` while the pass is in progress.
         outcome: Option<FenceOutcome>,
+    },
+    /// The processes of the primary are stopped, and are killed at `until` (L14).
+    Suspended {
+        term: Term,
+        /// Why the guard could no longer rely on its deadline.
+        why: FenceReason,
+        since: BootNanos,
+        until: BootNanos,
     },
 }
 
@@ -281,6 +302,17 @@ pub enum Notice {
     },
     /// `standby.signal` disappeared after the fence. The guard restores it and kills any running processes.
     SealLost,
+    /// Every process of the primary is stopped. A daemon of an earlier release closes the connection when it receives this, and
+    /// the guard then fences.
+    Suspended {
+        term: Term,
+        since: BootNanos,
+        why: FenceReason,
+    },
+    Resumed {
+        term: Term,
+        since: BootNanos,
+    },
 }
 
 impl fmt::Display for Notice {
@@ -299,6 +331,8 @@ impl fmt::Display for Notice {
             Self::Fenced { outcome } => {
                 write!(f, "the guard is still fencing PostgreSQL: {}", outcome.describe_left())
             }
+            Self::Suspended { why, .. } => write!(f, "the guard has suspended PostgreSQL: {why}"),
+            Self::Resumed { .. } => f.write_str("the guard has resumed PostgreSQL under a new lease"),
             Self::SealLost => f.write_str(
                 "the seal (standby.signal) was removed after the fence; the guard is restoring it",
             ),

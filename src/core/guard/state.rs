@@ -1,6 +1,8 @@
 //! The guard's state machine. It decides what a request, the current time or a fact about processes means for the deadline (L6
 //! to L8). It is pure, with no clock and no I/O. The loop in `run` performs the actions that it returns.
 
+mod suspension;
+
 use super::facts::{Action, Asker, ClientId, Input};
 use super::protocol::{
     FenceOutcome, FenceReason, GuardState, Notice, Postmaster, Refusal, Reply, Request, Status,
@@ -14,7 +16,7 @@ use pgfo_replay::BootNanos;
 /// The furthest that a deadline may lie in the future. A lease lasts seconds. A deadline that is minutes ahead comes from an
 /// arithmetic error or another boot's clock, and would leave PostgreSQL unguarded.
 pub const ARM_AHEAD_MAX: Nanos = Nanos(600 * 1_000_000_000);
-/// A host stall of this length makes an armed guard fence immediately. Shorter differences are ordinary steps of clock
+/// A host stall of this length makes an armed guard stop PostgreSQL immediately. Shorter differences are ordinary steps of clock
 /// synchronisation, which must not fence a healthy primary.
 pub const STALL_MAX: Nanos = Nanos::from_millis(1_000);
 /// The delay between passes of an incomplete fence.
@@ -105,12 +107,16 @@ impl Machine {
                 Some(Held { term, incarnation, deadline, fences: self.goes_on })
             }
             // The deadline is the time at which the fence began, so the next guard fences immediately.
-            GuardState::Fenced { term, at, .. } if self.fence_is_open() => Some(Held {
-                term,
-                incarnation: self.terms_of.unwrap_or_default(),
-                deadline: at,
-                fences: true,
-            }),
+            GuardState::Fenced { term, at, .. } | GuardState::Suspended { term, since: at, .. }
+                if self.fence_is_open() =>
+            {
+                Some(Held {
+                    term,
+                    incarnation: self.terms_of.unwrap_or_default(),
+                    deadline: at,
+                    fences: true,
+                })
+            }
             _ => None,
         }
     }
@@ -130,6 +136,7 @@ impl Machine {
     pub fn wake_at(&self) -> Option<BootNanos> {
         match &self.state {
             GuardState::Armed { deadline, .. } => Some(self.planned(*deadline)),
+            GuardState::Suspended { until, .. } => Some(*until),
             GuardState::Fenced { outcome: Some(outcome), .. } if !outcome.is_complete() => {
                 Some(self.retry_at)
             }
@@ -140,8 +147,13 @@ impl Machine {
     /// Processes one input at `now` and appends the resulting actions. An expired deadline is handled before any input.
     pub fn step(&mut self, now: BootNanos, input: Input, out: &mut Vec<Action>) {
         self.expire(now, out);
+        let Some(input) = self.step_suspended(now, input, out) else { return };
         match input {
-            Input::Instant => {}
+            Input::Instant
+            | Input::Stopped
+            | Input::Unsealed(_)
+            | Input::Continued(_)
+            | Input::SuspensionFailed(_) => {}
             Input::Asked(asker, request) => self.asked(now, asker, request, out),
             Input::ClientGone(client) => self.client_gone(client),
             Input::DataDirChecked { sealed, postmaster } => {
@@ -167,7 +179,7 @@ impl Machine {
         match &self.state {
             GuardState::Armed { deadline, .. } if self.planned(*deadline) <= now => {
                 let late = Nanos(now.nanos_since(self.planned(*deadline)));
-                self.begin_fence(now, FenceReason::Deadline { deadline: *deadline, late }, out);
+                self.suspend_or_fence(now, FenceReason::Deadline { deadline: *deadline, late }, out);
             }
             GuardState::Fenced { outcome: Some(outcome), .. }
                 if !outcome.is_complete() && self.retry_at <= now =>
@@ -181,6 +193,8 @@ impl Machine {
     fn begin_fence(&mut self, now: BootNanos, why: FenceReason, out: &mut Vec<Action>) {
         let by = match self.state {
             GuardState::Armed { deadline, .. } => Some(deadline),
+            // A stopped process could not use a grace period.
+            GuardState::Suspended { .. } => None,
             // No member relies on a deadline, so PostgreSQL gets the full grace period.
             _ => Some(now.plus_nanos(self.reserve.0)),
         };
@@ -281,6 +295,9 @@ impl Machine {
             }
             Request::MakeRoom if self.fence_is_open() => Reply::Refused(Refusal::FenceIncomplete),
             Request::MakeRoom => return out.push(Action::MakeRoom(asker)),
+            // The daemon repeats its order with each grant until it has learned of the resumption.
+            Request::Resume { .. } if matches!(self.state, GuardState::Armed { .. }) => Reply::Ok,
+            Request::KeepSuspended { .. } | Request::Resume { .. } => Reply::Refused(Refusal::NotSuspended),
             Request::SealOnly => return out.push(Action::Seal(asker)),
             Request::Release { term } => return out.push(Action::CheckRelease(asker, term)),
         };
@@ -365,9 +382,12 @@ impl Machine {
         Reply::Ok
     }
 
+    /// A suspension counts as a fence that has not killed anything yet.
     fn fence_is_open(&self) -> bool {
-        matches!(&self.state, GuardState::Fenced { outcome, .. }
-            if !outcome.as_ref().is_some_and(FenceOutcome::is_complete))
+        match &self.state {
+            GuardState::Fenced { outcome, .. } => !outcome.as_ref().is_some_and(FenceOutcome::is_complete),
+            state => matches!(state, GuardState::Suspended { .. }),
+        }
     }
 
     fn release(&mut self, term: Term, sealed: bool, left: u32) -> Reply {
@@ -412,7 +432,7 @@ impl Machine {
             return;
         }
         if stalled >= STALL_MAX {
-            self.begin_fence(now, FenceReason::HostStalled { stalled }, out);
+            self.suspend_or_fence(now, FenceReason::HostStalled { stalled }, out);
         } else {
             out.push(Action::Warn(format!(
                 "the host's clocks diverged by {stalled}; continuing without a fence"

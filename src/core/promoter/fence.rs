@@ -89,7 +89,10 @@ impl Promoter {
         if self.view.pause_protects() || !self.view.leases() || planted(Plant::WritesWithoutLease) {
             return;
         }
-        if self.leads_unseen() || self.now() < self.logged_lease_counts_from() {
+        if self.leads_unseen()
+            || self.view.suspended().is_some()
+            || self.now() < self.logged_lease_counts_from()
+        {
             return;
         }
         out.push(decided(Decision::LeaseExpired { term, at: lease.until }));
@@ -145,7 +148,8 @@ impl Promoter {
         if view.is_unidentified() && view.answer().map(|a| a.system_id) != view.system_id() {
             return;
         }
-        let is_valid = self.view.lease_is_valid() || planted(Plant::WritesWithoutLease);
+        let is_valid =
+            view.lease_is_valid() || view.suspended().is_some() || planted(Plant::WritesWithoutLease);
         if self.view.pause_protects() || is_valid || self.waits_for_guard() || self.leads_unseen() {
             return;
         }

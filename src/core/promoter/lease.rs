@@ -66,6 +66,9 @@ impl LeaseHolder {
     pub(super) fn observe(&mut self, observation: &Observation) {
         if let Some(said) = guard_said(observation) {
             self.guard_present = said != GuardReport::Lost;
+            if matches!(said, GuardReport::Suspended { .. }) {
+                self.grants.fill(BootNanos(0));
+            }
         }
     }
 
@@ -102,7 +105,9 @@ impl Promoter {
     pub(super) fn count_grant(&mut self, from: MemberId, echo: &LeaseAsk) {
         let of_tenure =
             self.view.leadership.tenure == Some(echo.term) || self.candidate.is_candidate_in(echo.term);
-        if !of_tenure || !self.is_own_echo(echo) || !self.view.votes(from) {
+        // L14: the host's clock may have stood still since an earlier request.
+        let is_fresh = self.view.suspended().is_none_or(|suspended| echo.sent_at >= suspended.since);
+        if !of_tenure || !is_fresh || !self.is_own_echo(echo) || !self.view.votes(from) {
             return;
         }
         let mut until = counts_until(echo);
@@ -270,7 +275,8 @@ impl Promoter {
         let current = self.view.leadership.tenure.filter(|t| *t >= self.view.announced_term());
         // I2: a member must not be the primary with an instance that it could not fence.
         let may = self.view.leases() && !self.orders.fencing && !self.view.is_unidentified();
-        if let Some(term) = current.filter(|_| may) {
+        let is_useful = self.view.suspended().is_none() || self.view.can_resume();
+        if let Some(term) = current.filter(|_| may && is_useful) {
             // L5: after the announcement, only voters that know the announcement continue to grant.
             let announced = self.view.reportable_winner().is_some_and(|a| a.term == term);
             let ask = self.ask(term);
@@ -292,6 +298,9 @@ impl Promoter {
         let stood_down = self.stands_down() && !self.departure.is_flushing();
         let may = !self.orders.fencing && !stood_down && !self.view.is_unidentified();
         let Some(term) = self.view.leadership.tenure.filter(|_| may) else { return };
+        if self.view.suspended().is_some() {
+            return self.resume_if_granted(out);
+        }
         let until = self.granted_until();
         let held = self.view.leadership.lease.map_or(BootNanos(0), |l| l.until);
         if until > self.now() && (until > held || !self.lease.extended) {
@@ -341,6 +350,7 @@ impl Promoter {
             && !self.view.pause_protects()
             && self.view.leases()
             && !self.leads_unseen()
+            && self.view.suspended().is_none()
         {
             let not_before = self.orders.fence_again_at.max(self.logged_lease_counts_from());
             out.push((Deadline::LeaseEnds, lease.until.max(not_before)));

@@ -30,6 +30,7 @@ mod roster;
 mod shutdown;
 mod start;
 mod stored;
+mod suspension;
 mod switchover;
 
 use crate::{BootNanos, MemberView, Plant, ViewRole, planted};
@@ -263,6 +264,7 @@ impl Machine for Promoter {
         match &record.event {
             Event::Observed(o) => {
                 self.decide_tenure(o, out);
+                self.decide_suspension(o, out);
                 self.decide_roster(o, out);
                 self.decide_election(o, out);
                 self.decide_follow(o, out);

@@ -140,6 +140,9 @@ impl Promoter {
             out.push(decided(Decision::CandidacyWithheld { why, holders, rank }));
             return;
         }
+        if let Some(member) = self.view.primary_in_same_outage().filter(|_| !self.is_named()) {
+            return self.abandon(None, NoElection::NotAllBack { member }, out);
+        }
         if let Some(member) = self.view.returning_primary().filter(|_| !self.is_named()) {
             return self.abandon(None, NoElection::FaultFollowsPrimary { member }, out);
         }

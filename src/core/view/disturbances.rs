@@ -4,6 +4,7 @@ mod absence;
 mod blip;
 mod recurrence;
 mod slowness;
+mod suspension;
 
 use super::MemberView;
 use crate::{BootNanos, Nanos};
@@ -18,6 +19,8 @@ pub struct Disturbances {
     slowness: slowness::Slowness,
     absence: absence::Absence,
     recurrence: recurrence::Recurrence,
+    #[serde(skip_serializing_if = "suspension::Suspension::is_default")]
+    suspension: suspension::Suspension,
 }
 
 impl Disturbances {
@@ -37,6 +40,9 @@ impl MemberView {
             self.fold_slowness(event);
             self.fold_absence(event);
             self.fold_recurrence(event);
+            if self.revision >= 13 {
+                self.fold_suspension(event);
+            }
         }
     }
 

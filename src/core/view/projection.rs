@@ -41,6 +41,9 @@ impl Hash for MemberView {
         (&self.membership.listed, &self.membership.listed_agreed, self.membership.kept_edition).hash(state);
         self.adoption.hash(state);
         (self.data.claim, self.data.missing_slots, self.failed_in(self.me())).hash(state);
+        if let Some(suspended) = self.suspended() {
+            suspended.hash(state);
+        }
         if !self.reach.is_default() {
             self.reach.hash(state);
         }
@@ -85,6 +88,7 @@ impl MemberView {
         );
         s.put("history", &self.winners.history);
         s.put("adoption", self.adoption);
+        s.put("suspended", self.suspended());
         s.put("verdict", self.primary_status.verdict);
         s.put("voted", self.voting.voted.map(|v| (v.candidate, request(&v.ask))));
         s.put("term_frozen", self.voting.term_frozen);

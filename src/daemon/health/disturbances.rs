@@ -1,4 +1,4 @@
-//! Describes the disturbances that pgfo rides out: a slow primary (D5), a lease without a spare voter (M12), and a fault that
+//! Describes the disturbances that pgfo rides out: a slow (D5) or suspended (L14) primary, a lease without a spare voter (M12), and a fault that
 //! follows the primary (E19).
 
 use super::names;
@@ -30,6 +30,19 @@ fn recurring(view: &MemberView, has_kept: bool) -> impl Iterator<Item = String> 
     };
     let applies = move |fault: &PrimaryFault| view.follows_primary(*fault) && is_kept(*fault) == has_kept;
     [PrimaryFault::Crash, PrimaryFault::Stall].into_iter().filter(applies).map(|fault| describe(view, fault))
+}
+
+pub(super) fn suspended(view: &MemberView) -> Option<HealthFault> {
+    let name = view.settings.name(view.primary().filter(|primary| view.is_suspended(*primary))?);
+    let when = view.suspended().map_or("after fencing.suspend_max".to_owned(), |suspended| {
+        let until = suspended.since.plus_nanos(view.settings.extensions.suspend_max.0);
+        format!("in {}", seconds(Nanos(until.nanos_since(view.now)).as_millis()))
+    });
+    let what = format!(
+        "PostgreSQL on {name} is suspended, because its lease has ended; it resumes with its sessions once enough voters \
+         respond, and is otherwise killed {when}; check the network and the other members' daemons"
+    );
+    Some(HealthFault::new(Heading::PrimarySuspended, what).about(name))
 }
 
 fn slow(view: &MemberView, primary: MemberId) -> Option<HealthFault> {

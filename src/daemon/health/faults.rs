@@ -55,7 +55,7 @@ pub(crate) fn faults(
         (None, _) if !all_shown => {}
         (None, _) => found.push(HealthFault::new(Heading::NeverAdopted, never_adopted(view))),
         (Some(_), None) if is_apart => found.extend(removed_primary(view, &view.settings)),
-        (Some(a), None) => {
+        (Some(a), None) if !view.is_suspended(a.primary) => {
             let is_down = || {
                 let then = match winner.map(|winner| view.settings.name(winner)) {
                     Some(name) => format!(
@@ -83,6 +83,7 @@ pub(crate) fn faults(
     if is_apart {
         found.insert(0, HealthFault::new(Heading::OutOfTouch, last_known(view)));
     }
+    found.splice(..0, super::disturbances::suspended(view));
     found.extend(alone_with_its_verdict(view).map(|why| HealthFault::new(Heading::PrimaryOutOfReach, why)));
     found.extend(needed.into_iter().chain(repeated));
     found.extend(stuck.map(|why| HealthFault::new(Heading::NoFailover, why)));

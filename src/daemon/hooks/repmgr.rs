@@ -20,6 +20,7 @@ pub(super) fn events_of(event: &ClusterEvent) -> &'static [&'static str] {
     match (event.event, event.reason.as_deref().unwrap_or_default()) {
         (EventKind::Promote, "failover") => &["standby_promote", "repmgrd_failover_promote"],
         (EventKind::Promote, "adoption") => &["primary_register"],
+        (EventKind::Promote, "resumption") => &["repmgrd_local_reconnect"],
         (EventKind::Promote, _) => &["standby_promote"],
         (EventKind::Switchover, _) => &["standby_switchover"],
         (EventKind::Follow, "failover") => &["standby_follow", "repmgrd_failover_follow"],

@@ -37,6 +37,20 @@ pub enum FenceReason {
     ReplicationStalled,
 }
 
+/// Why a suspended primary is killed (L14).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum NoResumption {
+    /// `fencing.suspend_max` has passed.
+    TimeLimit,
+    /// A member has run for election in a later term, and may have won.
+    LaterTerm,
+    /// Enough voters are reachable, but they do not grant the lease.
+    NotGranted,
+    /// The primary had failed, or a pause, a switchover or an election was in progress.
+    Unsettled,
+    GuardLost,
+}
+
 /// How a fence ended.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FenceOutcome {

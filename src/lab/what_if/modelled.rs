@@ -137,6 +137,7 @@ impl Model {
             write_every_ms,
             faults,
             live: false,
+            suspend_ms: Some(settings.extensions.suspend_max.as_millis()).filter(|limit| *limit > 0),
             ..Scenario::default()
         };
         set_end(&mut scenario, &struck);

@@ -184,7 +184,7 @@ fn decided(decision: &Decision) -> Option<(What, Option<Term>)> {
             Verdict::Reachable | Verdict::Suspect | Verdict::Unknown => return None,
         },
         Decision::DownConfirmed { .. } => (What::Confirmed, None),
-        Decision::LeaseExpired { .. } => (What::Expired, None),
+        Decision::LeaseExpired { .. } | Decision::SuspensionAbandoned { .. } => (What::Expired, None),
         Decision::LeaseRefused { ask, .. } => (What::LeaseRefused, Some(ask.term)),
         Decision::FenceOrdered { why, .. } => (What::Fence(Some(*why)), None),
         Decision::AutomaticRestartOrdered { .. } => {
@@ -249,6 +249,8 @@ fn observed(observation: &Observation) -> Option<(What, Option<Term>)> {
         Observation::RejoinReported(report) => (rejoined(report)?, None),
         Observation::FenceDated(f) => (What::FenceEnded { complete: f.complete }, None),
         Observation::GuardReported(GuardReport::FenceBegun { .. }) => (What::Fence(None), None),
+        Observation::GuardReported(GuardReport::Suspended { .. }) => (What::Expired, None),
+        Observation::GuardReported(GuardReport::Resumed { .. }) => (What::SeenAgain, None),
         Observation::FreezeCompleted { term, outcome: FreezeOutcome::Damaged { .. }, .. } => {
             (What::WalDamaged, Some(*term))
         }

@@ -153,7 +153,7 @@ impl Case {
             What::Sign if matches!(event, Event::Decided(Decision::SuspicionRaised { .. })) => {
                 self.suspected_by.insert(action.who);
             }
-            What::Fence(_) | What::FollowRefused { .. } => self.grave = true,
+            What::Expired | What::Fence(_) | What::FollowRefused { .. } => self.grave = true,
             What::RanForElection(_) => {
                 self.candidacy_term = self.candidacy_term.max(action.term);
                 if action.who != self.about.0 && action.term > Some(self.about.1) {

@@ -27,6 +27,8 @@ pub(super) fn notice(notice: &Notice) -> (Priority, String) {
         Notice::Fenced { outcome } => {
             (Priority::Critical, format!("fence NOT complete, trying again: {}", remains(outcome)))
         }
+        Notice::Suspended { .. } => (Priority::Critical, notice.to_string()),
+        Notice::Resumed { .. } => (Priority::Warning, notice.to_string()),
         Notice::SealLost => (
             Priority::Critical,
             "standby.signal was removed after the fence: sealing and killing again".to_owned(),
@@ -59,6 +61,7 @@ pub fn state(state: &GuardState) -> String {
         GuardState::Idle => "the guard is idle".to_owned(),
         GuardState::Armed { term, .. } => format!("the guard is armed for term {}", term.0),
         GuardState::StoodDown { why } => format!("the guard is disarmed: {why}"),
+        GuardState::Suspended { why, .. } => format!("the guard has suspended PostgreSQL: {why}"),
         GuardState::Fenced { why, .. } => format!("the guard has fenced PostgreSQL: {why}"),
     }
 }

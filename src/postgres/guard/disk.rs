@@ -41,6 +41,8 @@ pub(super) struct Sight {
     pub(super) pid: Option<ProcessId>,
     /// Why the requested marker file could not be written.
     pub(super) unmarked: Option<io::Error>,
+    /// Why the data of a suspended primary is not sealed.
+    pub(super) unsealed: Option<String>,
     pub(super) real: Option<PathBuf>,
     /// The directory's device and inode.
     pub(super) inode: Option<Inode>,
@@ -50,12 +52,15 @@ pub(super) struct Sight {
 enum Job {
     Seal(u64),
     CheckDataDir,
+    SealForSuspension,
+    Unseal,
 }
 
 #[derive(Debug)]
 enum Done {
     Sealed(u64, io::Result<Sealed>),
     DataDirChecked(Sight),
+    Unsealed(io::Result<()>),
 }
 
 /// The handle of the thread, held by the loop.
@@ -115,7 +120,7 @@ impl Disk {
                     newest = Some(sight);
                 }
                 // A check made before a seal says nothing about the state after it.
-                Done::Sealed(..) => newest = None,
+                Done::Sealed(..) | Done::Unsealed(_) => newest = None,
             }
         }
         newest
@@ -154,7 +159,7 @@ impl Disk {
                     self.check_pending = false;
                     return Some(sight);
                 }
-                Ok(Done::Sealed(..)) => {}
+                Ok(Done::Sealed(..) | Done::Unsealed(_)) => {}
                 Err(_) => return None,
             }
         }
@@ -187,10 +192,35 @@ impl Disk {
                 }
                 Ok(Done::Sealed(_, late)) => created |= matches!(late, Ok(Sealed::Created)),
                 Ok(Done::DataDirChecked(_)) => self.check_pending = false,
+                Ok(Done::Unsealed(_)) => {}
                 Err(_) => return SealResult::Unknown,
             }
         }
     }
+
+    /// Begins to seal a suspended primary. The next checks report a failure. A slow disk is no reason to kill the primary,
+    /// because that would not seal it any sooner, and its stopped postmaster keeps another one from starting.
+    pub(super) fn seal_for_suspension(&self) -> io::Result<()> {
+        self.jobs.try_send(Job::SealForSuspension).map_err(|_| unresponsive())
+    }
+
+    /// Removes that seal, waiting for the disk for at most `within`. After an error, the caller must seal again.
+    pub(super) fn unseal(&mut self, within: Duration) -> io::Result<()> {
+        let until = Instant::now() + within;
+        self.jobs.try_send(Job::Unseal).map_err(|_| unresponsive())?;
+        loop {
+            match self.done.recv_timeout(until.saturating_duration_since(Instant::now())) {
+                Ok(Done::Unsealed(result)) => return result,
+                Ok(Done::DataDirChecked(_)) => self.check_pending = false,
+                Ok(Done::Sealed(..)) => {}
+                Err(_) => return Err(unresponsive()),
+            }
+        }
+    }
+}
+
+fn unresponsive() -> io::Error {
+    io::Error::other("the disk is not responding")
 }
 
 fn drain_wake(wake: &OwnedFd) {
@@ -200,10 +230,22 @@ fn drain_wake(wake: &OwnedFd) {
 }
 
 fn work(path: &Path, mark: &AtomicBool, jobs: &Receiver<Job>, done: &SyncSender<Done>, wake: &OwnedFd) {
+    // The result of sealing for the current suspension.
+    let mut suspension = None;
     while let Ok(job) = jobs.recv() {
         let answer = match job {
-            Job::Seal(n) => Done::Sealed(n, seal::seal(path)),
-            Job::CheckDataDir => Done::DataDirChecked(inspect(path, mark)),
+            Job::Seal(n) => {
+                suspension = None;
+                Done::Sealed(n, seal::seal(path))
+            }
+            Job::CheckDataDir => Done::DataDirChecked(inspect(path, mark, suspension.as_ref())),
+            Job::SealForSuspension => {
+                suspension = Some(seal::seal_for_suspension(path));
+                continue;
+            }
+            Job::Unseal => Done::Unsealed(
+                suspension.take().transpose().and_then(|_| seal::unseal_after_suspension(path)),
+            ),
         };
         if done.send(answer).is_err() {
             return;
@@ -213,7 +255,7 @@ fn work(path: &Path, mark: &AtomicBool, jobs: &Receiver<Job>, done: &SyncSender<
     }
 }
 
-fn inspect(path: &Path, mark: &AtomicBool) -> Sight {
+fn inspect(path: &Path, mark: &AtomicBool, suspension: Option<&io::Result<()>>) -> Sight {
     let unmarked = mark.load(Ordering::Relaxed).then(|| seal::mark(path)).and_then(|marked| match marked {
         Ok(marked) => {
             mark.store(!marked, Ordering::Relaxed);
@@ -221,9 +263,15 @@ fn inspect(path: &Path, mark: &AtomicBool) -> Sight {
         }
         Err(why) => Some(why),
     });
+    let sealed = seal::is_sealed(path);
+    let unsealed = suspension.and_then(|written| match (written, &sealed) {
+        (Err(why), _) | (_, Err(why)) => Some(format!("the data could not be sealed: {why}")),
+        (_, Ok(exists)) => (!exists).then(|| "standby.signal was removed".to_owned()),
+    });
     Sight {
         unmarked,
-        sealed: seal::is_sealed(path),
+        unsealed,
+        sealed,
         pid: read_postmaster_pid(path),
         real: std::fs::canonicalize(path).ok(),
         inode: inode_of(path),

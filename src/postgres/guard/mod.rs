@@ -25,6 +25,7 @@ pub mod seal;
 mod serve;
 mod signals;
 mod spawn;
+mod stopped;
 mod targets;
 
 pub use client::{GuardClient, GuardEvent, GuardEvents};

@@ -1,6 +1,8 @@
 //! The guard's event loop. It waits for the deadline, the postmaster, clients and signals, and performs the state machine's
 //! actions. It contains no policy; that is in [`super::state`]. It never waits for a disk, a log or a client.
 
+mod suspension;
+
 use super::clients::Clients;
 use super::clocks::Reading;
 use super::describe;
@@ -15,6 +17,7 @@ use super::protocol::{FenceOutcome, GuardState, Notice, ProcessId, Refusal, Repl
 use super::reserve::Reserve;
 use super::signals::{self, Signals};
 use super::state::{Held, Machine};
+use super::stopped::Stopped;
 use pgfo_core::Nanos;
 use pgfo_events::Term;
 use pgfo_replay::BootNanos;
@@ -30,6 +33,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
+use suspension::{VERIFY_INTERVAL, failed};
 
 /// The longest interval between two checks of the clocks and the data directory while something is guarded.
 const TICK_GUARDING: Nanos = Nanos::from_millis(200);
@@ -71,6 +75,8 @@ pub(super) struct Loop {
     inline: bool,
     timer: OwnedFd,
     watched: Option<Watched>,
+    /// The processes of the suspended primary.
+    stopped: Option<Stopped>,
     /// Whether the last watched postmaster has exited.
     postmaster_ended: bool,
     changes: DirWatch,
@@ -124,6 +130,7 @@ impl Loop {
             inline,
             timer: timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?,
             watched: None,
+            stopped: None,
             postmaster_ended: false,
             clocks: Reading::take(),
             tick_at: BootNanos(0),
@@ -181,6 +188,7 @@ impl Loop {
         // The deadline takes precedence over any pending input.
         self.step(Input::Instant);
         self.check_clocks();
+        self.verify_stopped();
         if ready.postmaster
             && let Some(ended) = self.watched.take()
         {
@@ -223,6 +231,7 @@ impl Loop {
 
     fn wait(&mut self) -> io::Result<Ready> {
         let wake = self.machine.wake_at().map_or(self.tick_at, |at| at.min(self.tick_at));
+        let wake = self.stopped.as_ref().map_or(wake, |_| wake.min(boot_now().plus_nanos(VERIFY_INTERVAL.0)));
         self.set_timer(if self.clients.has_unread() { BootNanos(1) } else { wake })?;
         let mut fds = Vec::with_capacity(SOURCES_MAX + self.clients.len());
         let add = |fds: &mut Vec<_>, fd| {
@@ -312,6 +321,9 @@ impl Loop {
         }
         let postmaster = self.watched.as_ref().map(|w| w.postmaster);
         self.step(Input::DataDirChecked { sealed: sight.sealed.ok(), postmaster });
+        if let Some(why) = sight.unsealed {
+            self.step(failed(why));
+        }
     }
 
     /// Watches the process named in `postmaster.pid`, if it runs in the data directory. Any process that was watched until now
@@ -363,6 +375,11 @@ impl Loop {
     /// Executes the installed program. Returns only if this program keeps running.
     fn renew(&mut self) {
         self.keep_deadline();
+        // The next program would kill the suspended primary.
+        if self.stopped.is_some() {
+            self.renews = true;
+            return;
+        }
         let waited = std::mem::take(&mut self.renews);
         let not_now = match self.machine.state() {
             GuardState::Fenced { outcome, .. }
@@ -429,6 +446,7 @@ impl Loop {
     fn perform(&mut self, action: Action) -> Option<Input> {
         match action {
             Action::Fence { why: _, by } => {
+                let stopped = self.stopped.take();
                 // Store the fence first, so that it continues even if this guard is killed.
                 self.keep_deadline();
                 self.clients.flush();
@@ -439,6 +457,9 @@ impl Loop {
                     None if self.postmaster_ended => Head::Gone,
                     None => Head::Unknown,
                 };
+                if let Some(stopped) = stopped {
+                    stopped.kill(&self.dir);
+                }
                 let outcome = fence::fence(&self.dir, by, head, &mut |within| self.disk.seal(within));
                 if outcome.is_complete() {
                     self.dir.forget_former();
@@ -478,6 +499,11 @@ impl Loop {
                     Some(why) => Reply::Refused(Refusal::Stays { why: why.to_owned() }),
                 };
                 return self.perform(Action::Reply(asker, reply));
+            }
+            Action::Stop(by) => return Some(self.stop_processes(by).unwrap_or_else(failed)),
+            Action::Unseal { by, deadline } => return Some(self.unseal(by, deadline).unwrap_or_else(failed)),
+            Action::Continue { by, deadline } => {
+                return Some(self.continue_processes(by, deadline).unwrap_or_else(failed));
             }
             Action::Exit => self.ended = true,
         }

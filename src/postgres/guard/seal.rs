@@ -15,6 +15,9 @@ pub const SEAL_FILE: &str = "standby.signal";
 /// copy of a former primary's data is also a former primary's data.
 pub const MARK_FILE: &str = "pgfo.guarded";
 
+/// This file shows that the seal belongs to a suspension, and may be removed again (L14). Any other sealing removes the file.
+const SUSPENDED_FILE: &str = "pgfo.suspended";
+
 /// Without this file a postmaster refuses to start: "is not a valid data directory" (PostgreSQL's
 /// `ValidatePgVersion`).
 const VERSION_FILE: &str = "PG_VERSION";
@@ -37,11 +40,13 @@ pub enum Sealed {
 /// # Errors
 /// Returns an error if any step fails. The seal may then be missing, or may not survive a power failure.
 pub fn seal(data_dir: &Path) -> io::Result<Sealed> {
+    // On a read-only file system, even the removal of a missing file fails.
+    let was_suspended = is_there(&open_dir(data_dir)?, SUSPENDED_FILE)? && remove(data_dir, SUSPENDED_FILE)?;
     let sealed = put(data_dir, SEAL_FILE)?;
     if sealed != Sealed::Nothing {
         super::targets::comment_out(data_dir)?;
     }
-    if sealed == Sealed::Created {
+    if sealed == Sealed::Created || was_suspended {
         // The data is sealed either way. A full disk may have no space for this change.
         let _without = super::targets::shut_archive(data_dir);
     }
@@ -50,6 +55,27 @@ pub fn seal(data_dir: &Path) -> io::Result<Sealed> {
         let _left = pgfo_system::restore_command::forget_question(data_dir);
     }
     Ok(sealed)
+}
+
+/// Seals the data of a suspended primary. Its `restore_command` stays unchanged until a fence follows.
+pub(super) fn seal_for_suspension(data_dir: &Path) -> io::Result<()> {
+    put(data_dir, SUSPENDED_FILE)?;
+    if put(data_dir, SEAL_FILE)? != Sealed::Created {
+        return Err(io::Error::other("the data was sealed before"));
+    }
+    super::targets::comment_out(data_dir)
+}
+
+/// Undoes [`seal_for_suspension`], unless the data has been sealed for another reason since.
+pub(super) fn unseal_after_suspension(data_dir: &Path) -> io::Result<()> {
+    // The second check finds a sealing that has overlapped with the removal.
+    match is_there(&open_dir(data_dir)?, SUSPENDED_FILE)?
+        && unseal(data_dir)?
+        && remove(data_dir, SUSPENDED_FILE)?
+    {
+        true => Ok(()),
+        false => Err(io::Error::other("another program has changed the seal")),
+    }
 }
 
 /// Writes and flushes the marker file that shows this data was guarded (L9). Returns whether there is PostgreSQL data to mark.
@@ -132,8 +158,12 @@ fn is_there(dir: &OwnedFd, name: &str) -> io::Result<bool> {
 /// Removes the seal and flushes the removal. This is needed before `pg_rewind`, whose single-user recovery refuses to run with
 /// the seal. Returns whether the seal existed. A guard that has fenced restores the seal, so release the term first.
 pub fn unseal(data_dir: &Path) -> io::Result<bool> {
+    remove(data_dir, SEAL_FILE)
+}
+
+fn remove(data_dir: &Path, name: &str) -> io::Result<bool> {
     let dir = open_dir(data_dir)?;
-    let removed = rustix::fs::unlinkat(&dir, SEAL_FILE, AtFlags::empty()).map_err(io::Error::from);
+    let removed = rustix::fs::unlinkat(&dir, name, AtFlags::empty()).map_err(io::Error::from);
     let was_there = if_there(removed)?.is_some();
     rustix::fs::fsync(&dir)?;
     Ok(was_there)

@@ -1,8 +1,9 @@
 //! H6: a running primary is ended only if a successor would serve sooner, or to prevent a split brain. A run is checked for as long
-//! as its faults are disturbances that give no such reason: slow instances, voters that stop cleanly, and storage that hangs
-//! everywhere.
+//! as its faults are disturbances that give no such reason: slow instances, voters that stop cleanly, storage that hangs
+//! everywhere, and an outage of all links that is shorter than a suspension.
 
 use super::{Fact, Fault, Invariant, REST, World};
+use crate::TimedFault;
 use crate::fault::Unserving;
 use pgfo_core::Quorum;
 
@@ -41,6 +42,17 @@ fn is_ridden_out(world: &World, at_ms: u64, fault: &Fault) -> bool {
                     let same = Fault::NotServing { member: node.id, how, for_ms };
                     world.scenario.faults.iter().any(|timed| timed.at_ms == at_ms && timed.fault == same)
                 })
+            }
+            Fault::Split { for_ms, .. } => {
+                let scenario = &world.scenario;
+                let isolates = |timed: &TimedFault, member| {
+                    matches!(&timed.fault, Fault::Split { one, other, for_ms: lasts }
+                        if *one == [member] && other.len() + 1 == scenario.members.len() && (timed.at_ms, *lasts) == (at_ms, for_ms))
+                };
+                scenario.suspend_ms >= Some(for_ms)
+                    && scenario
+                        .ids()
+                        .all(|member| scenario.faults.iter().any(|timed| isolates(timed, member)))
             }
             _ => false,
         }

@@ -45,8 +45,7 @@ pub(super) fn invariant() -> Invariant {
 }
 
 fn fails(node: &Node, now: SimNanos) -> bool {
-    let Some(p) = node.postgres.as_ref().filter(|p| p.unserving(now).is_some() && now >= p.frozen.until)
-    else {
+    let Some(p) = node.postgres.as_ref().filter(|p| p.unserving(now).is_some() && !p.is_halted(now)) else {
         return false;
     };
     // The faults that prevent the daemon from detecting the failure or from acting on it.

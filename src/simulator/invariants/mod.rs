@@ -24,6 +24,7 @@ mod i4_serving;
 mod i5_clones;
 mod l12_guard_deadline;
 mod l13_routing;
+mod l14_resumption;
 mod l1_promise_kept;
 mod l3_grants;
 mod l5_lineage;
@@ -258,6 +259,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         v6_resumes::invariant(),
         v7_writes_resume::invariant(),
         l13_routing::invariant(),
+        l14_resumption::invariant(),
         s11_audit::invariant(),
     ]
 }

@@ -120,6 +120,11 @@ fn complete_at(world: &World, node: &Node, state: &SyncState) -> Option<(BranchI
     if is_own_promotion {
         return Some((p.branch, p.lsn));
     }
+    // Q3: a timeline that left the history before the floor does not contain that floor.
+    let openers = view.winners.history.iter().filter(|w| w.lineage == lineage && w.primary != state.primary);
+    if openers.filter_map(|w| w.fork()).any(|fork| state.floor_after(fork).is_some()) {
+        return None;
+    }
     let is_on_lineage = world.histories.get(p.branch).timeline == lineage.timeline;
     let own = pgfo_events::Position { lineage, lsn: p.lsn };
     let end = reach(world, state, node.id, own).filter(|_| is_on_lineage)?;

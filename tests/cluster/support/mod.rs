@@ -141,7 +141,7 @@ pub(crate) fn wait_followed(cluster: &Cluster, primary: &Node, standbys: &[&str]
 /// Settings that detect a dead primary in half the default time. The lease is not shortened, because a healthy primary would
 /// lose it when the machine stalls.
 const QUICK: &str = "[heartbeat]\ninterval = \"500ms\"\ntimeout = \"400ms\"\n\
-    [lease]\nduration = \"5s\"\n[election]\nretry_interval = \"500ms\"\n";
+    [lease]\nduration = \"5s\"\n[election]\nretry_interval = \"500ms\"\n[fencing]\nsuspend_max = \"2s\"\n";
 
 /// Longer than a lease plus several election attempts. An event that has not happened by then will not happen.
 pub(crate) const LONG_ENOUGH: Duration = Duration::from_secs(9);

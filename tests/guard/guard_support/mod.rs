@@ -126,6 +126,9 @@ impl Bed {
     }
 
     pub fn start_postgres(&self) {
+        if let Ok(lock) = std::fs::read_to_string(self.data_dir().join("postmaster.pid")) {
+            self.wait_until_gone(ProcessId(lock.lines().next().unwrap().parse().unwrap()));
+        }
         let log = self.data_dir().join("server.log");
         done(
             self.server_command("pg_ctl")

@@ -235,6 +235,25 @@ pub fn leases() -> Bounds {
     }
 }
 
+/// The lease ends, and the suspended primary's requests race with an election.
+pub fn suspension() -> Bounds {
+    Bounds {
+        name: "suspension",
+        suspends: true,
+        leaps: true,
+        ticks: 2,
+        beats: 1,
+        hasty: true,
+        crashes: 0,
+        ..leases()
+    }
+}
+
+/// The primary and the standby reach only the witness, so neither learns what the other does.
+pub fn raced_at_the_witness(action: &Action) -> bool {
+    matches!(action, Action::Does(..)) || paused_at_the_witness(action)
+}
+
 /// A log is lost, and the member comes back with another one.
 pub fn log_lost() -> Bounds {
     Bounds { name: "log lost", crashes: 0, log_losses: 1, candidates: 0b0010, beating: 0b0010, ..killed() }

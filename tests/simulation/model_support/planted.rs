@@ -2,7 +2,10 @@
 //! it, and the invariant that notices.
 
 use super::quorum::{degraded, essentials, stored, three, unconfirmed};
-use super::{cut_off, gone, killed, leases, log_lost, pause, paused_at_the_witness, rejoin, voters};
+use super::{
+    cut_off, gone, killed, leases, log_lost, pause, paused_at_the_witness, raced_at_the_witness, rejoin,
+    suspension, voters,
+};
 use pgfo_core::Plant;
 use pgfo_events::{Deadline, MemberId, Message};
 use pgfo_model::{Action, Bounds};
@@ -35,6 +38,8 @@ pub fn cases() -> Vec<Case> {
         case(Plant::SeatLeftOut, "S1", Bounds { crashes: 0, terms: 2, hasty: true, ..killed() }, votes_alone),
         case(Plant::VotersBeforeIgnored, "S2", Bounds { ticks: 2, ..voters() }, heard_by_one),
         case(Plant::VotesWhilePaused, "S2", pause(), paused_for_good),
+        case(Plant::ResumesUnproven, "S2", suspension(), raced_at_the_witness),
+        case(Plant::ResumesUnproven, "L14", suspension(), raced_at_the_witness),
         case(Plant::LeaseFromReceipt, "S2", renewed(), at_the_voter),
         case(Plant::VotesAfterRestart, "S2", Bounds { crashes: 1, ..renewed() }, at_the_voter),
         case(Plant::VotesAgainstPromise, "S2", leases(), at_the_voter),

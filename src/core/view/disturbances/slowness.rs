@@ -25,6 +25,12 @@ pub(super) struct Slowness {
     storage_recovered_at: Option<BootNanos>,
 }
 
+impl Slowness {
+    pub(super) const fn forget_pace(&mut self) {
+        (self.slow, self.unanswered_since, self.streamed, self.progress_at) = (None, None, None, None);
+    }
+}
+
 impl MemberView {
     pub(super) fn fold_slowness(&mut self, event: &Event) {
         let (now, own) = (self.now, &mut self.disturbances.slowness);
@@ -52,7 +58,7 @@ impl MemberView {
                 self.see_streamed(received.or(heard.extensions.sync.stored.map(|(_, end)| end)));
             }
             Event::Decided(Decision::PrimaryAnnounced(_) | Decision::AnnouncementAdopted(_)) => {
-                (own.slow, own.unanswered_since, own.streamed, own.progress_at) = (None, None, None, None);
+                own.forget_pace()
             }
             _ => {}
         }

@@ -242,12 +242,15 @@ impl<'a> Case<'a> {
             log.kept.iter().skip_while(|k| !is_won(k)).find(|k| is_promotion(k)).map(|k| k.record.seq);
         // Without a takeover, the primary may have recovered within the incident.
         let failed = self.marks().find(|(at, k)| {
-            self.incident.began <= *at && matches!(k.action.what, What::HeldDown(_) | What::Fence(_))
+            self.incident.began <= *at
+                && matches!(k.action.what, What::HeldDown(_) | What::Expired | What::Fence(_))
         });
         let before = failed.filter(|_| self.incident.winner.is_none()).map_or(self.until, |(at, _)| at);
         let served = self.tenure.last_probe(log, before).map(|(_, g)| g.seq).max(promoted)?;
-        let starts =
-            |k: &&Kept| k.record.seq <= served && k.action.what == What::PostmasterSeen { sealed: false };
+        let starts = |k: &&Kept| {
+            k.record.seq <= served
+                && (k.action.what == What::PostmasterSeen { sealed: false } || k.suspended_for().is_some())
+        };
         let run = log.kept.iter().rfind(starts).map(|k| k.record.seq).max(promoted);
         Some((log, run.unwrap_or(Seq(0)), served))
     }
@@ -418,7 +421,10 @@ impl<'a> Case<'a> {
 
     /// Detects that the local daemon's probes timed out after the record `served`.
     fn hung(&self, log: &Gathered, served: Seq) -> Option<Cause> {
-        let later = log.probes(self.old()).filter(|(at, g)| g.seq > served && *at <= self.until);
+        // L14: after the end of the lease, the guard has stopped the instance.
+        let expired = log.kept.iter().find(|k| k.record.seq > served && k.action.what == What::Expired);
+        let until = expired.map_or(self.until, |k| log.at(k.record.seq).min(self.until));
+        let later = log.probes(self.old()).filter(|(at, g)| g.seq > served && *at <= until);
         let timeouts = later
             .take_while(|(_, g)| matches!(g.failure, Some(ProbeFailure::TimedOut | ProbeFailure::Unanswered)))
             .count();

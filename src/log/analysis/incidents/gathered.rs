@@ -28,6 +28,18 @@ pub struct Kept {
     pub advantages: BTreeMap<(MemberId, MemberId), Criterion>,
 }
 
+impl Kept {
+    /// Returns how long the primary was suspended, if this record is its resumption (L14).
+    pub(super) const fn suspended_for(&self) -> Option<Nanos> {
+        match self.record.event {
+            Event::Observed(Observation::GuardReported(pgfo_events::GuardReport::Resumed {
+                since, ..
+            })) => Some(Nanos(self.record.boot.nanos_since(since))),
+            _ => None,
+        }
+    }
+}
+
 /// A compact summary of a probe.
 #[derive(Clone, Copy, Debug)]
 pub struct Glance {

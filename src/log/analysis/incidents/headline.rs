@@ -142,7 +142,13 @@ impl View<'_> {
             let sentence = format!("no member took over from {old}{known}");
             Headline { kind: Kind::NoNewPrimary, sentence, details }
         } else if suspects.is_empty() {
+            let suspended = pgfo_replay::Nanos(self.marks().filter_map(|k| Some(k.suspended_for()?.0)).sum());
             let why = match (incident.grave, self.marks().any(|k| k.action.what == What::Sign)) {
+                _ if suspended.0 > 0 => {
+                    format!(
+                        "{old} was suspended for {suspended} without a lease, and then resumed with its sessions"
+                    )
+                }
                 (true, _) => format!("{old} was reported as down, and then became reachable again"),
                 (false, true) => "a failure was suspected but not confirmed".to_owned(),
                 (false, false) => format!("other members only asked whether {old} was down"),

@@ -66,6 +66,15 @@ impl Incident {
         self.marks.iter().map(|mark| (mark.at, kept(logs, *mark)))
     }
 
+    /// Returns the records from the primary's last resumption on. An earlier suspension did not end its tenure.
+    pub(super) fn records_since_resumption<'a>(
+        &'a self,
+        logs: &'a [Gathered],
+    ) -> impl Iterator<Item = (i64, &'a Kept)> {
+        let resumed = self.records(logs).rfind(|(_, k)| k.suspended_for().is_some()).map(|(at, _)| at);
+        self.records(logs).filter(move |(at, _)| Some(*at) >= resumed)
+    }
+
     /// Returns the mark at which the winner was announced or its announcement was first received, if there is a winner. For a
     /// winner that was never announced, returns the mark at which its promotion was observed.
     pub(super) fn first_announced(&self, logs: &[Gathered]) -> Option<Mark> {

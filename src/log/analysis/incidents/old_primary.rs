@@ -52,7 +52,10 @@ pub(super) fn became(logs: &[Gathered], incident: &Incident, settings: &Settings
             (None, Some((when, _))) => {
                 format!("was sealed and stopped at {}; it did not restart before the end of these logs", at(when))
             }
-            (None, None) => "is in an unknown state: these logs do not show that it stopped or restarted".to_owned(),
+            (None, None) => match own().rfind(|(_, k)| matches!(k.record.event, Event::Observed(Observation::GuardReported(_)))) {
+                Some((when, k)) if k.action.what == What::Expired => format!("has been suspended since {}", at(when)),
+                _ => "is in an unknown state: these logs do not show that it stopped or restarted".to_owned(),
+            },
         },
     };
     Some(format!(

@@ -9,7 +9,7 @@ use super::incident::{Incident, Mark};
 use super::tenure::{Tenure, covered_until, is_succeeded_directly, last_writing};
 use crate::analysis::{span, time};
 use crate::detection::What;
-use pgfo_events::{Event, Observation, Settings};
+use pgfo_events::{Event, GuardReport, Observation, Settings};
 use pgfo_replay::WallNanos;
 use serde::Serialize;
 
@@ -74,7 +74,7 @@ fn ended(logs: &[Gathered], incident: &Incident, settings: &Settings, why: Optio
     let (tenure, begins) = (Tenure::of(logs, incident), beginning(logs, incident.tied, won)?);
     // A primary that resumes after a stall may respond for a moment until its fence takes effect.
     let is_fence = |k: &Kept| k.action.who == old && matches!(k.action.what, What::Fence(_) | What::Expired);
-    let resumed = incident.records(logs).find(|(_, k)| is_fence(k));
+    let resumed = incident.records_since_resumption(logs).find(|(_, k)| is_fence(k));
     // A re-elected primary may have been seen to accept writes again before its announcement arrived.
     let candidacy = incident.records(logs).find(|(_, k)| winner == old && k.action.term == Some(won));
     let until = resumed.into_iter().chain(candidacy).map(|(at, _)| at).fold(begins.latest, i64::min);
@@ -158,7 +158,7 @@ fn watched_until(logs: &[Gathered], incident: &Incident, exited: i64) -> Option<
 /// Returns the first event that stopped the former primary after it was last seen to accept writes. The primary had survived
 /// all earlier events.
 fn stopped(logs: &[Gathered], incident: &Incident, writing: Option<i64>, before: i64) -> Option<i64> {
-    let stopped = incident.records(logs).find(|(at, k)| {
+    let stopped = incident.records_since_resumption(logs).find(|(at, k)| {
         k.action.who == incident.about.0
             && *at <= before
             && writing.is_none_or(|seen| seen <= *at)
@@ -170,7 +170,13 @@ fn stopped(logs: &[Gathered], incident: &Incident, writing: Option<i64>, before:
 /// Returns whether a primary accepts no writes after this event. It may still accept writes while its fence is in progress.
 const fn stops(what: &What, event: &Event) -> bool {
     matches!(what, What::FenceEnded { complete: true } | What::Confirmed | What::Released)
-        || matches!(event, Event::Observed(Observation::PostmasterGone { .. }))
+        || matches!(
+            event,
+            Event::Observed(
+                Observation::PostmasterGone { .. }
+                    | Observation::GuardReported(GuardReport::Suspended { .. })
+            )
+        )
 }
 
 impl Outage {
