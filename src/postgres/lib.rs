@@ -102,7 +102,7 @@ pub use link::{
     WalBatch,
 };
 pub use member_slots::{
-    ServerSlots, SlotChange, SlotState, primary_slot_name, streamed_up_to, valid_slot_name,
+    ServerSlots, SlotChange, SlotState, primary_slot_name, release_xmin, streamed_up_to, valid_slot_name,
 };
 pub use obstacle::{Obstacle, obstacle_of};
 pub use outcome::{OperationError, Outcome};

@@ -1,11 +1,12 @@
 //! Reads and moves the physical replication slots that retain WAL for a member that does not stream from this server. This
 //! module never touches a slot that is in use.
 
+use super::answer::Step;
 use super::freeze::NO_SLOT;
-use super::link::{Link, LinkError};
+use super::link::{Connector, Link, LinkError};
 use pgfo_events::{Lsn, Timeline};
 use std::collections::BTreeMap;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 /// PostgreSQL truncates longer names.
 const NAME_BYTES_MAX: usize = 63;
@@ -71,7 +72,7 @@ impl ServerSlots {
     pub fn changes(&self, name: &str, needed: Lsn) -> Vec<SlotChange> {
         let (mut changes, retains) = match self.slots.get(name) {
             Some(slot) if slot.in_use => return Vec::new(),
-            // Only a new slot gets rid of an xmin, so the xmin stays while a new slot would retain too little.
+            // A new slot has no xmin. While it would retain too little, the xmin is left to `release_xmin`.
             Some(SlotState { retains: Some(from), has_xmin, .. })
                 if !has_xmin || needed.max(*from) < self.redo =>
             {
@@ -106,6 +107,13 @@ impl SlotChange {
         };
         link.rows(&sql, deadline).await.map(drop)
     }
+}
+
+/// Makes an inactive slot stop holding back vacuum. The slot retains the same WAL as before.
+pub async fn release_xmin(server: &Connector, name: &str, deadline: Instant) -> Result<(), LinkError> {
+    let name = valid_slot_name(name).ok_or_else(|| LinkError::unasked("the slot name is not valid"))?;
+    let link = server.open_replication("pgfo", deadline).await?;
+    timeout_at(deadline, link.clear_feedback(name)).await.map_err(|_| LinkError::timed_out(Step::Query))?
 }
 
 /// Returns a slot name as PostgreSQL stores it, if it is valid.

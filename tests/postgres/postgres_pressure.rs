@@ -143,3 +143,25 @@ async fn the_queue_shows_for_whom_commits_wait() {
         () = commit => {}
     }
 }
+
+#[tokio::test]
+async fn the_slot_of_an_absent_standby_releases_vacuum_and_keeps_its_wal() {
+    let primary = Cluster::primary();
+    let standby = Cluster::standby_of(&primary);
+    primary.sql("SELECT pg_create_physical_replication_slot('2nd', true)");
+    standby.set("hot_standby_feedback", "on");
+    standby.set("primary_slot_name", "2nd");
+    let slot = |columns: &str| format!("SELECT {columns} FROM pg_replication_slots WHERE slot_name = '2nd'");
+    primary.wait_for(&slot("active AND xmin IS NOT NULL"));
+    let release = async || pgfo_postgres::release_xmin(&primary.connector(), "2nd", deadline(20_000)).await;
+    assert!(release().await.is_err(), "the slot is in use");
+    standby.stop("fast");
+    primary.wait_for(&slot("NOT active AND xmin IS NOT NULL"));
+    let retained = primary.sql(&slot("restart_lsn"));
+    primary.sql("CREATE TABLE later (); CHECKPOINT");
+    release().await.unwrap();
+    assert_eq!(primary.sql(&slot("xmin IS NULL AND catalog_xmin IS NULL")), "t");
+    assert_eq!(primary.sql(&slot("restart_lsn")), retained);
+    standby.start();
+    standby.wait_for("SELECT to_regclass('later') IS NOT NULL");
+}

@@ -9,7 +9,9 @@ use pgfo_config::{Config, Member};
 use pgfo_core::MemberView;
 use pgfo_events::{Announcement, Lsn, MemberId};
 use pgfo_postgres::rejoin::slot_name;
-use pgfo_postgres::{Link, ServerSlots, SlotChange, primary_slot_name, streamed_up_to, valid_slot_name};
+use pgfo_postgres::{
+    Link, ServerSlots, SlotChange, primary_slot_name, release_xmin, streamed_up_to, valid_slot_name,
+};
 use pgfo_system::finding::{Check, Finding, Findings};
 use pgfo_system::limited;
 use pgfo_system::os;
@@ -27,6 +29,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// A failure is reported once it has occurred in so many rounds in a row. A restart or a failover causes fewer.
 const FAILURES_REPORTED: u32 = 3;
+/// How long the slot of an absent member may hold back vacuum. The logical slots on that member outlast a shorter absence.
+const XMIN_HELD_MAX: Duration = Duration::from_secs(3_600);
 /// The file in the log directory that holds [`Saved`].
 const FILE_NAME: &str = "member-slots.json";
 
@@ -66,6 +70,27 @@ struct State {
     read_at: BTreeMap<MemberId, (Option<i64>, Option<Instant>)>,
     /// The connections to the local PostgreSQL and to the primary.
     links: BTreeMap<MemberId, Link>,
+    /// Since when each inactive slot of a member has held back vacuum.
+    holds_xmin_since: BTreeMap<String, Instant>,
+}
+
+impl State {
+    /// Returns those of the slots `names` that have been inactive and have held back vacuum for too long.
+    fn overdue<'n>(
+        &mut self,
+        names: impl Iterator<Item = &'n String>,
+        local: &ServerSlots,
+        now: Instant,
+    ) -> Vec<String> {
+        // An invalidated slot holds nothing back.
+        let holds = |name: &&String| {
+            local.slots.get(*name).is_some_and(|it| it.has_xmin && !it.in_use && it.retains.is_some())
+        };
+        let since = |name: &String| (name.clone(), self.holds_xmin_since.get(name).copied().unwrap_or(now));
+        self.holds_xmin_since = names.filter(holds).map(since).collect();
+        let overdue = self.holds_xmin_since.iter().filter(|(_, since)| now - **since >= XMIN_HELD_MAX);
+        overdue.map(|(name, _)| name.clone()).collect()
+    }
 }
 
 /// What a member needs of the local slot that has its name.
@@ -146,6 +171,7 @@ impl MemberSlots {
             return Ok(());
         }
         let needs = self.needs(&config, &winner, &local, state).await?;
+        self.release_vacuum(&config, state.overdue(needs.keys(), &local, Instant::now())).await;
         let mut changes = Vec::new();
         let removed = config.membership.members().iter().filter(|m| m.removed).map(|m| default_name(&m.name));
         for name in state.saved.kept.iter().cloned().chain(removed).collect::<BTreeSet<_>>() {
@@ -177,6 +203,22 @@ impl MemberSlots {
         let saved = self.save(state).await;
         let link = state.links.get(&me).context("the local connection is closed")?;
         self.apply(link, changes).await.and(saved)
+    }
+
+    /// Clears the `xmin` of these slots, and reports those that keep it.
+    async fn release_vacuum(&self, config: &Config, slots: Vec<String>) {
+        let mut found = Vec::new();
+        for slot in slots {
+            match release_locally(config, &slot).await {
+                Ok(()) => info!(self.logger, "the replication slot of an absent member no longer holds back vacuum"; "slot" => &slot),
+                Err(why) => found.push(Finding::new(
+                    Check::SlotKeepsWal,
+                    format!("the inactive replication slot {slot} holds back vacuum, and pgfo could not clear its xmin: {why:#}"),
+                    "allow pgfo's role a replication connection from this host in pg_hba.conf, or bring the slot's member back",
+                )),
+            }
+        }
+        self.findings.set("xmin of member slots", found);
     }
 
     /// Applies the changes of every slot, also if those of another slot fail.
@@ -321,6 +363,15 @@ impl MemberSlots {
     }
 }
 
+/// `pg_hba.conf` may admit a replication connection only at the address that the other members use.
+async fn release_locally(config: &Config, slot: &str) -> anyhow::Result<()> {
+    let local = settings::local(config)?.context("this member has no PostgreSQL")?;
+    let Err(first) = release_xmin(&local, slot, deadline()).await else { return Ok(()) };
+    let listed = config.this_member().conninfo.as_ref().context("this member has no conninfo")?;
+    let released = release_xmin(&settings::connector(listed.expose())?, slot, deadline()).await;
+    released.map_err(|second| anyhow::anyhow!("{first}; {second}"))
+}
+
 /// Returns the primary, unless a failover is in progress or the local PostgreSQL is not a running part of the cluster.
 fn settled_winner(view: &MemberView) -> Option<Announcement> {
     let winner = view.announced()?;
@@ -346,6 +397,22 @@ fn deadline() -> Instant {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_slot_of_a_member_that_stays_away_loses_its_xmin() {
+        let (mut state, start, members) = (State::default(), Instant::now(), ["member".to_owned()]);
+        let mut overdue = |minutes: u64, in_use| {
+            let slot = pgfo_postgres::SlotState { retains: Some(Lsn(1)), in_use, has_xmin: true };
+            let slots = ["member", "tool"].map(|name| (name.to_owned(), slot)).into();
+            let local =
+                ServerSlots { in_recovery: false, redo: Lsn(1), end: Lsn(1), is_limited: false, slots };
+            state.overdue(members.iter(), &local, start + Duration::from_secs(minutes * 60))
+        };
+        for (minutes, in_use) in [(0, false), (59, false), (60, true), (61, false), (120, false)] {
+            assert!(overdue(minutes, in_use).is_empty(), "{minutes}");
+        }
+        assert_eq!(overdue(121, false), ["member"]);
+    }
 
     #[test]
     fn the_file_of_release_0_3_is_read() {

@@ -289,7 +289,30 @@ impl ReplicationLink {
 
     /// Asks for the WAL of `timeline` from this position on.
     pub async fn start(&mut self, timeline: Timeline, from: Lsn) -> Result<(), LinkError> {
-        let slot = self.temporary_slot().await?.map(|name| format!("SLOT {name} ")).unwrap_or_default();
+        let slot = self.temporary_slot().await?;
+        self.start_with(slot.as_deref(), timeline, from).await
+    }
+
+    /// Clears `xmin` and `catalog_xmin` of an inactive physical slot, as a standby without `hot_standby_feedback` would. No SQL
+    /// function does that. The slot keeps its WAL, because no position is confirmed.
+    pub(crate) async fn clear_feedback(mut self, slot: &str) -> Result<(), LinkError> {
+        let server = self.identify().await?;
+        self.start_with(Some(&format!("\"{slot}\"")), server.timeline, server.flushed).await?;
+        // The message has a time, and the two transaction IDs with their epochs.
+        self.send(Some(b'd'), &[&b"h"[..], &[0; 24]].concat()).await?;
+        self.send(Some(b'c'), &[]).await?;
+        self.results().await?;
+        self.close().await;
+        Ok(())
+    }
+
+    async fn start_with(
+        &mut self,
+        slot: Option<&str>,
+        timeline: Timeline,
+        from: Lsn,
+    ) -> Result<(), LinkError> {
+        let slot = slot.map(|name| format!("SLOT {name} ")).unwrap_or_default();
         let command = format!("START_REPLICATION {slot}PHYSICAL {from} TIMELINE {}", timeline.0);
         self.send(Some(b'Q'), &terminated(&command)).await?;
         loop {
