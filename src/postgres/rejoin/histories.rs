@@ -7,7 +7,7 @@ use pgfo_events::{Lsn, Timeline};
 use std::path::Path;
 
 /// A timeline, and the position at which it branched from its parent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct Line {
     pub(super) timeline: Timeline,
     pub(super) begin: Lsn,

@@ -26,6 +26,7 @@ mod plan;
 mod prerequisites;
 mod primary;
 mod progress;
+mod redundant;
 mod removed;
 mod rewind;
 mod room;

@@ -78,6 +78,25 @@ pub fn record_places(data_dir: &Path, state_dir: &Path) -> io::Result<()> {
     write_whole(&record, &serde_json::to_vec_pretty(&places)?, 0o644)
 }
 
+/// Returns the existing directories to which `data` links for its WAL and its tablespaces.
+fn link_targets(data: &Path) -> io::Result<Vec<PathBuf>> {
+    let tablespaces = data.join("pg_tblspc");
+    let names = if_there(names_in(&tablespaces))?.unwrap_or_default();
+    let links = names.iter().map(|name| tablespaces.join(name)).chain([data.join("pg_wal")]);
+    links
+        .filter(|link| link.is_symlink())
+        .filter_map(|link| if_there(link.canonicalize()).transpose())
+        .collect()
+}
+
+/// Returns the directories on other disks that a base backup has created for `old`, and that none of the `others` uses.
+pub(super) fn made_only_for(old: &Path, others: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
+    let used = others.iter().map(|data| link_targets(data)).collect::<io::Result<Vec<_>>>()?.concat();
+    let mut made = link_targets(old)?;
+    made.retain(|dir| without_own_directories(dir) != *dir && !used.iter().any(|it| it.starts_with(dir)));
+    Ok(made)
+}
+
 fn target(link: &Path) -> Option<PathBuf> {
     let target = fs::read_link(link).ok()?;
     let target = match target.is_relative() {

@@ -14,7 +14,7 @@ use super::primary::Primary;
 use super::room::data_in;
 use super::source::Source;
 use super::tools::Tools;
-use super::{Allowed, Job, discard};
+use super::{Allowed, Job, discard, redundant};
 use pgfo_events::rejoin::{Loss, Method, Plan};
 use pgfo_events::{Lsn, Timeline};
 use std::collections::BTreeSet;
@@ -292,6 +292,9 @@ pub(super) fn find(
         (_, Some(gone)) => (Method::BaseBackup, gone),
     };
     allowed(method, &why, job, job.allowed)?;
+    if method == Method::BaseBackup {
+        redundant::require_room_for_another(job)?;
+    }
     Ok(Comparison { own, relation, theirs, method, why, archive })
 }
 

@@ -1,10 +1,14 @@
 //! Keeps the old data, and reports which transactions it has that the primary lacks.
 
 use super::{Run, stamp};
+use crate::end_of_wal;
+use crate::rejoin::comparison::HistoryRelation;
 use crate::rejoin::discard::{self, Diverged};
 use crate::rejoin::error::{RejoinError, at};
 use crate::rejoin::names::learn;
 use crate::rejoin::own::Own;
+use crate::rejoin::plan::Comparison;
+use crate::rejoin::redundant::Shared;
 use crate::rejoin::removed::Removed;
 use crate::rejoin::room::{Room, data_in};
 use crate::rejoin::{copy, kept, settle, thin};
@@ -35,6 +39,35 @@ impl Run<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Deletes the earlier copies that the one in `kept` makes needless. The rejoin has succeeded even if that fails.
+    pub(super) fn delete_redundant_copies(
+        &mut self,
+        kept: &Path,
+        found: &Comparison,
+        diverged: Option<&Diverged>,
+    ) {
+        let Some(shared) = Shared::of(&found.own, &found.relation) else { return };
+        let received = match found.relation {
+            HistoryRelation::Behind { loose: None, .. } => {
+                end_of_wal(&kept.join("data"), found.own.control.checkpoint)
+            }
+            _ => Ok(None),
+        };
+        let marked = received.and_then(|received| shared.mark(kept, diverged.map(|it| &it.found), received));
+        let mut note = |text| (self.on_news)(News::Note(text));
+        match marked.and_then(|()| shared.delete_earlier(kept, &self.job.data_dir)) {
+            Ok(deleted) => {
+                for data in deleted {
+                    note(format!(
+                        "deleted the earlier copy {}, because the primary has all of its commits",
+                        data.display()
+                    ));
+                }
+            }
+            Err(why) => note(format!("could not delete the old data of earlier rejoins: {why}")),
+        }
     }
 
     /// Copies all data into `kept`, leaving `needed` bytes free. R4: protected data is never changed without that copy.
