@@ -9,6 +9,7 @@ use super::conninfo::Conninfo;
 use super::hook_command::HookCommand;
 use super::hooks::{self, Hook};
 use super::peer_address::PeerAddress;
+use super::preset::Preset;
 use super::reader::Section;
 use super::shown::{Shown, Toml};
 use super::table::Applies;
@@ -18,7 +19,7 @@ use super::units::ByteCount;
 use super::values;
 use super::vip::{self, VipAddress};
 use super::words::{
-    FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, Preset, RejoinMode, ReplicationMode,
+    FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, RejoinMode, ReplicationMode,
     ReplicationPolicy,
 };
 use pgfo_core::Nanos;
@@ -193,9 +194,10 @@ table! {
     /// `[timing]`: the preset for the next five sections. The members compare the values that result from it.
     #[derive(Copy, Default)]
     [timing] Timing {
-        /// Selects the values of the timing keys that the file does not set: `"default"`, `"fast"` for bare metal on a LAN, or
-        /// `"tolerant"` for noisy clouds and WANs. A reload that changes the preset also applies its lease and its reserve.
-        preset: Preset = implicit("default"), values::word, Live, Copied;
+        /// Selects the values of the timing keys that the file does not set: `"default"`, `"fast"` for bare metal on a LAN,
+        /// `"tolerant"` for noisy clouds and WANs, or the stall that the primary must survive, from `"3s"` to `"60s"`.
+        /// A reload that changes the preset also applies its lease and its reserve.
+        preset: Preset = implicit("default"), values::preset, Live, Copied;
     }
 
     /// `[heartbeat]`: the regular probes of the primary and of the peers (D1). No preset may have a longer interval than the

@@ -3,10 +3,11 @@
 use super::finding::ConfigFault;
 use super::keys::Replication;
 use super::overrides::{Overrides, REPLICATION_KEYS};
+use super::preset::Preset;
 use super::schema::Config;
 use super::tags::{NO_SYNC, TagValue};
 use super::validate_times::LeaseTimes;
-use super::words::{FencingMode, Preset, RejoinMode};
+use super::words::{FencingMode, RejoinMode};
 use pgfo_events::SyncPolicy;
 
 impl Config {
@@ -62,7 +63,7 @@ impl Config {
                     format!("the preset \"{preset}\" does not fit {keys} in the file: {}", fault.problem);
                 Err(ConfigFault::new(problem, "remove those keys from the file, and restart the daemon"))
             }
-            _ => Ok(()),
+            _ => tried.survives_chosen_stall(),
         }
     }
 

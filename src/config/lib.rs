@@ -25,6 +25,7 @@ mod membership;
 mod overrides;
 mod peer_address;
 mod pooler;
+mod preset;
 mod reader;
 mod replication;
 mod resolve;
@@ -66,6 +67,7 @@ pub use listed::{copy_members, keep_members, members_file, members_stored_at, re
 pub use membership::{MEMBERS_MAX, Membership};
 pub use overrides::{FileChoices, Override, Overrides, TomlText};
 pub use peer_address::PeerAddress;
+pub use preset::{Preset, STALL_SECONDS};
 pub use replication::check_synchronous_name;
 pub use schema::{Config, LOG_AGE_MIN, LOG_SIZE_MIN};
 pub use sharing::matches_pattern;
@@ -77,7 +79,7 @@ pub use values::{ATTEMPTS_MAX, HTTP_PORT, INCIDENTS_MAX, PRIORITY_MAX, STANDBYS_
 pub use values::{is_name, is_network};
 pub use vip::VipAddress;
 pub use words::{
-    FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, Preset, RejoinMode, ReplicationMode,
+    FailoverMode, FencingMode, Keep, LogFormat, LogLevel, MemberRole, RejoinMode, ReplicationMode,
     ReplicationPolicy,
 };
 pub use writer::ConfigWriter;

@@ -3,8 +3,8 @@
 
 use super::keys::{Member, Replication};
 use super::listed::{read_near_log, store_near_log};
+use super::preset::Preset;
 use super::reader::is_set;
-use super::words::Preset;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -117,7 +117,11 @@ impl FileChoices {
         preset: Preset,
         timing_keys: impl Iterator<Item = &'static str>,
     ) -> Self {
-        let keys = timing_keys.chain(REPLICATION_KEYS).chain(["timing.preset", "rejoin.mode"]);
+        let keys = timing_keys.chain(REPLICATION_KEYS).chain([
+            "timing.preset",
+            "escalation.attempts",
+            "rejoin.mode",
+        ]);
         Self { replication, preset, keys: keys.filter(|key| is_set(table, key)).collect(), ..Self::default() }
     }
 

@@ -4,6 +4,7 @@ use super::command_line::CommandLine;
 use super::conninfo::Conninfo;
 use super::hook_command::HookCommand;
 use super::peer_address::PeerAddress;
+use super::preset::Preset;
 use super::tags::{Tags, tags_table};
 use super::units::{ByteCount, age_text, duration_text};
 use super::vip::VipAddress;
@@ -55,7 +56,7 @@ macro_rules! shown {
 shown! {
     bool, u8, u32 => |value| Some(Toml::plain(*value));
     String => |text| Some(Toml::plain(text.as_str()));
-    ByteCount, PeerAddress, SocketAddr, VipAddress => |value| Some(Toml::plain(value.to_string()));
+    ByteCount, PeerAddress, Preset, SocketAddr, VipAddress => |value| Some(Toml::plain(value.to_string()));
     Nanos => |duration| Some(Toml::plain(duration_text(*duration)));
     PathBuf => |path| Some(Toml::plain(&*path.to_string_lossy()));
     CommandLine, Conninfo => |value| Some(Toml::secret(value.masked(), value.expose()));

@@ -28,6 +28,9 @@ pub(super) fn validate(config: &Config, findings: &mut Findings<'_>) {
     if let Err(fault) = times.outlasts_one_lost_heartbeat() {
         findings.error("lease.duration", fault);
     }
+    if let Err(fault) = config.survives_chosen_stall() {
+        findings.warn("timing.preset", fault);
+    }
     detection(config, findings);
 }
 

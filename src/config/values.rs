@@ -6,6 +6,7 @@ use super::command_line::CommandLine;
 use super::conninfo::Conninfo;
 use super::finding::{ConfigFault, quote};
 use super::peer_address::PeerAddress;
+use super::preset::Preset;
 use super::reader::type_name;
 use super::units::{self, ByteCount};
 use super::words::{Word, parse_word};
@@ -60,6 +61,10 @@ fn wrong_type(expected: &str, value: &DeValue<'_>, remedy: &str) -> ConfigFault 
 pub(super) fn word<W: Word>(value: &DeValue<'_>) -> Result<W, ConfigFault> {
     let words: Vec<String> = W::WORDS.iter().map(|(word, _)| format!("{word:?}")).collect();
     parse_word(text(value, &format!("write one of {}", words.join(", ")))?)
+}
+
+pub(super) fn preset(value: &DeValue<'_>) -> Result<Preset, ConfigFault> {
+    Preset::parse(text(value, "write a name or a duration in quotes, such as \"tolerant\" or \"30s\"")?)
 }
 
 pub(super) fn duration(value: &DeValue<'_>) -> Result<Nanos, ConfigFault> {

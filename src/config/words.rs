@@ -127,18 +127,6 @@ words! {
         /// Commits wait.
         Strict = "strict",
     }
-
-    /// A named set of values for the timing keys.
-    #[derive(Default, PartialOrd, Ord, Serialize, Deserialize)]
-    #[serde(rename_all = "lowercase")]
-    Preset {
-        #[default]
-        Default = "default",
-        /// For bare metal on a LAN.
-        Fast = "fast",
-        /// For noisy clouds and WANs.
-        Tolerant = "tolerant",
-    }
 }
 
 /// Lets commands read and print these settings as the file has them.
@@ -160,4 +148,4 @@ macro_rules! command_words {
     )+};
 }
 
-command_words!(ReplicationMode, ReplicationPolicy, Preset);
+command_words!(ReplicationMode, ReplicationPolicy);

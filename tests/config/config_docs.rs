@@ -148,9 +148,10 @@ fn words_and_bounds_are_reported() {
             assert!(row(key).contains(word), "{} may be {word}", key.path);
         }
     }
-    assert!(with_words >= 10, "{with_words}");
+    assert!(with_words >= 9, "{with_words}");
     for (key, bound) in [
         ("log.incidents_max", INCIDENTS_MAX.to_string()),
+        ("timing.preset", format!("{}s", pgfo_config::STALL_SECONDS.end())),
         ("log.size_max", LOG_SIZE_MIN.to_string()),
         ("failover.priority", PRIORITY_MAX.to_string()),
         ("replication.standbys", STANDBYS_MAX.to_string()),

@@ -13,7 +13,7 @@ image:
 clusterName: ""
 # strict, quorum or asynchronous. Only `strict` never acknowledges a commit that exists on one member alone.
 replication: strict
-# default, fast or tolerant.
+# default, fast, tolerant, or the stall that the primary must survive, from 3s to 60s.
 timing: default
 
 # The name of a Secret with the keys `secret` (at least 16 characters, shared by the members) and `password` (the superuser's).

@@ -36,7 +36,7 @@ pub struct HaproxyArgs {
     #[arg(long, value_name = "LIST", conflicts_with_all = ["http_url", "config"])]
     members: Option<MemberHosts>,
     /// With --members: the timing preset of the cluster.
-    #[arg(long, value_name = "default|fast|tolerant", requires = "members")]
+    #[arg(long, value_name = "default|fast|tolerant|STALL", requires = "members")]
     timing: Option<Preset>,
 }
 

@@ -24,8 +24,9 @@ pub(super) struct Choices {
     /// `strict` lets commits wait.
     #[arg(long, value_name = "available|strict", requires = "replication")]
     policy: Option<ReplicationPolicy>,
-    /// Timing preset: `fast` for bare metal on a LAN, or `tolerant` for noisy clouds and WANs.
-    #[arg(long, value_name = "default|fast|tolerant", conflicts_with = "undo")]
+    /// Timing preset: `fast` for bare metal on a LAN, `tolerant` for noisy clouds and WANs, or the stall that the primary must
+    /// survive, from `3s` to `60s`.
+    #[arg(long, value_name = "default|fast|tolerant|STALL", conflicts_with = "undo")]
     pub(super) timing: Option<Preset>,
 }
 

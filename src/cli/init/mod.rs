@@ -33,7 +33,7 @@ use roles::Roles;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const LEADS_WITHIN: Duration = Duration::from_secs(60);
+const LEADS_WITHIN: Duration = Duration::from_secs(120);
 const UNITS_CHECKED_WITHIN: Duration = Duration::from_secs(5);
 const AUTHORITY_DAYS: u32 = 3650;
 /// How long a member's certificate is valid.

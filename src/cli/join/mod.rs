@@ -40,7 +40,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-const AGREED_WITHIN: Duration = Duration::from_secs(60);
+/// A new member waits out the longest lease that the cluster has ever had, which a preset can make 68 s.
+const AGREED_WITHIN: Duration = Duration::from_secs(120);
 /// A standby with compatible data streams within seconds, unless it has much WAL to replay.
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(30);
 

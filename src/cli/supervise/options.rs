@@ -47,7 +47,7 @@ pub struct SuperviseArgs {
         value_parser = replication)]
     pub(super) replication: Replication,
     /// Timing preset of a new cluster.
-    #[arg(long, env = "PGFO_TIMING", value_name = "default|fast|tolerant")]
+    #[arg(long, env = "PGFO_TIMING", value_name = "default|fast|tolerant|STALL")]
     pub(super) timing: Option<Preset>,
     /// How long a stop may take. Keep it below the time after which the platform kills the process.
     #[arg(long, env = "PGFO_STOP_TIMEOUT", value_name = "TIME", default_value = "9s", value_parser = read_duration)]

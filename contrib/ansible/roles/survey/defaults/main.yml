@@ -31,7 +31,7 @@ pgfo_join_options: []
 # Further options of `pgfo upgrade`, such as [--keep, node3].
 pgfo_upgrade_options: []
 
-# The arguments of `pgfo replication` and `pgfo timing`. An empty value leaves the cluster as it is.
+# The arguments of `pgfo replication` and `pgfo timing`, such as `quorum` and `30s`. An empty value leaves the cluster as it is.
 pgfo_replication: "{{ ['quorum'] if groups.pgfo_data | length > 1 else [] }}"
 pgfo_timing: ""
 # The HTTP server's port, or 0 to leave the server as it is.
