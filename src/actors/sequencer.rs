@@ -14,7 +14,7 @@ use super::records::DurableRecords;
 use super::role_shell::{Answer, Deliver, Ping, Rebuild, RoleShell};
 use actix::prelude::*;
 use pgfo_core::{Effect, MemberView, Remedy, Urgency, assert_allowed, effects, is_sweep, remedy, urgency};
-use pgfo_events::{Actor as ActorName, Decision, Event, Observation, Record, Settings};
+use pgfo_events::{Actor as ActorName, Decision, Event, Observation, Record};
 use pgfo_log::{AppendError, Durability, EventLog};
 use pgfo_replay::{Batch, Seq};
 use pgfo_system::os;
@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, watch};
 const WAITING_MAX: usize = pgfo_log::QUEUE_BATCHES_MAX;
 
 /// Writes records to the text log.
-pub type RecordLogger = Box<dyn FnMut(&Record, &Settings)>;
+pub type RecordLogger = Box<dyn FnMut(&Record, &MemberView)>;
 
 /// Requests this member's current view.
 #[derive(Message)]
@@ -106,7 +106,7 @@ impl Sequencer {
             });
             let view = self.with.view.borrow();
             let settings = &view.settings;
-            (self.with.record_logger)(record, settings);
+            (self.with.record_logger)(record, &view);
             let nonce = view.process.nonce;
             let how = urgency(&record.event);
             let overtakes = how == Urgency::Overtakes && !self.held_back(record);

@@ -7,8 +7,11 @@ use super::prober::HeartbeatProber;
 use super::role_shell::{Ping, RoleShell};
 use super::sequencer::Sequencer;
 use actix::Addr;
+use pgfo_core::MemberView;
+use sd_notify::NotifyState;
 use slog::Logger;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 /// The interval at which all actors are pinged.
@@ -24,14 +27,26 @@ pub struct Watchdog {
     pub sequencer: Addr<Sequencer>,
     pub roles: Vec<(&'static str, Addr<RoleShell>)>,
     pub prober: Addr<HeartbeatProber>,
+    pub view: watch::Receiver<MemberView>,
     pub logger: Logger,
 }
 
 impl Watchdog {
     /// Pings the actors forever, and notifies systemd's watchdog after each round in which all of them responded.
     pub async fn run(self) {
-        let patience = patience(sd_notify::watchdog_enabled());
+        let configured = sd_notify::watchdog_enabled();
         loop {
+            // A stall of the host that the lease outlasts must not end the daemon.
+            let lease = Duration::from_nanos(self.view.borrow().settings.lease_duration.0);
+            let patience = patience(configured).max(lease);
+            if let Some(configured) = configured {
+                let micros = u32::try_from(outlasting(configured, lease).as_micros()).unwrap_or(u32::MAX);
+                if let Err(why) =
+                    sd_notify::notify(&[NotifyState::WatchdogUsec(micros), NotifyState::Watchdog])
+                {
+                    slog::warn!(self.logger, "could not notify systemd's watchdog"; "why" => %why);
+                }
+            }
             sleep_about(PING_INTERVAL).await;
             // All pings share one deadline, because systemd's watchdog waits for the whole round.
             let until = Instant::now() + patience;
@@ -40,8 +55,6 @@ impl Watchdog {
                 self.expect(name, timeout_at(until, role.send(Ping)).await, patience);
             }
             self.expect("heartbeat prober", timeout_at(until, self.prober.send(Ping)).await, patience);
-            // Without systemd there is nothing to notify.
-            let _ = sd_notify::notify(&[sd_notify::NotifyState::Watchdog]);
         }
     }
 
@@ -67,6 +80,11 @@ fn patience(watchdog: Option<Duration>) -> Duration {
     within.map_or(ANSWER_MAX, |within| within.clamp(SAY, ANSWER_MAX))
 }
 
+/// Returns the service manager's timeout, extended so that it outlasts a stall of one lease.
+fn outlasting(configured: Duration, lease: Duration) -> Duration {
+    configured.max(lease + PING_INTERVAL + SAY)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -78,5 +96,6 @@ mod tests {
         assert_eq!(patience(Some(secs(30))), secs(20));
         assert_eq!(patience(Some(secs(15))), secs(8), "the unit of release 0.1.0");
         assert_eq!(patience(Some(secs(1))), SAY);
+        assert_eq!([10, 37].map(|lease| outlasting(secs(30), secs(lease))), [secs(30), secs(44)]);
     }
 }

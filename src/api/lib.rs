@@ -27,6 +27,7 @@ pub mod requests;
 pub mod restart;
 pub mod routing;
 pub mod set_settings;
+pub mod stalls;
 pub mod status;
 pub mod switchover;
 pub mod sync;

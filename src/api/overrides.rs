@@ -1,6 +1,7 @@
 //! The calls with which `pgfo replication`, `pgfo timing` and `pgfo set` change the whole cluster.
 
 use super::call::Call;
+use super::stalls::StallMargin;
 use pgfo_config::{Overrides, Preset, Replication};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -82,6 +83,9 @@ pub struct MemberTiming {
     pub hiding_keys: Vec<String>,
     /// Why the preset that a command has set is not applied.
     pub conflict: Option<String>,
+    /// `None` from a release that records no stalls, and accepts no stall as a preset.
+    #[serde(default)]
+    pub stalls: Option<Vec<StallMargin>>,
 }
 
 /// The replication mode that the primary has put in force.

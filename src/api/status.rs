@@ -2,6 +2,7 @@
 //! their meaning, but new ones may be added.
 
 use super::replication::Replication;
+use super::stalls::StallMargin;
 use pgfo_core::TAKEOVER_GAP_MAX;
 use pgfo_events::Verdict;
 use pgfo_events::rejoin::Step;
@@ -128,6 +129,9 @@ pub struct StatusReport {
     /// How long a failover would take now, if one is possible.
     #[serde(default)]
     pub failover_time: Option<FailoverTime>,
+    /// The longest recent stalls of the primary, and their limits.
+    #[serde(default)]
+    pub stalls: Vec<StallMargin>,
     #[serde(rename = "foreseen")]
     pub findings: Vec<MemberFinding>,
     pub paused: Option<String>,

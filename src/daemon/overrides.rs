@@ -2,6 +2,7 @@
 
 use crate::calls::Calls;
 use crate::calls::permission::not_from_witness;
+use crate::reports::Reports;
 use crate::settings;
 use crate::tasks::guard::set_reserve;
 use anyhow::Context as _;
@@ -10,6 +11,7 @@ use pgfo_api::call::CallError;
 use pgfo_api::overrides::{
     InForce, Inspect, Inspected, MemberReplication, MemberSettings, MemberTiming, Offer,
 };
+use pgfo_api::stalls::{Stall, StallMargin};
 use pgfo_config::{Config, Overrides, Replication, Trouble, check_synchronous_name};
 use pgfo_core::MemberView;
 use pgfo_events::{Capability, MemberId, SyncObstacle, SyncRule};
@@ -44,6 +46,7 @@ pub(crate) fn serve(
     view: watch::Receiver<MemberView>,
     guard: watch::Receiver<GuardSeen>,
     offers: mpsc::Sender<Offered>,
+    reports: Reports,
 ) {
     let is_shadow = config.borrow().shadow;
     let in_shadow =
@@ -52,16 +55,18 @@ pub(crate) fn serve(
     calls.serve(move |from, Inspect { proposed }| {
         let is_witness = inspecting.is_other_witness(from);
         let (config, view, guard) = (config.borrow().clone(), view.borrow().clone(), guard.borrow().clone());
+        let stalls = reports.stalls_of(view.me());
         async move {
             match proposed {
                 Some(_) if is_shadow => Err(in_shadow()),
                 Some(_) if is_witness => Err(not_from_witness()),
-                Some(proposed) => Ok(preview(&config, &view, &guard, &proposed).await),
+                Some(proposed) => Ok(preview(&config, &view, &guard, &proposed, &stalls).await),
                 None if is_witness => Ok(inspect(
                     &Config { overrides: config.overrides.clone().for_witness(), ..config },
                     &view,
+                    &stalls,
                 )),
-                None => Ok(inspect(&config, &view)),
+                None => Ok(inspect(&config, &view, &stalls)),
             }
         }
     });
@@ -82,7 +87,7 @@ pub(crate) fn serve(
     });
 }
 
-fn inspect(config: &Config, view: &MemberView) -> Inspected {
+fn inspect(config: &Config, view: &MemberView, stalls: &[Stall]) -> Inspected {
     let has_wal = config.postgres.is_some() || view.settings.keeps_wal();
     Inspected {
         overrides: config.overrides.clone(),
@@ -114,6 +119,7 @@ fn inspect(config: &Config, view: &MemberView) -> Inspected {
             lease_ms: config.lease.duration.as_millis(),
             heartbeat_ms: config.heartbeat.interval.as_millis(),
             tolerated_stall_ms: config.tolerated_stall().as_millis(),
+            stalls: Some(StallMargin::all(config, stalls)),
             hiding_keys: config.keys_hiding_preset(),
             conflict: config.preset_conflict().map(|fault| format!("{}; {}", fault.problem, fault.remedy)),
         },
@@ -123,9 +129,15 @@ fn inspect(config: &Config, view: &MemberView) -> Inspected {
 }
 
 /// Describes this member as it would be with the proposed overrides, and checks that it could apply them.
-async fn preview(config: &Config, view: &MemberView, guard: &GuardSeen, proposed: &Overrides) -> Inspected {
+async fn preview(
+    config: &Config,
+    view: &MemberView,
+    guard: &GuardSeen,
+    proposed: &Overrides,
+    stalls: &[Stall],
+) -> Inspected {
     let new = config.with_overrides(&config.overrides.merged(proposed));
-    let mut inspected = inspect(&new, view);
+    let mut inspected = inspect(&new, view, stalls);
     if new.overrides.settings != config.overrides.settings {
         let (old, new) = (config.clone(), new.clone());
         match off_thread(move || check_settings(&old, &new)).await {

@@ -4,22 +4,29 @@
 use crate::assessment::notices::Notices;
 use crate::health::rejoin::Rejoins;
 use crate::requests::feed::RequestFeed;
+use crate::tasks::stall_history::{StallHistory, StallMeter};
 use crate::tasks::start_checks::StartChecks;
 use pgfo_actors::RecordLogger;
 use pgfo_story::{Level, StoryMemory, describe_record};
 use slog::Logger;
 
 /// Returns the callback that writes records to the text log, in the same words as `pgfo replay`. The callback also passes the
-/// records to commands that wait for an outcome or a configuration check.
+/// records to commands that wait for an outcome or a configuration check, and measures stalls.
 pub(crate) fn new_record_logger(
     logger: Logger,
     rejoins: Rejoins,
     notices: Notices,
     start_checks: StartChecks,
     requests: RequestFeed,
+    stalls: StallHistory,
 ) -> RecordLogger {
     let mut memory = StoryMemory::new();
-    Box::new(move |record, settings| {
+    let mut meter = StallMeter::default();
+    Box::new(move |record, view| {
+        let settings = &view.settings;
+        if let Some(stall) = meter.see(record, view) {
+            stalls.add(vec![stall]);
+        }
         rejoins.see(record, settings.me);
         notices.see(record, settings);
         start_checks.see(record, settings.me);

@@ -76,7 +76,7 @@ fn crashes_that_follow_the_primary_stop_moving_it() {
 }
 
 #[test]
-fn a_later_rejoin_shrinks_the_kept_wal_and_loses_none_of_its_records() {
+fn later_rejoins_shrink_what_is_kept_and_lose_no_record() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1).setting("wal_keep_size = 64MB"));
     let (first, second) = (cluster.node("node1"), cluster.node("node2"));
     first.query("CREATE TABLE marks AS SELECT generate_series(1, 20000)").unwrap();
@@ -115,4 +115,53 @@ fn a_later_rejoin_shrinks_the_kept_wal_and_loses_none_of_its_records() {
     assert!(before.lines().count() > 5_000 && records() == before);
     let allocated: u64 = entries(kept.join("wal")).map(|file| file.metadata().unwrap().blocks() * 512).sum();
     assert!(allocated < 1 << 20, "{allocated}");
+
+    // The first rebuild kept data without a commit of its own, which the next rebuild replaces.
+    let copies = || {
+        entries(kept.parent().unwrap().to_owned()).filter(|dir| dir.join("data").exists()).collect::<Vec<_>>()
+    };
+    let earlier = copies();
+    rejoin(&["--rebuild"]);
+    assert!(earlier.len() == 1 && copies().len() == 1 && copies() != earlier, "{:?}", copies());
+    assert!(records() == before);
+}
+
+#[test]
+fn the_timing_that_the_status_suggests_survives_the_stall_that_caused_a_failover() {
+    let cluster = healthy(
+        support::cluster_with_daemons()
+            .data(2)
+            .witness(1)
+            .toml("[rejoin]\nmode = \"rewind\"\nloss_span_max = \"1h\""),
+    );
+    let [first, second, witness] = ["node1", "node2", "witness1"].map(|name| cluster.node(name));
+    let stall = |node: &Node| {
+        node.freeze_node().unwrap();
+        // This time is the disturbance. No named preset tolerates it.
+        std::thread::sleep(Duration::from_secs(9));
+        node.thaw_node().unwrap();
+    };
+    stall(first);
+    cluster.wait_primary(Some("node1"), within(30)).unwrap();
+    await_status(&cluster, second, "run `pgfo timing ", true);
+    let hints = second.status().unwrap().raw["hints"].to_string();
+    let command = hints.split('`').find(|it| it.starts_with("pgfo timing ")).unwrap();
+    let config = second.config_file();
+    let arguments: Vec<_> =
+        command.split(' ').skip(1).chain(["--config", config.to_str().unwrap()]).collect();
+    let (code, said) = support::pgfo(second, &arguments);
+    assert!(code == 0 && said.contains("The longest stall") && !said.contains("run `pgfo timing"), "{said}");
+    await_status(&cluster, witness, "run `pgfo timing ", false);
+
+    let mut session = second.session().unwrap();
+    stall(second);
+    cluster.wait_healthy(within(40)).unwrap();
+    session.query("CREATE TABLE marks ()", QUERY_MAX).unwrap();
+
+    // Only its own file can give the restarted witness the stall.
+    for node in [first, second, witness] {
+        node.kill_node().unwrap();
+    }
+    witness.start_daemon().unwrap();
+    await_status(&cluster, witness, "length_ms", true);
 }

@@ -5,6 +5,7 @@ use crate::report::Report;
 use crate::{Target, load};
 use pgfo_api::call::CallError;
 use pgfo_api::overrides::Inspected;
+use pgfo_api::stalls::{StallMargin, seconds};
 use pgfo_config::{Config, Override, Overrides, Preset};
 use pgfo_host::exit::{Exit, Refusal};
 use serde_json::json;
@@ -16,7 +17,10 @@ use serde_json::json;
          the daemon is unreachable."
 )]
 pub struct TimingArgs {
-    /// Preset for all members. Without it, the command shows the current timing.
+    /// Preset for all members: `default` (a lease of 4 s), `fast` (700 ms, for bare metal on a LAN), `tolerant` (10 s, for noisy
+    /// clouds and WANs), or the stall that the primary must survive, from `3s` to `60s`. `reset` returns to `timing.preset` in the
+    /// members' files. Without a preset, the command shows the current timing and the longest recent stalls.
+    #[arg(value_parser = read_choice)]
     preset: Option<Choice>,
     /// Shows what would change without changing anything.
     #[arg(long, requires = "preset")]
@@ -28,16 +32,12 @@ pub struct TimingArgs {
     target: Target,
 }
 
-#[derive(clap::ValueEnum, Clone, Copy, Debug)]
-enum Choice {
-    /// A lease of 4 s.
-    Default,
-    /// A lease of 700 ms, for bare metal on a LAN.
-    Fast,
-    /// A lease of 10 s, for noisy clouds and WANs.
-    Tolerant,
-    /// Returns to `timing.preset` in the members' files.
-    Reset,
+/// A preset, or `None` for that of the members' files.
+#[derive(Clone, Copy, Debug)]
+struct Choice(Option<Preset>);
+
+fn read_choice(text: &str) -> Result<Choice, String> {
+    (text != "reset").then(|| text.parse()).transpose().map(Choice)
 }
 
 /// Runs the command.
@@ -45,13 +45,7 @@ pub fn run(args: &TimingArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
     let mut report = Report::new(args.json, args.dry_run, KEYS);
     let done = Replies::collect(&config, None).and_then(|before| {
-        let wanted = match args.preset {
-            None => return Ok(show(&before, &mut report)),
-            Some(Choice::Default) => Some(Preset::Default),
-            Some(Choice::Fast) => Some(Preset::Fast),
-            Some(Choice::Tolerant) => Some(Preset::Tolerant),
-            Some(Choice::Reset) => None,
-        };
+        let Some(Choice(wanted)) = args.preset else { return Ok(show(&before, &mut report)) };
         change(&config, &before, wanted, args.dry_run, &mut report)
     });
     report.finish(done)
@@ -74,6 +68,9 @@ fn change(
         )));
     }
     before.require_majority()?;
+    if matches!(value, Some(Preset::Stall(_))) {
+        require_durations(before, report)?;
+    }
     let newest = before.overrides();
     let highest = before.edition(|it| it.timing.edition);
     let is_new = newest.timing.value != value || highest > newest.timing.edition;
@@ -103,6 +100,25 @@ fn change(
     Ok(if is_complete { shown } else { Exit::Degraded })
 }
 
+/// Refuses if a member's release knows only the named presets. Such a member could not read the overrides any more.
+fn require_durations(replies: &Replies<'_>, report: &mut Report) -> Result<(), Refusal> {
+    for (member, reply) in &replies.0 {
+        let name = &member.name;
+        match reply {
+            Ok(inspected) if inspected.timing.stalls.is_none() => {
+                return Err(Refusal::refused(format!(
+                    "{name} runs a release of pgfo that has only the named presets: upgrade it first"
+                )));
+            }
+            Ok(_) => {}
+            Err(_) => {
+                report.warn(format!("{name} did not answer; it needs pgfo 0.4 or later for this timing"))
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Returns each member with its value if the values differ, and an empty text otherwise.
 fn differing<T: PartialEq + std::fmt::Display>(
     replies: &Replies<'_>,
@@ -118,14 +134,6 @@ fn differing<T: PartialEq + std::fmt::Display>(
         .join(", ")
 }
 
-fn seconds(millis: u64) -> String {
-    match (millis / 1000, millis % 1000) {
-        (0, _) => format!("{millis} ms"),
-        (whole, rest) if rest < 100 => format!("{whole} s"),
-        (whole, rest) => format!("{whole}.{} s", rest / 100),
-    }
-}
-
 fn show(replies: &Replies<'_>, report: &mut Report) -> Exit {
     let cells = |Inspected { timing, overrides, .. }: &Inspected| {
         [
@@ -139,6 +147,13 @@ fn show(replies: &Replies<'_>, report: &mut Report) -> Exit {
     let header = ["PRESET", "LEASE", "HEARTBEAT", "TOLERATED STALL", "SET BY"];
     replies.list(report, header, cells, |it| json!(it.timing));
     report.set("override", replies.overrides().timing);
+    let primary = replies.primary().map(|(member, inspected, _)| (member, inspected));
+    if let Some(stalls) =
+        primary.into_iter().chain(replies.answered()).find_map(|(_, it)| it.timing.stalls.as_ref())
+    {
+        report.lines.extend(stalls.iter().filter_map(StallMargin::sentence));
+        report.warnings.extend(stalls.iter().filter_map(StallMargin::warning));
+    }
     for (member, Inspected { timing, .. }) in replies.answered() {
         let name = &member.name;
         if let Some(conflict) = &timing.conflict {
@@ -157,4 +172,28 @@ fn show(replies: &Replies<'_>, report: &mut Report) -> Exit {
         .extend(differs.then(|| "the members have different timing; see `pgfo config diff`".to_owned()));
     let has_conflict = replies.answered().any(|(_, it)| it.timing.conflict.is_some());
     if differs || has_conflict { Exit::Degraded } else { Exit::Ok }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_is_refused_for_release_0_3_but_not_for_a_member_that_is_down() {
+        let replication = pgfo_config::Replication::default();
+        let older = json!({
+            "overrides": {},
+            "replication": {"effective": replication, "file": replication, "may_confirm": true},
+            "timing": {"preset": "fast", "file": "fast", "lease_ms": 700, "heartbeat_ms": 150, "tolerated_stall_ms": 436, "hiding_keys": []},
+        });
+        let text = "cluster.name = 'c'\nnode.name = 'a'\n\
+            postgres = { conninfo = 'host=h', data_directory = '/d', bin_directory = '/b' }\n\
+            [[member]]\nname = 'a'\naddress = '127.0.0.1:1'\nconninfo = 'host=h'";
+        let config = Config::parse(std::path::Path::new("pgfo.toml"), text).unwrap().0;
+        let mut report = Report::new(true, true, KEYS);
+        let mut check = |reply| require_durations(&Replies(vec![(config.this_member(), reply)]), &mut report);
+        assert!(check(Ok(serde_json::from_value(older).unwrap())).is_err());
+        assert!(check(Err(CallError::Unreachable)).is_ok());
+        assert_eq!(report.warnings.len(), 1);
+    }
 }

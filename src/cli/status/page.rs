@@ -283,6 +283,7 @@ mod tests {
             hints: Vec::new(),
             failover_loss: None,
             failover_time: None,
+            stalls: Vec::new(),
             findings: Vec::new(),
             paused: None,
             pause: None,

@@ -7,6 +7,7 @@ use super::stalls::Stalls;
 use crate::listen::Listening;
 use pgfo_actors::{CommitsWaiting, PoolersSeen};
 use pgfo_api::comparison::Comparison;
+use pgfo_api::stalls::Stall;
 use pgfo_core::MemberView;
 use pgfo_events::{MemberId, Refusal};
 use pgfo_postgres::Obstacle;
@@ -64,6 +65,8 @@ pub(crate) struct StatusInputs {
     pub(crate) commits_waiting: Option<CommitsWaiting>,
     pub(crate) replay: ReplaySpeeds,
     pub(crate) stalls: Stalls,
+    /// The longest recent stalls of the primaries.
+    pub(crate) past_stalls: Vec<Stall>,
 }
 
 impl StatusInputs {

@@ -12,6 +12,7 @@ use incident::IncidentReport;
 use pgfo_actors::CommitsWaiting;
 use pgfo_api::call::{Call, CallError};
 use pgfo_api::details::Details;
+use pgfo_api::stalls::Stall;
 use pgfo_events::MemberId;
 use pgfo_postgres::Obstacle;
 use serde::de::DeserializeOwned;
@@ -108,6 +109,8 @@ sections! {
     host: Description,
     /// `None` if the member lacks the hook `incident`.
     incident: Option<IncidentReport>,
+    /// The longest recent stalls of all primaries, as far as this member knows them.
+    stalls: Vec<Stall>,
 }
 
 impl MemberReport {
@@ -163,6 +166,11 @@ impl Reports {
     /// Returns the last report of a member. It stays while that member is unreachable.
     pub(crate) fn of(&self, member: MemberId) -> MemberReport {
         self.0.all.borrow().get(&member).cloned().unwrap_or_default()
+    }
+
+    /// Returns the stalls that a member knows.
+    pub(crate) fn stalls_of(&self, member: MemberId) -> Vec<Stall> {
+        self.of(member).stalls.get().map(|stalls| stalls.to_vec()).unwrap_or_default()
     }
 
     /// Replaces a section of this member's report, unless it already has that value.

@@ -23,6 +23,7 @@ use crate::tasks::places;
 use crate::tasks::rejoin::Rejoining;
 use crate::tasks::shadow::{suppose_a_guard, watch_others};
 use crate::tasks::slot_sync::SlotSyncTask;
+use crate::tasks::stall_history;
 use crate::tasks::standby_settings;
 use crate::tasks::{vip, vip_clients};
 use crate::wal_store::{self, LoginChecks, OwnWal, SharedFiles, StoreParts, StoreTask};
@@ -95,6 +96,14 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     let watching = parts.notices.sync.clone().run(parts.reports.clone(), parts.view.clone(), findings);
     spawn_vital("quorum commit monitor", logger, watching);
     inform_members(parts, config);
+    let keeping = stall_history::keep(
+        parts.stalls.clone(),
+        config.log.directory.clone(),
+        parts.reports.clone(),
+        parts.view.clone(),
+        logger.clone(),
+    );
+    spawn_vital("history of stalls", logger, keeping);
     spawn_vital("credentials", logger, Rc::clone(&parts.credentials).run());
     let disk = watch_the_disk(parts.log.clone(), sources.disk, parts.observer(Actor::Daemon), logger.clone());
     spawn_vital("event log disk monitor", logger, disk);
@@ -376,6 +385,7 @@ pub(super) fn supervise(parts: &Parts) {
         sequencer: parts.sequencer.clone(),
         roles: parts.roles.iter().map(|(name, role)| (name.name(), role.clone())).collect(),
         prober: parts.prober.clone(),
+        view: parts.view.clone(),
         logger: parts.logger.clone(),
     };
     spawn_vital("watchdog", &parts.logger, watchdog.run());

@@ -25,6 +25,7 @@ pub(super) fn register(parts: &Parts) {
         parts.view.clone(),
         parts.guard.clone(),
         parts.offers.clone(),
+        parts.reports.clone(),
     );
     crate::timelines::serve(&parts.calls, parts.view.clone(), &parts.configured.borrow());
     crate::trial::serve(

@@ -18,6 +18,7 @@ use crate::reports::Reports;
 use crate::requests::feed::RequestFeed;
 use crate::routing::Publisher;
 use crate::settings;
+use crate::tasks::stall_history::StallHistory;
 use crate::tasks::start_checks::StartChecks;
 use crate::trial::OfferedAddress;
 use actix::Addr;
@@ -75,6 +76,7 @@ pub(super) struct Parts {
     pub(super) poolers_seen: watch::Sender<PoolersSeen>,
     pub(super) findings: Findings,
     pub(super) rejoins: Rejoins,
+    pub(super) stalls: StallHistory,
     pub(super) notices: Notices,
     pub(super) start_checks: StartChecks,
     pub(super) request_feed: RequestFeed,
@@ -160,7 +162,7 @@ impl Parts {
         let (clock_handle, clock) = Clock::new();
         let (rejoins, start_checks) = (Rejoins::new(), StartChecks::new());
         let request_feed = RequestFeed::new();
-        let notices = Notices::default();
+        let (notices, stalls) = (Notices::default(), StallHistory::default());
         notices.recall(&config.node.run_directory, &config.settings(), logger);
         let (notes, poolers) = (Notes::default(), Poolers::default());
         let postgres = PostgresInputs {
@@ -205,6 +207,7 @@ impl Parts {
                 notices.clone(),
                 start_checks.clone(),
                 request_feed.clone(),
+                stalls.clone(),
             ),
         };
         let mut started = None;
@@ -280,6 +283,7 @@ impl Parts {
             poolers_seen: watch::Sender::new(PoolersSeen::new()),
             rejoins,
             notices,
+            stalls,
             start_checks,
             request_feed,
             publisher,

@@ -128,6 +128,7 @@ impl Status {
             commits_waiting: self.commits_waiting(view, now),
             replay: self.notices.replay_speeds(),
             stalls: self.notices.stalls(),
+            past_stalls: self.reports.stalls_of(view.me()),
         }
     }
 

@@ -15,6 +15,7 @@ use crate::health::replication;
 use crate::health::sites::{sites, words};
 use crate::requests::{pause, switchover};
 use pgfo_actors::postgres_of;
+use pgfo_api::stalls::StallMargin;
 use pgfo_api::status::{
     FailoverLoss, Health, Member, Pooler, RejoinSeen, Role, SeesPrimary, State, StatusReport,
 };
@@ -74,6 +75,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
         faults,
         failover_loss,
         failover_time: None,
+        stalls: StallMargin::all(config, &inputs.past_stalls),
         hints: small_loss.into_iter().chain(settling).chain(hints).chain(words(&sites)).collect(),
         sites,
         findings: readiness::details(view),
@@ -98,6 +100,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
         lost_commits: crate::health::losses::seen(view),
         replication: replication::commits::report(view, primary, inputs.sync.refused.as_deref()),
     };
+    report.hints.extend(report.stalls.iter().filter_map(StallMargin::warning));
     if let Some(seen) = replication::waiting::current(view, primary, inputs.commits_waiting.as_ref()) {
         let commits = &mut report.replication.commits;
         (commits.commits_wait, commits.waiting_sessions) = (true, seen.sessions);

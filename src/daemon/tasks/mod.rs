@@ -17,6 +17,7 @@ pub(super) mod places;
 pub(super) mod rejoin;
 pub(super) mod shadow;
 pub(super) mod slot_sync;
+pub(super) mod stall_history;
 pub(super) mod standby_settings;
 pub(super) mod start_checks;
 pub(crate) mod upgrade;

@@ -2,9 +2,11 @@
 
 use super::exposition::Exposition;
 use pgfo_api::assessment::{Assessment, BlockerKind, FAILOVER_IMPOSSIBLE, Level, WorkKind};
+use pgfo_api::stalls::StallMargin;
 use pgfo_api::status::{Member, Role, State, StatusReport};
 use pgfo_system::runbook::Heading;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 pub(super) fn write(out: &mut Exposition, status: &StatusReport, assessment: &Assessment) {
     out.gauge(
@@ -30,9 +32,30 @@ pub(super) fn write(out: &mut Exposition, status: &StatusReport, assessment: &As
         out.gauges(name, help, WorkKind::ALL.map(|kind| (vec![("kind", kind.word())], u8::from(has(kind)))));
     }
     members(out, status);
+    stalls(out, &status.stalls);
     if status.replication.commits.is_quorum() {
         quorum_commit(out, status, assessment);
     }
+}
+
+fn stalls(out: &mut Exposition, margins: &[StallMargin]) {
+    let each = || margins.iter().map(|margin| (vec![("kind", margin.kind.word())], margin));
+    let seconds = |millis| Duration::from_millis(millis).as_secs_f64();
+    out.gauges(
+        "pgfo_stall_longest_seconds",
+        "The longest recent stall of a primary.",
+        each().map(|(kind, it)| (kind, seconds(it.longest.as_ref().map_or(0, |stall| stall.length_ms)))),
+    );
+    out.gauges(
+        "pgfo_stall_tolerated_seconds",
+        "The longest stall that the timing tolerates.",
+        each().map(|(kind, it)| (kind, seconds(it.tolerated_ms))),
+    );
+    out.gauges(
+        "pgfo_stall_near_limit",
+        "Whether a recent stall came near the limit. The command pgfo timing suggests a longer one.",
+        each().map(|(kind, it)| (kind, u8::from(it.near_limit))),
+    );
 }
 
 fn quorum_commit(out: &mut Exposition, status: &StatusReport, assessment: &Assessment) {
