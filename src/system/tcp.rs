@@ -2,6 +2,7 @@
 //! into an error. That is the job of the caller's deadline.
 
 use rustix::io::Errno;
+use rustix::net::sockopt;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
@@ -38,11 +39,26 @@ async fn connect_later(address: SocketAddr, nth: u32) -> io::Result<TcpStream> {
 /// Makes TCP retransmit a lost packet about every 200 ms at first. By default it doubles the interval each time, so that four
 /// consecutive losses take most of a lease.
 pub fn resend_steadily(socket: impl AsFd) -> io::Result<()> {
-    match rustix::net::sockopt::set_tcp_thin_linear_timeouts(socket, true) {
+    match sockopt::set_tcp_thin_linear_timeouts(&socket, true).and_then(|()| replace_bbr(&socket)) {
         // A sandbox with its own TCP stack may not support the option, but can still connect.
         Err(Errno::NOPROTOOPT | Errno::OPNOTSUPP) => Ok(()),
         set => Ok(set?),
     }
+}
+
+/// Linux retransmits steadily only after the initial slow start, which BBR never leaves on a connection with little traffic.
+fn replace_bbr(socket: impl AsFd) -> Result<(), Errno> {
+    if !sockopt::tcp_congestion(&socket)?.starts_with("bbr") {
+        return Ok(());
+    }
+    for algorithm in ["cubic", "reno"] {
+        match sockopt::set_tcp_congestion(&socket, algorithm) {
+            // The kernel lacks the algorithm, or the administrator does not allow it.
+            Err(Errno::NOENT | Errno::PERM) => {}
+            set => return set,
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
