@@ -81,7 +81,8 @@ async fn keep_connected<M: DeserializeOwned + Send + 'static>(context: Arc<Conte
             backoff.reset();
             continue;
         }
-        tokio::select! {
+        let attempted = std::time::Instant::now();
+        let pause = tokio::select! {
             dialled = dial(&context, &directory, peer) => match dialled {
                 Ok(session) => {
                     let began = Instant::now();
@@ -90,13 +91,21 @@ async fn keep_connected<M: DeserializeOwned + Send + 'static>(context: Arc<Conte
                     if began.elapsed() >= PAUSE_MAX {
                         backoff.reset();
                     }
+                    backoff.pause()
                 }
-                Err(e) => report(&context, peer, e).await,
+                Err(error) => {
+                    let pause = match error {
+                        DialError::Unreachable(_) => backoff.pause_unreachable(attempted),
+                        DialError::Refused(..) => backoff.pause(),
+                    };
+                    report(&context, peer, error).await;
+                    pause
+                }
             },
-            () = changed() => {}
-        }
+            () = changed() => backoff.pause(),
+        };
         tokio::select! {
-            () = sleep(backoff.pause()) => {}
+            () = sleep(pause) => {}
             () = changed() => backoff.reset(),
         }
     }

@@ -17,7 +17,8 @@ pub enum PeerEvent<M> {
         /// The hello that the member sent.
         hello: Hello,
     },
-    /// No connection to the member is left.
+    /// No connection to the member is left, or an outage has ended one and lost its messages. If the other connection works,
+    /// `Connected` follows at once.
     Disconnected {
         member: MemberId,
         /// Why the last connection ended.

@@ -11,6 +11,7 @@ use crate::hub_message::{Direction, HubMessage, SessionKey};
 use crate::key_list::{Fingerprint, Presented};
 use crate::keys::Keys;
 use crate::limit::RefusalLimiter;
+use crate::silence::Silence;
 use crate::tls::TlsMaterial;
 use pgfo_core::admission::{Known, Origin};
 use pgfo_events::MemberId;
@@ -22,6 +23,7 @@ use tokio::sync::{Notify, mpsc, watch};
 pub(crate) struct Slot {
     number: u64,
     remote: IpAddr,
+    silence: Silence,
     pub(crate) public_key: Option<Fingerprint>,
     pub(crate) sender: mpsc::Sender<Vec<u8>>,
 }
@@ -206,7 +208,7 @@ fn step<M>(
     message: HubMessage<M>,
 ) -> [Option<PeerEvent<M>>; 2] {
     match message {
-        HubMessage::Up { key, hello, public_key, sender, remote, may_replace } => {
+        HubMessage::Up { key, hello, public_key, sender, silence, remote, may_replace } => {
             // The member list may have changed during the handshake.
             if shared.directory().member(key.member).is_none_or(|member| member.name != hello.member) {
                 return [None, None];
@@ -226,7 +228,7 @@ fn step<M>(
                 Direction::Dialled => origin.reached = Some(remote),
                 Direction::Accepted => origin.source = Some(remote),
             });
-            let slot = Slot { number: key.number, remote, public_key, sender };
+            let slot = Slot { number: key.number, remote, silence, public_key, sender };
             shared.with_peer(key.member, |peer| up(peer, key, hello, slot)).unwrap_or([None, None])
         }
         HubMessage::Received { key, message } => {
@@ -242,7 +244,7 @@ fn step<M>(
             [is_current.then_some(PeerEvent::Call { member: key.member, frame }), None]
         }
         HubMessage::Down { key, why } => {
-            [shared.with_peer(key.member, |peer| down(peer, key, why)).flatten(), None]
+            shared.with_peer(key.member, |peer| down(peer, key, why)).unwrap_or([None, None])
         }
         HubMessage::Refused { remote, reason } => {
             let admitted = limiter.admit(Instant::now(), remote.ip(), &reason);
@@ -274,16 +276,21 @@ fn up<M>(peer: &mut PeerState, key: SessionKey, hello: Hello, slot: Slot) -> [Op
     }
 }
 
-fn down<M>(peer: &mut PeerState, key: SessionKey, why: DisconnectReason) -> Option<PeerEvent<M>> {
-    if !peer.holds(key) {
-        return None;
-    }
-    peer.slots[key.direction as usize] = None;
+/// A session that ends in a network outage takes its messages with it. That is always reported as a disconnection, because the
+/// owner repeats its heartbeat and its lease request when the member is connected again.
+fn down<M>(peer: &mut PeerState, key: SessionKey, why: DisconnectReason) -> [Option<PeerEvent<M>>; 2] {
+    let member = key.member;
+    let Some(ended) = peer.slots[key.direction as usize].take_if(|slot| slot.number == key.number) else {
+        return [None, None];
+    };
     peer.last_error = Some(why.to_string());
-    if peer.slots[Direction::Dialled as usize].is_some() || peer.slots[Direction::Accepted as usize].is_some()
-    {
-        return None;
+    let is_outage = ended.silence.is_recent();
+    // The other side may have given up a silent session already, so that it would lose the repeated messages too.
+    if peer.slots.iter().flatten().all(|other| is_outage && other.silence.is_ongoing()) {
+        (peer.slots, peer.hello) = ([None, None], None);
+    } else if !is_outage {
+        return [None, None];
     }
-    peer.hello = None;
-    Some(PeerEvent::Disconnected { member: key.member, why })
+    let connected = peer.hello.clone().map(|hello| PeerEvent::Connected { member, hello });
+    [Some(PeerEvent::Disconnected { member, why }), connected]
 }

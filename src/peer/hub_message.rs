@@ -4,6 +4,7 @@ use crate::call_frame::CallFrame;
 use crate::event::{DisconnectReason, RefusedReason};
 use crate::handshake::Hello;
 use crate::key_list::Fingerprint;
+use crate::silence::Silence;
 use pgfo_events::MemberId;
 use std::net::{IpAddr, SocketAddr};
 use tokio::sync::mpsc;
@@ -31,6 +32,7 @@ pub(crate) enum HubMessage<M> {
         hello: Hello,
         public_key: Option<Fingerprint>,
         sender: mpsc::Sender<Vec<u8>>,
+        silence: Silence,
         remote: IpAddr,
         may_replace: bool,
     },

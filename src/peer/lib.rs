@@ -21,6 +21,7 @@ mod limit;
 mod link;
 mod origins;
 mod session;
+mod silence;
 mod stream;
 pub mod tls;
 mod tls_fault;

@@ -10,6 +10,7 @@ use crate::frame::{self, FRAME_BYTES_MAX, FrameError};
 use crate::handshake::Hello;
 use crate::hub_message::{HubMessage, SessionKey};
 use crate::key_list::Fingerprint;
+use crate::silence::Silence;
 use crate::stream::BoxedDuplex;
 use pgfo_events::MemberId;
 use serde::de::DeserializeOwned;
@@ -82,14 +83,16 @@ pub(crate) async fn run<M: DeserializeOwned + Send + 'static>(
 ) {
     let (sender, queue) = mpsc::channel(QUEUE_MESSAGES_MAX);
     let Session { stream, hello, public_key, remote, may_replace, .. } = session;
-    if hub.send(HubMessage::Up { key, hello, public_key, sender, remote, may_replace }).await.is_err() {
+    let silence = Silence::new(idle / ALIVE_SHARE);
+    let up = HubMessage::Up { key, hello, public_key, sender, silence: silence.clone(), remote, may_replace };
+    if hub.send(up).await.is_err() {
         return;
     }
     let (reader, writer) = tokio::io::split(stream);
     let heard = Notify::new();
     let why = tokio::select! {
-        why = read_all(reader, key, hub, idle, &heard) => why,
-        why = write_all(writer, queue, idle, &heard) => why,
+        why = read_all(reader, key, hub, idle, &heard, &silence) => why,
+        why = write_all(writer, queue, idle, &heard, &silence) => why,
         () = hub.closed() => return,
     };
     // The hub is gone only when the link stops, and then there is no receiver for the event.
@@ -102,14 +105,19 @@ async fn read_all<M: DeserializeOwned>(
     hub: &mpsc::Sender<HubMessage<M>>,
     idle: Duration,
     heard: &Notify,
+    silence: &Silence,
 ) -> DisconnectReason {
     let mut reader = BufReader::new(reader);
     let mut body = Vec::new();
     loop {
-        match timeout(idle, frame::read_body(&mut reader, FRAME_BYTES_MAX, &mut body)).await {
+        let read = tokio::select! {
+            read = timeout(idle, frame::read_body(&mut reader, FRAME_BYTES_MAX, &mut body)) => read,
+            never = silence.request_checks() => match never {},
+        };
+        match read {
             Err(_) => return DisconnectReason::Idle(idle),
             Ok(Err(e)) => return e.into(),
-            Ok(Ok(())) => {}
+            Ok(Ok(())) => silence.note_frame(),
         }
         match frame::decode::<Inbound<M>>(&body) {
             Err(e) => return DisconnectReason::Frame(e),
@@ -134,6 +142,7 @@ async fn write_all(
     mut queue: mpsc::Receiver<Vec<u8>>,
     idle: Duration,
     heard: &Notify,
+    silence: &Silence,
 ) -> DisconnectReason {
     let alive = match frame::encode(&Outbound::<()>::Alive, FRAME_BYTES_MAX) {
         Ok(alive) => alive,
@@ -144,6 +153,7 @@ async fn write_all(
         let next = async {
             tokio::select! {
                 frame = queue.recv() => frame,
+                () = silence.check_requested() => Some(alive.clone()),
                 () = heard_after(heard, written + idle / ANSWER_SHARE) => Some(alive.clone()),
             }
         };

@@ -44,6 +44,9 @@ mod old_primary;
 mod operator_cli;
 mod partition;
 mod pause;
+mod peer_blips;
+#[path = "../peer/peer_support/mod.rs"]
+mod peer_support;
 mod pgbouncer;
 mod planned_work;
 mod postgres_versions;

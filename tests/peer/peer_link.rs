@@ -235,7 +235,7 @@ async fn a_peer_that_reads_nothing_is_noticed() {
         }
     };
     assert!(full, "the queue is bounded");
-    // Either the link's own deadline or the kernel's, which is as long.
+    // Either the link's own deadline or the kernel's.
     assert!(matches!(why, DisconnectReason::WriteTimeout(_) | DisconnectReason::Io(_)), "{why:?}");
 }
 
