@@ -6,6 +6,7 @@
 
 use super::error::{DemoError, Result};
 use super::processes;
+use super::reversible::Reversible;
 use super::sandbox::{Sandbox, SandboxOptions, run_to_end};
 use super::service::find_program;
 use super::wait::{Deadline, poll};
@@ -115,6 +116,15 @@ impl Host {
         let disk = self.reach(&self.disk())?;
         let flushed = File::open(&disk).and_then(|root| Ok(rustix::fs::syncfs(root)?));
         flushed.map_err(DemoError::io("flush", &disk))
+    }
+
+    /// Makes every write to the disk wait.
+    pub(super) fn stall(&self) -> Result<Reversible> {
+        // The descriptor still reaches the disk after the idle process has exited. The comparison protects the machine's own disk.
+        let freeze = r#"exec 3< "$PGFO_PATH"
+            [ "$(stat -Lc %d /proc/self/fd/3)" != "$(stat -Lc %d "$PGFO_PATH/..")" ]
+            fsfreeze --freeze /proc/self/fd/3"#;
+        Reversible::apply("freeze", &self.reach(&self.disk())?, freeze, "fsfreeze --unfreeze /proc/self/fd/3")
     }
 
     /// Creates a file that takes all but `free` bytes of the disk. With `None`, removes that file.

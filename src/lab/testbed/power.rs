@@ -1,8 +1,9 @@
-//! What happens to a node's host and its disk: a power cut, a boot, a full or faulty disk, and the restore of a backup.
+//! What happens to a node's host and its disk: a power cut, a boot, a full, stalled or faulty disk, and the restore of a backup.
 
 use super::error::{DemoError, Result};
 use super::host::{self, Host};
 use super::node::Node;
+use super::reversible::Reversible;
 use super::sandbox::run_to_end;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -50,8 +51,17 @@ impl Node {
 
     /// Fills the disk of a node with its own host up to `free` bytes. With `None`, frees that space again.
     pub fn fill_disk(&self, free: Option<u64>) -> Result<()> {
+        self.own_host()?.fill(free)
+    }
+
+    /// Makes every write to the disk of a node with its own host wait, until the result is undone.
+    pub fn stall_disk(&self) -> Result<Reversible> {
+        self.own_host()?.stall()
+    }
+
+    fn own_host(&self) -> Result<&Host> {
         let shared = || DemoError::State(format!("{} has no disk of its own", self.name()));
-        self.host.as_ref().ok_or_else(shared)?.fill(free)
+        self.host.as_ref().ok_or_else(shared)
     }
 
     /// Inverts one byte of a file in `pg_wal`, and flushes it.
