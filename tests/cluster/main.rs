@@ -39,6 +39,7 @@ mod member_slots;
 mod membership;
 mod no_failover;
 mod no_promotion;
+mod noise;
 mod not_serving;
 mod old_primary;
 mod operator_cli;

@@ -53,7 +53,8 @@ enum What {
     Simulate,
     /// A long sequence of faults and switchovers while clients write.
     Endurance,
-    /// Number of failovers and fences while hosts and disks stall and packets are lost; requires root and nftables.
+    /// Lost sessions, failovers and outages during stalls and overload, compared with PostgreSQL without pgfo; requires root and
+    /// nftables.
     Noise,
     /// Lost commits and outages during random faults, two at a time; needs root to cut links and to lose unflushed writes.
     Durability,
@@ -82,9 +83,10 @@ pub struct BenchArgs {
     /// The benchmark to run.
     #[arg(value_enum, default_value = "all")]
     what: What,
-    /// Number of takeovers of each kind. Each takeover uses a new cluster, and the kinds alternate.
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
-    runs: u32,
+    /// Number of takeovers of each kind. Each takeover uses a new cluster, and the kinds alternate. In the noise benchmark, the
+    /// number of runs of each disturbance and length [default: 20; in the noise benchmark, 1 except for tolerated stalls].
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    runs: Option<u32>,
     /// Number of additional clients that write to the primary, each ten times per second. In the commits benchmark, the
     /// number of clients that measure the throughput, 8 by default.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=500))]
@@ -104,9 +106,16 @@ pub struct BenchArgs {
     /// In the idle benchmark, gives every member an HTTP server, and checks each ten times per second.
     #[arg(long)]
     http: bool,
-    /// How long the endurance or noise benchmark runs.
-    #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = read_duration)]
-    length: Nanos,
+    /// How long the endurance benchmark runs [default: 1h]. In the noise benchmark, selects the rotation of brief disturbances and
+    /// sets its duration.
+    #[arg(long = "for", value_name = "TIME", value_parser = read_duration)]
+    length: Option<Nanos>,
+    /// Limits the noise benchmark to these disturbances.
+    #[arg(long, value_enum, value_name = "KIND", value_delimiter = ',')]
+    disturbances: Vec<noise::Kind>,
+    /// How long each disturbance of the noise benchmark lasts [default: 2s,6s,15s,30s].
+    #[arg(long, value_name = "TIME", value_delimiter = ',', value_parser = read_duration)]
+    lengths: Vec<Nanos>,
     /// Random seed for the sequence of faults in the endurance or durability benchmark.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -119,15 +128,15 @@ pub struct BenchArgs {
     /// Limits the durability benchmark to these kinds of faults.
     #[arg(long, value_enum, value_name = "FAULT", value_delimiter = ',')]
     only: Vec<durability::Kind>,
-    /// The members' replication mode. The default is quorum in the durability benchmark, and asynchronous elsewhere. The outage,
-    /// node and switchover benchmarks compare both modes if both are given.
+    /// The members' replication mode. The default is quorum in the durability benchmark and in the noise benchmark's comparison,
+    /// and asynchronous elsewhere. The outage, node and switchover benchmarks compare both modes if both are given.
     #[arg(long, value_enum, value_name = "MODE", value_delimiter = ',')]
     replication: Vec<Replication>,
     /// The members' timing preset. With this option, the outage benchmark also measures a lost host.
     #[arg(long, value_enum, value_name = "PRESET")]
     timing: Option<Timing>,
     /// Settings for the members, such as 'heartbeat.interval=500ms lease.duration=4s'. In the noise benchmark, each use of this
-    /// option creates one cluster, and all clusters run at the same time.
+    /// option is measured on its own clusters.
     #[arg(long, value_name = "SETTINGS", value_parser = read_settings)]
     with: Vec<String>,
     /// Prints one JSON object.
@@ -172,6 +181,10 @@ impl BenchArgs {
             (
                 !self.only.is_empty() && what != What::Durability,
                 "--only applies only to `pgfo bench durability`",
+            ),
+            (
+                !(self.disturbances.is_empty() && self.lengths.is_empty()) && what != What::Noise,
+                "--disturbances and --lengths apply only to `pgfo bench noise`",
             ),
             (
                 is_fixed && (self.timing.is_some() || !self.replication.is_empty()),
@@ -220,6 +233,10 @@ struct Measured {
     reached: bool,
 }
 
+/// The default of `--runs`.
+const RUNS: u32 = 20;
+/// The default duration of the endurance benchmark.
+const ENDURANCE: Duration = Duration::from_secs(3600);
 /// The timeout for three daemons to agree on the first primary.
 const HEALTHY_WITHIN_SECS: u64 = 60;
 
@@ -291,7 +308,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
         None => std::env::current_exe()?,
     };
     let members = Members { with: args.with.first().cloned().unwrap_or_default(), timing: args.timing };
-    let modes = args.modes();
+    let (modes, runs) = (args.modes(), args.runs.unwrap_or(RUNS));
     let bench = Bench { pgfo, sandbox, members, replication: modes[0], shows_progress: !args.json };
     let wants = |what: What| args.what == what || args.what == What::All && what.is_part_of_all();
     let machine = machine::Machine::inspect(&bench, args.what != What::Simulate)?;
@@ -306,16 +323,16 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
         kinds.push(if networks_possible() { outage::HOST } else { outage::NODE });
     }
     let takeovers = (!kinds.is_empty() && args.through.is_empty())
-        .then(|| outage::measure(&bench, args.runs, args.clients, &kinds, &modes))
+        .then(|| outage::measure(&bench, runs, args.clients, &kinds, &modes))
         .transpose()?;
     let through = (!args.through.is_empty())
         .then(|| match args.lose_host {
-            true => lost_host::measure(&bench, args.runs, &args.through),
-            false => through::measure(&bench, args.runs, args.clients, &args.through),
+            true => lost_host::measure(&bench, runs, &args.through),
+            false => through::measure(&bench, runs, args.clients, &args.through),
         })
         .transpose()?;
     // Each rejoin takes minutes, so one is enough when all benchmarks run.
-    let rejoins = if args.what == What::Rejoin { args.runs } else { 1 };
+    let rejoins = if args.what == What::Rejoin { runs } else { 1 };
     let rejoin = wants(What::Rejoin).then(|| rejoin::measure(&bench, rejoins, args.megabytes)).transpose()?;
     let idle = wants(What::Idle)
         .then(|| idle::measure(&bench, Duration::from_secs(args.idle), args.http))
@@ -323,11 +340,19 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
     let records_a_day = idle.as_ref().and_then(|idle| idle.json["log"]["records_a_day"].as_u64());
     let log = wants(What::Log).then(|| log::measure(&bench, records_a_day)).transpose()?;
     let simulator = wants(What::Simulate).then(|| simulate::measure(&bench)).transpose()?;
-    let length = Duration::from_nanos(args.length.0);
+    let length = args.length.map(|length| Duration::from_nanos(length.0));
     let endurance = wants(What::Endurance)
-        .then(|| endurance::measure(&bench, length, args.seed, args.clients))
+        .then(|| endurance::measure(&bench, length.unwrap_or(ENDURANCE), args.seed, args.clients))
         .transpose()?;
-    let noise = wants(What::Noise).then(|| noise::measure(&bench, length, &args.with)).transpose()?;
+    let plan = noise::Plan {
+        rotation: length,
+        kinds: &args.disturbances,
+        lengths: &args.lengths,
+        runs: args.runs,
+        replication: args.replication.first().copied().unwrap_or(Replication::Quorum),
+        with: &args.with,
+    };
+    let noise = wants(What::Noise).then(|| noise::measure(&bench, plan)).transpose()?;
     let plan = durability::Plan {
         layout: args.layout.unwrap_or_default(),
         replication: bench.replication,
@@ -336,8 +361,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
         only: &args.only,
     };
     let durability = wants(What::Durability).then(|| durability::measure(&bench, plan)).transpose()?;
-    let commits =
-        wants(What::Commits).then(|| commits::measure(&bench, args.runs, args.clients)).transpose()?;
+    let commits = wants(What::Commits).then(|| commits::measure(&bench, runs, args.clients)).transpose()?;
     let upgrade = args
         .new_postgres_bin
         .as_ref()

@@ -1,15 +1,15 @@
-//! Checks that transient disturbances cause neither a failover nor a fence. Clusters that differ only in their settings run
+//! Checks that a rotation of brief disturbances causes neither a failover nor a fence. Clusters that differ only in their settings run
 //! side by side and get the same disturbance at the same time: stalled hosts, stalled disks or packet loss.
 
-use super::members::Members;
-use super::phases::records;
-use super::{Bench, Measured, idle, word};
+use super::inject::signal;
+use crate::commands::bench::members::Members;
+use crate::commands::bench::phases::records;
+use crate::commands::bench::{Bench, HEALTHY_WITHIN_SECS, Measured, idle, word};
 use crate::testbed::{Cluster, Deadline, Node, Signal};
 use anyhow::Context as _;
 use pgfo_events::{Decision, Event, GuardReport, MemberId, Observation};
 use pgfo_replay::BootNanos;
 use pgfo_system::os;
-use rustix::process::{Pid, kill_process};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -64,9 +64,9 @@ impl Disturbance {
                 let nodes = clusters.iter().filter_map(|cluster| cluster.nodes().get(member));
                 // Find the processes first: on a loaded machine, the search takes longer than a short stall.
                 let processes: Vec<u32> = nodes.flat_map(Node::processes).collect();
-                signal(&processes, Signal::STOP);
+                signal(&processes, Signal::STOP)?;
                 std::thread::sleep(length);
-                signal(&processes, Signal::CONT);
+                signal(&processes, Signal::CONT)?;
             }
             Self::Loss => {
                 clusters.iter().try_for_each(|cluster| cluster.lose(LOST))?;
@@ -80,15 +80,6 @@ impl Disturbance {
             }
         }
         Ok(())
-    }
-}
-
-/// Sends a signal to processes. A process that has already exited is not an error.
-fn signal(processes: &[u32], signal: Signal) {
-    for process in processes {
-        if let Some(pid) = i32::try_from(*process).ok().and_then(Pid::from_raw) {
-            let _gone = kill_process(pid, signal);
-        }
     }
 }
 
@@ -114,7 +105,7 @@ pub(super) fn measure(bench: &Bench, length: Duration, with: &[String]) -> anyho
     });
     let clusters = clusters.collect::<anyhow::Result<Vec<Cluster>>>()?;
     for cluster in &clusters {
-        cluster.wait_healthy(Deadline::secs(super::HEALTHY_WITHIN_SECS))?;
+        cluster.wait_healthy(Deadline::secs(HEALTHY_WITHIN_SECS))?;
     }
     let (begun, start) = (os::boot_now(), Instant::now());
     let mut disturbances = 0;
