@@ -10,7 +10,7 @@ mod rotation;
 pub(super) use kinds::Kind;
 
 use super::members::Replication;
-use super::{Bench, Measured, RUNS, word};
+use super::{Bench, Measured, RUNS};
 use crate::ordered_parallel::all_in_order;
 use crate::testbed::networks_possible;
 use anyhow::{Result, ensure};
@@ -18,7 +18,7 @@ use clap::ValueEnum as _;
 use kinds::Target;
 use pair::Pair;
 use pgfo_core::Nanos;
-use report::{Row, Run};
+use report::Row;
 use serde_json::json;
 use std::time::Duration;
 
@@ -111,26 +111,34 @@ fn play(bench: &Bench, plan: Plan<'_>, kind: Kind, with: &str) -> Result<Vec<Row
             settings: with.to_owned(),
             target,
             runs: Vec::new(),
+            beyond_plain_ms: None,
             failure: None,
-            kept: None,
+            kept: Vec::new(),
             reached: true,
         };
         for number in 1..=runs {
             let pair = unharmed.take().map_or_else(build, Ok)?;
-            let played = pair.play(kind, length);
-            let run = played.as_ref().ok().map(|(pgfo, plain)| Run::new(target, *pgfo, *plain));
-            let reached = run.is_some_and(|run| run.reached);
-            bench.say(&format!("noise: {}, run {number} of {runs}: {}", row.name(), word(reached)));
-            row.runs.extend(run);
-            row.reached &= reached;
-            if !reached && row.kept.is_none() {
-                row.kept = Some(pair.keep()?);
-            } else if played.as_ref().is_ok_and(|(pgfo, _)| pgfo.is_ridden_out()) {
+            let (pgfo, plain) = match pair.play(kind, length) {
+                Ok(seen) => seen,
+                Err(error) => {
+                    (row.failure, row.reached) = (Some(format!("{error:#}")), false);
+                    row.kept.push(pair.keep()?);
+                    break;
+                }
+            };
+            bench.say(&format!(
+                "noise: {}, run {number} of {runs}: the sessions {}; outage {} ms, without pgfo {} ms",
+                row.name(),
+                if pgfo.sessions_survived { "survived" } else { "ended" },
+                pgfo.outage_ms,
+                plain.outage_ms
+            ));
+            row.add(pgfo, plain);
+            // A later run of plain PostgreSQL can still justify the outage of a primary that survived.
+            if !row.reached && row.kept.is_empty() && (number == runs || !pgfo.is_ridden_out()) {
+                row.kept.push(pair.keep()?);
+            } else if pgfo.is_ridden_out() {
                 unharmed = Some(pair);
-            }
-            if let Err(error) = played {
-                row.failure = Some(format!("{error:#}"));
-                break;
             }
         }
         rows.push(row);

@@ -10,8 +10,6 @@ use std::path::PathBuf;
 pub(super) struct Run {
     pgfo: Seen,
     plain: Seen,
-    beyond_plain_ms: i64,
-    pub(super) reached: bool,
 }
 
 /// All runs of one disturbance, with one length and one set of settings.
@@ -22,29 +20,35 @@ pub(super) struct Row {
     pub(super) settings: String,
     pub(super) target: Target,
     pub(super) runs: Vec<Run>,
+    /// The longest outage with pgfo, minus the longest outage without it.
+    pub(super) beyond_plain_ms: Option<i64>,
     /// Why the last run has no result, for example because the cluster did not recover.
     pub(super) failure: Option<String>,
-    /// The directory with the data and the logs of the first run that missed the target.
-    pub(super) kept: Option<PathBuf>,
+    /// The directories with the data and the logs of the first cluster that missed the target, and of one that failed.
+    pub(super) kept: Vec<PathBuf>,
     pub(super) reached: bool,
 }
 
-impl Run {
-    pub(super) const fn new(target: Target, pgfo: Seen, plain: Seen) -> Self {
-        let beyond_plain_ms = pgfo.outage_ms.cast_signed() - plain.outage_ms.cast_signed();
-        Self { pgfo, plain, beyond_plain_ms, reached: target.is_reached(pgfo, plain) }
-    }
-}
-
 impl Row {
+    /// Adds a run, and judges all runs against the longest outage without pgfo. A single run of plain PostgreSQL is a poor
+    /// measure, because its outage doubles if the network returns just after one of TCP's retransmissions.
+    pub(super) fn add(&mut self, pgfo: Seen, plain: Seen) {
+        self.runs.push(Run { pgfo, plain });
+        let runs = || self.runs.iter();
+        let plain = runs().map(|run| run.plain).max_by_key(|seen| seen.outage_ms).unwrap_or(plain);
+        self.beyond_plain_ms =
+            runs().map(|run| run.pgfo.outage_ms.cast_signed() - plain.outage_ms.cast_signed()).max();
+        self.reached = runs().all(|run| self.target.is_reached(run.pgfo, plain));
+    }
+
     pub(super) fn name(&self) -> String {
         format!("{} for {} s", self.disturbance, self.length_ms as f64 / 1e3)
     }
 
     fn line(&self) -> String {
         let runs = || self.runs.iter();
-        let longest =
-            |ms: fn(&Run) -> i64| runs().map(ms).max().map_or_else(|| "-".to_owned(), |ms| ms.to_string());
+        let cell = |ms: Option<i64>| ms.map_or_else(|| "-".to_owned(), |ms| ms.to_string());
+        let longest = |ms: fn(&Run) -> i64| cell(runs().map(ms).max());
         let survival = format!("survive, plain + {} ms", BEYOND_PLAIN_MAX.as_millis());
         let target = match self.target {
             Target::NoBetterSuccessor | Target::Tolerated => survival,
@@ -60,7 +64,7 @@ impl Row {
             runs().map(|run| run.pgfo.failovers).sum::<u64>(),
             longest(|run| run.pgfo.outage_ms.cast_signed()),
             longest(|run| run.plain.outage_ms.cast_signed()),
-            longest(|run| run.beyond_plain_ms),
+            cell(self.beyond_plain_ms),
             word(self.reached)
         )
     }
