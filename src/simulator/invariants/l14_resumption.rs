@@ -8,8 +8,8 @@ pub(super) fn invariant() -> Invariant {
     let says = "a suspended primary is resumed only under grants that it requested during the suspension";
     Invariant::new("L14", &[Hearing::Grant, Hearing::Rest], says, move |world, fact| {
         match fact {
-            Fact::Sent { member, to, message: Message::LeaseGranted(ask), .. } => {
-                let newest = grants.entry((*to, ask.process.nonce, *member)).or_insert(ask.sent_at);
+            Fact::Sent { from, to, message: Message::LeaseGranted(ask) } => {
+                let newest = grants.entry((*to, ask.process.nonce, *from)).or_insert(ask.sent_at);
                 *newest = ask.sent_at.max(*newest);
             }
             Fact::Decided { member, decision: Decision::ResumptionOrdered { since, .. } } => {
