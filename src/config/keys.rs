@@ -267,7 +267,7 @@ table! {
         reserve: Nanos = presets("500ms", "100ms", "1s"), values::duration, NeedsRestart, DataMembers;
         /// Sets how long a primary whose lease has ended stays [suspended](disturbances.md#a-suspended-primary) before it is
         /// killed. The maximum is 10 minutes. With `"0s"`, it is killed at once.
-        suspend_max: Nanos = default("30s"), values::suspension, Live, DataMembers;
+        suspend_max: Nanos = default("30s"), values::suspension, Live, Copied;
     }
 
     /// `[replication]`: the durability of an acknowledged commit. The overrides store and send this type as JSON.

@@ -38,7 +38,7 @@ impl fmt::Display for ByteCount {
 
 /// Returns the canonical form of a duration, such as `300ms`, which [`parse_duration`] accepts.
 pub(super) fn duration_text(length: Nanos) -> String {
-    in_largest_unit(length.0, &DURATION_UNITS)
+    if length.0 == 0 { "0s".to_owned() } else { in_largest_unit(length.0, &DURATION_UNITS) }
 }
 
 fn in_largest_unit(amount: u64, units: &[(&str, u64)]) -> String {

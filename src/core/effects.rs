@@ -9,8 +9,8 @@ use alloc::sync::Arc;
 use pgfo_events::loss::DiscardVerdict;
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    Announcement, CandidacyKind, Decision, Event, FenceReason, ListedRoster, Lsn, MemberId, Message,
-    Observation, Record, Settings, SyncDecision, SyncMessage, SyncOrder, Term, rejoin,
+    Announcement, CandidacyKind, Decision, Event, FenceReason, GuardReport, ListedRoster, Lsn, MemberId,
+    Message, Observation, Record, Settings, SyncDecision, SyncMessage, SyncOrder, Term, rejoin,
 };
 
 /// A switchover's shutdown must begin within this time. Later, the checks that allowed it may be outdated.
@@ -172,6 +172,10 @@ pub fn urgency(event: &Event) -> Urgency {
 const fn observation_urgency(observation: &Observation) -> Urgency {
     match observation {
         Observation::ProcessStarted(_) | Observation::UpstreamRecorded { .. } => Urgency::Durable,
+        // L14: a hook starts only after its record is flushed. The orders to the guard do not wait for that.
+        Observation::GuardReported(GuardReport::Suspended { .. } | GuardReport::Resumed { .. }) => {
+            Urgency::Durable
+        }
         Observation::HeartbeatDue { .. }
         | Observation::DeadlinePassed(_)
         | Observation::ProbeCompleted { .. }

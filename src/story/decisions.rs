@@ -417,7 +417,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Descrip
                 NoResumption::LaterTerm => "an election has begun in a later term",
                 NoResumption::NotGranted => "the voters are reachable, but do not grant the lease",
                 NoResumption::Unsettled => {
-                    "it had failed, or a pause, a switchover or an election was in progress"
+                    "its daemon is stopping, or a failure, a pause, a switchover or an election is in progress"
                 }
                 NoResumption::GuardLost => "the guard does not respond",
             };

@@ -113,11 +113,16 @@ fn a_suspended_primary_keeps_its_sessions_unless_it_was_replaced() {
         cluster.cut("node2", "witness1").unwrap();
         cluster.isolate("node1").unwrap();
         await_status(&cluster, old, "primary-suspended", true);
+        assert!(said("pause").contains("cannot pause"));
         cluster.reconnect("node1").unwrap();
         cluster.restore_link("node2", "witness1").unwrap();
         assert_eq!(session.query("TABLE cache", Duration::from_secs(30)).unwrap().len(), 1);
         cluster.wait_healthy(within(30)).unwrap();
-        for (command, words) in [("explain", "then resumed with its sessions"), ("events", "has resumed")] {
+        for (command, words) in [
+            ("explain", "was cut off"),
+            ("explain", "then resumed with its sessions"),
+            ("events", "has resumed"),
+        ] {
             assert!(said(command).contains(words), "{}", said(command));
         }
 

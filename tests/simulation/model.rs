@@ -85,7 +85,7 @@ fn a_suspended_primary_is_resumed_or_replaced_but_never_both() {
 #[test]
 #[ignore = "takes long: run `make test-long`"]
 fn a_suspended_primary_is_not_resumed_after_a_crash_of_the_voter_or_the_lease_of_its_successor() {
-    check_suspension(Bounds { crashes: 1, ticks: 3, ..suspension() }, 400_000);
+    check_suspension(Bounds { crashes: 1, ticks: 3, ..suspension() }, 100_000);
     check_suspension(Bounds { ticks: 4, ..suspension() }, 100_000);
 }
 

@@ -163,11 +163,6 @@ impl Deriver {
             Observation::PeerConnected { member, .. } => return self.connection(record, *member, true),
             Observation::PeerDisconnected { member, .. } => return self.connection(record, *member, false),
             Observation::GuardReported(GuardReport::Fenced { term }) => self.fenced_by_guard = Some(*term),
-            // A hook that gives up an address must not wait for the end of a suspension, because a successor may need it.
-            Observation::GuardReported(GuardReport::Suspended { term, .. }) => {
-                let why = "it is suspended until it has a lease again, or is killed";
-                return self.fence(record, *term, fence_word(FenceReason::LeaseExpired), why);
-            }
             Observation::GuardReported(GuardReport::Resumed { .. }) if self.may_resume => {
                 self.fenced = None;
                 let reason = Some("resumption".to_owned());
@@ -218,6 +213,11 @@ impl Deriver {
             Decision::PrimaryAnnounced(winner) => return self.promoted(record, winner),
             Decision::AnnouncementAdopted(winner) => return self.adopted(record, winner),
             Decision::LineageConfirmed(lineage) => return self.follows(record, *lineage),
+            // A hook that gives up an address must not wait for the end of a suspension, because a successor may need it.
+            Decision::SuspensionKept { term, .. } => {
+                let why = "it is suspended until it has a lease again, or is killed";
+                return self.fence(record, *term, fence_word(FenceReason::LeaseExpired), why);
+            }
             Decision::ResumptionOrdered { .. } => self.may_resume = true,
             Decision::FenceOrdered { term, why } => {
                 self.may_resume = false;

@@ -81,7 +81,8 @@ impl Supervisor {
         let supervised = Supervised {
             run_directory: run_directory.clone(),
             listen: SocketAddr::new(listen, me.address.port()),
-            start_command: format!("%b/pg_ctl start -D %d -w -t %t -s -l {pipe}"),
+            // In a container, the daemon and the guard share a CPU limit with PostgreSQL, and may not raise their own priority.
+            start_command: format!("nice -n 10 %b/pg_ctl start -D %d -w -t %t -s -l {pipe}"),
             boot: rand::random(),
         };
         Ok(Self {

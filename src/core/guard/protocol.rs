@@ -74,7 +74,7 @@ pub enum Request {
     /// Asks a guard that a daemon started to exit, so that a service manager's guard can replace it. The deadline remains in
     /// force.
     MakeRoom,
-    /// Postpones the fence of a suspended primary, which is otherwise due before the end of its lease (L14).
+    /// Postpones the fence of a suspended primary, which is otherwise due after the reserve (L14).
     KeepSuspended {
         until: BootNanos,
     },

@@ -97,7 +97,7 @@ impl Promoter {
         if view.primary() != Some(view.me()) || view.leadership.tenure != Some(view.announced_term()) {
             return Err(RequestRefusal::NotPrimary);
         }
-        if view.local.runs == Some(false) && !view.pause_protects() {
+        if view.local.runs == Some(false) && !view.pause_protects() || view.suspended().is_some() {
             return Err(RequestRefusal::PostgresDown);
         }
         if self.is_switching_over() || self.orders.fencing || self.departure.pausing.is_some() {

@@ -25,7 +25,9 @@ impl Promoter {
             out.push(decided(Decision::SuspensionAbandoned { term, why }));
             let term = self.view.leadership.tenure.unwrap_or(term);
             out.push(decided(Decision::FenceOrdered { term, why: FenceReason::LeaseExpired }));
-        } else if matches!(said, Some(GuardReport::Suspended { .. })) {
+        } else if matches!(said, Some(GuardReport::Suspended { .. }))
+            || matches!(observation, Observation::SettingsChanged { .. })
+        {
             out.push(decided(Decision::SuspensionKept { term, until }));
         }
     }

@@ -39,6 +39,10 @@ pub(super) fn pause(request: PauseRequest, view: &MemberView) -> Result<Prepared
             "start that daemon, or run this command there",
         );
     }
+    if view.is_suspended(primary) {
+        let why = format!("cannot pause the cluster, because PostgreSQL on {name} is suspended");
+        return refused("no-primary", why, "restore the network, or start the daemons of the other voters");
+    }
     if let Some(to) = view.successor() {
         let why = format!("a switchover from {name} to {} is in progress", view.settings.name(to));
         return refused("switchover", why, "try again after the switchover");

@@ -12,59 +12,64 @@ use std::io;
 
 /// The signals with which PostgreSQL is shut down.
 const SHUTDOWN: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
+/// One check reads the state of this many processes. The guard has a real-time priority, and must leave the CPU to the daemon.
+const CHECKED_AT_ONCE: usize = 16;
 
 /// The processes that the guard has stopped.
 pub(super) struct Stopped {
     postmaster: Postmaster,
     all: BTreeSet<(ProcessId, StartTicks)>,
+    /// The index at which the next check begins.
+    next: usize,
 }
 
 impl Stopped {
-    /// Stops every process, and verifies that before `by`. After an error, some of them may be stopped.
-    pub(super) fn stop(dir: &DataDir, watched: &Watched, by: BootNanos) -> io::Result<Self> {
+    /// Stops the postmaster, so that it starts no further process.
+    pub(super) fn postmaster(watched: &Watched) -> io::Result<Self> {
         let postmaster = watched.postmaster;
         if !may_run(postmaster.pid, postmaster.start)? {
             return Err(io::Error::other("the postmaster was not running"));
         }
-        // The postmaster comes first, so that it starts no further process.
         procs::send(&watched.pidfd, Signal::STOP)?;
-        let mut stopped = Self { postmaster, all: BTreeSet::from([(postmaster.pid, postmaster.start)]) };
+        Ok(Self { postmaster, all: BTreeSet::from([(postmaster.pid, postmaster.start)]), next: 0 })
+    }
+
+    /// Stops the other processes, which takes no longer than killing them. Fails if a later scan finds one running after `by`.
+    pub(super) fn stop_others(&mut self, dir: &DataDir, by: BootNanos) -> io::Result<()> {
+        self.stop_found(dir)?;
         let mut quiet_scans = 0;
         while quiet_scans < EMPTY_SCANS_MIN {
-            if boot_now() >= by {
-                return Err(io::Error::other("the processes were not stopped within fencing.reserve"));
-            }
-            let scan = procs::scan(dir);
-            scan.unseen.map_or(Ok(()), Err)?;
-            quiet_scans += 1;
-            for process in scan.found {
-                if stopped.all.insert((process.pid, process.start)) {
-                    procs::signal(dir, process.pid, Signal::STOP)?;
-                    quiet_scans = 0;
-                }
-            }
-            if stopped.running()?.is_some() {
+            if !self.stop_found(dir)? && running(self.all.iter().copied())?.is_none() {
+                quiet_scans += 1;
+            } else if boot_now() < by {
                 quiet_scans = 0;
                 std::thread::sleep(SCAN_PAUSE);
+            } else {
+                return Err(io::Error::other("the processes were not stopped within fencing.reserve"));
             }
         }
-        Ok(stopped)
+        Ok(())
     }
 
-    fn running(&self) -> io::Result<Option<ProcessId>> {
-        for (pid, start) in &self.all {
-            if may_run(*pid, *start)? {
-                return Ok(Some(*pid));
+    /// Scans once, and returns whether there was a new process to stop.
+    fn stop_found(&mut self, dir: &DataDir) -> io::Result<bool> {
+        let (scan, known) = (procs::scan(dir), self.all.len());
+        for process in scan.found {
+            if self.all.insert((process.pid, process.start)) {
+                procs::signal(dir, process.pid, Signal::STOP)?;
             }
         }
-        Ok(None)
+        scan.unseen.map_or(Ok(self.all.len() > known), Err)
     }
 
-    /// Fails if a process was continued, or if a shutdown is waiting. A service manager continues the processes that it stops.
-    pub(super) fn verify(&self) -> io::Result<()> {
-        if let Some(pid) = self.running()? {
-            return Err(io::Error::other(format!("another program has continued process {pid}")));
+    /// Checks the postmaster and the next few processes. Fails if one was continued, or if a shutdown is waiting, because a service
+    /// manager continues the processes that it stops.
+    pub(super) fn verify(&mut self) -> io::Result<()> {
+        let some = self.all.iter().copied().skip(self.next).take(CHECKED_AT_ONCE);
+        if let Some(pid) = running(some.chain([(self.postmaster.pid, self.postmaster.start)]))? {
+            return Err(io::Error::other(format!("another program has continued or killed process {pid}")));
         }
+        self.next = Some(self.next + CHECKED_AT_ONCE).filter(|next| *next < self.all.len()).unwrap_or(0);
         match is_pending(self.postmaster.pid, &SHUTDOWN)? {
             true => Err(io::Error::other("PostgreSQL was asked to shut down")),
             false => Ok(()),
@@ -86,7 +91,7 @@ impl Stopped {
     }
 
     /// Continues every process before `by`.
-    pub(super) fn resume(self, by: BootNanos) -> io::Result<()> {
+    pub(super) fn resume(mut self, by: BootNanos) -> io::Result<()> {
         self.verify()?;
         for (pid, start) in self.all {
             if boot_now() >= by {
@@ -98,6 +103,15 @@ impl Stopped {
         }
         Ok(())
     }
+}
+
+fn running(processes: impl Iterator<Item = (ProcessId, StartTicks)>) -> io::Result<Option<ProcessId>> {
+    for (pid, start) in processes {
+        if may_run(pid, start)? {
+            return Ok(Some(pid));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns whether a process may execute its program. One that waits for a disk or a CPU with a pending SIGSTOP stops before it

@@ -7,7 +7,7 @@ use pgfo_events::prelude::*;
 use pgfo_replay::BootNanos;
 
 impl Machine {
-    /// Half of the remaining reserve is for stopping the processes, and a quarter for the daemon's answer. The rest is for the fence.
+    /// Half of the remaining reserve is for stopping the processes. The other half is for the fence, if that fails.
     pub(super) fn suspend_or_fence(&mut self, now: BootNanos, why: FenceReason, out: &mut Vec<Action>) {
         // Data that is sealed already belongs to a standby or to a switchover, and must never be unsealed.
         let is_primary = self.postmaster.is_some() && self.sealed == Some(false) && !self.goes_on;
@@ -16,8 +16,7 @@ impl Machine {
                 if is_primary && now < deadline && self.daemon.is_some_and(|(_, of)| of == incarnation) =>
             {
                 let left = deadline.nanos_since(now).min(self.reserve.0);
-                self.state =
-                    GuardState::Suspended { term, why, since: now, until: now.plus_nanos(left / 4 * 3) };
+                self.state = GuardState::Suspended { term, why, since: now, until: now.plus_nanos(left) };
                 out.push(Action::Stop(now.plus_nanos(left / 2)));
             }
             _ => self.begin_fence(now, why, out),
@@ -33,13 +32,19 @@ impl Machine {
     ) -> Option<Input> {
         let GuardState::Suspended { term, why, since, until } = &self.state else { return Some(input) };
         let (term, why, since) = (*term, why.clone(), *since);
-        if let Some(doubt) = self.doubt(&input).or((now >= *until).then_some("its time limit has passed")) {
+        let is_over = now >= *until && input != Input::Stopped;
+        if let Some(doubt) = self.doubt(&input).or(is_over.then_some("its time limit has passed")) {
             out.push(Action::Warn(format!("the suspension ends in a fence: {doubt}")));
             self.begin_fence(now, why, out);
             return Some(input);
         }
         match input {
-            Input::Stopped => out.push(Action::Notify(Notice::Suspended { term, since, why })),
+            Input::Stopped => {
+                out.push(Action::Notify(Notice::Suspended { term, since, why: why.clone() }));
+                // A daemon that does not answer could not learn of a successor either.
+                self.state =
+                    GuardState::Suspended { term, why, since, until: now.plus_nanos(self.reserve.0) };
+            }
             Input::Unsealed(deadline) => out.push(Action::Continue { by: self.planned(deadline), deadline }),
             Input::Continued(deadline) => {
                 self.sealed = Some(false);

@@ -7,7 +7,7 @@ use super::late_log::back_too_late;
 use super::outage::Outage;
 use crate::analysis::span;
 use crate::detection::What;
-use pgfo_events::{FenceReason, MemberId, Settings, Term};
+use pgfo_events::{Event, FenceReason, GuardReport, MemberId, Observation, Settings, Term};
 use pgfo_story::{fence_reason, listed};
 use serde::Serialize;
 
@@ -50,6 +50,7 @@ impl Headline {
             None => view.refused().unwrap_or_else(|| view.not_elected(outage)),
         };
         headline.details.extend(outage.and_then(|outage| outage.details(incident.began)));
+        headline.details.extend(view.waiting_sessions());
         headline
     }
 }
@@ -103,6 +104,25 @@ impl View<'_> {
         };
         let election = format!("{by} won the election in {}{when}", self.term(won));
         Headline { kind: Kind::FailedOver, sentence, details: vec![self.tenure(), election] }
+    }
+
+    /// L14: the outage of a session that was connected to a suspended primary lasts until the kill.
+    fn waiting_sessions(&self) -> Option<String> {
+        let mut own = self.incident.records_since_resumption(self.logs);
+        let (since, _) = own.find(|(_, k)| {
+            matches!(
+                k.record.event,
+                Event::Observed(Observation::GuardReported(GuardReport::Suspended { .. }))
+            )
+        })?;
+        let killed = own.find(|(_, k)| k.action.who == self.incident.about.0 && k.action.what.is_of_fence());
+        let until = killed.map_or("the end of its log".to_owned(), |(at, _)| {
+            format!("it was killed, {} later", span(at - since))
+        });
+        Some(format!(
+            "{} was suspended, and the sessions that stayed connected to it waited until {until}",
+            self.old()
+        ))
     }
 
     /// Returns the headline if the incident only concerns a former primary that was prevented from writing.

@@ -22,13 +22,13 @@ impl Loop {
         let postmaster =
             postmaster.ok_or_else(|| io::Error::other("no postmaster runs in the data directory"))?;
         self.disk.seal_for_suspension()?;
-        self.stopped = Some(Stopped::stop(&self.dir, postmaster, by)?);
+        self.stopped.insert(Stopped::postmaster(postmaster)?).stop_others(&self.dir, by)?;
         self.disk.request_check();
         Ok(Input::Stopped)
     }
 
     pub(super) fn verify_stopped(&mut self) {
-        if let Some(Err(why)) = self.stopped.as_ref().map(Stopped::verify) {
+        if let Some(Err(why)) = self.stopped.as_mut().map(Stopped::verify) {
             self.step(failed(why));
         }
     }
