@@ -38,11 +38,12 @@ impl MemberView {
             Event::Observed(Observation::GuardReported(GuardReport::Suspended { term, since })) => {
                 own.current = self.leadership.tenure.map(|_| Suspended { term: *term, since: *since });
             }
-            Event::Observed(Observation::GuardReported(GuardReport::Resumed { since, .. })) => {
-                if own.current.take_if(|current| current.since == *since).is_some() {
-                    // D4: no standby could confirm anything meanwhile.
-                    self.health.awake_since = self.now;
-                }
+            Event::Observed(Observation::GuardReported(GuardReport::Resumed { since, .. }))
+                if own.current.is_some_and(|current| current.since == *since) =>
+            {
+                own.current = None;
+                // D4: no standby could confirm anything meanwhile.
+                self.health.awake_since = self.now;
             }
             Event::Observed(Observation::MessageReceived { message, .. }) => match message {
                 Message::Heartbeat(_) => self.see_contact(),
