@@ -29,6 +29,7 @@ impl World {
             let is_on_timeline =
                 |source| self.node(source).postgres.as_ref().is_some_and(|it| it.branch == p.branch);
             !p.spoilt
+                && !p.of_other_system
                 && p.receiver.is_some_and(|r| {
                     !r.loops && is_on_timeline(r.source) && self.writers().contains(&r.source)
                 })

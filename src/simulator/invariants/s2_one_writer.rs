@@ -38,8 +38,9 @@ pub(super) fn is_excepted(world: &World, member: MemberId) -> bool {
     let (now, node) = (world.now(), world.node(member));
     let thawed = node.thawed_at.0 > 0 && now.since(node.thawed_at) < AFTER_THAW;
     // The host's own thaw event may still be queued at this instant.
-    // A daemon that has just resumed needs a moment for its fence.
-    let unguarded = now < node.daemon_frozen_until().plus(FENCE_MAX) || node.daemon.is_none();
+    // A daemon that has just started or resumed needs a moment for its fence.
+    let is_new = node.view().is_none_or(|view| node.boot(now).nanos_since(view.started_at) < FENCE_MAX.0);
+    let unguarded = is_new || now < node.daemon_frozen_until().plus(FENCE_MAX);
     let late = unguarded && node.guard.is_late(node.boot(now), node.settings.fence_reserve);
     late || thawed && (node.guard.fencing || node.thawed_at == now)
 }
