@@ -338,6 +338,14 @@ impl MemberView {
         }
     }
 
+    /// Returns whether an instance that this member may have reported as stopped accepts writes before the first adoption.
+    pub(crate) fn has_returned_unled(&self) -> bool {
+        self.revision >= 14
+            && self.announced().is_none()
+            && self.is_writable()
+            && (self.local.started_since_fence || self.is_unidentified())
+    }
+
     /// Returns a peer's heartbeat, if the peer is connected and the heartbeat is recent.
     pub fn heartbeat(&self, member: MemberId) -> Option<&Heartbeat> {
         let peer = self.peer(member)?;

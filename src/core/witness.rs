@@ -293,6 +293,10 @@ impl Machine for Witness {
             {
                 out.push(self.heartbeat());
             }
+            // E10: the voters would adopt a standby for as long as the last heartbeat shows this instance as stopped.
+            Event::Observed(Observation::ProbeCompleted { .. }) if self.view.has_returned_unled() => {
+                out.push(self.heartbeat());
+            }
             Event::Observed(Observation::RestartNoticed(notice)) => {
                 out.push(Event::Decided(Decision::RestartNoticeSent(Arc::clone(notice))));
             }

@@ -34,7 +34,10 @@ impl World {
     pub(super) fn happen(&mut self, id: MemberId, happening: Happening) {
         let hand = Actor::PostgresController;
         match happening {
-            Happening::Heartbeat => self.heartbeat(id),
+            Happening::Heartbeat => {
+                self.heartbeat(id);
+                self.check_guard(id);
+            }
             Happening::Deadline(deadline, at) => {
                 let armed =
                     |w: &Self| w.node(id).daemon.as_ref().is_some_and(|d| d.armed.contains(&(deadline, at)));

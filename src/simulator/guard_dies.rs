@@ -7,6 +7,9 @@ use super::world::World;
 use pgfo_core::Nanos;
 use pgfo_events::{Actor, Fencing, GuardReport, MemberId, Observation};
 
+/// The interval of the daemon's readiness checks.
+const CHECK_INTERVAL: Nanos = Nanos::from_millis(5_000);
+
 impl World {
     /// L6: PostgreSQL keeps running, and the next guard takes over the deadline.
     pub(super) fn kill_guard(&mut self, id: MemberId) {
@@ -51,6 +54,19 @@ impl World {
         let guard = &mut self.node_mut(id).guard;
         if !guard.gone && !std::mem::replace(&mut guard.reached, true) {
             self.deliver_guard_reports(id);
+        }
+    }
+
+    /// A request to the former guard may fail after the next one was found. The readiness checks correct that report.
+    pub(super) fn check_guard(&mut self, id: MemberId) {
+        let node = self.node(id);
+        let Some(view) = node.view().filter(|view| view.leadership.tenure.is_none()) else { return };
+        let is_due =
+            view.health.unguarded_since.is_some_and(|since| view.now.nanos_since(since) >= CHECK_INTERVAL.0);
+        if is_due && node.guard.reached && node.postgres.is_some() && node.settings.fencing == Fencing::Guard
+        {
+            let present = GuardReport::Present { armed: node.guard.armed() };
+            self.observe(id, Actor::PostgresController, Observation::GuardReported(present));
         }
     }
 

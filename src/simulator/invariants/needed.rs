@@ -33,7 +33,15 @@ pub(super) fn reach(
         let of_store = |node: &Node| Some(node.store.as_ref()?.wal?.end);
         let mut copies =
             world.nodes.iter().filter_map(|node| of_store(node).or_else(|| node.view()?.rough_position()));
+        // A rebuilt standby reveals a restore too, before its new log knows the timeline history.
+        let of_primary = world.node(state.primary).postgres.as_ref().map(|p| p.branch);
+        let mut standbys = world
+            .nodes
+            .iter()
+            .filter(|n| n.id != state.primary && n.view().is_some())
+            .filter_map(|n| n.postgres.as_ref());
         copies.any(|copy| copy.lineage == end.lineage && copy > end)
+            || standbys.any(|p| p.lives() && Some(p.branch) == of_primary && p.lsn > end.lsn)
     };
     let covered = |member| {
         let theirs = if member == candidate {
