@@ -14,6 +14,7 @@ mod command;
 mod commit_queue;
 mod conflict;
 mod conninfo;
+mod cpu_priority;
 mod death_watch;
 mod expand;
 mod failover_slots;
@@ -88,6 +89,7 @@ pub use command::{CommandEnd, CommandReport, OUTPUT_TAIL_BYTES, run_command, run
 pub use commit_queue::{Awaited, CommitQueue};
 pub use conflict::CONFLICT_GRACE;
 pub use conninfo::{ConnInfo, ConnInfoError, Environment, Host, SslMode, with_password};
+pub use cpu_priority::renice_if_overloaded;
 pub use death_watch::{DeathWatch, Receiver};
 pub use expand::{ExpandError, expand, shell_quote};
 pub use failover_slots::FailoverSlots;

@@ -25,7 +25,7 @@ use crate::tasks::shadow::{suppose_a_guard, watch_others};
 use crate::tasks::slot_sync::SlotSyncTask;
 use crate::tasks::stall_history;
 use crate::tasks::standby_settings;
-use crate::tasks::{vip, vip_clients};
+use crate::tasks::{cpu_priority, vip, vip_clients};
 use crate::wal_store::{self, LoginChecks, OwnWal, SharedFiles, StoreParts, StoreTask};
 use pgfo_actors::{
     PoolerDrivers, Watchdog, beat, listen_to_peers, run_readiness_checks, sleep_about, spawn_vital,
@@ -64,6 +64,7 @@ pub(super) async fn watch_postgres(
             logger.clone(),
         )
         .await?;
+        cpu_priority::start(postgres.data_directory.clone(), logger.clone())?;
     }
     let data_dir = postgres.data_directory.clone();
     let watching = watch_postmaster(data_dir, inputs.unit, seen, inputs.postmaster, logger.clone());

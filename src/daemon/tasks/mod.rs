@@ -4,6 +4,7 @@ mod archive_dismissal;
 pub(super) mod archive_gap;
 mod archive_proof;
 pub(super) mod collations;
+pub(super) mod cpu_priority;
 pub(super) mod disk;
 pub(super) mod failover_slots;
 pub(super) mod guard;
