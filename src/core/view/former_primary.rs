@@ -198,7 +198,14 @@ impl MemberView {
 
     fn old_primary_heartbeat(&self) -> Option<&Heartbeat> {
         let winner = self.announced()?;
-        self.heartbeat(winner.primary).filter(|h| h.announced.is_some_and(|a| a.term == winner.term))
+        self.heartbeat(winner.primary).filter(|heard| {
+            let named = heard.announced.map(|it| it.term);
+            // E8: a winner's heartbeats name its announcement only once it knows of the flush. PostgreSQL may crash before that.
+            let is_early = named < Some(winner.term)
+                && heard.term_seen >= winner.term
+                && matches!(heard.electable, Err(Unelectable::Restarting { .. }));
+            named == Some(winner.term) || is_early && self.revision >= 14
+        })
     }
 }
 
