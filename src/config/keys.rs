@@ -187,7 +187,7 @@ table! {
         /// that an isolated primary keeps running.
         loss_max: ByteCount = default("16MB"), values::size, Live, DataMembers;
         /// Limits the time between the first and the last commit that an automatic rejoin discards. On a quiet database,
-        /// `rejoin.loss_max` alone could cover days of work.
+        /// `rejoin.loss_max` alone could cover days of work. The time for which the primary's host was frozen does not count.
         loss_span_max: Nanos = default("10s"), values::duration, Live, DataMembers;
     }
 
@@ -251,7 +251,7 @@ table! {
     /// `[lease]`: the right to accept writes (L1). A reload changes it only together with the preset.
     [lease] Lease {
         /// Sets how long a primary may accept writes without confirmation from the voters. When the lease expires, the primary is
-        /// fenced. With the preset `"default"`, the default is `"5s"` instead if you change `fencing.reserve` or a setting in
+        /// suspended or fenced. With the preset `"default"`, the default is `"5s"` instead if you change `fencing.reserve` or a setting in
         /// `[heartbeat]`, `[escalation]` or `[election]`.
         duration: Nanos = presets("4s", "700ms", "10s"), values::duration, NeedsRestart, AllMembers;
     }

@@ -223,6 +223,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::AutomaticRejoinCompleted { .. }
         | Observation::LossCountCompleted { .. }
         | Observation::DivergenceMeasured { .. }
+        | Observation::CommitGapMeasured(_)
         | Observation::RejoinEnded(_)
         | Observation::PoolerReported(_)
         | Observation::HookCompleted(_)

@@ -22,6 +22,24 @@ pub struct Limit {
     pub span: Nanos,
 }
 
+/// An interval of wall-clock time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Interval {
+    pub from: WallNanos,
+    pub to: WallNanos,
+}
+
+impl Interval {
+    pub fn length(self) -> Nanos {
+        Nanos(self.to.max(self.from).0.abs_diff(self.from.0))
+    }
+
+    #[must_use]
+    pub fn overlap(self, other: Self) -> Self {
+        Self { from: self.from.max(other.from), to: self.to.min(other.to) }
+    }
+}
+
 /// The WAL of the local data that is not in the primary's history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Divergence {

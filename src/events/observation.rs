@@ -339,4 +339,6 @@ pub enum Observation {
     ShutdownChecked {
         clean_shutdown: bool,
     },
+    /// The longest interval without a commit in the WAL that a rejoin is about to submit (R4).
+    CommitGapMeasured(super::loss::Interval),
 }

@@ -175,6 +175,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::RepointCompleted { .. }
         | Observation::QuorumCommit(_)
         | Observation::DivergenceMeasured { .. }
+        | Observation::CommitGapMeasured(_)
         | Observation::RejoinEnded(_)
         | Observation::RejoinReported(_)
         | Observation::PoolerReported(_)

@@ -1,7 +1,7 @@
 //! Describes lost commits, and the verdict on discarding them.
 
 use super::{Description, Level, Scene, description, grouped};
-use pgfo_events::loss::{Count, DiscardVerdict, Divergence, LostCommits, Protection, UNKNOWN_FORK};
+use pgfo_events::loss::{Count, DiscardVerdict, Divergence, Interval, LostCommits, Protection, UNKNOWN_FORK};
 
 /// Returns a phrase such as `at least 200 committed transactions`.
 pub fn lost_transactions(count: Count) -> String {
@@ -78,6 +78,11 @@ pub(super) fn measured(scene: &Scene<'_>, found: &Divergence) -> Description {
         "divergence measured",
         format!("the primary lacks {lost} that {me} has after {}", found.fork),
     )
+}
+
+pub(super) fn gap(scene: &Scene<'_>, gap: Interval) -> Description {
+    let text = format!("the diverged WAL of {} has no commit for {}", scene.me(), gap.length());
+    description(Level::Info, "commit gap measured", text)
 }
 
 pub(super) fn judged(scene: &Scene<'_>, verdict: DiscardVerdict) -> Description {

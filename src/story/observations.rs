@@ -298,6 +298,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
         }
         Observation::RepointCompleted { upstream, outcome } => standby::repointed(scene, *upstream, outcome),
         Observation::DivergenceMeasured { found, .. } => super::losses::measured(scene, found),
+        Observation::CommitGapMeasured(gap) => super::losses::gap(scene, *gap),
         Observation::OperatorRequested(OperatorRequest::AcknowledgeLosses(losses)) => {
             super::losses::acknowledged(scene, losses)
         }

@@ -2,7 +2,8 @@
 
 use crate::support::{self, await_primary_above, finish, healthy, within};
 use crate::wal_store::await_status;
-use pgfo_lab::testbed::{Cluster, Node};
+use pgfo_lab::testbed::{Cluster, ControlGroup, Limit, Node, StopMode};
+use rustix::process::{Pid, Signal, getpriority_process, kill_process};
 use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
@@ -77,11 +78,11 @@ fn crashes_that_follow_the_primary_stop_moving_it() {
 
 #[test]
 fn later_rejoins_shrink_what_is_kept_and_lose_no_record() {
-    let cluster = healthy(support::quick_cluster().data(2).witness(1).setting("wal_keep_size = 64MB"));
+    let cluster = healthy(support::quick_cluster().data(2).witness(1).setting("wal_keep_size = 96MB"));
     let (first, second) = (cluster.node("node1"), cluster.node("node2"));
     first.query("CREATE TABLE marks AS SELECT generate_series(1, 20000)").unwrap();
     support::wait_received(&cluster, first, second);
-    first.signal_titled(&["walsender"], rustix::process::Signal::STOP).unwrap();
+    first.signal_titled(&["walsender"], Signal::STOP).unwrap();
     first.query("INSERT INTO marks SELECT generate_series(1, 5000)").unwrap();
     first.kill_node().unwrap();
     cluster.wait_primary(Some("node1"), within(30)).unwrap();
@@ -124,6 +125,15 @@ fn later_rejoins_shrink_what_is_kept_and_lose_no_record() {
     rejoin(&["--rebuild"]);
     assert!(earlier.len() == 1 && copies().len() == 1 && copies() != earlier, "{:?}", copies());
     assert!(records() == before);
+
+    // Once the primary has recycled a copy's last WAL, nothing proves that it has that copy's commits.
+    for _ in 0..8 {
+        second.query("INSERT INTO marks VALUES (0); SELECT pg_switch_wal()").unwrap();
+    }
+    support::wait_received(&cluster, second, first);
+    second.query("CHECKPOINT").unwrap();
+    rejoin(&["--rebuild"]);
+    assert_eq!(copies().len(), 2);
 }
 
 #[test]
@@ -164,4 +174,91 @@ fn the_timing_that_the_status_suggests_survives_the_stall_that_caused_a_failover
     }
     witness.start_daemon().unwrap();
     await_status(&cluster, witness, "length_ms", true);
+}
+
+#[test]
+fn a_frozen_primary_that_commits_on_waking_rejoins_by_itself() {
+    let toml = "[rejoin]\nmode = \"rewind\"\nloss_span_max = \"3s\"";
+    let cluster =
+        healthy(support::quick_cluster().data(2).witness(1).toml(toml).setting("wal_keep_size = 64MB"));
+    let (first, second) = (cluster.node("node1"), cluster.node("node2"));
+    let mut session = first.session().unwrap();
+    let rows = session.query("CREATE TABLE marks (); SELECT pg_backend_pid()", QUERY_MAX).unwrap();
+    let backend = Pid::from_raw(rows[0][0].as_ref().unwrap().parse().unwrap()).unwrap();
+    support::wait_received(&cluster, first, second);
+    first.signal_titled(&["walsender"], Signal::STOP).unwrap();
+    session.query("INSERT INTO marks DEFAULT VALUES", QUERY_MAX).unwrap();
+    first.freeze_node().unwrap();
+    cluster.wait_primary(Some("node1"), within(30)).unwrap();
+    kill_process(backend, Signal::CONT).unwrap();
+    // The freeze outlasts the limit, and the backend wins the race against the guard.
+    session.query("SELECT pg_sleep(3); INSERT INTO marks DEFAULT VALUES", QUERY_MAX).unwrap();
+    first.thaw_node().unwrap();
+    await_status(&cluster, second, "2 committed transactions", true);
+    let is_rewound = || match first.query_one("SELECT count(*) FROM marks") {
+        Ok(rows) if rows == "0" => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    cluster.wait_until("node1 to be rewound", within(60), is_rewound).unwrap();
+}
+
+#[test]
+fn a_daemon_without_a_priority_gets_ahead_of_an_overloaded_instance() {
+    let cluster = healthy(support::cluster_with_daemons().data(2).witness(1).setting("max_connections = 60"));
+    let (first, second) = (cluster.node("node1"), cluster.node("node2"));
+    let nice = |node: &Node| {
+        let postmaster = pgfo_postgres::postmaster_pid(node.data_directory().unwrap()).unwrap();
+        getpriority_process(Pid::from_raw(postmaster.unwrap())).unwrap()
+    };
+    let before = nice(first);
+    let mut sessions: Vec<_> = (0..24).map(|_| first.session().unwrap()).collect();
+    let _limit = match ControlGroup::new(Limit::Cpu(40)) {
+        Ok(group) => group.confine(first).unwrap(),
+        Err(why) => return eprintln!("skipped: {why}"),
+    };
+    let busy = "DO $$ BEGIN WHILE clock_timestamp() < now() + '6 s' LOOP END LOOP; END $$";
+    std::thread::scope(|scope| {
+        for session in &mut sessions {
+            scope.spawn(|| session.query(busy, QUERY_MAX).unwrap());
+        }
+    });
+    assert_eq!((nice(first), nice(second)), (before + 10, before));
+}
+
+#[test]
+fn a_commit_that_a_delayed_standby_has_only_received_counts_as_lost() {
+    let cluster = healthy(support::quick_cluster().data(3).setting("wal_keep_size = 96MB"));
+    let [first, second, third] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+    first.query("CREATE TABLE marks ()").unwrap();
+    let await_true = |sql: &str| {
+        let seen = || match third.query_one(sql) {
+            Ok(value) if value == "t" => Ok(()),
+            other => Err(format!("{other:?}")),
+        };
+        cluster.wait_until(sql, within(20), seen).unwrap();
+    };
+    await_true("SELECT count(*) = 0 FROM marks");
+    support::wait_received(&cluster, first, second);
+    second.signal_titled(&["walreceiver"], Signal::STOP).unwrap();
+    let mut session = first.session().unwrap();
+    session.query("BEGIN; INSERT INTO marks SELECT FROM generate_series(1, 5000)", QUERY_MAX).unwrap();
+    await_true("SELECT pg_relation_size('marks') > 0");
+    third.query("SELECT pg_wal_replay_pause()").unwrap();
+    await_true("SELECT pg_get_wal_replay_pause_state() = 'paused'");
+    session.query("COMMIT", QUERY_MAX).unwrap();
+    support::wait_received(&cluster, first, third);
+    third.stop_postgres(StopMode::Fast).unwrap();
+    second.kill_node().unwrap();
+    first.kill_node().unwrap();
+    support::boot(second);
+    cluster.wait_primary(Some("node1"), within(60)).unwrap();
+    let config = third.config_file();
+    let (code, said) =
+        support::pgfo(third, &["rejoin", "node3", "--rebuild", "--config", config.to_str().unwrap()]);
+    assert_eq!(code, 0, "{said}");
+    let room = std::fs::read_dir(third.data_directory().unwrap().with_extension("pgfo")).unwrap();
+    let kept = room.map(|entry| entry.unwrap().path()).find(|dir| dir.join("lost.json").exists()).unwrap();
+    let lost: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(kept.join("lost.json")).unwrap()).unwrap();
+    assert!(lost["transactions"].as_u64() > Some(0) && !kept.join("redundant.json").exists(), "{lost}");
 }

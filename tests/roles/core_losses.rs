@@ -155,6 +155,44 @@ fn commits_before_the_guards_fence_were_written_under_the_lease() {
     }
 }
 
+#[test]
+fn the_time_for_which_the_host_was_frozen_does_not_count() {
+    let too_long = |ms| Some(Protection::TooLong { span: Nanos::from_millis(ms), max: LIMIT.span });
+    let unelected = Some(Protection::UnelectedCommits);
+    // The daemon stands still from 0 to 30 s.
+    for (commits, gap, restarts, expected) in [
+        ((30, 30), None, false, None),
+        ((-1, 30), Some((0, 30)), false, None),
+        ((-1, 30), None, false, unelected),
+        ((-1, 30), Some((10, 11)), false, unelected),
+        ((20, 30), Some((20, 30)), false, unelected),
+        ((-9, 30), Some((-9, 30)), false, too_long(9_000)),
+        ((20, 20), None, false, unelected),
+        ((33, 33), None, false, unelected),
+        ((30, 30), None, true, unelected),
+    ] {
+        let mut a = leads();
+        a.flushed();
+        let found = small(&a);
+        let at = |second: i64| WallNanos(found.commit_times.unwrap().1.0 + second * SECOND);
+        a.now = a.now.plus_nanos(30 * SECOND.unsigned_abs());
+        if restarts {
+            a.start(LogFound::Intact);
+        }
+        if let Some((from, to)) = gap {
+            a.see(Observation::CommitGapMeasured(pgfo_events::loss::Interval { from: at(from), to: at(to) }));
+        }
+        let found = Divergence { commit_times: Some((at(commits.0), at(commits.1))), ..found };
+        assert_eq!(protection(&mut a, found), expected, "{commits:?} {gap:?}");
+        // The release after the fence does not vouch for the time before the waking.
+        let (mut view, verdict) = (a.view.clone(), a.view.discard_verdict(&found, LIMIT));
+        let mut released = decided(9_000, Decision::LeaseReleased { term: Term(1), last_number: 9 });
+        (released.boot, released.wall) = (a.now, at(30));
+        view.evolve(&released);
+        assert_eq!(view.discard_verdict(&found, LIMIT), verdict, "{commits:?} {gap:?}");
+    }
+}
+
 /// PostgreSQL may have been started by hand between the reboot and the daemon's fence.
 #[test]
 fn a_release_after_a_reboot_does_not_cover_the_time_before_it() {

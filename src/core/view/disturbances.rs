@@ -2,6 +2,7 @@
 
 mod absence;
 mod blip;
+mod frozen_host;
 mod recurrence;
 mod slowness;
 mod suspension;
@@ -21,6 +22,8 @@ pub struct Disturbances {
     recurrence: recurrence::Recurrence,
     #[serde(skip_serializing_if = "suspension::Suspension::is_default")]
     suspension: suspension::Suspension,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    frozen_host: Option<frozen_host::FrozenHost>,
 }
 
 impl Disturbances {
@@ -34,7 +37,8 @@ impl MemberView {
     pub(super) fn fold_disturbances(&mut self, event: &Event) {
         if let Event::Observed(Observation::ProcessStarted(_)) = event {
             let absence = self.disturbances.absence.of_next_process();
-            self.disturbances = Disturbances { absence, ..Disturbances::default() };
+            let frozen_host = self.disturbances.frozen_host;
+            self.disturbances = Disturbances { absence, frozen_host, ..Disturbances::default() };
         } else if self.revision >= 12 {
             self.fold_blip(event);
             self.fold_slowness(event);

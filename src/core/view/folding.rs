@@ -17,6 +17,7 @@ impl MemberView {
         if record.boot.nanos_since(self.now) > 2 * self.settings.heartbeat_interval.0 {
             self.health.awake_since = record.boot;
         }
+        self.fold_frozen_host(record);
         self.now = record.boot;
         self.fold_losses(record);
         self.data.just_frozen = matches!(record.event, Event::Observed(Observation::FreezeCompleted { .. }));

@@ -5,7 +5,7 @@
 use super::MemberView;
 use crate::{Plant, planted};
 use pgfo_events::loss::{
-    Count, DiscardVerdict, Divergence, LOSSES_MAX, Limit, LostCommits, Protection, UNKNOWN_FORK,
+    Count, DiscardVerdict, Divergence, Interval, LOSSES_MAX, Limit, LostCommits, Protection, UNKNOWN_FORK,
 };
 use pgfo_events::{Announcement, Decision, Event, Lsn, Message, Observation, OperatorRequest, Record};
 use pgfo_replay::{Nanos, WallNanos};
@@ -25,7 +25,7 @@ impl MemberView {
         let protection = self
             .unelected(found)
             .or(is_short.then_some(Protection::ShortFork))
-            .or_else(|| beyond(found, limit));
+            .or_else(|| self.beyond(found, limit));
         protection.map_or(DiscardVerdict::Allowed, DiscardVerdict::Protected)
     }
 
@@ -49,9 +49,26 @@ impl MemberView {
             return Some(Protection::UnelectedTimeline(found.timeline));
         }
         // A server that is started without `standby.signal` writes on its old timeline.
-        let (_, last_commit) = found.commit_times?;
-        let elected = !self.data.strayed && self.data.elected_until.is_some_and(|until| last_commit <= until);
+        let (first_commit, last_commit) = found.commit_times?;
+        let is_on_waking = self.was_written_on_waking(Interval { from: first_commit, to: last_commit });
+        let is_leased = self.data.elected_until.is_some_and(|until| last_commit <= until);
+        let elected = !self.data.strayed && is_on_waking.unwrap_or(is_leased);
         (!elected).then_some(Protection::UnelectedCommits)
+    }
+
+    /// Returns the reason if the WAL is not known to be within the limit.
+    fn beyond(&self, found: &Divergence, limit: Limit) -> Option<Protection> {
+        if !found.complete {
+            return Some(Protection::UnknownAmount);
+        }
+        if found.committed_bytes > limit.bytes && !planted(Plant::DiscardsBeyondLimit) {
+            return Some(Protection::TooLarge { bytes: found.committed_bytes, max: limit.bytes });
+        }
+        let commits = found.commit_times.map(|(from, to)| Interval { from, to })?;
+        let frozen =
+            if self.was_written_on_waking(commits) == Some(true) { self.frozen_during(commits).0 } else { 0 };
+        let span = Nanos(commits.length().0 - frozen);
+        (span > limit.span).then_some(Protection::TooLong { span, max: limit.span })
     }
 
     /// R5: returns the losses that the operator has not acknowledged.
@@ -123,7 +140,7 @@ impl MemberView {
         }
     }
 
-    fn elected_margin(&self) -> Nanos {
+    pub(super) fn elected_margin(&self) -> Nanos {
         self.at_least(self.settings.lease_duration, self.unflushed_max())
     }
 
@@ -180,19 +197,6 @@ impl MemberView {
             self.winners.losses.remove(0);
         }
     }
-}
-
-/// Returns the reason if the WAL is not known to be within the limit.
-fn beyond(found: &Divergence, limit: Limit) -> Option<Protection> {
-    if !found.complete {
-        return Some(Protection::UnknownAmount);
-    }
-    if found.committed_bytes > limit.bytes && !planted(Plant::DiscardsBeyondLimit) {
-        return Some(Protection::TooLarge { bytes: found.committed_bytes, max: limit.bytes });
-    }
-    let (first, last) = found.commit_times?;
-    let span = Nanos(last.0.abs_diff(first.0));
-    (span > limit.span).then_some(Protection::TooLong { span, max: limit.span })
 }
 
 fn later(wall: WallNanos, by: Nanos) -> WallNanos {

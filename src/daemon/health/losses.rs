@@ -4,7 +4,7 @@
 use pgfo_actors::{Delivery, Observer, RecordStream};
 use pgfo_api::status::{HealthFault, LossSeen};
 use pgfo_core::MemberView;
-use pgfo_events::loss::{Count, Divergence, Limit, LostCommits};
+use pgfo_events::loss::{Count, Divergence, Interval, Limit, LostCommits};
 use pgfo_events::rejoin::RunId;
 use pgfo_events::{Decision, Event, Observation};
 use pgfo_story::lost_commits;
@@ -21,10 +21,14 @@ const VERDICT_MAX: Duration = Duration::from_secs(8);
 pub(crate) async fn judge(
     found: Divergence,
     limit: Option<Limit>,
+    gap: Option<Interval>,
     mut records: RecordStream,
     daemon: &Observer,
 ) -> Result<Value, ControlError> {
     let run = RunId(rand::random());
+    if let Some(gap) = gap {
+        daemon.report(Observation::CommitGapMeasured(gap)).await;
+    }
     daemon.report(Observation::DivergenceMeasured { run, found: Arc::new(found), limit }).await;
     if limit.is_none() {
         return Ok(Value::Null);

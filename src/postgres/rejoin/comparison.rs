@@ -37,12 +37,22 @@ pub(super) fn by_timelines(
         });
     };
     let until = fork.at.map_or(own.end, |at| at.min(own.end));
-    let past = |from| histories::past(&own.history, fork.index, from, own.end);
+    let written = || end_of_wal(&job.data_dir, own.control.checkpoint).map_err(at_wal(job));
+    // The control file of a stopped standby does not show the commits that it has received and not replayed.
+    let past = |from| {
+        let received = if own.replayed.is_none() && own.control.was_standby() { written()? } else { None };
+        Ok::<_, RejoinError>(histories::past(
+            &own.history,
+            fork.index,
+            from,
+            own.end.max(received.unwrap_or_default()),
+        ))
+    };
     match timeline_identity::is_same(primary, &job.data_dir, fork.line, until, own.control.segment_bytes)? {
         Some(true) => {}
         Some(false) => {
             let from = fork.line.begin;
-            return Ok(HistoryRelation::Past { fork: from, wal: past(from), same_timeline_id: true });
+            return Ok(HistoryRelation::Past { fork: from, wal: past(from)?, same_timeline_id: true });
         }
         // A timeline that has just begun contains no WAL yet.
         None if until <= fork.line.begin => {}
@@ -57,8 +67,7 @@ pub(super) fn by_timelines(
     }
     let Some(at) = fork.at else { return Ok(HistoryRelation::Behind { at: own.end, loose: None }) };
     if own.end > at {
-        return Ok(HistoryRelation::Past { fork: at, wal: past(at), same_timeline_id: false });
+        return Ok(HistoryRelation::Past { fork: at, wal: past(at)?, same_timeline_id: false });
     }
-    let written = end_of_wal(&job.data_dir, own.control.checkpoint).map_err(at_wal(job))?;
-    Ok(HistoryRelation::Behind { at: own.end, loose: written.filter(|written| *written > at).map(|_| at) })
+    Ok(HistoryRelation::Behind { at: own.end, loose: written()?.filter(|written| *written > at).map(|_| at) })
 }

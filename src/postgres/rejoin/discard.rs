@@ -12,7 +12,7 @@ use super::primary::Primary;
 use super::tools::Tools;
 use crate::end_of_wal;
 use pgfo_events::Lsn;
-use pgfo_events::loss::{DiscardVerdict, Divergence, Limit, UNKNOWN_FORK};
+use pgfo_events::loss::{DiscardVerdict, Divergence, Interval, Limit, UNKNOWN_FORK};
 use pgfo_events::rejoin::Method;
 use pgfo_story::{lost_transactions, protection};
 use pgfo_system::control::{Client, Request};
@@ -39,7 +39,9 @@ pub(super) fn measure(
 ) -> Result<Option<Diverged>, RejoinError> {
     let Some(line) = own.history.last() else { return Ok(None) };
     let (fork, end, stretches, replayed) = match relation {
-        HistoryRelation::Past { fork, wal, .. } => (*fork, own.end, wal.clone(), true),
+        HistoryRelation::Past { fork, wal, .. } => {
+            (*fork, wal.last().map_or(own.end, |last| last.to), wal.clone(), true)
+        }
         HistoryRelation::Behind { loose: Some(fork), .. } => {
             let end = end_of_wal(&job.data_dir, own.control.checkpoint);
             let end = end.map_err(at("could not read the WAL in", &job.data_dir))?.unwrap_or(*fork);
@@ -64,10 +66,12 @@ pub(super) fn measure(
 ///
 /// # Errors
 /// Returns [`RejoinError::Refused`] if an automatic rejoin must wait for the operator.
-pub(super) fn needs_copy(job: &Job, method: Method, found: &Divergence) -> Result<bool, RejoinError> {
+pub(super) fn needs_copy(job: &Job, method: Method, diverged: &Diverged) -> Result<bool, RejoinError> {
+    let found = &diverged.found;
     // A base backup leaves the old data unchanged.
     let limit = job.allowed.limit.filter(|_| method != Method::BaseBackup);
-    let why = match (record(job, found, limit), limit) {
+    let gap = limit.and(diverged.reading.gap());
+    let why = match (record(job, found, limit, gap), limit) {
         (Ok(_), None) | (Ok(Some(DiscardVerdict::Allowed)), _) => return Ok(false),
         (Err(why), None) => return Err(why),
         (Ok(Some(DiscardVerdict::Protected(why))), _) => protection(why),
@@ -83,7 +87,7 @@ pub(super) fn record_if_unknown(job: &Job, own: &Own, relation: &HistoryRelation
         return Ok(());
     }
     let found = Divergence { system_id: own.control.system_id, fork: UNKNOWN_FORK, ..Divergence::default() };
-    record(job, &found, None).map(drop)
+    record(job, &found, None, None).map(drop)
 }
 
 /// Returns the error that refuses an automatic rejoin, with the operator's two options.
@@ -99,6 +103,7 @@ fn record(
     job: &Job,
     found: &Divergence,
     limit: Option<Limit>,
+    gap: Option<Interval>,
 ) -> Result<Option<DiscardVerdict>, RejoinError> {
     let Some(socket) = &job.daemon else { return Ok(None) };
     let unrecorded = |why: String| {
@@ -108,7 +113,7 @@ fn record(
             job.member
         ))
     };
-    let request = Request::Divergence { found: *found, limit };
+    let request = Request::Divergence { found: *found, limit, gap };
     let answer = Client::connect_with(socket, ANSWER_MAX).and_then(|mut client| client.call(&request));
     serde_json::from_value(answer.map_err(|why| unrecorded(why.to_string()))?)
         .map_err(|why| unrecorded(why.to_string()))
@@ -125,7 +130,7 @@ pub fn count_loss(job: &Job) -> Result<(), RejoinError> {
     let theirs = primary.history(primary.position()?.0)?;
     let relation = compare(&own, &primary, job, &theirs)?;
     match measure(&tools, job, &own, &relation)? {
-        Some(diverged) => record(job, &diverged.found, None).map(drop),
+        Some(diverged) => record(job, &diverged.found, None, None).map(drop),
         None => record_if_unknown(job, &own, &relation),
     }
 }

@@ -202,14 +202,20 @@ fn contradiction(
     if fork.at.is_none() && written.is_some_and(|written| end > written) {
         return found(format!("it is ahead of the primary, at {end}"));
     }
-    let pages = Pages { own, primary, job, theirs };
+    let pages = Pages {
+        data: &job.data_dir,
+        own: &own.history,
+        primary,
+        theirs,
+        segment_bytes: own.control.segment_bytes,
+    };
     let control =
         ControlFile::read(&job.data_dir).map_err(at("could not read the control file in", &job.data_dir))?;
     if shared(control.checkpoint()) && pages.lack_checkpoint(&control)? {
         return found(format!("its checkpoint at {} is not in the primary's WAL", control.checkpoint()));
     }
     let until = fork.at.map_or(end, |fork| fork.min(end));
-    if pages.differ_before(until)? {
+    if pages.equal_before(until)? == Some(false) {
         return found(format!("its WAL before {until} differs from the primary's"));
     }
     // The WAL receiver has written the primary's WAL over the records that were replayed.
@@ -229,18 +235,19 @@ fn contradiction(
     Ok(None)
 }
 
-/// Reads individual WAL pages from this member and from the primary.
-struct Pages<'p> {
-    own: &'p Own,
-    primary: &'p Primary<'p>,
-    job: &'p Job,
-    theirs: &'p History,
+/// Reads individual WAL pages from local data and from the primary.
+pub(super) struct Pages<'p> {
+    pub(super) data: &'p Path,
+    pub(super) own: &'p History,
+    pub(super) primary: &'p Primary<'p>,
+    pub(super) theirs: &'p History,
+    pub(super) segment_bytes: u64,
 }
 
 impl Pages<'_> {
     /// Returns the file that holds the page at `start` in a history, and the page's offset in it.
     fn place(&self, history: &History, start: u64) -> (String, u64) {
-        let segment_bytes = self.own.control.segment_bytes;
+        let segment_bytes = self.segment_bytes;
         let end = (start / segment_bytes + 1) * segment_bytes;
         let line =
             history.iter().rev().find(|line| line.begin.0 < end).map_or(Timeline(1), |line| line.timeline);
@@ -253,18 +260,32 @@ impl Pages<'_> {
     }
 
     fn local(&self, start: u64) -> Result<Option<Vec<u8>>, RejoinError> {
-        let (file, offset) = self.place(&self.own.history, start);
-        let (path, mut page) = (self.job.data_dir.join("pg_wal").join(file), vec![0; PAGE_BYTES as usize]);
+        let (file, offset) = self.place(self.own, start);
+        let (path, mut page) = (self.data.join("pg_wal").join(file), vec![0; PAGE_BYTES as usize]);
         let read = if_there(File::open(&path).and_then(|file| file.read_exact_at(&mut page, offset)));
         Ok(read.map_err(at("could not read", &path))?.map(|()| page).filter(|page| is_page(page, start)))
     }
 
-    /// Returns whether the last page before `until` differs between this member and the primary.
-    fn differ_before(&self, until: Lsn) -> Result<bool, RejoinError> {
+    /// Returns whether the last page before `until` is the same as the primary's, or `None` if either side lacks it.
+    fn equal_before(&self, until: Lsn) -> Result<Option<bool>, RejoinError> {
         let start = until.0.saturating_sub(1) / PAGE_BYTES * PAGE_BYTES;
         let length = usize::try_from(until.0 - start).unwrap_or_default();
         let both = self.local(start)?.zip(self.of_primary(start)?);
-        Ok(both.is_some_and(|(ours, theirs)| ours[..length] != theirs[..length]))
+        Ok(both.map(|(ours, theirs)| ours[..length] == theirs[..length]))
+    }
+
+    /// Returns whether the primary has the last local records before `until`.
+    pub(super) fn has_records_before(&self, mut until: Lsn) -> Result<bool, RejoinError> {
+        // A page header alone proves nothing, and the pages after a WAL switch are empty.
+        let partial = until.0 % PAGE_BYTES;
+        until.0 -= if partial <= LONG_HEADER_BYTES { partial } else { 0 };
+        if until.0 >= self.segment_bytes && until.0.is_multiple_of(self.segment_bytes) {
+            let first = until.0 - self.segment_bytes + PAGE_BYTES;
+            while until.0 > first && self.local(until.0 - PAGE_BYTES)?.is_none() {
+                until.0 -= PAGE_BYTES;
+            }
+        }
+        Ok(self.equal_before(until)? == Some(true))
     }
 
     /// Returns whether the WAL contains a different record at the control file's checkpoint location. If the primary has

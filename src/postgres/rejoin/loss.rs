@@ -5,8 +5,9 @@ use super::error::RejoinError;
 use super::histories::{Stretch, file_name};
 use super::tools::{Tools, last_words};
 use crate::CommandEnd;
+use pgfo_core::Nanos;
 use pgfo_events::Lsn;
-use pgfo_events::loss::Divergence;
+use pgfo_events::loss::{Divergence, Interval};
 use pgfo_events::rejoin::{Loss, Table};
 use pgfo_replay::WallNanos;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +48,8 @@ pub(super) struct Reading {
     bytes: u64,
     committed_bytes: u64,
     commit_times: Option<(WallNanos, WallNanos)>,
+    /// The longest interval between two commits.
+    gap: Option<Interval>,
     /// The position up to which the WAL was read. A WAL switch record skips the rest of its segment.
     read_to: Lsn,
     switched: bool,
@@ -114,6 +117,11 @@ impl Reading {
     pub(super) fn extent(&self) -> Divergence {
         let Self { committed_bytes, transactions, commit_times, .. } = *self;
         Divergence { committed_bytes, transactions, commit_times, ..Divergence::default() }
+    }
+
+    /// Returns the longest interval between two commits, unless it is too short for a frozen host.
+    pub(super) fn gap(&self) -> Option<Interval> {
+        self.gap.filter(|gap| gap.length() >= Nanos::from_millis(2_000))
     }
 
     /// Returns an upper bound on the amount of changed data.
@@ -216,6 +224,11 @@ impl Reading {
         let nanos = time.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
         let at = WallNanos(nanos.and_then(|nanos| i64::try_from(nanos.as_nanos()).ok()).unwrap_or(i64::MAX));
         let (first, last) = self.commit_times.unwrap_or((at, at));
+        // A backend reads the clock before it writes its record, so the times are not in order, and one may split the gap.
+        let (before, after) = (Interval { from: first, to: at }, Interval { from: at, to: last });
+        let parts = self.gap.into_iter().flat_map(|gap| [gap.overlap(before), gap.overlap(after)]);
+        let new = [Interval { from: at, to: first }, Interval { from: last, to: at }];
+        self.gap = parts.chain(new).max_by_key(|gap| gap.length());
         self.commit_times = Some((first.min(at), last.max(at)));
         self.committed_bytes = self.bytes;
     }
@@ -302,6 +315,23 @@ mod tests {
         (0..200_000).for_each(|number| reading.feed(format!(" base/5/{number}").as_bytes()));
         reading.feed(b"\n");
         assert_eq!((reading.transactions, reading.bytes, reading.deleted.len()), (1, 118, 200_000));
+    }
+
+    #[test]
+    fn the_gap_contains_no_commit_in_any_order_of_the_times() {
+        for (seconds, expected) in [
+            (&[10, 11, 41, 42][..], Some(30)),
+            (&[41, 11, 10, 42], Some(30)),
+            (&[10, 50, 15, 40], Some(25)),
+            (&[10, 11], None),
+        ] {
+            let mut reading = Reading::default();
+            for second in seconds {
+                reading.acknowledged(&format!("2026-12-21 13:11:{second} UTC"));
+            }
+            let gap = reading.gap();
+            assert_eq!(gap.map(|gap| gap.length().0 / 1_000_000_000), expected, "{seconds:?}");
+        }
     }
 
     #[test]

@@ -79,7 +79,7 @@ pub fn record_places(data_dir: &Path, state_dir: &Path) -> io::Result<()> {
 }
 
 /// Returns the existing directories to which `data` links for its WAL and its tablespaces.
-fn link_targets(data: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn link_targets(data: &Path) -> io::Result<Vec<PathBuf>> {
     let tablespaces = data.join("pg_tblspc");
     let names = if_there(names_in(&tablespaces))?.unwrap_or_default();
     let links = names.iter().map(|name| tablespaces.join(name)).chain([data.join("pg_wal")]);
@@ -89,12 +89,13 @@ fn link_targets(data: &Path) -> io::Result<Vec<PathBuf>> {
         .collect()
 }
 
-/// Returns the directories on other disks that a base backup has created for `old`, and that none of the `others` uses.
-pub(super) fn made_only_for(old: &Path, others: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
-    let used = others.iter().map(|data| link_targets(data)).collect::<io::Result<Vec<_>>>()?.concat();
-    let mut made = link_targets(old)?;
-    made.retain(|dir| without_own_directories(dir) != *dir && !used.iter().any(|it| it.starts_with(dir)));
-    Ok(made)
+/// Returns whether a base backup has created this directory on another disk.
+pub(super) fn is_own(dir: &Path) -> bool {
+    dir.file_name().and_then(|name| name.to_str()?.strip_prefix(PREFIX)).is_some_and(is_stamp)
+}
+
+pub(super) fn is_stamp(name: &str) -> bool {
+    name.trim_end_matches('+').replace(|c: char| c.is_ascii_digit(), "0") == "00000000T000000Z"
 }
 
 fn target(link: &Path) -> Option<PathBuf> {
@@ -108,12 +109,6 @@ fn target(link: &Path) -> Option<PathBuf> {
 
 /// A base backup creates its directory next to that of the previous one, which the operator can then delete.
 fn without_own_directories(path: &Path) -> PathBuf {
-    let is_own = |dir: &Path| {
-        let stamp = dir.file_name().and_then(|name| name.to_str()?.strip_prefix(PREFIX));
-        stamp.is_some_and(|stamp| {
-            stamp.trim_end_matches('+').replace(|c: char| c.is_ascii_digit(), "0") == "00000000T000000Z"
-        })
-    };
     path.ancestors().find(|dir| !is_own(dir)).unwrap_or(path).to_path_buf()
 }
 

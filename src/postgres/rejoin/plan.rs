@@ -88,8 +88,9 @@ pub fn inspect(job: &Job) -> Result<Inspection, RejoinError> {
         Err(_) if job.allowed.always_rebuild => None,
         measured => measured?,
     };
-    if let Some(discard::Diverged { reading, found: divergence, end, .. }) = diverged {
-        discard::needs_copy(job, found.method, &divergence)?;
+    if let Some(diverged) = diverged {
+        discard::needs_copy(job, found.method, &diverged)?;
+        let discard::Diverged { reading, found: divergence, end, .. } = diverged;
         changed = reading.changed_bytes();
         names::learn(&tools, &job.local, reading.tables.keys(), &mut names);
         primary.learn_names(job, reading.common(), &mut names);

@@ -1,14 +1,17 @@
-//! Bounds the copies of old data that rejoins keep. A copy is deleted only if a newer one exists, and if two rejoins have proven that
-//! the primary's history has all of its commits. A copy that may have a commit of its own is never deleted.
+//! Bounds the copies of old data that rejoins keep. A copy is deleted only by a rejoin that keeps a newer one, and that has found the
+//! copy's last commit in the primary's WAL. Timeline IDs and positions alone prove nothing after a restore or a manual start.
 
 use super::comparison::HistoryRelation;
+use super::discard::Diverged;
+use super::divergence::Pages;
 use super::error::{RejoinError, at};
-use super::histories::{self, History};
-use super::mounts::names_in;
-use super::own::Own;
+use super::histories::History;
+use super::mounts::{Mounts, names_in};
+use super::plan::Comparison;
+use super::primary::Primary;
 use super::room::Room;
 use super::{Job, copy, places};
-use pgfo_events::loss::Divergence;
+use crate::end_of_wal;
 use pgfo_events::{Lsn, SystemId};
 use pgfo_system::limited;
 use pgfo_system::os::if_there;
@@ -16,81 +19,119 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// The file next to a copy that has no commit of its own. It holds [`Shared`].
+/// The file next to a copy in which no commit of its own was found. It holds a [`Mark`].
 const MARK: &str = "redundant.json";
-/// An automatic rebuild adds no copy to this many that only the operator may delete, once half of the disk is used.
+/// An automatic rejoin adds no copy to this many, once half of the disk is used.
 const COPIES_MAX: usize = 3;
 
-/// The part of its history that old data is proven to share with the primary.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Shared {
+#[derive(Debug, Serialize, Deserialize)]
+struct Mark {
     system_id: SystemId,
     history: History,
+    /// The copy has no commit after this position.
     end: Lsn,
 }
 
-impl Shared {
-    pub(super) fn of(own: &Own, relation: &HistoryRelation) -> Option<Self> {
-        let end = match relation {
-            HistoryRelation::Behind { at, loose } => loose.unwrap_or(*at),
-            HistoryRelation::Past { fork, same_timeline_id: false, .. } => *fork,
-            HistoryRelation::Past { .. } | HistoryRelation::Unknown { .. } => return None,
-        };
-        Some(Self { system_id: own.control.system_id, history: own.history.clone(), end })
+/// Marks the copy in `kept`, unless its WAL after the fork point may have a commit. `written` is the result of [`written_until`].
+pub(super) fn mark(
+    kept: &Path,
+    found: &Comparison,
+    diverged: Option<&Diverged>,
+    written: Lsn,
+) -> io::Result<()> {
+    let end = match found.relation {
+        HistoryRelation::Behind { at, loose } => loose.unwrap_or(at.max(written)),
+        HistoryRelation::Past { fork, same_timeline_id: false, .. } => fork,
+        HistoryRelation::Past { .. } | HistoryRelation::Unknown { .. } => return Ok(()),
+    };
+    if diverged.is_some_and(|it| it.end < written || !it.found.complete || it.found.commit_times.is_some()) {
+        return Ok(());
     }
-
-    /// A restore or a failover may have taken commits out of the primary's history since the earlier copy was made.
-    fn includes(&self, earlier: &Self) -> bool {
-        let fork = histories::fork(&self.history, &earlier.history);
-        self.system_id == earlier.system_id
-            && self.end >= earlier.end
-            && fork.is_some_and(|fork| fork.at.is_none_or(|at| at >= earlier.end))
-    }
-
-    /// Marks the copy in `kept`, unless its WAL after the fork point may have a commit.
-    /// A standby may have `received` more WAL than it has replayed.
-    pub(super) fn mark(
-        &self,
-        kept: &Path,
-        after_fork: Option<&Divergence>,
-        received: Option<Lsn>,
-    ) -> io::Result<()> {
-        if after_fork.is_some_and(|it| !it.complete || it.transactions > 0 || it.commit_times.is_some()) {
-            return Ok(());
-        }
-        let mark = Self { end: self.end.max(received.unwrap_or_default()), ..self.clone() };
-        copy::write(&kept.join(MARK), &serde_json::to_vec(&mark)?)
-    }
-
-    /// Deletes the redundant copies next to `newest`, and returns their paths. Their reports and their lost WAL stay.
-    pub(super) fn delete_earlier(&self, newest: &Path, data_dir: &Path) -> io::Result<Vec<PathBuf>> {
-        let (all, mut deleted) = (copies_in(newest.parent().unwrap_or(newest))?, Vec::new());
-        for kept in all.iter().filter(|kept| *kept != newest) {
-            if !marked(kept)?.is_some_and(|earlier| self.includes(&earlier)) {
-                continue;
-            }
-            let others = all.iter().filter(|it| *it != kept).map(|it| it.join("data"));
-            let others: Vec<_> = others.chain([data_dir.to_path_buf()]).collect();
-            let elsewhere = places::made_only_for(&kept.join("data"), &others)?;
-            // The next rejoin completes an interrupted deletion for as long as `data` exists.
-            let parts = ["tablespaces", "partly-rewound", "data"].map(|name| kept.join(name));
-            elsewhere.iter().chain(&parts).try_for_each(|dir| copy::remove(dir))?;
-            copy::remove_file(&kept.join(MARK))?;
-            if names_in(kept)?.is_empty() {
-                fs::remove_dir(kept)?;
-            }
-            deleted.push(kept.join("data"));
-        }
-        Ok(deleted)
-    }
+    let mark = Mark { system_id: found.own.control.system_id, history: found.own.history.clone(), end };
+    copy::write(&kept.join(MARK), &serde_json::to_vec(&mark)?)
 }
 
-/// Returns the mark of a copy, unless PostgreSQL has been started on it since. The operator may have written to it then.
-fn marked(kept: &Path) -> io::Result<Option<Shared>> {
+/// Returns the end of the member's WAL, including what it has received and not replayed.
+pub(super) fn written_until(job: &Job, found: &Comparison) -> Result<Option<Lsn>, RejoinError> {
+    end_of_wal(&job.data_dir, found.own.control.checkpoint).map_err(super::own::at_wal(job))
+}
+
+/// Returns the directories of the copies whose commits the primary has now.
+pub(super) fn find(
+    job: &Job,
+    primary: &Primary<'_>,
+    found: &Comparison,
+) -> Result<Vec<PathBuf>, RejoinError> {
+    let (mut redundant, system_id) = (Vec::new(), primary.system_id()?);
+    let (theirs, segment_bytes) = (&found.theirs, found.own.control.segment_bytes);
+    for room in Room::possible(&job.data_dir)? {
+        for kept in copies_in(room.path()).map_err(at("could not read", room.path()))? {
+            let Some(mark) = marked(&kept).map_err(at("could not read", &kept))? else { continue };
+            let pages =
+                Pages { data: &kept.join("data"), own: &mark.history, primary, theirs, segment_bytes };
+            if mark.system_id == system_id && pages.has_records_before(mark.end)? {
+                redundant.push(kept);
+            }
+        }
+    }
+    Ok(redundant)
+}
+
+/// Deletes a copy that [`find`] has returned, unless other data depends on it. Its report and its lost WAL stay.
+pub(super) fn delete(kept: &Path, data_dir: &Path) -> io::Result<bool> {
+    let (data, mounts) = (kept.join("data"), Mounts::read()?);
+    let mut used = places::link_targets(data_dir)?;
+    for other in copies_in(kept.parent().unwrap_or(kept))?.iter().filter(|other| *other != kept) {
+        used.extend(places::link_targets(&other.join("data"))?);
+    }
+    let is_free =
+        |dir: &Path| !used.iter().any(|it| it.starts_with(dir)) && mounts.within(dir).next().is_none();
+    if marked(kept)?.is_none() || !is_free(&kept.canonicalize()?) {
+        return Ok(false);
+    }
+    let wal = if_there(data.join("pg_wal").canonicalize())?;
+    let prefix = format!("PG_{}_", limited::read_to_string(data.join("PG_VERSION"))?.trim());
+    // After an interruption, the remains must not look like a complete copy.
+    let remains = kept.join("partly-deleted");
+    fs::rename(data, &remains)?;
+    for dir in places::link_targets(&remains)?.iter().filter(|dir| places::is_own(dir) && is_free(dir)) {
+        // These directories may also hold the operator's files, or those of another major version.
+        for name in names_in(dir)? {
+            let (path, name) = (dir.join(&name), name.to_string_lossy());
+            if name.starts_with(&prefix) || ["archive_status", "summaries"].contains(&&*name) {
+                copy::remove(&path)?;
+            } else if wal.as_ref() == Some(dir) && is_wal_file(&name) {
+                copy::remove_file(&path)?;
+            }
+        }
+        remove_if_empty(dir)?;
+    }
+    [kept.join("tablespaces"), kept.join("partly-rewound"), remains]
+        .iter()
+        .try_for_each(|dir| copy::remove(dir))?;
+    copy::remove_file(&kept.join(MARK))?;
+    remove_if_empty(kept).map(|()| true)
+}
+
+fn is_wal_file(name: &str) -> bool {
+    let (stem, extension) = name.split_once('.').unwrap_or((name, ""));
+    stem.bytes().all(|byte| byte.is_ascii_hexdigit())
+        && matches!((stem.len(), extension), (24, "" | "partial") | (8, "history"))
+}
+
+fn remove_if_empty(dir: &Path) -> io::Result<()> {
+    if names_in(dir)?.is_empty() { fs::remove_dir(dir) } else { Ok(()) }
+}
+
+/// Returns the mark of a copy, unless the operator has renamed the copy, added a file, or started PostgreSQL, which creates one.
+fn marked(kept: &Path) -> io::Result<Option<Mark>> {
     let Some(mark) = if_there(limited::read(kept.join(MARK)))? else { return Ok(None) };
-    // A rejoin leaves this file in the data directory.
-    let was_started = kept.join("data/postmaster.opts").try_exists()?;
-    Ok(Some(serde_json::from_slice(&mark)?).filter(|_| !was_started))
+    let modified = |name| fs::metadata(kept.join(name))?.modified();
+    let is_untouched = kept.file_name().is_some_and(|name| places::is_stamp(&name.to_string_lossy()))
+        && modified("data")? <= modified(MARK)?
+        && !kept.join("data/postmaster.opts").try_exists()?;
+    // A damaged mark proves nothing, so its copy stays.
+    Ok(serde_json::from_slice(&mark).ok().filter(|_| is_untouched))
 }
 
 /// Returns the directories of a work area that have a copy of old data.
@@ -104,10 +145,8 @@ pub(super) fn require_room_for_another(job: &Job) -> Result<(), RejoinError> {
     if job.allowed.limit.is_none() {
         return Ok(());
     }
-    let disk =
-        rustix::fs::statvfs(&job.data_dir).map_err(at("could not check the free space in", &job.data_dir))?;
     for room in Room::possible(&job.data_dir)? {
-        if is_crowded(room.path(), disk.f_bavail, disk.f_blocks).map_err(at("could not read", room.path()))? {
+        if is_crowded(room.path())? {
             let (member, room) = (&job.member, room.path().display());
             return Err(RejoinError::Refused(format!(
                 "{member} is waiting for the operator, because its disk is more than half full, and {room} already has \
@@ -119,65 +158,67 @@ pub(super) fn require_room_for_another(job: &Job) -> Result<(), RejoinError> {
     Ok(())
 }
 
-fn is_crowded(room: &Path, free_blocks: u64, all_blocks: u64) -> io::Result<bool> {
-    let needed = copies_in(room)?.iter().filter(|kept| !kept.join(MARK).exists()).count();
-    Ok(needed >= COPIES_MAX && free_blocks < all_blocks / 2)
+/// Returns whether a work area has so many copies that a further one needs the operator.
+pub(super) fn is_crowded(room: &Path) -> Result<bool, RejoinError> {
+    if copies_in(room).map_err(at("could not read", room))?.len() < COPIES_MAX {
+        return Ok(false);
+    }
+    let disk = rustix::fs::statvfs(room).map_err(at("could not check the free space in", room))?;
+    Ok(disk.f_bavail < disk.f_blocks / 2)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pgfo_events::Timeline;
     use std::os::unix::fs::symlink;
+    use std::time::{Duration, SystemTime};
 
     /// The mark of release 0.4.
     const RECORDED: &str = r#"{"system_id":7,"history":[{"timeline":1,"begin":0}],"end":256}"#;
 
-    fn later(fork: &str, end: u64) -> Shared {
-        let history = histories::read(&format!("1\t{fork}\tpromoted\n"), Timeline(2));
-        Shared { system_id: SystemId(7), history, end: Lsn(end) }
-    }
-
     #[test]
-    fn a_copy_is_needed_again_if_the_cluster_has_lost_its_commits() {
-        let earlier = serde_json::from_str(RECORDED).unwrap();
-        assert!(later("0/100", 900).includes(&earlier));
-        assert!(!later("0/FF", 900).includes(&earlier));
-        assert!(!later("0/100", 255).includes(&earlier));
-        assert!(!Shared { system_id: SystemId(8), ..later("0/100", 900) }.includes(&earlier));
-    }
-
-    #[test]
-    fn only_redundant_copies_and_their_own_directories_are_deleted() {
+    fn only_an_untouched_copy_and_its_own_directories_are_deleted() {
         let outer = tempfile::tempdir().unwrap();
         let dir = |path: &str| {
             fs::create_dir_all(outer.path().join(path)).unwrap();
             outer.path().join(path)
         };
-        let earlier: Shared = serde_json::from_str(RECORDED).unwrap();
-        let keep = |name: &str, complete, transactions| {
-            let data = dir(&format!("room/{name}/data"));
-            let after_fork = Divergence { complete, transactions, ..Divergence::default() };
-            earlier.mark(data.parent().unwrap(), Some(&after_fork), None).unwrap();
-            data
-        };
-        let [old, started, newest] = ["old", "started", "newest"].map(|name| keep(name, true, 0));
-        let (lost, unread) = (keep("lost", true, 1), keep("unread", false, 0));
-        fs::write(started.join("postmaster.opts"), "").unwrap();
-        let [own, in_use, operators] =
-            ["wal/pgfo-20261221T134534Z", "space/pgfo-20261221T134534Z", "other"].map(dir);
-        symlink(&own, old.join("pg_wal")).unwrap();
-        symlink(&in_use, dir("room/old/data/pg_tblspc").join("1")).unwrap();
-        symlink(&operators, old.join("pg_tblspc/2")).unwrap();
-        symlink(&in_use, dir("live/pg_tblspc").join("1")).unwrap();
+        let [wal, own, newer, in_use, operators] = [
+            "wal/pgfo-20261221T134534Z",
+            "one/pgfo-20261221T134534Z/PG_15_1",
+            "one/pgfo-20261221T134534Z/PG_16_1",
+            "two/pgfo-20261221T134534Z/PG_15_1",
+            "other/PG_15_1",
+        ]
+        .map(dir);
+        let [old, started, restored, renamed] =
+            ["20261221T134531Z", "20261221T134532Z", "20261221T134533Z", "keep-me"].map(|name| {
+                let kept = dir(&format!("room/{name}"));
+                fs::create_dir_all(kept.join("data/pg_tblspc")).unwrap();
+                fs::write(kept.join("data/PG_VERSION"), "15\n").unwrap();
+                if name.ends_with("1Z") {
+                    symlink(&wal, kept.join("data/pg_wal")).unwrap();
+                }
+                fs::write(kept.join(MARK), RECORDED).unwrap();
+                kept
+            });
+        for (oid, files) in [&own, &in_use, &operators].into_iter().enumerate() {
+            symlink(files.parent().unwrap(), old.join(format!("data/pg_tblspc/{oid}"))).unwrap();
+        }
+        symlink(in_use.parent().unwrap(), dir("live/pg_tblspc").join("1")).unwrap();
+        symlink(dir("room/20261221T134533Z/tablespaces/2"), dir("live/pg_tblspc").join("2")).unwrap();
+        fs::File::open(started.join("data"))
+            .unwrap()
+            .set_modified(SystemTime::now() + Duration::from_secs(1))
+            .unwrap();
 
-        let deleted = later("0/100", 900).delete_earlier(&dir("room/newest"), &dir("live")).unwrap();
-        assert!(!own.exists() && !old.parent().unwrap().exists());
-        assert_eq!(deleted, [old]);
-        assert!([started, newest, lost, unread, in_use, operators].iter().all(|it| it.exists()));
-
-        assert!(!is_crowded(&dir("room"), 10, 100).unwrap());
-        keep("third", true, 1);
-        assert_eq!([49, 50].map(|free| is_crowded(&dir("room"), free, 100).unwrap()), [true, false]);
+        let [segment, dump] = ["000000010000000000000003", "20261221.dump"].map(|name| wal.join(name));
+        [&segment, &dump].iter().for_each(|file| fs::write(file, "").unwrap());
+        for kept in [started, restored, renamed] {
+            assert!(!delete(&kept, &dir("live")).unwrap() && kept.join("data").exists(), "{kept:?}");
+        }
+        assert!(delete(&old, &dir("live")).unwrap());
+        assert!([old, segment, own].iter().all(|it| !it.exists()));
+        assert!([dump, newer, in_use, operators].iter().all(|it| it.exists()));
     }
 }

@@ -117,19 +117,15 @@ impl Run<'_> {
         };
         discard::record_if_unknown(job, &found.own, &found.relation)?;
         let diverged = diverged.as_ref();
-        let protected = diverged.map_or(Ok(false), |d| discard::needs_copy(job, found.method, &d.found))?;
-        let done = match (found.method, diverged) {
-            (Method::Nothing | Method::Follow, _) => self.follow(&found, diverged, protected),
-            (Method::Rewind, Some(diverged)) => self.rewind(&found, diverged, protected),
+        let protected = diverged.map_or(Ok(false), |d| discard::needs_copy(job, found.method, d))?;
+        self.replacing_copies(&found, diverged, |run| match (found.method, diverged) {
+            (Method::Nothing | Method::Follow, _) => run.follow(&found, diverged, protected),
+            (Method::Rewind, Some(diverged)) => run.rewind(&found, diverged, protected),
             (Method::Rewind, None) => {
                 Err(RejoinError::Failed("there is no WAL after the fork point to rewind".to_owned()))
             }
-            (Method::BaseBackup, _) => self.rebuild(diverged, None),
-        }?;
-        if let Some(kept) = done.kept.as_deref().filter(|kept| kept.join("data").exists()) {
-            self.delete_redundant_copies(kept, &found, diverged);
-        }
-        Ok(done)
+            (Method::BaseBackup, _) => run.rebuild(diverged, None),
+        })
     }
 
     /// Runs crash recovery if necessary, compares the data with the primary's, and reads the WAL that only this member has.

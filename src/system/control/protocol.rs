@@ -6,7 +6,7 @@
 //! `{"error":{"code":…,"message":…,"remedy":…}}`.
 
 use crate::control::command::{Adoption, Command};
-use pgfo_events::loss::{Divergence, Limit};
+use pgfo_events::loss::{Divergence, Interval, Limit};
 use pgfo_events::{ClientAccess, ListedMember, RequestId, rejoin};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
@@ -58,7 +58,13 @@ pub enum Request {
     /// A report from a rejoin of the local data.
     RejoinReport { report: Box<rejoin::RejoinReport> },
     /// Records the local WAL that the primary lacks. With a limit, the reply says whether it may be discarded (R4).
-    Divergence { found: Divergence, limit: Option<Limit> },
+    Divergence {
+        found: Divergence,
+        limit: Option<Limit>,
+        /// The longest interval between two commits.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        gap: Option<Interval>,
+    },
     /// Acknowledges the lost commits that the status shows, and lists them (R5).
     AcknowledgeLosses { dry_run: bool },
     /// Returns the member list (M6).

@@ -1,17 +1,14 @@
 //! Keeps the old data, and reports which transactions it has that the primary lacks.
 
-use super::{Run, stamp};
-use crate::end_of_wal;
-use crate::rejoin::comparison::HistoryRelation;
+use super::{Done, Run, stamp};
 use crate::rejoin::discard::{self, Diverged};
 use crate::rejoin::error::{RejoinError, at};
 use crate::rejoin::names::learn;
 use crate::rejoin::own::Own;
 use crate::rejoin::plan::Comparison;
-use crate::rejoin::redundant::Shared;
 use crate::rejoin::removed::Removed;
 use crate::rejoin::room::{Room, data_in};
-use crate::rejoin::{copy, kept, settle, thin};
+use crate::rejoin::{copy, kept, redundant, settle, thin};
 use pgfo_events::rejoin::{News, Step};
 use std::path::Path;
 
@@ -41,33 +38,40 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Deletes the earlier copies that the one in `kept` makes needless. The rejoin has succeeded even if that fails.
-    pub(super) fn delete_redundant_copies(
+    /// Runs a method, and deletes the redundant copies if it has kept a new one. They are determined first, because a base backup
+    /// lets the primary recycle WAL. The rejoin succeeds even if they cannot be deleted.
+    pub(super) fn replacing_copies(
         &mut self,
-        kept: &Path,
         found: &Comparison,
         diverged: Option<&Diverged>,
-    ) {
-        let Some(shared) = Shared::of(&found.own, &found.relation) else { return };
-        let received = match found.relation {
-            HistoryRelation::Behind { loose: None, .. } => {
-                end_of_wal(&kept.join("data"), found.own.control.checkpoint)
-            }
-            _ => Ok(None),
+        method: impl FnOnce(&mut Self) -> Result<Done, RejoinError>,
+    ) -> Result<Done, RejoinError> {
+        let job = self.job;
+        let (written, earlier) =
+            (redundant::written_until(job, found), redundant::find(job, &self.primary, found));
+        let done = method(self)?;
+        let Some(kept) = done.kept.as_deref().filter(|kept| kept.join("data").exists()) else {
+            return Ok(done);
         };
-        let marked = received.and_then(|received| shared.mark(kept, diverged.map(|it| &it.found), received));
         let mut note = |text| (self.on_news)(News::Note(text));
-        match marked.and_then(|()| shared.delete_earlier(kept, &self.job.data_dir)) {
-            Ok(deleted) => {
-                for data in deleted {
+        let tidied = written.and_then(|written| {
+            if let Some(written) = written {
+                redundant::mark(kept, found, diverged, written).map_err(at("could not write to", kept))?;
+            }
+            for old in earlier? {
+                if redundant::delete(&old, &job.data_dir).map_err(at("could not remove", &old))? {
                     note(format!(
-                        "deleted the earlier copy {}, because the primary has all of its commits",
-                        data.display()
+                        "deleted the earlier copy {}/data, because the primary has all of its commits",
+                        old.display()
                     ));
                 }
             }
-            Err(why) => note(format!("could not delete the old data of earlier rejoins: {why}")),
+            Ok(())
+        });
+        if let Err(why) = tidied {
+            note(format!("could not delete the old data of earlier rejoins: {why}"));
         }
+        Ok(done)
     }
 
     /// Copies all data into `kept`, leaving `needed` bytes free. R4: protected data is never changed without that copy.
@@ -78,7 +82,8 @@ impl Run<'_> {
         needed: u64,
         protected: Option<&Diverged>,
     ) -> Result<(), RejoinError> {
-        if kept::copy_data(room, kept, needed)? {
+        let is_crowded = self.job.allowed.limit.is_some() && redundant::is_crowded(room.path())?;
+        if !is_crowded && kept::copy_data(room, kept, needed)? {
             return kept::make_openable(kept, &own.control);
         }
         if let Some(diverged) = protected {
