@@ -149,6 +149,7 @@ fn commits_before_the_guards_fence_were_written_under_the_lease() {
         let found = small(&a);
         let began = a.now.plus_nanos(fenced_after * SECOND.unsigned_abs());
         a.now = a.now.plus_nanos(60 * SECOND.unsigned_abs());
+        a.start(LogFound::Intact);
         a.see(Observation::FenceDated(pgfo_events::FenceDate { began, took: Nanos(0), complete: true }));
         let at = WallNanos(found.commit_times.unwrap().1.0 + committed_after * SECOND);
         assert_eq!(protection(&mut a, Divergence { commit_times: Some((at, at)), ..found }), expected);

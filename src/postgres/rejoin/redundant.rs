@@ -7,7 +7,7 @@ use super::divergence::Pages;
 use super::error::{RejoinError, at};
 use super::histories::History;
 use super::mounts::{Mounts, names_in};
-use super::plan::Comparison;
+use super::own::{Own, at_wal};
 use super::primary::Primary;
 use super::room::Room;
 use super::{Job, copy, places};
@@ -35,11 +35,12 @@ struct Mark {
 /// Marks the copy in `kept`, unless its WAL after the fork point may have a commit. `written` is the result of [`written_until`].
 pub(super) fn mark(
     kept: &Path,
-    found: &Comparison,
+    own: &Own,
+    relation: &HistoryRelation,
     diverged: Option<&Diverged>,
     written: Lsn,
 ) -> io::Result<()> {
-    let end = match found.relation {
+    let end = match *relation {
         HistoryRelation::Behind { at, loose } => loose.unwrap_or(at.max(written)),
         HistoryRelation::Past { fork, same_timeline_id: false, .. } => fork,
         HistoryRelation::Past { .. } | HistoryRelation::Unknown { .. } => return Ok(()),
@@ -47,23 +48,24 @@ pub(super) fn mark(
     if diverged.is_some_and(|it| it.end < written || !it.found.complete || it.found.commit_times.is_some()) {
         return Ok(());
     }
-    let mark = Mark { system_id: found.own.control.system_id, history: found.own.history.clone(), end };
+    let mark = Mark { system_id: own.control.system_id, history: own.history.clone(), end };
     copy::write(&kept.join(MARK), &serde_json::to_vec(&mark)?)
 }
 
 /// Returns the end of the member's WAL, including what it has received and not replayed.
-pub(super) fn written_until(job: &Job, found: &Comparison) -> Result<Option<Lsn>, RejoinError> {
-    end_of_wal(&job.data_dir, found.own.control.checkpoint).map_err(super::own::at_wal(job))
+pub(super) fn written_until(job: &Job, own: &Own) -> Result<Option<Lsn>, RejoinError> {
+    end_of_wal(&job.data_dir, own.control.checkpoint).map_err(at_wal(job))
 }
 
 /// Returns the directories of the copies whose commits the primary has now.
 pub(super) fn find(
     job: &Job,
     primary: &Primary<'_>,
-    found: &Comparison,
+    own: &Own,
+    theirs: &History,
 ) -> Result<Vec<PathBuf>, RejoinError> {
     let (mut redundant, system_id) = (Vec::new(), primary.system_id()?);
-    let (theirs, segment_bytes) = (&found.theirs, found.own.control.segment_bytes);
+    let segment_bytes = own.control.segment_bytes;
     for room in Room::possible(&job.data_dir)? {
         for kept in copies_in(room.path()).map_err(at("could not read", room.path()))? {
             let Some(mark) = marked(&kept).map_err(at("could not read", &kept))? else { continue };

@@ -47,8 +47,10 @@ impl Run<'_> {
         method: impl FnOnce(&mut Self) -> Result<Done, RejoinError>,
     ) -> Result<Done, RejoinError> {
         let job = self.job;
-        let (written, earlier) =
-            (redundant::written_until(job, found), redundant::find(job, &self.primary, found));
+        let (written, earlier) = (
+            redundant::written_until(job, &found.own),
+            redundant::find(job, &self.primary, &found.own, &found.theirs),
+        );
         let done = method(self)?;
         let Some(kept) = done.kept.as_deref().filter(|kept| kept.join("data").exists()) else {
             return Ok(done);
@@ -56,7 +58,8 @@ impl Run<'_> {
         let mut note = |text| (self.on_news)(News::Note(text));
         let tidied = written.and_then(|written| {
             if let Some(written) = written {
-                redundant::mark(kept, found, diverged, written).map_err(at("could not write to", kept))?;
+                redundant::mark(kept, &found.own, &found.relation, diverged, written)
+                    .map_err(at("could not write to", kept))?;
             }
             for old in earlier? {
                 if redundant::delete(&old, &job.data_dir).map_err(at("could not remove", &old))? {
