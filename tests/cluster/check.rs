@@ -60,6 +60,7 @@ fn stays_ok(cluster: &Cluster, watchers: &[&Node], words: &str, work: impl FnOnc
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn planned_work_pages_no_operator_but_faults_do() {
     // Every check must be OK, so the probes keep their default timeout. A busy machine can exceed a shorter one.
     let cluster = &support::healthy(support::cluster_with_daemons().data(3).http());

@@ -82,6 +82,7 @@ fn restarts_change_nothing() {
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn an_orderly_stop_without_a_quorum_is_refused_once() {
     // The lease is longer than the wait for a quorum, so that a fence cannot cause the refusal.
     let cluster =

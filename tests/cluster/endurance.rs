@@ -5,6 +5,7 @@ use std::process::Command;
 
 /// After each fault in a series, all members stream again automatically. Only commits that no standby had received are lost.
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn a_cluster_endures_one_fault_after_the_other() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_pgfo"));
     command.args(["bench", "endurance", "--for", "15s", "--seed", "1", "--clients", "2", "--json"]);

@@ -123,6 +123,7 @@ fn a_killed_node_of_three_is_replaced() {
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn a_killed_node_of_two_with_a_witness_is_replaced() {
     a_killed_node_is_replaced(two_data_and_a_witness());
 }

@@ -136,6 +136,7 @@ fn no_two_members_pass_the_check_for_the_primary_at_once() {
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn a_member_that_the_load_balancer_does_not_check_is_a_fault() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1).http());
     let (known, unknown) = (cluster.node("node1"), cluster.node("node2"));

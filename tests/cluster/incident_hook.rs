@@ -47,6 +47,7 @@ fn assert_next(cluster: &Cluster, texts: &Receiver<String>, words: &str) {
 
 /// A duplicate would arrive in place of the next message.
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn an_incident_is_one_message_when_it_begins_and_one_when_it_is_over() {
     let (dir, (url, texts)) = (tempfile::tempdir().unwrap(), chat_server());
     let hooks = format!(

@@ -293,6 +293,7 @@ fn consumers_follow_a_crash_and_a_lost_host_of_an_asynchronous_cluster() {
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn the_copy_of_a_slot_follows_at_once_on_an_idle_cluster() {
     let cluster = healthy(with_version(support::quick_cluster().data(2).witness(1), 17).toml(SYNCHRONIZE));
     let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
@@ -335,6 +336,7 @@ fn a_delayed_standby_does_not_hold_back_vacuum() {
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn the_copies_of_a_standby_that_becomes_delayed_are_reported_as_unusable() {
     Consumed::through(support::quick_cluster().data(2).witness(1), 17, |consumed| {
         let standby = consumed.cluster.node("node2");

@@ -131,6 +131,7 @@ fn members_leave_and_come_back_and_the_lease_is_valid() {
 }
 
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn running_daemons_move_to_new_addresses_and_follow_a_new_member() {
     let cluster = support::healthy(support::quick_cluster().data(3).toml("[replication]\nmode = \"quorum\""));
     cluster.wait_quorum(2, within(40)).unwrap();

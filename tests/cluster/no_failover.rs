@@ -111,6 +111,7 @@ fn nothing_happens_when_a_member_dies(cluster: &Cluster, dies: &str) {
 
 /// The loss of a standby does not affect the primary.
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn a_dead_standby_is_no_failover() {
     nothing_happens_when_a_member_dies(&healthy(support::quick_cluster().data(3)), "node2");
 }

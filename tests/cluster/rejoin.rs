@@ -154,6 +154,7 @@ fn an_old_primary_rejoins_by_itself_where_it_may() {
 
 /// The command can rejoin a member from any other member, including a witness, and prints the same output as it would locally.
 #[test]
+#[ignore = "takes long: run `make test-long`"]
 fn a_rejoin_is_asked_for_and_watched_from_another_member() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
     let (old, witness) = (cluster.node("node1"), cluster.node("witness1"));
