@@ -127,7 +127,8 @@ fn fail_over(cluster: &Cluster, primary: &Node, winner: &Node, loser: &Node) {
 #[ignore = "needs an earlier release: run `make upgrade-test`"]
 fn members_of_two_releases_work_together() {
     let old = std::env::var_os("PGFO_OLD_BINARY").expect("PGFO_OLD_BINARY names the earlier release");
-    let cluster = support::healthy(support::quick_cluster().pgfo(old).own_programs().data(3));
+    // The settings of a quick cluster have keys that an earlier release does not know.
+    let cluster = support::healthy(support::cluster_with_daemons().pgfo(old).own_programs().data(3));
     let [node1, node2, node3] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
 
     // Only node2 runs the new release.
