@@ -43,7 +43,7 @@ fn watch(data_dir: &Path, nice: i32, logger: &Logger) {
         let result = renice_if_overloaded(data_dir, nice, (cpus * RUNNABLE_PER_CPU).max(RUNNABLE_MIN));
         match &result {
             Ok(Some(runnable)) => warn!(logger,
-                "PostgreSQL's load endangers the lease, so the daemon has lowered its CPU priority until its next start; to avoid \
+                "PostgreSQL's load endangers the lease, so the daemon has lowered PostgreSQL's CPU priority until a restart; to avoid \
                  that, start the daemon and the guard with the priorities of their packaged units";
                 "runnable" => runnable, "nice" => nice),
             Err(why) if !has_failed => {
