@@ -319,7 +319,8 @@ fn shortened(seed: u64) -> Scenario {
 #[test]
 fn reports_agree_with_what_happened() {
     let mut tally = Tally::default();
-    (100..160).for_each(|seed| tally.compare(&shortened(seed)));
+    // The last seeds found rare errors.
+    (100..160).chain([4_032, 10_205, 11_921]).for_each(|seed| tally.compare(&shortened(seed)));
     tally.assert_true();
     // Reports that stated nothing would agree too.
     let [all, causes, outages, losses] = tally.takeovers;
@@ -331,8 +332,6 @@ fn reports_agree_with_what_happened() {
 fn reports_agree_with_what_happened_in_thousands_of_seeds() {
     let mut tally = Tally::default();
     (0..5_000).for_each(|seed| tally.compare(&shortened(seed)));
-    // These seeds found rare errors.
-    [10_205, 11_921].into_iter().for_each(|seed| tally.compare(&shortened(seed)));
     (5_000..5_300).for_each(|seed| tally.compare(&swarm(seed)));
     tally.assert_true();
 }

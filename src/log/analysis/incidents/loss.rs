@@ -5,7 +5,7 @@ use super::candidates::asked_at;
 use super::clocks::tied;
 use super::counted::at_fork;
 use super::gathered::{Gathered, HeartbeatSummary, Kept, SyncFact};
-use super::incident::Incident;
+use super::incident::{Incident, silent_terms};
 use super::tenure::{Tenure, is_succeeded_directly, lineage};
 use crate::analysis::span;
 use crate::detection::What;
@@ -73,7 +73,15 @@ pub(super) fn loss(
     let fork = fork_of(logs, won).filter(|_| !has_continued);
     let is_fork_assumed = fork.is_some_and(|fork| fork.is_assumed);
     let elected_at = fork.and_then(|fork| fork.missed);
-    let (fork, is_direct) = (fork.filter(is_direct), fork.as_ref().is_none_or(is_direct));
+    // E16: an announcement omits the winner's own unannounced timeline. Only the promotion shows where that one was left.
+    let promoted = promoted_at(logs, won);
+    let is_earlier =
+        |fork: Fork| fork.opened.is_some_and(|it| it < tenure) && promoted.is_none_or(|at| fork.at < at);
+    let is_omitted = winner == old && fork.is_some_and(is_earlier) && silent_terms(logs).contains(&tenure);
+    let (fork, is_direct) = match is_omitted {
+        true => (promoted.map(|at| Fork { at, ..Fork::default() }), promoted.is_some()),
+        false => (fork.filter(is_direct), fork.as_ref().is_none_or(is_direct)),
+    };
     // A winner that continues a timeline from before the former primary's own has none of the WAL that the former primary
     // wrote.
     let created = of_old.lineage.map_or(tenure, |line| line.opened);
@@ -91,7 +99,7 @@ pub(super) fn loss(
     });
     let conceded = conceded.max().filter(|bytes| *bytes > 0);
     // In that case the voters computed the loss against the primary that they knew, which is a different one.
-    let reckoned = reckoned.max(conceded).filter(|_| own_line.is_none() && is_direct);
+    let reckoned = reckoned.max(conceded).filter(|_| own_line.is_none() && is_direct && !is_omitted);
     let forked = own_line.or(fork.map(|fork| fork.at));
     let end = incident.announced_at(logs).unwrap_or(incident.ended);
     let found = marks().find_map(|(_, k)| match k.action.what {
@@ -150,8 +158,7 @@ struct Fork {
 /// else its vote request.
 fn fork_of(logs: &[Gathered], won: Term) -> Option<Fork> {
     let of_term = || logs.iter().flat_map(|log| &log.kept).filter(|k| k.action.term == Some(won));
-    let events = || of_term().map(|k| &k.record.event);
-    let announced = events().find_map(|event| match event {
+    let announced = of_term().find_map(|k| match &k.record.event {
         Event::Decided(Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)) => {
             let missed = logs.iter().flat_map(|log| &log.sync).find_map(|note| match &note.fact {
                 SyncFact::State(state) => state.floor_missed_by(a),
@@ -170,20 +177,23 @@ fn fork_of(logs: &[Gathered], won: Term) -> Option<Fork> {
         let position = asked_at(&k.record.event)?;
         Some(Fork { at: position.lsn, opened: Some(position.lineage.opened), is_assumed: true, missed: None })
     });
-    let promoted = events().find_map(|event| match event {
-        Event::Observed(Observation::PromotionCompleted {
-            outcome: PromotionOutcome::Promoted { switched_at, .. },
-            ..
-        }) => Some(Fork {
-            at: *switched_at,
-            opened: candidacy.and_then(|candidacy| candidacy.opened),
-            ..Fork::default()
-        }),
-        _ => None,
-    });
+    let opened = candidacy.and_then(|candidacy| candidacy.opened);
+    let promoted = promoted_at(logs, won).map(|at| Fork { at, opened, ..Fork::default() });
     let fork = announced.or(promoted).or(candidacy)?;
     let elected = candidacy.filter(|it| it.opened == fork.opened && it.at > fork.at);
     Some(Fork { missed: fork.missed.or(elected.map(|it| it.at)), ..fork })
+}
+
+/// Returns the position at which PostgreSQL switched timelines for the winner of a term. A record has 0 if that is unknown.
+fn promoted_at(logs: &[Gathered], won: Term) -> Option<Lsn> {
+    logs.iter().flat_map(|log| &log.kept).find_map(|k| match &k.record.event {
+        Event::Observed(Observation::PromotionCompleted {
+            term,
+            outcome: PromotionOutcome::Promoted { switched_at, .. },
+            ..
+        }) if *term == won && *switched_at > Lsn(0) => Some(*switched_at),
+        _ => None,
+    })
 }
 
 /// Returns the log of a member, if its clock can be compared with the incident's.
