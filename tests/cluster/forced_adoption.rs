@@ -276,6 +276,7 @@ fn restore_primary(cluster: &Cluster) {
 fn a_point_in_time_restore_replaces_the_history() {
     let cluster = three();
     let [one, two, three] = nodes(&cluster);
+    await_output(&cluster, one, "adopt node1 --replace-history --dry-run", "is the primary of term");
     restore_primary(&cluster);
     refused(one, "resume", "--replace-history");
     done(one, "adopt node1 --replace-history --yes");
@@ -286,11 +287,19 @@ fn a_point_in_time_restore_replaces_the_history() {
     one.kill_postmaster().unwrap();
     refused(two, "adopt node2", "--replace-history");
     assert_eq!(await_primary_above(&cluster, term, false, within(40)).primary.as_deref(), Some("node1"));
+    await_output(&cluster, one, "adopt node1 --replace-history --dry-run", "is the primary of term");
     for standby in [two, three] {
         await_notes(&cluster, standby, "first kept mistake");
         done(standby, "rejoin --rebuild");
     }
-    await_notes(&cluster, fail_over(&cluster, one), "first kept restored");
+    let successor = fail_over(&cluster, one);
+    await_notes(&cluster, successor, "first kept restored");
+
+    let replace = format!("adopt {} --replace-history --yes", successor.name());
+    await_output(&cluster, successor, &format!("{replace} --dry-run"), "the history was not replaced");
+    refused(successor, &replace, "run `pgfo pause`");
+    await_success(&cluster, successor, "pause");
+    done(successor, &replace);
     support::finish(&cluster);
 }
 

@@ -145,11 +145,15 @@ impl Commands {
             Goal::Adoption(asked) => {
                 let adopted = match asked.is_forced() {
                     true => forced_adoption::adopted(asked, view, config),
-                    false => adoption::adopted(asked, view),
+                    false => Ok(adoption::adopted(asked, view)),
                 };
-                let waiting =
-                    || Step::Waiting(format!("{} has not been elected and promoted yet", asked.name));
-                adopted.map_or_else(waiting, |primary| Step::done(Done::Primary(primary)))
+                match adopted {
+                    Ok(Some(primary)) => Step::done(Done::Primary(primary)),
+                    Ok(None) => {
+                        Step::Waiting(format!("{} has not been elected and promoted yet", asked.name))
+                    }
+                    Err(why) => Step::refused(why.to_string()),
+                }
             }
             Goal::MemberChange { wanted, edition } => membership::change_step(wanted, *edition, view, config),
             Goal::Withdrawal { change, members, passive } => {

@@ -12,7 +12,7 @@ use pgfo_api::adoption::Plan;
 use pgfo_api::requests::Primary;
 use pgfo_config::Config;
 use pgfo_core::MemberView;
-use pgfo_events::{Capability, MemberId, NoAdoption, OperatorRequest};
+use pgfo_events::{Announcement, Capability, MemberId, NoAdoption, OperatorRequest};
 use pgfo_postgres::{BeforeAdoption, before_adoption};
 use pgfo_story::{listed, no_adoption};
 use pgfo_system::control::{Adoption, ControlError};
@@ -23,15 +23,38 @@ use tokio::time::Instant;
 /// Timeout for asking each member's PostgreSQL whether it is a primary. The query to a lost host takes the full timeout.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns this member once its forced adoption is complete.
-pub(super) fn adopted(asked: &Adoption, view: &MemberView, config: &Config) -> Option<Primary> {
+/// Returns this member once its forced adoption is complete, and an error if an ordinary election made it the primary instead.
+pub(super) fn adopted(
+    asked: &Adoption,
+    view: &MemberView,
+    config: &Config,
+) -> Result<Option<Primary>, ControlError> {
     let leads =
         view.leadership.tenure == Some(view.announced_term()) && view.lease_is_valid() && view.is_writable();
     let pending =
         view.adoption.sole_survivor || view.adoption.changed.is_some() || view.pauses.paused.is_some();
     let is_complete =
         leads && !pending && (is_alone(view) || !asked.others_gone) && members_apply(view, config);
-    is_complete.then(|| Primary { primary: asked.name.clone(), term: view.announced_term().0 })
+    let (name, term) = (&asked.name, view.announced_term());
+    if is_complete && asked.replace_history && !has_begun_history(view) {
+        return Err(ControlError::new(
+            "history-continues",
+            format!(
+                "{name} has won an ordinary election in term {term}, so the history was not replaced, and its \
+                 data may include WAL from the other members"
+            ),
+            "if that data is correct, no action is needed; otherwise run `pgfo pause`, restore the data, and repeat this command",
+        ));
+    }
+    Ok(is_complete.then(|| Primary { primary: name.clone(), term: term.0 }))
+}
+
+/// Returns whether the history begins with this member's data. Either no member was ever promoted, as after the loss of all event
+/// logs, or this member has replaced the history, and no other member has been the primary since.
+fn has_begun_history(view: &MemberView) -> bool {
+    let winners = || view.winners.history.iter().rev();
+    winners().all(|it| it.forked.is_none())
+        || winners().take_while(|it| it.primary == view.me()).any(Announcement::replaces_history)
 }
 
 fn is_alone(view: &MemberView) -> bool {
@@ -55,7 +78,7 @@ pub(super) async fn force(
         let why = format!("only the daemon of {name} can examine the data that is to be adopted");
         return Err(ControlError::new("not-local", why, format!("run the command on {name}")));
     }
-    if adopted(asked, view, config).is_some() {
+    if adopted(asked, view, config)?.is_some() {
         return Ok(already_primary(asked, view));
     }
     let is_promoted = view.leadership.tenure > Some(view.announced_term());
