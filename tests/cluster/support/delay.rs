@@ -12,7 +12,9 @@ impl Delay {
     pub(crate) fn between(cluster: &Cluster, locations: &[&str], milliseconds: u32) -> Self {
         let switch = format!("{}-switch", cluster.sandbox().root().file_name().unwrap().display());
         let pairs = (0..locations.len()).flat_map(|high| (0..high).map(move |low| (low, high)));
-        let mut command = Command::new("ip");
+        // Every wait for the processor adds to the delay. The scheduler shares the time between sessions first.
+        let mut command = Command::new("setsid");
+        command.args(["nice", "-n", "-10", "ip"]);
         command.args([
             "netns",
             "exec",
