@@ -81,7 +81,8 @@ fn postgresql_18_is_taken_over() {
 fn the_demo_runs_anywhere() {
     let away = tempfile::tempdir().unwrap();
     let program = away.path().join("pgfo");
-    std::fs::copy(env!("CARGO_BIN_EXE_pgfo"), &program).unwrap();
+    // If this process wrote the copy, another thread's child could inherit the descriptor, and the start would fail with ETXTBSY.
+    assert!(Command::new("cp").arg(env!("CARGO_BIN_EXE_pgfo")).arg(&program).status().unwrap().success());
     std::fs::set_permissions(away.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     let demo = Command::new(&program).args(["demo", "--json"]).current_dir(away.path()).output().unwrap();
     let reported = String::from_utf8_lossy(&demo.stdout);

@@ -180,7 +180,8 @@ async fn it_guards_as_the_servers_own_user_too() {
     let program = bed.other_run_dir().join("pgfo");
     bed.give(&bed.other_run_dir());
     bed.give(&bed.run_dir());
-    std::fs::copy(Bed::exe(), &program).unwrap();
+    // If this process wrote the copy, another thread's child could inherit the descriptor, and the start would fail with ETXTBSY.
+    assert!(std::process::Command::new("cp").arg(Bed::exe()).arg(&program).status().unwrap().success());
     let mut args: Vec<_> = Bed::as_server_user().map(Into::into).to_vec();
     args.push(program);
     args.extend(bed.guard_args(&bed.run_dir()));
