@@ -88,6 +88,9 @@ struct Driver {
     console: Option<Console>,
     /// When the pooler was pointed at this member, and for how long it may remember earlier failed logins.
     moved: Option<(Instant, Duration)>,
+    /// When the pooler was redirected from another member, until the transactions there have been ended. That may take several
+    /// attempts, because a mandate lasts only as long as the lease that was held when the attempt began.
+    redirected: Option<Instant>,
     /// Since when the pooler's clients have been waiting although this member is the primary.
     waiting: Option<Instant>,
     /// The last problem that was reported.
@@ -112,6 +115,7 @@ impl Driver {
             shared,
             console: None,
             moved: None,
+            redirected: None,
             waiting: None,
             trouble: None,
             next_check,
@@ -202,7 +206,7 @@ impl Driver {
                 if let Some(action) = action {
                     self.report(action, begun).await;
                 }
-                POLL_INTERVAL
+                if self.redirected.is_some() { Duration::ZERO } else { POLL_INTERVAL }
             }
             Err(Trouble::NotLeading) => Duration::ZERO,
             Err(trouble) => {
@@ -230,7 +234,10 @@ impl Driver {
         let waiting = self.waiting.filter(|_| sight.mark == Mark::Paused).unwrap_or_else(Instant::now);
         self.waiting = (sight.mark == Mark::Paused).then_some(waiting);
         if sight.mark == Mark::Paused || is_begun || !sight.has_loaded(&self.pooler) {
+            let begun = Instant::now();
             let led = point_here(console, &self.pooler, mandate, waiting + LOADED_MAX).await;
+            // After an error, requests may have reached this member since the attempt began.
+            let at = if led.is_ok() { Instant::now() } else { begun };
             if matches!(
                 led,
                 Ok(_) | Err(Trouble::Declined(_) | Trouble::Elsewhere(_) | Trouble::LacksDatabase { .. })
@@ -241,10 +248,13 @@ impl Driver {
                 *file == sight.file || sight.databases.iter().any(|it| there.has_server(&it.host, it.port))
             });
             // After a switchover, and on a server outside the cluster, the transactions end by themselves.
-            if led == Ok(false) && was_members {
-                abort_left_behind(console, &self.pooler, mandate).await?;
-            }
+            self.redirected =
+                was_members.then_some(at).or(self.redirected).filter(|_| sight.mark != Mark::Paused);
             return led.map(Some);
+        }
+        if let Some(redirected) = self.redirected {
+            abort_left_behind(console, &self.pooler, mandate, redirected).await?;
+            self.redirected = None;
         }
         if sight.mark == Mark::Moving {
             let (since, remembers) = *self.moved.get_or_insert((Instant::now(), sight.login_retry.0));

@@ -150,6 +150,11 @@ fn after_a_failover_no_member_stays_behind_or_waits_for_a_login_retry() {
     let latest = steps.iter().map(back).max().unwrap();
     println!("a new primary after {:?}; the last of {CLIENTS} clients {latest:?} later", writable - killed);
     assert!(latest < Duration::from_secs(10), "{latest:?}");
+    let restored = cluster.wait_until("query_timeout to be restored", within(20), || {
+        let row = pooler.ask("SHOW CONFIG").into_iter().find(|row| row[0] == "query_timeout").unwrap();
+        if row[1] == "0" { Ok(()) } else { Err(format!("{row:?}")) }
+    });
+    restored.unwrap();
     idle.query("SELECT pg_sleep(2)", QUERY_MAX).unwrap();
     old.kill_node().unwrap();
 
@@ -168,6 +173,35 @@ fn after_a_failover_no_member_stays_behind_or_waits_for_a_login_retry() {
     await_states(&cluster, new, &["leads here", "refused"]);
     assert!(pooler.file().contains(new.name()), "{}", pooler.file());
     support::finish(cluster);
+}
+
+#[test]
+fn an_interrupted_redirection_still_ends_the_transactions_on_a_lost_host() {
+    let cluster = cluster(support::cluster_with_daemons().data(2).witness(1));
+    let (old, new) = (cluster.node("node1"), cluster.node("node2"));
+    let pooler = PgBouncer::start(&cluster, "pooler", old);
+    let mut session = pooler.session();
+    // The primary tries no member's file while a transaction is open.
+    session.query("BEGIN", QUERY_MAX).unwrap();
+    configure_members(&cluster, &pooler);
+    // PgBouncer hangs in its reload until this named pipe has a writer.
+    let (gate, file) = (pooler.path("gate"), pooler.path("node2.ini"));
+    assert!(std::process::Command::new("mkfifo").args(["-m", "666"]).arg(&gate).status().unwrap().success());
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, format!("%include {}\n{text}", gate.display())).unwrap();
+
+    old.freeze_node().unwrap();
+    std::thread::scope(|scope| {
+        let opener = scope.spawn(|| {
+            cluster.wait_primary(Some("node1"), within(60)).unwrap();
+            await_states(&cluster, new, &["refused", "timed out"]);
+            std::fs::File::options().read(true).write(true).open(&gate).unwrap()
+        });
+        let ended = session.query("SELECT 1", 2 * QUERY_MAX).unwrap_err().to_string();
+        assert!(ended.replace('_', " ").contains("query timeout"), "{ended}");
+        let _writer = opener.join().unwrap();
+        pooler.session().query("INSERT INTO pooled VALUES (1)", QUERY_MAX).unwrap();
+    });
 }
 
 #[test]

@@ -192,12 +192,17 @@ pub async fn settle(
     console.set("conffile", &pooler.file, mandate).await
 }
 
-/// Ends the transactions that still wait for the former primary, just after a redirection. A lost host never ends them itself.
+/// Ends the transactions that still wait for the former primary after a redirection. A lost host never ends them itself.
 ///
 /// `KILL` would also disconnect the idle clients. Instead, `query_timeout` is kept at the time since the redirection, which only an
 /// earlier request exceeds. That setting applies to all databases, so it stays unchanged if one of them points at another server.
-pub async fn abort_left_behind(console: &Console, pooler: &Pooler, mandate: &Mandate) -> Result<(), Trouble> {
-    let redirected = Instant::now();
+pub async fn abort_left_behind(
+    console: &Console,
+    pooler: &Pooler,
+    mandate: &Mandate,
+    redirected: Instant,
+) -> Result<(), Trouble> {
+    let begun = Instant::now();
     if left_behind(console, pooler).await? == 0 {
         return Ok(());
     }
@@ -207,7 +212,7 @@ pub async fn abort_left_behind(console: &Console, pooler: &Pooler, mandate: &Man
         return Ok(());
     }
     let aborting = async {
-        while redirected.elapsed() < ABORT_MAX && left_behind(console, pooler).await? > 0 {
+        while begun.elapsed() < ABORT_MAX && left_behind(console, pooler).await? > 0 {
             let age = redirected.elapsed().max(2 * ABORT_STEP);
             console.set("query_timeout", &format!("{:.3}", age.as_secs_f64()), mandate).await?;
             sleep(ABORT_STEP).await;
