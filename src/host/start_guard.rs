@@ -40,6 +40,15 @@ pub fn decided(config: &Config, dry_run: bool) -> anyhow::Result<String> {
             "a rejoin was interrupted while {doing}, so PostgreSQL cannot start: run `pgfo rejoin` to continue"
         ),
     }
+    if !dry_run
+        && !config.shadow
+        && let Err(why) = crate::lock_files::disown(data)
+    {
+        journal::report(
+            Priority::Warning,
+            format_args!("pgfo: could not check PostgreSQL's lock files: {why}"),
+        );
+    }
     // E13. A standby is read-only either way, so a failure does not keep it from starting.
     if !dry_run
         && !config.shadow

@@ -32,6 +32,7 @@ mod http_server;
 mod identity;
 mod incident_hook;
 mod locations;
+mod lock_files;
 mod log_lost;
 mod logical_consumers;
 mod logical_slots;

@@ -1,0 +1,56 @@
+//! Keeps pgfo's own processes from blocking the start of PostgreSQL after a power failure.
+//!
+//! PostgreSQL refuses to start while any process or thread of its user has the ID that a lock file names (`CreateLockFile`). pgfo
+//! starts just before PostgreSQL, so one of its threads can get the ID that the postmaster had in the previous boot.
+
+use pgfo_system::limited::read_to_string;
+use pgfo_system::os::if_there;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+/// Linux assigns only lower IDs.
+const UNUSED_PID: &str = "4194304";
+const LOCK_FILE_BYTES_MAX: u64 = 16 * 1024;
+
+/// Makes the lock files name an unused ID if they name a thread of pgfo. The files stay, so that PostgreSQL still checks whether
+/// backends use the former shared memory.
+pub(crate) fn disown(data_dir: &Path) -> io::Result<()> {
+    let Some(text) = disown_file(&data_dir.join("postmaster.pid"))? else { return Ok(()) };
+    let [_pid, _data, _started, port, sockets, ..] = text.lines().collect::<Vec<_>>()[..] else {
+        return Ok(());
+    };
+    // The file names only the first socket directory. The RPM packages add `/tmp`, which may outlast a reboot.
+    for directory in [sockets, "/tmp"] {
+        disown_file(&data_dir.join(directory).join(format!(".s.PGSQL.{port}.lock")))?;
+    }
+    Ok(())
+}
+
+/// Returns the former content if the file was changed. A new postmaster creates a new file, which this descriptor cannot reach.
+fn disown_file(path: &Path) -> io::Result<Option<String>> {
+    if !if_there(path.symlink_metadata())?.is_some_and(|it| it.is_file()) {
+        return Ok(None);
+    }
+    let (file, mut content) = (File::options().read(true).write(true).open(path)?, Vec::new());
+    (&file).take(LOCK_FILE_BYTES_MAX).read_to_end(&mut content)?;
+    let text = String::from_utf8_lossy(&content).into_owned();
+    // An earlier call may have ended before it reached the other files.
+    let is_stale = |pid: &str| pid == UNUSED_PID || pid.parse().is_ok_and(is_own_program);
+    let Some((pid, _)) = text.split_once('\n').filter(|(pid, _)| is_stale(pid)) else {
+        return Ok(None);
+    };
+    file.write_all_at(&[UNUSED_PID.as_bytes(), &content[pid.len()..]].concat(), 0)?;
+    Ok(Some(text))
+}
+
+/// Returns whether a thread is known to belong to a process with the name of this one.
+fn is_own_program(thread: u32) -> bool {
+    let name_of = |thread: u32| {
+        let status = read_to_string(format!("/proc/{thread}/status")).ok()?;
+        let process = status.lines().find_map(|line| line.strip_prefix("Tgid:"))?.trim();
+        read_to_string(format!("/proc/{process}/comm")).ok()
+    };
+    name_of(thread).is_some_and(|name| Some(name) == name_of(std::process::id()))
+}
