@@ -35,6 +35,8 @@ const PREPARED_MAX: Duration = Duration::from_secs(3);
 const PAUSED_MAX: Duration = Duration::from_secs(60);
 /// A connection to the former primary that is still in use after this time leads to a host that is gone.
 const LEFT_MAX: Duration = Duration::from_secs(10);
+/// A short lease interrupts every attempt to end a connection that no timeout ends, such as an idle one with session pooling.
+const ABORT_ATTEMPTS: u8 = 5;
 /// The longest time that clients wait for a pooler that does not load the file.
 const LOADED_MAX: Duration = Duration::from_secs(10);
 
@@ -89,8 +91,9 @@ struct Driver {
     /// When the pooler was pointed at this member, and for how long it may remember earlier failed logins.
     moved: Option<(Instant, Duration)>,
     /// When the pooler was redirected from another member, until the transactions there have been ended. That may take several
-    /// attempts, because a mandate lasts only as long as the lease that was held when the attempt began.
-    redirected: Option<Instant>,
+    /// attempts, because a mandate lasts only as long as the lease that was held when the attempt began. The number counts
+    /// the attempts that remain.
+    redirected: Option<(Instant, u8)>,
     /// Since when the pooler's clients have been waiting although this member is the primary.
     waiting: Option<Instant>,
     /// The last problem that was reported.
@@ -248,11 +251,14 @@ impl Driver {
                 *file == sight.file || sight.databases.iter().any(|it| there.has_server(&it.host, it.port))
             });
             // After a switchover, and on a server outside the cluster, the transactions end by themselves.
-            self.redirected =
-                was_members.then_some(at).or(self.redirected).filter(|_| sight.mark != Mark::Paused);
+            self.redirected = was_members
+                .then_some((at, ABORT_ATTEMPTS))
+                .or(self.redirected)
+                .filter(|_| sight.mark != Mark::Paused);
             return led.map(Some);
         }
-        if let Some(redirected) = self.redirected {
+        if let Some((redirected, attempts)) = self.redirected {
+            self.redirected = (attempts > 1).then_some((redirected, attempts - 1));
             abort_left_behind(console, &self.pooler, mandate, redirected).await?;
             self.redirected = None;
         }
