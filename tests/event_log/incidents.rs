@@ -341,16 +341,16 @@ fn limits() -> Limits {
     Limits {
         age_max: Nanos(u64::MAX / 4),
         size_bytes_max: 1 << 30,
-        incidents: IncidentLimits { count_max: 10, size_bytes_max: 1 << 30 },
+        incidents: IncidentLimits { count_max: 100, size_bytes_max: 1 << 30 },
     }
 }
 
 /// Lets a keeper see the whole log, and ends it.
-fn keep(dir: &Path, cluster: &mut Cluster) {
+fn keep(dir: &Path) {
     let log = Arc::new(EventLog::<Event>::open(dir, LogOptions::default()).unwrap().log);
     let keeper = Keeper::start(KeeperConfig {
         log: log.clone(),
-        settings: cluster.node(NODE2).settings.clone(),
+        settings: Cluster::new().node(NODE2).settings.clone(),
         incidents: dir.join(INCIDENTS_DIR),
         limits: limits(),
         logger: slog::Logger::root(slog::Discard, slog::o!()),
@@ -365,7 +365,7 @@ fn the_keeper_writes_each_incident_once() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = long_failover();
     let log = write(&mut cluster, NODE2, dir.path());
-    keep(&log, &mut cluster);
+    keep(&log);
     let found = list(&log.join(INCIDENTS_DIR)).unwrap();
     let [file] = found.as_slice() else { panic!("{found:?}") };
     assert_eq!((file.name.outcome, file.name.term.0), (Outcome::Failover, 2));
@@ -373,9 +373,25 @@ fn the_keeper_writes_each_incident_once() {
     assert_eq!(exit, Exit::Ok, "{out}");
     // After a restart the same stretch is seen again.
     let before = std::fs::metadata(&file.path).unwrap().modified().unwrap();
-    keep(&log, &mut cluster);
+    keep(&log);
     assert_eq!(list(&log.join(INCIDENTS_DIR)).unwrap(), found);
     assert_eq!(std::fs::metadata(&file.path).unwrap().modified().unwrap(), before);
+}
+
+#[test]
+fn a_keeper_that_finds_many_incidents_at_once_writes_them_all() {
+    let dir = tempfile::tempdir().unwrap();
+    let crash = |n: u32| json!({ "at_ms": 15_000 + n * 30_000, "fault": { "KillHost": { "member": n % 2, "for_ms": 9_000 } } });
+    let scenario = json!({
+        "members": [{}, {}, { "witness": true }], "rejoins": true, "rebuild_ms": 2_000,
+        "faults": (0..20).map(crash).collect::<Vec<_>>(), "heal_at_ms": 620_000, "end_at_ms": 680_000,
+    });
+    let log = simulated(&scenario, dir.path()).join("witness3");
+    let expected: Vec<_> = whole(&log).iter().map(IncidentName::of).collect();
+    assert!(expected.len() > 16, "the keeper's queue holds all of {expected:?}");
+    keep(&log);
+    let written: Vec<_> = list(&log.join(INCIDENTS_DIR)).unwrap().into_iter().map(|file| file.name).collect();
+    assert_eq!(written, expected);
 }
 
 #[test]

@@ -191,12 +191,13 @@ impl Following {
     }
 
     fn write_incidents(&mut self) -> Result<(), String> {
-        while self.pending.len() > PENDING_MAX {
-            let given_up = self.pending.remove(0);
-            warn!(self.config.logger, "could not write an incident file; giving up on it"; "name" => IncidentName::of(&given_up).file_name());
-        }
         while let Some(window) = self.pending.first().copied() {
-            self.write_incident(&window)?;
+            if let Err(why) = self.write_incident(&window) {
+                for given_up in self.pending.drain(..self.pending.len().saturating_sub(PENDING_MAX)) {
+                    warn!(self.config.logger, "could not write an incident file; giving up on it"; "name" => IncidentName::of(&given_up).file_name());
+                }
+                return Err(why);
+            }
             self.pending.remove(0);
         }
         Ok(())
