@@ -181,6 +181,9 @@ fn members_of_two_releases_work_together() {
 #[ignore = "needs an earlier release: run `make upgrade-test`"]
 fn a_major_upgrade_of_the_earlier_release_is_aborted_or_finished() {
     let old = std::env::var_os("PGFO_OLD_BINARY").expect("PGFO_OLD_BINARY names the earlier release");
+    if !std::process::Command::new(&old).args(["upgrade", "--help"]).output().unwrap().status.success() {
+        return eprintln!("skipped: the earlier release has no `pgfo upgrade`");
+    }
     let ends = [
         (Some("running pg_upgrade"), &["--abort"][..], "15"),
         (Some("starting the new version"), &["--to 18", "--finish --yes"], "18"),
