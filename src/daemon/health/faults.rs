@@ -186,7 +186,9 @@ fn describe_unidentified(view: &MemberView, member: MemberId) -> Option<String> 
 
 /// Returns the winner of an election whose PostgreSQL is still in recovery.
 fn member_being_promoted(view: &MemberView) -> Option<MemberId> {
-    view.settings.ids().find(|member| {
+    // A paused primary keeps its tenure when it restarts as a standby, and nothing promotes it.
+    let paused = view.primary().filter(|_| view.pauses.paused.is_some());
+    view.settings.ids().filter(|member| Some(*member) != paused).find(|member| {
         let electable = if *member == view.me() {
             Some(view.electable())
         } else {

@@ -185,6 +185,17 @@ fn a_winner_that_replays_its_wal_needs_no_operator() {
 }
 
 #[test]
+fn a_paused_primary_that_restarted_as_a_standby_has_won_no_election() {
+    let mut published = Published::by("n1", 0);
+    let view = &mut published.view;
+    view.pauses.paused = Some(PauseId { term: TERM, number: 1, primary: N1 });
+    let answer = Answer { in_recovery: true, ..view.local.answer.unwrap() };
+    (view.local.answer, view.local.report) = (Some(answer), Some(ProbeReport::Answered(answer)));
+    let faults: Vec<String> = published.read_after_ms(1).faults.into_iter().map(|fault| fault.what).collect();
+    assert_eq!(faults[0], "the primary of term 1, n1, is down");
+}
+
+#[test]
 fn elections_that_repeat_are_a_fault() {
     use pgfo_events::{Decision, Event, Record};
     let mut published = Published::by("n2", 0);
