@@ -2,7 +2,7 @@
 
 use crate::support::{self, await_primary_above, finish, healthy, within};
 use crate::wal_store::await_status;
-use pgfo_lab::testbed::{Cluster, ControlGroup, Limit, Node, StopMode};
+use pgfo_lab::testbed::{Cluster, ControlGroup, Limit, Node, SandboxOptions, StopMode, check_hosts};
 use rustix::process::{Pid, Signal, getpriority_process, kill_process};
 use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
@@ -214,11 +214,42 @@ fn a_frozen_primary_that_commits_on_waking_rejoins_by_itself() {
     session.query("SELECT pg_sleep(3); INSERT INTO marks DEFAULT VALUES", QUERY_MAX).unwrap();
     first.thaw_node().unwrap();
     await_status(&cluster, second, "2 committed transactions", true);
-    let is_rewound = || match first.query_one("SELECT count(*) FROM marks") {
+    await_no_marks(&cluster, first);
+}
+
+fn await_no_marks(cluster: &Cluster, node: &Node) {
+    let is_rewound = || match node.query_one("SELECT count(*) FROM marks") {
         Ok(rows) if rows == "0" => Ok(()),
         other => Err(format!("{other:?}")),
     };
-    cluster.wait_until("node1 to be rewound", within(60), is_rewound).unwrap();
+    cluster.wait_until("the former primary to be rewound", within(60), is_rewound).unwrap();
+}
+
+/// The power cut takes the last extensions of the lease from the event log, and the guard's record of its deadline too.
+#[test]
+fn a_primary_that_loses_power_after_its_daemon_has_stalled_rejoins_by_itself() {
+    if let Err(why) = check_hosts(&SandboxOptions::default()) {
+        return eprintln!("skipped: {why}");
+    }
+    let toml = "[rejoin]\nmode = \"rewind\"\nloss_span_max = \"1h\"";
+    let builder = support::cluster_with_daemons().data(2).witness(1).own_hosts().small_wal_segments();
+    let cluster = healthy(builder.toml(toml).setting("wal_keep_size = 64MB"));
+    let (first, second) = (cluster.node("node1"), cluster.node("node2"));
+    let mut session = first.session().unwrap();
+    session.query("CREATE TABLE marks ()", QUERY_MAX).unwrap();
+    support::wait_received(&cluster, first, second);
+    first.signal_titled(&["walsender"], Signal::STOP).unwrap();
+    session.query("INSERT INTO marks DEFAULT VALUES", QUERY_MAX).unwrap();
+    first.freeze_daemon().unwrap();
+    let commit = "SELECT pg_sleep(0.05); INSERT INTO marks DEFAULT VALUES";
+    let is_fenced = || session.query(commit, Duration::from_secs(1)).err().ok_or("it commits".to_owned());
+    cluster.wait_until("the lease to end", within(30), is_fenced).unwrap();
+    cluster.cut_power(first).unwrap();
+    cluster.wait_primary(Some("node1"), within(30)).unwrap();
+    first.power_on().unwrap();
+    first.start_services().unwrap();
+    await_no_marks(&cluster, first);
+    await_status(&cluster, second, "committed transaction", true);
 }
 
 #[test]

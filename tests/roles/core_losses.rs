@@ -5,16 +5,17 @@ use crate::member_support;
 
 use member_support::quorum::{at, state};
 use member_support::{A, B, C, Member, announcement, answer, leads, lineage, process};
-use pgfo_core::{Nanos, Urgency, urgency};
+use pgfo_core::{MemberView, Nanos, Urgency, urgency};
 use pgfo_events::loss::{
     Count, DiscardVerdict, Divergence, LOSSES_MAX, Limit, LostCommits, Protection, UNKNOWN_FORK,
 };
 use pgfo_events::rejoin::RunId;
 use pgfo_events::{
-    Announcement, Answer, Capabilities, Decision, Event, FenceReason, LogFound, Lsn, Message, Observation,
-    OperatorRequest, SyncRule, SyncState, SystemId, Term, Timeline, for_peer,
+    Actor, Announcement, Answer, Capabilities, Decision, Event, FenceDate, FenceReason, GuardReport,
+    LogFound, Lsn, Message, Observation, OperatorRequest, Record, SyncRule, SyncState, SystemId, Term,
+    Timeline, for_peer,
 };
-use pgfo_replay::WallNanos;
+use pgfo_replay::{Seq, WallNanos};
 use std::sync::Arc;
 
 const SECOND: i64 = 1_000_000_000;
@@ -49,6 +50,11 @@ fn protection(member: &mut Member, found: Divergence) -> Option<Protection> {
         DiscardVerdict::Allowed => None,
         DiscardVerdict::Protected(why) => Some(*why),
     }
+}
+
+fn fold_at(view: &mut MemberView, wall: WallNanos, seen: Observation) {
+    let (boot, actor, event) = (view.now, Actor::Daemon.number(), Event::Observed(seen));
+    view.evolve(&Record { seq: Seq(9_000), boot, wall, actor, cause: None, event });
 }
 
 fn open(member: &Member) -> Vec<Count> {
@@ -153,9 +159,68 @@ fn commits_before_the_guards_fence_were_written_under_the_lease() {
         let began = a.now.plus_nanos(fenced_after * SECOND.unsigned_abs());
         a.now = a.now.plus_nanos(60 * SECOND.unsigned_abs());
         a.start(LogFound::Intact);
-        a.see(Observation::FenceDated(pgfo_events::FenceDate { began, took: Nanos(0), complete: true }));
+        a.see(Observation::FenceDated(FenceDate { began, took: Nanos(0), complete: true }));
         let at = WallNanos(found.commit_times.unwrap().1.0 + committed_after * SECOND);
         assert_eq!(protection(&mut a, Divergence { commit_times: Some((at, at)), ..found }), expected);
+    }
+}
+
+/// The lease is 4 s, and a power cut can take 3 s of its extensions from the log. Only the first reboot has ended a lease.
+#[test]
+fn a_reboot_allows_once_for_the_extensions_that_the_log_has_lost() {
+    // Each start has the number of its boot and its time in seconds.
+    for (starts, core_revision, allowed) in [
+        (&[(1, 60)][..], 17, 7),
+        (&[(1, 60), (1, 70), (2, 80)], 17, 7),
+        (&[(1, 5)], 17, 5),
+        (&[(0, 60)], 17, 4),
+        (&[(1, 60)], 16, 4),
+    ] {
+        let mut a = leads();
+        a.reload(|settings| settings.lease_duration = Nanos::from_millis(4_000));
+        a.flushed();
+        let (found, mut view) = (small(&a), a.view.clone());
+        let at = |second: i64| WallNanos(found.commit_times.unwrap().1.0 + second * SECOND);
+        for &(boot, second) in starts {
+            let mut start = a.process_start(LogFound::Intact, process(A));
+            start.core_revision = core_revision;
+            start.process.boot_id.0 += boot;
+            // A fence in a later boot has stopped an instance that somebody started there.
+            let fence = FenceDate { began: a.now, took: Nanos(0), complete: true };
+            let fenced = (boot > 0 && core_revision >= 17).then_some(Observation::FenceDated(fence));
+            for seen in [Observation::ProcessStarted(Box::new(start))].into_iter().chain(fenced) {
+                fold_at(&mut view, at(second), seen);
+            }
+        }
+        let verdict = |at| view.discard_verdict(&Divergence { commit_times: Some((at, at)), ..found }, LIMIT);
+        assert_eq!(verdict(at(allowed)), DiscardVerdict::Allowed, "{starts:?}");
+        let unelected = DiscardVerdict::Protected(Protection::UnelectedCommits);
+        assert_eq!(verdict(WallNanos(at(allowed).0 + 1)), unelected, "{starts:?}");
+    }
+}
+
+/// The primary is suspended from 0 to 30 s, and the log has no heartbeat after that.
+#[test]
+fn a_resumption_covers_the_new_lease_but_not_the_suspension() {
+    let mut a = leads();
+    a.flushed();
+    let (found, mut view, term, since) = (small(&a), a.view.clone(), Term(1), a.now);
+    let at = |second: i64| WallNanos(found.commit_times.unwrap().1.0 + second * SECOND);
+    fold_at(&mut view, at(0), Observation::GuardReported(GuardReport::Suspended { term, since }));
+    // The second report ends no suspension.
+    for second in [30, 40] {
+        view.now = since.plus_nanos(30 * SECOND.unsigned_abs());
+        fold_at(&mut view, at(second), Observation::GuardReported(GuardReport::Resumed { term, since }));
+    }
+    let gap = pgfo_events::loss::Interval { from: at(0), to: at(30) };
+    fold_at(&mut view, at(60), Observation::CommitGapMeasured(gap));
+    let (allowed, unelected) =
+        (DiscardVerdict::Allowed, DiscardVerdict::Protected(Protection::UnelectedCommits));
+    for (first, last, expected) in
+        [(33, 33, allowed), (-1, 30, allowed), (20, 20, unelected), (41, 41, unelected)]
+    {
+        let found = Divergence { commit_times: Some((at(first), at(last))), ..found };
+        assert_eq!(view.discard_verdict(&found, LIMIT), expected, "{first} {last}");
     }
 }
 

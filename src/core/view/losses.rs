@@ -3,7 +3,7 @@
 //! Members merge their lists entry by entry. The merge does not depend on the order of messages, so the list needs no leader.
 
 use super::MemberView;
-use crate::{Plant, planted};
+use crate::{BootNanos, Plant, planted};
 use pgfo_events::loss::{
     Count, DiscardVerdict, Divergence, Interval, LOSSES_MAX, Limit, LostCommits, Protection, UNKNOWN_FORK,
 };
@@ -83,7 +83,10 @@ impl MemberView {
         }
         match &record.event {
             Event::Observed(Observation::HeartbeatDue { .. }) => self.extend_elected(record.wall),
-            Event::Decided(Decision::ElectionWon { .. }) => {
+            event
+                if matches!(event, Event::Decided(Decision::ElectionWon { .. }))
+                    || self.is_resumption(event) =>
+            {
                 self.data.elected_until = Some(later(record.wall, self.elected_margin()));
             }
             // The fence is complete (L8). A lease that ended before this process started leaves a gap that it did not observe.
@@ -93,16 +96,21 @@ impl MemberView {
                     self.data.elected_until = Some(record.wall);
                 }
             }
-            // The guard let the primary write until a deadline whose last extensions may be missing from the log.
             Event::Observed(Observation::FenceDated(fence))
-                if self.revision >= 8 && self.leadership.tenure.is_some() =>
+                if self.revision >= 8
+                    && self.leadership.tenure.is_some()
+                    && (self.revision < 17 || self.has_lease_of_this_boot()) =>
             {
-                let fenced_at =
-                    WallNanos(record.wall.0.saturating_sub_unsigned(record.boot.nanos_since(fence.ended())));
-                self.data.elected_until = self
-                    .data
-                    .elected_until
-                    .map(|until| fenced_at.clamp(until, later(until, self.unflushed_max())));
+                let ago = record.boot.nanos_since(fence.ended());
+                self.extend_elected_to_fence(WallNanos(record.wall.0.saturating_sub_unsigned(ago)));
+            }
+            // A reboot is a fence that no guard can date.
+            Event::Observed(Observation::ProcessStarted(start))
+                if start.core_revision >= 17
+                    && start.process.boot_id != self.process.boot_id
+                    && self.has_lease_of_this_boot() =>
+            {
+                self.extend_elected_to_fence(record.wall);
             }
             Event::Decided(Decision::PrimaryAnnounced(winner) | Decision::AnnouncementAdopted(winner)) => {
                 self.estimate_loss(winner);
@@ -125,6 +133,17 @@ impl MemberView {
             ) => losses.iter().for_each(|loss| self.merge_loss(*loss)),
             _ => {}
         }
+    }
+
+    /// Returns whether a lease was granted since the host booted, and is not released. It may have expired.
+    fn has_lease_of_this_boot(&self) -> bool {
+        self.leadership.lease.is_some_and(|lease| lease.until > BootNanos(0))
+    }
+
+    /// The guard let the primary write until a deadline whose last extensions may be missing from the log.
+    fn extend_elected_to_fence(&mut self, fenced_by: WallNanos) {
+        self.data.elected_until =
+            self.data.elected_until.map(|until| fenced_by.clamp(until, later(until, self.unflushed_max())));
     }
 
     fn extend_elected(&mut self, now: WallNanos) {

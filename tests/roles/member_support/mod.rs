@@ -173,15 +173,18 @@ impl Member {
     }
 
     fn start_as(&mut self, log: LogFound, process: ProcessIdentity) {
-        let start = ProcessStart {
+        self.see(Observation::ProcessStarted(Box::new(self.process_start(log, process))));
+    }
+
+    pub fn process_start(&self, log: LogFound, process: ProcessIdentity) -> ProcessStart {
+        ProcessStart {
             version: "0".to_owned(),
             core_revision: CORE_REVISION,
             settings: self.settings.clone(),
             configuration_digest: String::new(),
             process,
             log,
-        };
-        self.see(Observation::ProcessStarted(Box::new(start)));
+        }
     }
 
     pub fn see(&mut self, observation: Observation) -> Vec<Decision> {

@@ -11,7 +11,7 @@ const WAKING_MAX: Nanos = Nanos::from_millis(2_000);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FrozenHost {
-    /// The last time for which a running daemon recorded nothing, from a valid lease until after its end.
+    /// The last time for which a running daemon recorded nothing or PostgreSQL was suspended, from a valid lease until after its end.
     stalled: Interval,
     /// The longest interval without a commit. It shows that PostgreSQL stood still too.
     gap: Option<Interval>,
@@ -24,7 +24,7 @@ impl MemberView {
             && self.revision >= 14
             && !matches!(record.event, Event::Observed(Observation::ProcessStarted(_)))
             && self.leases()
-            && self.lease_is_valid()
+            && (self.lease_is_valid() || self.is_resumption(&record.event))
         {
             let from = WallNanos(until.0.saturating_sub_unsigned(self.elected_margin().0));
             let stalled = Interval { from, to: record.wall };

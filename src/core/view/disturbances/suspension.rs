@@ -84,6 +84,14 @@ impl MemberView {
         self.disturbances.suspension.current
     }
 
+    /// R4: returns whether the event ends the suspension. Its record is flushed, unlike the heartbeats of the new lease.
+    pub(in crate::view) fn is_resumption(&self, event: &Event) -> bool {
+        let Event::Observed(Observation::GuardReported(GuardReport::Resumed { since, .. })) = event else {
+            return false;
+        };
+        self.revision >= 17 && self.suspended().is_some_and(|current| current.since == *since)
+    }
+
     /// Returns whether a member is known to have a suspended primary.
     pub fn is_suspended(&self, member: MemberId) -> bool {
         match member == self.me() {
