@@ -76,9 +76,9 @@ test-containers: ## Installs podman and Kubernetes, and tests the image with Com
 	@CARGO="$(CARGO)" scripts/test-containers $(ONLY)
 
 # To test another release: make upgrade-test OLD=COMMIT, or set PGFO_OLD_BINARY to its executable.
-OLD ?= 7874d8cc
+OLD ?= c5fab5c1
 
-upgrade-test: ## Builds release 0.3.0 from git, and tests a rolling upgrade from it. This takes several minutes.
+upgrade-test: ## Builds release 0.4.0 from git, and tests a rolling upgrade from it. This takes several minutes.
 	@CARGO="$(CARGO)" scripts/upgrade-test $(OLD)
 
 # To record Patroni's answers for the fast tests: make compare-patroni RECORD=1

@@ -146,7 +146,7 @@ fn record_checkpoints() {
 
 #[test]
 fn a_released_version_keeps_its_core_revision() {
-    const RELEASES: &[(&str, u32)] = &[("0.1.0", 4), ("0.2.0", 5), ("0.3.0", 10)];
+    const RELEASES: &[(&str, u32)] = &[("0.1.0", 4), ("0.2.0", 5), ("0.3.0", 10), ("0.4.0", 17)];
     let version = env!("CARGO_PKG_VERSION");
     let is_released = !include_str!("../../CHANGELOG.md").contains(&format!("## {version} (unreleased)"));
     let listed = RELEASES.iter().find(|(released, _)| *released == version).map(|(_, revision)| *revision);
