@@ -3,7 +3,7 @@
 
 mod projection;
 
-use crate::{BootNanos, MemberView, Plant, ViewRole, planted};
+use crate::{BootNanos, Change, MemberView, Plant, ViewRole, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Deadline, Decision, Event, MemberId, Message, Observation, ProbeFailure, ProbeKind, ProbeReport, Record,
@@ -129,7 +129,7 @@ impl EscalationTracker {
     /// L14: returns whether the primary's message says that it lacks only its lease. A suspension explains the failed probes.
     fn can_resume(&self, message: &Message, term: Term) -> bool {
         matches!(message, Message::Heartbeat(h) if h.extensions.can_resume && h.term_seen == term)
-            && self.view.revision >= 13
+            && self.view.applies(Change::SuspendedPrimaryMayResume)
             && self.view.term_seen() == term
             && !self.is_over()
     }

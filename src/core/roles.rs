@@ -5,9 +5,6 @@ use pgfo_events::prelude::*;
 use pgfo_events::{Deadline, Event, Record, Settings};
 use pgfo_replay::{Ensemble, Machine};
 
-/// The revision of the decision code. Increase it whenever `decide` changes its behavior for any input.
-pub const CORE_REVISION: u32 = 17;
-
 /// A role as the loop sees it.
 pub type Role = dyn Machine<Event = Event, Deadline = Deadline> + Send;
 

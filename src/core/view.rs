@@ -37,7 +37,7 @@ mod switchover;
 mod voting;
 mod winners;
 
-use crate::{BootNanos, Nanos, Plant, planted};
+use crate::{BootNanos, Change, Nanos, Plant, Revision, planted};
 pub use adoption::Adoption;
 use alloc::sync::Arc;
 use disturbances::Disturbances;
@@ -141,7 +141,7 @@ pub struct MemberView {
     /// How far the log is flushed.
     pub flushed: Seq,
     /// The revision of the decision code that currently writes the log. Later revisions fold some records differently.
-    pub revision: u32,
+    pub revision: Revision,
     pub local: Local,
     /// Peers, in membership order; this member's own entry stays empty.
     pub peers: Vec<Peer>,
@@ -172,7 +172,7 @@ impl MemberView {
             now: BootNanos(0),
             started_at: BootNanos(0),
             flushed: Seq(0),
-            revision: 0,
+            revision: Revision::new(0),
             local: Local::default(),
             peers: vec![Peer::default(); members],
             adoption: Adoption::default(),
@@ -340,14 +340,19 @@ impl MemberView {
         }
     }
 
+    /// Returns whether a change is part of the rules that currently write the log.
+    pub const fn applies(&self, change: Change) -> bool {
+        self.revision.applies(change)
+    }
+
     /// M8: returns whether a request states the purpose of its pause. In earlier revisions, the reason stood for it.
     pub(crate) const fn has_pause_purposes(&self) -> bool {
-        self.revision >= 15
+        self.applies(Change::PauseStatesPurpose)
     }
 
     /// Returns whether an instance that this member may have reported as stopped accepts writes before the first adoption.
     pub(crate) fn has_returned_unled(&self) -> bool {
-        self.revision >= 14
+        self.applies(Change::ReturnBeforeAdoptionIsReported)
             && self.announced().is_none()
             && self.is_writable()
             && (self.local.started_since_fence || self.is_unidentified())

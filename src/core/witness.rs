@@ -1,7 +1,7 @@
 //! The Witness reports what this member sees. It sends heartbeats, answers pre-votes and passes on information that other
 //! members missed. None of its messages is binding, and it never votes.
 
-use crate::{BootNanos, MemberView, Nanos, ViewRole, earlier_forwarding};
+use crate::{BootNanos, Change, MemberView, Nanos, ViewRole, earlier_forwarding};
 use alloc::sync::Arc;
 use pgfo_events::loss::{Count, LostCommits};
 use pgfo_events::prelude::*;
@@ -123,7 +123,7 @@ impl Witness {
     /// Forwards a request to its target, or refuses it if the target is unreachable.
     fn forward(&self, request: RequestEnvelope, out: &mut Vec<Event>) {
         let (me, id, member) = (self.view.me(), request.id, request.target);
-        let earlier = self.view.revision < 7;
+        let earlier = !self.view.applies(Change::RequestsAreForwardedUniformly);
         if !self.view.reaches(member) && !earlier {
             // `pgfo status` reports a refused switchover.
             if matches!(request.command, OperatorRequest::SwitchOver { .. }) {
@@ -251,7 +251,8 @@ impl Machine for Witness {
             }
             // The end of the fence follows, and causes a heartbeat.
             Event::Observed(Observation::WalEndRead { end: Some(_) })
-                if self.view.revision >= 11 && self.view.voting.freeze.is_none() => {}
+                if self.view.applies(Change::WalEndIsSentAfterFence) && self.view.voting.freeze.is_none() => {
+            }
             // E14: a candidate must receive the end of the WAL before it receives this member's response to its freeze
             // request.
             Event::Observed(Observation::WalEndRead { .. } | Observation::PostgresLeft { .. })
@@ -275,7 +276,7 @@ impl Machine for Witness {
             }
             // E7: a candidate fetches the newest timeline only from a member whose heartbeat shows a running standby on it.
             Event::Decided(Decision::FreezePromised { .. })
-                if self.view.revision >= 12
+                if self.view.applies(Change::FailedWinnerSendsHeartbeatAtFreeze)
                     && self.view.primary() == Some(self.view.me())
                     && self.view.failed_to_serve(self.view.me()) =>
             {

@@ -1,6 +1,7 @@
 //! The choice up to core revision 10, in which the position came before the preferences. It serves only to replay those logs.
 
 use super::evidence::{Evidence, Step, WalCopy, YIELDS_MAX};
+use crate::Change;
 use core::cmp::Reverse;
 use pgfo_events::{MemberId, NoElection, Position, SyncState};
 
@@ -25,7 +26,8 @@ pub(super) fn choose(evidence: &Evidence<'_>, me: MemberId, own: Position) -> St
         if gives_way(evidence, &mine, copy, position) {
             return Step::Yield { to: copy.member, position };
         }
-        let is_left_to_proof = !copy.is_electable && history.revision >= 10 && history.state.is_some();
+        let is_left_to_proof =
+            !copy.is_electable && history.applies(Change::ProofChoosesWalSources) && history.state.is_some();
         if !attempt.has_fetch_failed && position.lineage == own.lineage && position > own && !is_left_to_proof
         {
             return Step::Fetch { from: copy.member, until: position.lsn };
@@ -41,7 +43,7 @@ pub(super) fn choose(evidence: &Evidence<'_>, me: MemberId, own: Position) -> St
 
 fn prove(evidence: &Evidence<'_>, state: &SyncState, me: MemberId, own: Position) -> Step {
     let (attempt, history) = (&evidence.attempt, &evidence.history);
-    let (is_proven, compares_all) = (evidence.proves(own), history.revision >= 10);
+    let (is_proven, compares_all) = (evidence.proves(own), history.applies(Change::ProofChoosesWalSources));
     let is_other = |copy: &WalCopy| copy.member != state.primary && compares_all;
     let bounds = evidence.copies.iter().filter_map(|copy| Some((copy, copy.bound?)));
     let sources = bounds.chain(evidence.placed(me).filter(|_| compares_all)).filter(|(copy, end)| {
@@ -109,5 +111,5 @@ fn is_readier(evidence: &Evidence<'_>, one: &WalCopy, other: &WalCopy) -> bool {
     } else {
         other.is_hard_to_reach
     };
-    evidence.history.revision >= 10 && is_better
+    evidence.history.applies(Change::ReadierMemberIsPreferred) && is_better
 }

@@ -1,6 +1,6 @@
 //! Compares two histories (E3). Timelines form a tree, so a greater position need not contain a smaller one.
 
-use crate::{Plant, planted};
+use crate::{Change, Plant, Revision, planted};
 use core::cmp::Ordering;
 use pgfo_events::{Announcement, Lineage, Lsn, Position, SyncState};
 
@@ -25,10 +25,15 @@ pub struct History<'a> {
     /// The synchronous state that binds the election, or `None` with asynchronous replication.
     pub state: Option<&'a SyncState>,
     /// The core revision whose rules apply.
-    pub revision: u32,
+    pub revision: Revision,
 }
 
 impl History<'_> {
+    /// Returns whether a change is part of the rules that decide the election.
+    pub const fn applies(&self, change: Change) -> bool {
+        self.revision.applies(change)
+    }
+
     /// Returns how the history that ends at `one` relates to the history that ends at `other`.
     pub fn relation(&self, one: Position, other: Position) -> Relation {
         let shared = self.path(one).find_map(|mine| {
@@ -68,14 +73,15 @@ impl History<'_> {
 
     /// Q3: returns whether `own` is the timeline of an earlier winner that forked before the state's floor.
     pub(super) fn forked_before_floor(&self, own: Lineage) -> bool {
-        if self.revision < 10 || planted(Plant::EarlyForkContainsFloor) {
+        if !self.applies(Change::EarlyForkLacksFloor) || planted(Plant::EarlyForkContainsFloor) {
             return false;
         }
         let Some((state, winner)) = self.state.zip(self.opener(own)) else { return false };
         let Some((floor, (lineage, lsn))) = state.floor.zip(winner.forked) else { return false };
         let fork = Position { lineage, lsn };
-        let lacks_floor =
-            fork < floor || self.revision >= 11 && self.relation(fork, floor) == Relation::Forked;
+        let lacks_floor = fork < floor
+            || self.applies(Change::ForkBesideFloorLacksFloor)
+                && self.relation(fork, floor) == Relation::Forked;
         lacks_floor
             && winner.primary != state.primary
             && own > floor.lineage
@@ -91,7 +97,7 @@ impl History<'_> {
     /// that it has flushed, so no other member is ahead of a primary on that primary's own timeline.
     pub(super) fn disproves_primary(&self, state: &SyncState, end: Position, copy: Position) -> bool {
         let wrote = self.winners.iter().any(|w| w.primary == state.primary && w.lineage == end.lineage);
-        self.revision >= 10
+        self.applies(Change::CopyAheadDisprovesPrimary)
             && wrote
             && copy.lineage == end.lineage
             && copy > end

@@ -2,7 +2,7 @@
 
 use super::earlier;
 use super::evidence::{Evidence, WalCopy};
-use crate::{Plant, planted};
+use crate::{Change, Plant, planted};
 use core::cmp::Ordering;
 use pgfo_events::{Lineage, MemberId, Position};
 
@@ -52,16 +52,16 @@ impl Evidence<'_> {
 
     /// Returns how many electable members rank before a member.
     pub fn rank(&self, copy: &WalCopy) -> usize {
-        let precedes = |other: &WalCopy| match self.history.revision {
-            ..=10 => earlier::precedes(self, other, copy),
-            _ => self.advantage(other, copy).is_some(),
+        let precedes = |other: &WalCopy| match self.history.applies(Change::PreferencesPrecedePosition) {
+            true => self.advantage(other, copy).is_some(),
+            false => earlier::precedes(self, other, copy),
         };
         self.copies.iter().filter(|other| other.is_electable && precedes(other)).count()
     }
 
     /// Returns the electable member that ranks first.
     pub fn favorite(&self) -> Option<MemberId> {
-        if self.history.revision <= 10 {
+        if !self.history.applies(Change::PreferencesPrecedePosition) {
             return earlier::successor(self);
         }
         let electable = self.copies.iter().filter(|copy| copy.is_electable);
@@ -70,9 +70,9 @@ impl Evidence<'_> {
 
     /// E7: returns whether a member that is fetching WAL refuses to be interrupted by a candidate.
     pub fn keeps_fetching(&self, own: &WalCopy, candidate: &WalCopy) -> bool {
-        match self.history.revision {
-            ..=10 => earlier::keeps_fetching(self, own, candidate),
-            _ => self.advantage(own, candidate).is_some(),
+        match self.history.applies(Change::PreferencesPrecedePosition) {
+            true => self.advantage(own, candidate).is_some(),
+            false => earlier::keeps_fetching(self, own, candidate),
         }
     }
 }

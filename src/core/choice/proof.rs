@@ -1,7 +1,7 @@
 //! The safety rule (Q3): a candidate may win if its history contains every commit that may have been acknowledged.
 
 use super::evidence::Evidence;
-use crate::{Plant, planted};
+use crate::{Change, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{MemberId, Position, SyncState};
 
@@ -46,11 +46,11 @@ impl Evidence<'_> {
     pub fn skips_timeline(&self, me: MemberId, own: Position) -> bool {
         let failed_in = self.copy(me).merit.failed_in;
         let runs_on_newer = self.placed(me).any(|(copy, at)| {
-            let could_serve =
-                copy.is_electable && copy.merit.failed_in <= failed_in || self.history.revision <= 10;
+            let could_serve = copy.is_electable && copy.merit.failed_in <= failed_in
+                || !self.history.applies(Change::OnlyAbleMemberPreventsSkip);
             could_serve && at.lineage > own.lineage && !self.history.is_superseded(at.lineage)
         });
-        if runs_on_newer || self.history.revision < 10 {
+        if runs_on_newer || !self.history.applies(Change::ProvenCandidateSkipsTimeline) {
             return false;
         }
         let Some((state, newest)) = self.history.state.zip(self.history.winners.last()) else { return false };

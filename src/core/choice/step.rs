@@ -3,12 +3,12 @@
 use super::earlier;
 use super::evidence::{Evidence, Step, WalCopy, YIELDS_MAX};
 use super::history::Relation;
-use crate::{Plant, planted};
+use crate::{Change, Plant, planted};
 use pgfo_events::{MemberId, NoElection, Position};
 
 /// Returns the next step of the candidate `me`, whose history ends at `own`.
 pub fn choose(evidence: &Evidence<'_>, me: MemberId, own: Position) -> Step {
-    if evidence.history.revision <= 10 {
+    if !evidence.history.applies(Change::PreferencesPrecedePosition) {
         return earlier::choose(evidence, me, own);
     }
     let attempt = &evidence.attempt;
@@ -38,7 +38,7 @@ pub fn choose(evidence: &Evidence<'_>, me: MemberId, own: Position) -> Step {
 
 /// Returns the next step after the only other member in the evidence has refused its vote, because it has more WAL.
 pub fn after_refusal(evidence: &Evidence<'_>, me: MemberId) -> Step {
-    if evidence.history.revision <= 10 {
+    if !evidence.history.applies(Change::PreferencesPrecedePosition) {
         return earlier::after_refusal(evidence, me);
     }
     match evidence.copy(me).position.map(|own| choose(evidence, me, own)) {

@@ -2,7 +2,7 @@
 
 use super::evidence::{Evidence, WalCopy};
 use super::history::History;
-use crate::{Plant, planted};
+use crate::{Change, Plant, planted};
 use pgfo_events::{Lineage, MemberId, Position, SyncRule, Unelectable};
 
 /// What a vote request says about the candidate's history.
@@ -30,7 +30,8 @@ impl History<'_> {
     /// Returns the newest timeline if the candidate lacks it, unless a proof shows that it has no acknowledged commit (Q13).
     pub fn missed_timeline(&self, bid: &Bid<'_>) -> Option<Lineage> {
         let newest = self.winners.last()?.lineage;
-        let may_skip = bid.skips_timeline && self.state.is_some() && self.revision >= 10;
+        let may_skip =
+            bid.skips_timeline && self.state.is_some() && self.applies(Change::ProvenCandidateSkipsTimeline);
         (bid.position.lineage < newest && !may_skip && !planted(Plant::TimelineIgnored)).then_some(newest)
     }
 
@@ -74,7 +75,7 @@ impl History<'_> {
     /// E16: no other member can be proven, and the voter's additional WAL lies past the needed member's fork.
     fn is_past_unannounced_fork(&self, bid: &Bid<'_>, voter: &Stake) -> bool {
         self.state.is_some_and(|state| {
-            self.revision >= 10
+            self.applies(Change::UnannouncedWinnerKeepsProof)
                 && state.rule == SyncRule::ALONE
                 && state.primary != voter.member
                 && state.version.term > self.winners.last().map(|winner| winner.term).unwrap_or_default()

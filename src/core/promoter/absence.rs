@@ -3,7 +3,7 @@
 
 use super::lease::counted;
 use super::{Promoter, decided};
-use crate::{Nanos, Plant, planted};
+use crate::{Change, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Capability, Decision, Event, MemberId, Message, Observation, Record};
 use pgfo_replay::WallNanos;
@@ -25,7 +25,9 @@ impl Promoter {
                 (it.lease_left.is_some() || it.paused.is_some()) && !it.extensions.may_stop.contains(&me)
             })
         };
-        let applies = view.revision >= 12 && view.votes(me) && !planted(Plant::VoterStopsUnannounced);
+        let applies = view.applies(Change::VoterAnnouncesStop)
+            && view.votes(me)
+            && !planted(Plant::VoterStopsUnannounced);
         match view.stop_awaited_since() {
             _ if !applies || !view.primary().is_some_and(relies) => Some(Decision::StopAllowed),
             None => Some(Decision::StopAnnounced),
@@ -43,7 +45,7 @@ impl Promoter {
                     | Observation::PeerDisconnected { .. }
             ) | Event::Decided(Decision::PauseBegun(_))
         );
-        if !is_due && !is_news || view.revision < 12 {
+        if !is_due && !is_news || !view.applies(Change::VoterAnnouncesStop) {
             return;
         }
         if view.stop_awaited_since().is_some() {

@@ -3,7 +3,7 @@
 
 use super::rejoin_turns::RejoinTurns;
 use crate::instances::{divergence_of, is_primary};
-use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::rejoin::{RunId, STUCK_AFTER};
 use pgfo_events::{Decision, Event, Message, Observation, RejoinCheck, RejoinSettings, Term};
@@ -87,7 +87,9 @@ impl AutomaticRejoin {
                     (self.settings, self.failed, self.reconfigured) = (standby.rejoin, None, true);
                 }
             }
-            Observation::RejoinReported(report) if self.configured || view.revision >= 10 => {
+            Observation::RejoinReported(report)
+                if self.configured || view.applies(Change::RejoiningStandbyIsNotFrozen) =>
+            {
                 self.turns.note(view.me(), report, view.now);
                 self.pending_at = self.pending_at.map(|_| view.now);
             }

@@ -5,7 +5,7 @@ use super::candidate::{FreezeAnswer, Phase};
 use super::lease::counts_until;
 use super::{Promoter, decided};
 use crate::choice::{self, Evidence, Step};
-use crate::{BootNanos, Plant, planted};
+use crate::{BootNanos, Change, Plant, planted};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use pgfo_events::prelude::*;
@@ -72,7 +72,7 @@ impl Promoter {
         // E16: this member has every acknowledged commit, and its own timeline cannot be continued with any other WAL.
         if promoted.is_some() {
             // Q13: its promotion has skipped any newer timeline already, and its attempts would keep the members there from winning.
-            let has_skipped = self.view.revision >= 12
+            let has_skipped = self.view.applies(Change::UnannouncedWinnerSkipsTimeline)
                 && self.view.announced().is_some_and(|newest| own.lineage < newest.lineage);
             let skips_timeline = has_skipped || evidence.skips_timeline(self.view.me(), own);
             let extensions = VoteExtensions { skips_timeline, ..VoteExtensions::default() };
@@ -93,7 +93,8 @@ impl Promoter {
                 let position = evidence.copy(self.view.me()).position;
                 let mut extensions = VoteExtensions { skips_timeline, ..VoteExtensions::default() };
                 if let Some((state, own)) = self.view.binding_sync_state().zip(position) {
-                    extensions.proof = (self.view.revision >= 11).then(|| evidence.bounds());
+                    extensions.proof =
+                        (self.view.applies(Change::VoterRepeatsProof)).then(|| evidence.bounds());
                     let proof =
                         SyncProof { term, state: Arc::clone(state), own, positions: evidence.bounds() };
                     out.push(decided(Decision::QuorumCommit(SyncDecision::Proven(Arc::new(proof)))));
@@ -126,7 +127,7 @@ impl Promoter {
         let Some(system_id) = self.view.answer().map(|a| a.system_id) else {
             return self.abandon(Some(term), NoElection::NotElectable(Unelectable::PostgresDown), out);
         };
-        let is_proven = self.view.revision >= 10
+        let is_proven = self.view.applies(Change::ProvenCandidateAcceptsLoss)
             && self.view.binding_sync_state().is_some()
             && kind == CandidacyKind::Failover;
         let tries = &self.candidate.tries;
@@ -158,7 +159,7 @@ impl Promoter {
             return;
         }
         // I1: the instance became unidentified after the votes were requested.
-        if self.view.revision >= 10 && self.view.is_unidentified() {
+        if self.view.applies(Change::UnidentifiedCandidateCannotWin) && self.view.is_unidentified() {
             return;
         }
         let voters: Vec<MemberId> = granted.iter().copied().filter(|m| self.view.votes(*m)).collect();

@@ -16,7 +16,7 @@ use super::heard;
 use super::lease::counts_until;
 use super::promotion::naming_forbidden;
 use crate::choice::YIELDS_MAX;
-use crate::{BootNanos, MemberView, Nanos};
+use crate::{BootNanos, Change, MemberView, Nanos};
 use alloc::collections::BTreeMap;
 use pgfo_events::prelude::*;
 use pgfo_events::{
@@ -290,7 +290,7 @@ impl Candidate {
                 .get(&member)
                 .is_some_and(|(_, it)| (it.about, it.verdict) == (view.announced_term(), Verdict::Suspect))
         };
-        view.revision >= 9
+        view.applies(Change::PreVoteIsRepeatedSooner)
             && view.successor().is_none()
             && view.is_quorum(|m| holders.contains(&m) || suspects(m))
     }
@@ -304,8 +304,9 @@ impl Candidate {
             Decision::VoteRequested(ask) => {
                 self.asked_in = Some(ask.ask.term);
                 self.asked_roster = ask.roster.clone().map(Box::new);
-                self.voted_postmaster = (view.revision >= 10 && view.binding_sync_state().is_some())
-                    .then_some(view.local.last_started);
+                self.voted_postmaster = (view.applies(Change::VotesApplyToOnePostmaster)
+                    && view.binding_sync_state().is_some())
+                .then_some(view.local.last_started);
             }
             Decision::CandidacyClosed { .. } | Decision::ElectionWon { .. } => self.asked_in = None,
             _ => {}
@@ -408,8 +409,9 @@ impl Candidate {
                 let is_kept = |answers: &BTreeMap<MemberId, FreezeAnswer>| {
                     let can_win =
                         matches!(answers.get(from), Some(FreezeAnswer::Frozen { electable: Ok(()), .. }));
-                    view.revision >= 10 && view.binding_sync_state().is_some()
-                        || view.revision >= 11 && can_win
+                    view.applies(Change::StalledFetchEndsWithQuorumCommit)
+                        && view.binding_sync_state().is_some()
+                        || view.applies(Change::StalledFetchEndsIfSourceCanWin) && can_win
                 };
                 let is_safe = matches!(&self.phase, Phase::Freezing { answers, .. } if is_kept(answers))
                     && !self.tries.accepts_data_loss;

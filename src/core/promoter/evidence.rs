@@ -3,7 +3,7 @@
 use super::Promoter;
 use super::candidate::FreezeAnswer;
 use crate::choice::{Attempt, Evidence, History, WalCopy};
-use crate::{Plant, planted};
+use crate::{Change, Plant, planted};
 use alloc::collections::BTreeMap;
 use pgfo_events::prelude::*;
 use pgfo_events::{MemberId, Position, SyncState, Term, Unelectable};
@@ -41,7 +41,9 @@ impl Promoter {
             ..view.contender(voter, Some(at))
         };
         // A freeze that is being repeated has no position yet.
-        let own = view.frozen_position(term).or(view.rough_position().filter(|_| view.revision >= 11));
+        let own = view
+            .frozen_position(term)
+            .or(view.rough_position().filter(|_| view.applies(Change::RefusalUsesProbedPosition)));
         let copies = vec![view.contender(view.me(), own), theirs];
         Evidence { history: History { state: None, ..view.history() }, copies, attempt: self.attempt() }
     }
@@ -95,7 +97,8 @@ impl Promoter {
         answers: &Answers,
     ) -> Attempt {
         let view = &self.view;
-        let compares_all = view.revision >= 10 && !planted(Plant::PrimaryNeverBehind);
+        let compares_all =
+            view.applies(Change::CandidateAwaitsWalStores) && !planted(Plant::PrimaryNeverBehind);
         let silent: Vec<MemberId> = if compares_all { self.silent_stores().collect() } else { Vec::new() };
         let is_awaited = |member: MemberId| {
             let may_respond =

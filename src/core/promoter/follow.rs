@@ -2,7 +2,7 @@
 
 use super::candidate::Phase;
 use super::{Promoter, decided};
-use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Announcement, Deadline, Decision, Event, FollowOutcome, HistoryCheck, Observation, ProbeReport, Term,
@@ -245,8 +245,8 @@ impl Promoter {
         let switches = view.data.lineage != Some(winner.lineage) && !view.diverged();
         if switches && view.frozen_at().is_none() {
             // R3: the view has the history of the replaced data until the rejoin has seen the standby stream.
-            let is_rejoining =
-                view.revision >= 10 && self.automatic_rejoin.turns.awaits_streaming(view.me(), self.now());
+            let is_rejoining = view.applies(Change::RejoiningStandbyIsNotFrozen)
+                && self.automatic_rejoin.turns.awaits_streaming(view.me(), self.now());
             if !self.may_attach_yet() && !is_rejoining {
                 let nonce = view.process.nonce;
                 let promised = Decision::FreezePromised { term: winner.term, candidate: view.me(), nonce };
@@ -308,7 +308,7 @@ impl Promoter {
     fn is_detached(&self) -> bool {
         let view = &self.view;
         // E18: its replay may have stopped at damage, which following repairs.
-        let is_urgent = view.revision >= 12
+        let is_urgent = view.applies(Change::NeededStandbyFollowsSooner)
             && view.answer().is_some_and(|a| a.waits_for_wal)
             && view.is_needed_for_commits();
         let timeout = self.settings().follow_timeout;

@@ -5,7 +5,7 @@
 use super::candidate::Phase;
 use super::roster::commit;
 use super::{Promoter, decided, heard};
-use crate::{Adoption, Plant, planted};
+use crate::{Adoption, Change, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Announcement, CandidacyKind, Decision, Event, FenceReason, Lineage, MemberId, MemberList, Message,
@@ -17,7 +17,8 @@ impl Promoter {
     /// wait. Its origin repeats the request.
     pub(super) fn fetch_before_loss(&self, out: &mut Vec<Event>) -> bool {
         let view = &self.view;
-        let applies = (view.revision >= 10 && view.sync_state().is_some() || view.is_taking_over())
+        let applies = (view.applies(Change::AdoptionFetchesWalFirst) && view.sync_state().is_some()
+            || view.is_taking_over())
             && view.primary_status.verdict.is_down();
         if !applies || planted(Plant::AdoptsWithoutFetching) {
             return false;
@@ -80,7 +81,9 @@ impl Promoter {
             (member.removed, member.votes) = (id != me, id == me);
             member.upstream = None;
             // No other member could take over after a crash.
-            member.priority.take_if(|priority| id == me && *priority == 0 && view.revision >= 16);
+            member.priority.take_if(|priority| {
+                id == me && *priority == 0 && view.applies(Change::SurvivorDropsPriorityZero)
+            });
         }
         list.extensions.passive.clear();
         let mut roster = Roster { number, ..view.membership.roster.clone() };
@@ -121,7 +124,9 @@ impl Promoter {
         self.check_forced(self.view.may_replace_history(), false, accepts_loss, out)?;
         if self.view.logs_need_registering() {
             // Without the request for votes below, the registration would let any member win.
-            if self.view.revision >= 16 && (self.view.is_overruled() || !self.may_run_for_new_history(out)) {
+            if self.view.applies(Change::NewHistoryPreemptsElection)
+                && (self.view.is_overruled() || !self.may_run_for_new_history(out))
+            {
                 return Err(RequestRefusal::Busy);
             }
             self.register_all_logs(out);
@@ -140,8 +145,9 @@ impl Promoter {
         out: &mut Vec<Event>,
     ) -> RequestAnswer {
         let view = &self.view;
-        let is_risky =
-            view.revision >= 10 && !accepts_loss && view.risk_of_forced_adoption(removes).is_some();
+        let is_risky = view.applies(Change::RiskyAdoptionNeedsConsent)
+            && !accepts_loss
+            && view.risk_of_forced_adoption(removes).is_some();
         let Some(why) = allowed.err().or(is_risky.then_some(NoAdoption::MayLoseCommits)) else {
             return Ok(());
         };
@@ -179,7 +185,9 @@ impl Promoter {
         let is_free = match self.candidate.phase {
             Phase::Idle => true,
             // These phases have opened no term. They last until the promises expire, when another member may win first.
-            Phase::Asking { .. } | Phase::Planned { .. } => self.view.revision >= 16,
+            Phase::Asking { .. } | Phase::Planned { .. } => {
+                self.view.applies(Change::NewHistoryPreemptsElection)
+            }
             _ => false,
         };
         is_free && !self.orders.fencing && !out.iter().any(is_fence) && !self.is_switching_over()

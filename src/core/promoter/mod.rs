@@ -33,7 +33,7 @@ mod stored;
 mod suspension;
 mod switchover;
 
-use crate::{BootNanos, MemberView, Plant, ViewRole, planted};
+use crate::{BootNanos, Change, MemberView, Plant, ViewRole, planted};
 use automatic_rejoin::AutomaticRejoin;
 use candidate::{Candidate, Phase};
 use fence::Orders;
@@ -172,7 +172,8 @@ impl Promoter {
         let view = &self.view;
         self.follower.learned_in = seq;
         self.candidate.retry_at = view.now;
-        self.reunion.apart_since = Some(view.now).filter(|_| view.revision >= 5);
+        self.reunion.apart_since =
+            Some(view.now).filter(|_| view.applies(Change::ElectionAwaitsReturningMembers));
         self.lease.repeated =
             view.leadership.tenure.is_some() && view.leadership.promotion_ordered == view.leadership.tenure;
         // E11: an election that was won but not announced continues only with fresh grants for its own term.

@@ -4,7 +4,7 @@
 use super::candidate::{Answers, Phase};
 use super::{Promoter, decided};
 use crate::choice::WalCopy;
-use crate::{BootNanos, Nanos, Plant, planted};
+use crate::{BootNanos, Change, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Decision, Event, MemberId, NoElection, Placement, PlacementExtensions, Position, PreVoteResponse,
@@ -240,7 +240,7 @@ impl Promoter {
                 (t.position, t.priority, self.view.peer_preference(member, t.priority), electable)
             };
             // A plan of an earlier revision is derived as it was recorded, with the rank in the priority.
-            let (priority, location_rank) = match self.view.revision >= 7 {
+            let (priority, location_rank) = match self.view.applies(Change::LocationRankIsSeparate) {
                 true => (preference.priority, preference.location_rank),
                 false => (priority, 0),
             };
@@ -272,7 +272,7 @@ impl Promoter {
             };
             // Q3: the proof shows whether the former primary's further WAL has an acknowledged commit.
             let view = &self.view;
-            let is_judged_by_proof = view.revision >= 12
+            let is_judged_by_proof = view.applies(Change::ProofReplacesWaitForStart)
                 && view.binding_sync_state().is_some()
                 && view.primary() == Some(p.member);
             just_started && p.position > own && !is_judged_by_proof

@@ -2,7 +2,7 @@
 //! replaced, and which data belongs to a history that the operator gave up.
 
 use super::MemberView;
-use crate::{BootNanos, Nanos, Plant, planted};
+use crate::{BootNanos, Change, Nanos, Plant, planted};
 use pgfo_events::{
     Announcement, Answer, CandidacyKind, DataChange, Decision, Lsn, MemberId, MemberList, Message,
     NoAdoption, Observation, ProbeReport, Term, Unelectable, Verdict,
@@ -46,7 +46,9 @@ impl MemberView {
         match observation {
             Observation::ProcessStarted(_) => self.adoption.requested_at = None,
             Observation::ProbeCompleted { target, report: ProbeReport::Answered(answer), .. }
-                if *target == self.me() && self.revision >= 6 && self.instance.unidentified.is_none() =>
+                if *target == self.me()
+                    && self.applies(Change::ReplacedDataIsDetected)
+                    && self.instance.unidentified.is_none() =>
             {
                 self.adoption.changed = self.compare_data(answer);
                 self.adoption.changed_lsn =
@@ -256,7 +258,10 @@ impl MemberView {
     pub(crate) fn is_overruled(&self) -> bool {
         let is_forced =
             |number: u32| number / Adoption::STEP > self.membership.roster.number / Adoption::STEP;
-        let peers = self.settings.others().filter(|m| self.revision >= 16 && !self.has_left(*m));
+        let peers = self
+            .settings
+            .others()
+            .filter(|m| self.applies(Change::ForcedListBlocksCandidacy) && !self.has_left(*m));
         peers.filter_map(|m| self.peer(m)?.heartbeat.as_ref()).any(|h| is_forced(h.roster_number))
     }
 
@@ -265,7 +270,7 @@ impl MemberView {
     pub(super) fn is_lease_overruled(&self, by: Term) -> bool {
         let step = u64::from(Adoption::STEP);
         let is_forced = self.leadership.tenure.is_some_and(|own| own.0 / step < by.0 / step);
-        self.revision >= 16 && is_forced && self.leases() && self.lease_is_valid()
+        self.applies(Change::ForcedElectionEndsLease) && is_forced && self.leases() && self.lease_is_valid()
     }
 
     /// O2: returns whether this member may ask the others to accept its data as the cluster's.
@@ -304,7 +309,7 @@ impl MemberView {
                     && h.extensions.sync.version == self.quorum_commit.version()
             })
         };
-        self.revision >= 10
+        self.applies(Change::NamedMemberRegistersAllLogs)
             && self.lacks_registered_logs()
             && self.may_replace_history().is_ok()
             && self.settings.others().all(agrees)

@@ -2,7 +2,7 @@
 //! votes, how far its replay is known to have come, and damage in its WAL.
 
 use super::MemberView;
-use crate::{Plant, planted};
+use crate::{Change, Plant, planted};
 use pgfo_events::{
     CandidacyKind, Decision, Event, FollowOutcome, FreezeOutcome, Lsn, Observation, Position, ProbeReport,
     PromotionOutcome, ReplayOutcome, Term,
@@ -86,7 +86,7 @@ impl MemberView {
 
     /// Folds a record that the rest of the view has folded already.
     pub(super) fn fold_claim(&mut self, event: &Event) {
-        if self.revision < 11 {
+        if !self.applies(Change::WinnerReplaysItsClaim) {
             return;
         }
         match event {

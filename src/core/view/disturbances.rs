@@ -8,7 +8,7 @@ mod slowness;
 mod suspension;
 
 use super::MemberView;
-use crate::{BootNanos, Nanos};
+use crate::{BootNanos, Change, Nanos};
 use pgfo_events::{Event, MemberId, Observation};
 pub use recurrence::RECURRENCE_WINDOW;
 use serde::{Deserialize, Serialize};
@@ -39,12 +39,12 @@ impl MemberView {
             let absence = self.disturbances.absence.of_next_process();
             let frozen_host = self.disturbances.frozen_host;
             self.disturbances = Disturbances { absence, frozen_host, ..Disturbances::default() };
-        } else if self.revision >= 12 {
+        } else if self.applies(Change::DisturbancesAreTracked) {
             self.fold_blip(event);
             self.fold_slowness(event);
             self.fold_absence(event);
             self.fold_recurrence(event);
-            if self.revision >= 13 {
+            if self.applies(Change::SuspendedPrimaryMayResume) {
                 self.fold_suspension(event);
             }
         }

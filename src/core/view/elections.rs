@@ -1,7 +1,7 @@
 //! The elections since a primary last served clients for a while, and whether this member was a winner that failed to serve (E5).
 
 use super::MemberView;
-use crate::{BootNanos, Nanos, Plant, planted};
+use crate::{BootNanos, Change, Nanos, Plant, planted};
 use pgfo_events::{Deadline, Decision, Event, FenceReason, MemberId, Observation, Term, Verdict};
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,7 @@ impl Elections {
 impl MemberView {
     /// Returns the last term in which a member won and then failed to serve, or 0 if a primary has served for a while since.
     pub fn failed_in(&self, member: MemberId) -> Term {
-        if self.revision < 11 || planted(Plant::FailedWinnerKeepsRank) {
+        if !self.applies(Change::FailedWinnerRanksLast) || planted(Plant::FailedWinnerKeepsRank) {
             return Term(0);
         }
         if member == self.me() {
@@ -87,7 +87,7 @@ impl MemberView {
 
     /// Folds a record that the rest of the view has folded already.
     pub(super) fn fold_elections(&mut self, event: &Event) {
-        if self.revision < 11 {
+        if !self.applies(Change::FailedWinnerRanksLast) {
             return;
         }
         let tenure = self.leadership.tenure;

@@ -1,7 +1,7 @@
 //! How the view folds records. The meaning of an old event never changes here.
 
 use super::{Freeze, HISTORY_MAX, Lease, Local, MemberView, Peer, Promise, RoleFailures, Vote};
-use crate::{BootNanos, Plant, planted};
+use crate::{BootNanos, Change, Plant, Revision, planted};
 use alloc::sync::Arc;
 use pgfo_events::{
     Announcement, Answer, Decision, Event, FenceReason, FollowOutcome, GuardReport, ListedRoster, MemberId,
@@ -75,7 +75,8 @@ impl MemberView {
                 // E4: the position of a new postmaster has to settle again.
                 self.local.receiver_ran_in = None;
                 // E3: a standby that was frozen past the fork may have been restored to an earlier position.
-                let (announced, applies) = (self.announced_term(), self.revision >= 10);
+                let (announced, applies) =
+                    (self.announced_term(), self.applies(Change::NewPostmasterVoidsFrozenPosition));
                 if let Some(freeze) = self.voting.freeze.as_mut().filter(|f| applies && f.term <= announced) {
                     freeze.outcome.take_if(|outcome| outcome.frozen().is_some());
                 }
@@ -124,7 +125,7 @@ impl MemberView {
                 if let Some(p) = self.peers.get_mut(usize::from(member.0)) {
                     p.connected = true;
                     p.process = Some(*process);
-                    if self.revision >= 6 {
+                    if self.revision.applies(Change::ReconnectedMemberIsCompared) {
                         p.connected_at = self.now;
                     }
                 }
@@ -143,7 +144,7 @@ impl MemberView {
             }
             Observation::GuardReported(report) => {
                 self.local.started_since_fence &= !matches!(report, GuardReport::FenceBegun { .. });
-                let lost = *report == GuardReport::Lost && self.revision >= 5;
+                let lost = *report == GuardReport::Lost && self.applies(Change::UnguardedMemberIsUnelectable);
                 self.health.unguarded_since = lost.then(|| self.health.unguarded_since.unwrap_or(self.now));
             }
             Observation::FenceCompleted(outcome) => {
@@ -260,7 +261,7 @@ impl MemberView {
         self.restart_switchover(same_boot);
         self.local = Local { last_started: self.local.last_started, ..Local::default() };
         // L4: grants are not flushed, so the last one may be missing from the log.
-        self.revision = start.core_revision;
+        self.revision = Revision::new(start.core_revision);
         self.voting.silent_until =
             self.now.plus_nanos(self.voting.promise_longest.max(self.membership.silence_owed).0);
         if planted(Plant::VotesAfterRestart) {
@@ -307,7 +308,9 @@ impl MemberView {
             self.local.last_started = answer.postmaster_started;
             self.see_replay(&answer);
             // E4: a WAL receiver may have run between two probes, and a delayed standby never shows the end of its WAL.
-            let has_received = self.revision >= 12 && answer.in_recovery && answer.received > answer.replayed;
+            let has_received = self.applies(Change::ReceivedWalSettlesPosition)
+                && answer.in_recovery
+                && answer.received > answer.replayed;
             if answer.receiver || has_received {
                 self.local.receiver_ran_in = Some(answer.postmaster_started);
             } else if answer.in_recovery && answer.received.is_none() {
@@ -418,7 +421,8 @@ impl MemberView {
             Decision::LeaseGranted { to, ask, until, .. } => {
                 self.voting.promise =
                     Some(Promise { holder: *to, term: ask.term, number: ask.number, until: *until });
-                self.voting.promised_boot = (self.revision >= 6).then_some(ask.process.boot_id);
+                self.voting.promised_boot =
+                    (self.applies(Change::PromiseNamesBoot)).then_some(ask.process.boot_id);
                 self.voting.promise_longest = self.voting.promise_longest.max(ask.duration);
             }
             Decision::FreezePromised { term, candidate, nonce } => {
@@ -453,7 +457,8 @@ impl MemberView {
                 self.voting.voted = Some(Vote { candidate: *candidate, ask: **ask });
                 self.voting.promise =
                     Some(Promise { holder: *candidate, term: ask.term, number: ask.number, until: *until });
-                self.voting.promised_boot = (self.revision >= 6).then_some(ask.process.boot_id);
+                self.voting.promised_boot =
+                    (self.applies(Change::PromiseNamesBoot)).then_some(ask.process.boot_id);
                 self.voting.promise_longest = self.voting.promise_longest.max(ask.duration);
             }
             Decision::PauseAgreed(pause) => self.pauses.paused = Some(*pause),
@@ -491,18 +496,19 @@ impl MemberView {
             Decision::RollbackDetected { .. } => {
                 self.membership.forgetful = true;
                 // M7: its data may have been restored with the log, and written to since. Its position does not show that.
-                self.data.strayed |= self.revision >= 6 && self.is_writable();
+                self.data.strayed |= self.applies(Change::RolledBackPrimaryDiverges) && self.is_writable();
             }
             // A member that wins with its own vote alone records an extension of its previous tenure's lease after that win.
             Decision::LeaseExtended { term, until }
-                if self.revision < 5 || self.leadership.tenure == Some(*term) =>
+                if !self.applies(Change::LeaseExtensionNeedsTenure)
+                    || self.leadership.tenure == Some(*term) =>
             {
                 self.leadership.lease = Some(Lease { term: *term, until: *until });
             }
             Decision::FenceOrdered { why, .. } => {
                 self.local.started_since_fence = false;
                 let cut_off = matches!(why, FenceReason::LeaseExpired | FenceReason::GuardDecided);
-                if cut_off && self.revision >= 5 {
+                if cut_off && self.applies(Change::CutOffPrimaryIsAwaited) {
                     self.leadership.cut_off_at = Some(self.now);
                 }
                 let another = self.announced().is_some_and(|a| a.primary != self.me());

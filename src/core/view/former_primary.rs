@@ -3,7 +3,7 @@
 //! their positions with it.
 
 use super::MemberView;
-use crate::{BootNanos, Nanos, Plant, planted};
+use crate::{BootNanos, Change, Nanos, Plant, planted};
 use pgfo_events::{
     Decision, Event, Heartbeat, Lsn, MemberId, Observation, Position, StartOutcome, Timeline, Unelectable,
 };
@@ -55,7 +55,7 @@ impl MemberView {
                 self.primary_status.primary_lsn.max(Some((self.announced_term(), wal_end)));
         }
         let down = self.local.runs == Some(false) || self.leadership.tenure.is_none() && !self.settled();
-        if !down || self.revision < 6 || self.primary() != Some(self.me()) {
+        if !down || !self.applies(Change::FormerPrimaryIsAwaited) || self.primary() != Some(self.me()) {
             self.instance.outage = None;
             return;
         }
@@ -152,7 +152,9 @@ impl MemberView {
 
     /// Q3: with quorum commit, a candidate waits for the old primary exactly if its proof needs that member.
     fn proof_replaces_wait(&self) -> bool {
-        self.revision >= 10 && self.binding_sync_state().is_some() && !planted(Plant::AwaitsFormerPrimary)
+        self.applies(Change::ProofReplacesWaitForPrimary)
+            && self.binding_sync_state().is_some()
+            && !planted(Plant::AwaitsFormerPrimary)
     }
 
     /// Returns when this old primary was found cleanly stopped, if it has to be started because no standby may take over.
@@ -209,7 +211,7 @@ impl MemberView {
             let is_early = named < Some(winner.term)
                 && heard.term_seen >= winner.term
                 && matches!(heard.electable, Err(Unelectable::Restarting { .. }));
-            named == Some(winner.term) || is_early && self.revision >= 14
+            named == Some(winner.term) || is_early && self.applies(Change::JustAnnouncedPrimaryIsAwaited)
         })
     }
 }

@@ -3,7 +3,7 @@
 //! answer, so the absence of a report means that the check found no problem.
 
 use super::MemberView;
-use crate::{Plant, planted};
+use crate::{Change, Plant, planted};
 use pgfo_events::{
     FenceOutcome, MemberId, Observation, PostgresIdentity, ProbeFailure, ProbeReport, Unelectable, Verdict,
 };
@@ -70,7 +70,7 @@ impl MemberView {
                 target,
                 report: ProbeReport::Failed(ProbeFailure::Refused),
                 ..
-            } if self.revision >= 7
+            } if self.applies(Change::RefusedProbeClearsUnknownIdentity)
                 && *target == self.me()
                 && matches!(self.instance.unidentified, Some(PostgresIdentity::Unknown { .. }))
                 && (self.primary() != Some(self.me())

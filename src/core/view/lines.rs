@@ -2,7 +2,7 @@
 //! to E5). A timeline number alone never identifies a timeline history.
 
 use super::{HISTORY_MAX, MemberView};
-use crate::{BootNanos, Plant, planted};
+use crate::{BootNanos, Change, Plant, planted};
 use pgfo_events::{
     Announcement, Answer, Decision, Event, Frozen, HistoryCheck, Lineage, MemberId, Position, Term, Timeline,
 };
@@ -80,7 +80,7 @@ impl MemberView {
         match freeze.outcome.as_ref()?.frozen()? {
             // The data directory may have been replaced since the last probe.
             Frozen { system_id, .. }
-                if self.revision >= 10
+                if self.applies(Change::FreezeChecksSystemId)
                     && self.system_id().is_some_and(|id| id != system_id)
                     && !planted(Plant::FrozenSystemUnchecked) =>
             {
@@ -226,7 +226,7 @@ impl MemberView {
         };
         // An abandoned history may have used the newest timeline's number too.
         let seen = self.answer().and_then(|answer| answer.timeline);
-        let is_ambiguous = self.revision >= 9
+        let is_ambiguous = self.applies(Change::AmbiguousTimelineNeedsRejoin)
             && self.on_unknown_timeline()
             && seen == self.announced().map(|newest| newest.lineage.timeline);
         let left = self.left_history()
@@ -286,14 +286,17 @@ impl MemberView {
             && self.data.foreign_history.is_none()
             && !self.has_other_data()
             && !self.is_unidentified();
-        let applies = self.revision >= 10 && !planted(Plant::InterruptedPromotionDiverges);
+        let applies = self.applies(Change::UndonePromotionStaysElectable)
+            && !planted(Plant::InterruptedPromotionDiverges);
         (applies && is_void && is_unchanged && !self.promotion_failed_lately()).then_some(lineage)
     }
 
     /// E16: a role that failed on the outcome of a promotion still takes the data for diverged, although the Promoter does not.
     /// Such a role confirms the lineage itself, by the same evidence.
     pub(crate) fn confirm_undone_promotion(&self) -> Option<Event> {
-        let unchanged = self.lineage_after_undone_promotion().filter(|_| self.revision >= 12)?;
+        let unchanged = self
+            .lineage_after_undone_promotion()
+            .filter(|_| self.applies(Change::FailedRoleConfirmsUndonePromotion))?;
         Some(Event::Decided(Decision::LineageConfirmed(unchanged)))
     }
 
@@ -304,7 +307,8 @@ impl MemberView {
             return None;
         }
         // A frozen position is more recent than the last probe.
-        let frozen = self.frozen_at().and_then(|f| f.lsn).filter(|_| self.revision >= 6);
+        let frozen =
+            self.frozen_at().and_then(|f| f.lsn).filter(|_| self.applies(Change::LagUsesFrozenPosition));
         Some(heard.bytes_since(self.intact_until(self.answer()?.lsn().max(frozen)?)))
     }
 

@@ -3,7 +3,7 @@
 //! Members merge their lists entry by entry. The merge does not depend on the order of messages, so the list needs no leader.
 
 use super::MemberView;
-use crate::{BootNanos, Plant, planted};
+use crate::{BootNanos, Change, Plant, Revision, planted};
 use pgfo_events::loss::{
     Count, DiscardVerdict, Divergence, Interval, LOSSES_MAX, Limit, LostCommits, Protection, UNKNOWN_FORK,
 };
@@ -19,7 +19,8 @@ impl MemberView {
     /// R4: decides whether an automatic rejoin may discard this WAL.
     pub fn discard_verdict(&self, found: &Divergence, limit: Limit) -> DiscardVerdict {
         // The limit on the size protects acknowledged commits. The limit on the time span also reveals writes that did not wait.
-        let is_unacknowledged = self.revision >= 10 && self.is_lossless_fork(found.fork);
+        let is_unacknowledged =
+            self.applies(Change::LosslessForkLiftsSizeLimit) && self.is_lossless_fork(found.fork);
         let limit = if is_unacknowledged { Limit { bytes: u64::MAX, ..limit } } else { limit };
         let is_short = found.committed_bytes > 0 && self.is_short_fork(found.fork);
         let protection = self
@@ -78,7 +79,7 @@ impl MemberView {
 
     /// Folds a record before the rest of the view does.
     pub(super) fn fold_losses(&mut self, record: &Record) {
-        if self.revision < 6 {
+        if !self.applies(Change::LossesAreTracked) {
             return;
         }
         match &record.event {
@@ -97,16 +98,16 @@ impl MemberView {
                 }
             }
             Event::Observed(Observation::FenceDated(fence))
-                if self.revision >= 8
+                if self.applies(Change::LateFenceExtendsElectedTime)
                     && self.leadership.tenure.is_some()
-                    && (self.revision < 17 || self.has_lease_of_this_boot()) =>
+                    && (!self.applies(Change::RebootCountsAsFence) || self.has_lease_of_this_boot()) =>
             {
                 let ago = record.boot.nanos_since(fence.ended());
                 self.extend_elected_to_fence(WallNanos(record.wall.0.saturating_sub_unsigned(ago)));
             }
             // A reboot is a fence that no guard can date.
             Event::Observed(Observation::ProcessStarted(start))
-                if start.core_revision >= 17
+                if Revision::new(start.core_revision).applies(Change::RebootCountsAsFence)
                     && start.process.boot_id != self.process.boot_id
                     && self.has_lease_of_this_boot() =>
             {
@@ -155,7 +156,11 @@ impl MemberView {
             self.data.elected_until = Some(later(now, self.elected_margin()));
         } else if streams() {
             let unseen = Nanos(STREAMING_HEARTBEATS * self.settings.heartbeat_interval.0);
-            let unflushed = if self.revision >= 16 { self.unflushed_max() } else { UNFLUSHED_MAX };
+            let unflushed = if self.applies(Change::StandbyMarginAddsHeartbeat) {
+                self.unflushed_max()
+            } else {
+                UNFLUSHED_MAX
+            };
             self.data.elected_until = Some(later(now, self.at_least(unseen, unflushed)));
         }
     }
@@ -171,7 +176,7 @@ impl MemberView {
 
     /// With short timings, the margin must still cover the heartbeats that a power cut takes from the end of the log.
     fn at_least(&self, margin: Nanos, unflushed: Nanos) -> Nanos {
-        if self.revision >= 8 { margin.max(unflushed) } else { margin }
+        if self.applies(Change::MarginCoversUnflushedLog) { margin.max(unflushed) } else { margin }
     }
 
     /// The old primary may never return to have its WAL read. Its last reported position is a lower bound for the loss.

@@ -2,7 +2,7 @@
 //! quorum is a majority of each list.
 
 use super::{MemberView, Peer};
-use crate::{Nanos, Plant, planted};
+use crate::{Change, Nanos, Plant, planted};
 use alloc::sync::Arc;
 use pgfo_events::prelude::*;
 use pgfo_events::{ListedMember, ListedRoster, MemberId, MemberList, Refusal, Roster};
@@ -149,8 +149,8 @@ impl MemberView {
     /// A member that lost its log, alone or together with all others, still uses the members that were in force. The first
     /// roster comes with those members.
     pub(super) fn keep_listed(&mut self, list: &MemberList) {
-        self.membership.kept_edition =
-            Some(list.edition).filter(|_| self.revision >= 6 && list.voters_before.is_empty());
+        self.membership.kept_edition = Some(list.edition)
+            .filter(|_| self.applies(Change::NewerMemberListIsKept) && list.voters_before.is_empty());
         if self.membership.roster.number == 0 && !planted(Plant::MembersLostWithLogs) {
             self.adopt_members(Some(&Arc::new(ListedRoster {
                 roster: self.membership.roster.clone(),

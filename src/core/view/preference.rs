@@ -2,6 +2,7 @@
 
 use super::MemberView;
 use super::instances::postgres_of;
+use crate::Change;
 use crate::choice::{Evidence, History, Merit, ReplayState, WalCopy};
 use pgfo_events::{MemberId, Position, Preference};
 
@@ -19,7 +20,9 @@ impl MemberView {
         let stores = self
             .settings
             .others()
-            .filter(|member| self.revision >= 11 && self.settings.is_witness(*member))
+            .filter(|member| {
+                self.applies(Change::ForecastIncludesWalStores) && self.settings.is_witness(*member)
+            })
             .map(|member| {
                 let bound = self.announced().and_then(|newest| self.heard_position(member, newest.lineage));
                 WalCopy { member, bound, ..WalCopy::default() }

@@ -10,7 +10,7 @@ mod stall;
 mod standbys;
 
 use super::MemberView;
-use crate::{BootNanos, Quorum};
+use crate::{BootNanos, Change, Quorum};
 use alloc::sync::Arc;
 use evidence::Evidence;
 use pgfo_events::prelude::*;
@@ -133,7 +133,9 @@ impl MemberView {
             Event::Observed(Observation::QuorumCommit(SyncObservation::WalStoreChanged(report))) => {
                 self.quorum_commit.store = Some(Arc::clone(report));
             }
-            Event::Observed(Observation::StandbyConfigured(standby)) if self.revision >= 8 => {
+            Event::Observed(Observation::StandbyConfigured(standby))
+                if self.applies(Change::CascadingStandbyLeavesList) =>
+            {
                 let upstream = standby.upstreams.get(usize::from(self.me().0));
                 self.quorum_commit.standbys.own_upstream = upstream.copied().flatten();
             }

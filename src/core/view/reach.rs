@@ -2,7 +2,7 @@
 //! (G6). Each member judges itself and announces the result in its heartbeats, so that all members use the same value.
 
 use super::MemberView;
-use crate::{BootNanos, Nanos, Plant, planted};
+use crate::{BootNanos, Change, Nanos, Plant, planted};
 use core::cmp::Reverse;
 use pgfo_events::prelude::*;
 use pgfo_events::{
@@ -131,7 +131,7 @@ impl MemberView {
         let is_reachable = |m: &MemberId| clients(*m).can_serve() || planted(Plant::SwitchesToUnreachable);
         let standbys = self.settings.ids().filter(|m| self.primary() != Some(*m) && !self.has_left(*m));
         let able = standbys.clone().filter(|m| is_reachable(m) && self.may_replace_unreachable(*m).is_ok());
-        if self.revision >= 11
+        if self.applies(Change::PreferencesPrecedePosition)
             && let Some(best) = self.forecast(able.map(|m| self.contender(m, None))).favorite()
         {
             return Ok(best);

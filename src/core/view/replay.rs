@@ -1,7 +1,7 @@
 //! E15: received WAL is not replayed WAL. This module tracks the local standby's replay.
 
 use super::MemberView;
-use crate::{BootNanos, Nanos};
+use crate::{BootNanos, Change, Nanos};
 use pgfo_events::{Answer, Lsn, MemberId};
 use serde::{Deserialize, Serialize};
 
@@ -21,8 +21,11 @@ pub struct Backlog {
 impl MemberView {
     pub(super) fn see_replay(&mut self, answer: &Answer) {
         let is_behind = |(received, replayed): &(Lsn, Lsn)| received > replayed && !answer.waits_for_wal;
-        let positions =
-            answer.received.zip(answer.replayed).filter(is_behind).filter(|_| self.revision >= 10);
+        let positions = answer
+            .received
+            .zip(answer.replayed)
+            .filter(is_behind)
+            .filter(|_| self.applies(Change::ReplayBacklogIsTracked));
         let (before, now) = (self.data.backlog, self.now);
         self.data.backlog = positions.map(|(received, replayed)| Backlog {
             replayed,

@@ -2,7 +2,7 @@
 //! alive but does not serve has failed. If no other member can take over, it is stopped only for a restart that helps.
 
 use super::MemberView;
-use crate::{BootNanos, Nanos, Plant, planted};
+use crate::{BootNanos, Change, Nanos, Plant, planted};
 use pgfo_events::{
     Decision, Event, Heartbeat, MemberId, Observation, PrimaryFault, ProbeReport, Service, SignOfLife,
     Unelectable,
@@ -72,7 +72,7 @@ impl MemberView {
     pub(super) fn see_own_service(&mut self, service: Service, allowed: Nanos) {
         let follows =
             self.leadership.tenure.is_none() && self.primary().is_some_and(|primary| primary != self.me());
-        if !follows || self.revision < 9 {
+        if !follows || !self.applies(Change::StandbyServiceIsIgnored) {
             self.see_service(service, allowed);
         }
     }
@@ -161,7 +161,7 @@ impl MemberView {
     pub(super) fn fold_sessions(&mut self, event: &Event) {
         let (now, local) = (self.now, &mut self.local);
         match event {
-            _ if self.revision < 11 => {}
+            _ if !self.revision.applies(Change::SessionFailuresAreTracked) => {}
             _ if local.runs == Some(false) => local.session_failure = None,
             Event::Observed(Observation::SessionChecked(failure)) => {
                 let since = local.session_failure.map_or(now, |(since, _)| since);

@@ -13,7 +13,7 @@ use super::{
     MemberView, Membership, Pauses, Peer, PrimaryStatus, Promise, QuorumCommit, RefusedSwitchover,
     RoleFailures, Unserved, Vote, Voting, Winners,
 };
-use crate::{BootNanos, Nanos};
+use crate::{BootNanos, Nanos, Revision};
 use alloc::sync::Arc;
 use core::num::NonZeroU32;
 use pgfo_events::loss::LostCommits;
@@ -267,7 +267,7 @@ impl From<MemberView> for Stored {
             bound_at,
             winner_at,
             announced_at,
-            revision,
+            revision: revision.to_stored(),
             roster_agreed,
             listed,
             listed_agreed,
@@ -333,7 +333,7 @@ impl From<Stored> for MemberView {
             now: s.now,
             started_at: s.started_at,
             flushed: s.flushed,
-            revision: s.revision,
+            revision: Revision::new(s.revision),
             local: s.local,
             peers: s.peers,
             adoption: s.adoption,

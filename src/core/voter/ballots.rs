@@ -2,7 +2,7 @@
 
 use super::{CastOn, Voter};
 use crate::choice::{Bid, Stake};
-use crate::{Freeze, Plant, planted};
+use crate::{Change, Freeze, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     CandidacyKind, Decision, Event, FreezeOutcome, Lineage, Lsn, MemberId, Position, Refusal, Verdict,
@@ -162,8 +162,8 @@ impl Voter {
             return Ballot::Refuse(Refusal::SeesPrimary(view.primary_status.verdict));
         }
         let Some(position) = ask.position else { return Ballot::Refuse(Refusal::Unsettled) };
-        let is_same_state =
-            view.revision >= 11 && ask.extensions.sync_version == view.quorum_commit.version();
+        let is_same_state = view.applies(Change::VoterRepeatsProof)
+            && ask.extensions.sync_version == view.quorum_commit.version();
         let proof = if is_same_state { ask.extensions.proof.as_deref() } else { None };
         let bid = Bid {
             position,

@@ -3,7 +3,7 @@
 
 use super::Voter;
 use super::grants::left;
-use crate::{Plant, planted};
+use crate::{Change, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Decision, Event, FreezeOutcome, MemberId, Position, Refusal, Term};
 
@@ -48,7 +48,9 @@ impl Voter {
     /// only as long as the stream may, and only while the source is alive.
     pub(super) fn goes_on_streaming(&self, candidate: MemberId) -> Option<Refusal> {
         let view = &self.view;
-        let is_store = |source: MemberId| view.revision >= 10 && view.settings.is_witness(source);
+        let is_store = |source: MemberId| {
+            view.applies(Change::FetchFromStoreIsProtected) && view.settings.is_witness(source)
+        };
         let lives = |source: &MemberId| {
             view.heartbeat(*source).is_some_and(|h| is_store(*source) || h.postgres.is_some_and(|p| p.alive))
         };
@@ -56,7 +58,7 @@ impl Voter {
         let (me, own) = (view.me(), view.rough_position()?);
         let heard = view.peer(candidate)?.heartbeat.as_ref()?;
         // A winner that failed to serve is often on a later timeline.
-        if view.revision >= 11 && view.failed_in(candidate) > view.failed_in(me) {
+        if view.applies(Change::FailedWinnerRanksLast) && view.failed_in(candidate) > view.failed_in(me) {
             return Some(Refusal::CatchingUp);
         }
         let postgres = heard.postgres.filter(|p| p.timeline == Some(own.lineage.timeline))?;

@@ -3,7 +3,7 @@
 //! A peer remembers the last flushed position that it received. A position that this log passed in isolation was never sent, so
 //! a peer that remembers such a position received it from the log as it was before a rollback.
 
-use crate::{MemberView, Plant, planted};
+use crate::{Change, MemberView, Plant, Revision, planted};
 use pgfo_events::{Event, Observation, Record};
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ impl Isolation {
     /// Returns the state after `record`, which `view` already contains.
     pub(super) fn after(before: Option<Self>, view: &MemberView, record: &Record) -> Option<Self> {
         // A role that failed may have missed a connection.
-        if view.revision < 6 || view.health.role_failures.is_some() {
+        if !view.applies(Change::RollbackInIsolationIsDetected) || view.health.role_failures.is_some() {
             return None;
         }
         let begun = Self {
@@ -57,7 +57,9 @@ impl Isolation {
                 }))
             }
             // The records of a start alone can pass the position that the peers remember.
-            Event::Observed(Observation::HeartbeatDue { .. }) if view.revision >= 10 => {
+            Event::Observed(Observation::HeartbeatDue { .. })
+                if view.applies(Change::FirstFlushShowsRollback) =>
+            {
                 before.map(|period| {
                     let is_first = period.last == period.from && !planted(Plant::FirstFlushHidesRollback);
                     Self { last: if is_first { view.flushed } else { period.last }, ..period }
@@ -68,10 +70,11 @@ impl Isolation {
     }
 
     /// Returns whether the log passed `position` during this period.
-    pub(super) fn contains(self, position: Seq, revision: u32) -> bool {
+    pub(super) fn contains(self, position: Seq, revision: Revision) -> bool {
         let within = |(from, until): (Seq, Seq)| from < position && position < until;
         // No heartbeat carries a position that lies between those of two consecutive heartbeats.
-        let is_skipped = revision >= 9 && within((self.until, self.last));
+        let is_skipped =
+            revision.applies(Change::SkippedPositionShowsRollback) && within((self.until, self.last));
         within((self.from, self.until)) || is_skipped || self.earlier.is_some_and(within)
     }
 }

@@ -2,7 +2,7 @@
 //! not change the voter's state.
 
 use super::Voter;
-use crate::{Plant, planted};
+use crate::{Change, Plant, planted};
 use alloc::sync::Arc;
 use pgfo_events::prelude::*;
 use pgfo_events::{Decision, Event, ListedRoster, MemberId, Roster};
@@ -40,7 +40,7 @@ impl Voter {
     fn report_taken_number(&self, from: MemberId, proposed: &Roster, out: &mut Vec<Event>) {
         let view = &self.view;
         let Some(number) = view.membership.roster_agreed.as_ref().map(|agreed| agreed.number) else { return };
-        if view.revision >= 7
+        if view.applies(Change::TakenRosterNumberIsReported)
             && from != view.me()
             && view.primary() == Some(from)
             && number > proposed.number.max(view.membership.roster.number)

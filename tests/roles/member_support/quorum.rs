@@ -346,7 +346,7 @@ pub fn restart(view: &MemberView, reboots: bool) -> Observation {
     process.boot_id.0 += u128::from(reboots);
     Observation::ProcessStarted(Box::new(pgfo_events::ProcessStart {
         version: "0".to_owned(),
-        core_revision: view.revision,
+        core_revision: view.revision.to_stored(),
         settings: view.settings.clone(),
         configuration_digest: String::new(),
         process,

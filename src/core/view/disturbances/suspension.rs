@@ -1,6 +1,6 @@
 //! L14: the suspension of the local primary, and the contact with the voters on which its resumption depends.
 
-use crate::{BootNanos, MemberView, Nanos};
+use crate::{BootNanos, Change, MemberView, Nanos};
 use pgfo_events::{Decision, Event, GuardReport, MemberId, Message, Observation, Refusal, Term};
 use serde::{Deserialize, Serialize};
 
@@ -89,7 +89,8 @@ impl MemberView {
         let Event::Observed(Observation::GuardReported(GuardReport::Resumed { since, .. })) = event else {
             return false;
         };
-        self.revision >= 17 && self.suspended().is_some_and(|current| current.since == *since)
+        self.applies(Change::ResumptionExtendsElectedTime)
+            && self.suspended().is_some_and(|current| current.since == *since)
     }
 
     /// Returns whether a member is known to have a suspended primary.

@@ -1,7 +1,7 @@
 //! The positions that prove a candidate to have every acknowledged commit (Q3), and whether this member's own position may serve
 //! as such evidence (Q5).
 
-use crate::{BootNanos, MemberView, Plant, TAKEOVER_GAP_MAX, planted};
+use crate::{BootNanos, Change, MemberView, Plant, TAKEOVER_GAP_MAX, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Announcement, Answer, BootId, Decision, Event, FreezeOutcome, Heartbeat, Lsn, MemberId, Message,
@@ -75,7 +75,10 @@ impl MemberView {
     /// E18: returns the end of the frozen WAL, including a part that cannot be replayed.
     fn frozen_end(&self, term: Term) -> Option<Position> {
         let intact = self.frozen_position(term)?;
-        if planted(Plant::DamageHidesCommits) || self.revision < 11 || planted(Plant::PreVotePositionCounts) {
+        if planted(Plant::DamageHidesCommits)
+            || !self.applies(Change::ProofCountsDamagedWal)
+            || planted(Plant::PreVotePositionCounts)
+        {
             return Some(intact);
         }
         Some(Position { lsn: self.frozen_at()?.lsn?, ..intact }).max(self.damaged_until())
@@ -92,7 +95,7 @@ impl MemberView {
         let is_intact = !self.may_have_gone_back()
             && self.damaged_until().is_none()
             && self.answer().and_then(Answer::lsn) >= known;
-        let is_behind = self.revision >= 10
+        let is_behind = self.applies(Change::CopyAheadDisprovesPrimary)
             && self.members_ahead().next().is_some()
             && !planted(Plant::PrimaryNeverBehind);
         is_intact && !is_behind && self.sync_state().is_some_and(|state| state.primary == self.me())
@@ -109,8 +112,9 @@ impl MemberView {
 
     /// E16: returns the position with which this member won a proven election since the last announcement.
     pub(crate) fn unannounced_proof(&self) -> Option<(Term, Position)> {
-        let state =
-            self.binding_sync_state().filter(|state| state.primary == self.me() && self.revision >= 10)?;
+        let state = self.binding_sync_state().filter(|state| {
+            state.primary == self.me() && self.applies(Change::UnannouncedWinnerKeepsProof)
+        })?;
         self.quorum_commit.evidence.proven.filter(|(term, at)| {
             *term > self.announced_term().max(state.lossless_since)
                 && *term <= state.version.term
@@ -153,7 +157,7 @@ impl MemberView {
         let lineage = self.announced().filter(|winner| winner.primary == self.me())?.lineage;
         let intact = self.data.lineage == Some(lineage) && !self.diverged() && !self.is_unidentified();
         // Q3: a sealed instance acknowledges nothing more, so the end of its WAL stays valid during its crash recovery.
-        let recovers = self.revision >= 12
+        let recovers = self.applies(Change::WalEndOutlastsSealedRecovery)
             && self.local.runs == Some(true)
             && self.local.sealed
             && self.answer().is_none();
@@ -165,7 +169,7 @@ impl MemberView {
     /// E2: a former primary cannot be frozen during its crash recovery. It has no upstream (Q10) and a known position, so it
     /// counts as stopped until it answers.
     pub(in crate::view) fn freeze_outcome(&self, observed: &FreezeOutcome) -> FreezeOutcome {
-        let recovers = self.revision >= 12
+        let recovers = self.applies(Change::WalEndOutlastsSealedRecovery)
             && self.binding_sync_state().is_some()
             && self.stopped_primary_position().is_some();
         match observed {
@@ -206,10 +210,12 @@ impl MemberView {
 
     fn conclude_evidence(&mut self, decision: &Decision) {
         match decision {
-            Decision::CatchUpOrdered { from, until, .. } if self.revision >= 10 => {
+            Decision::CatchUpOrdered { from, until, .. } if self.applies(Change::FetchesAreTracked) => {
                 self.begin_fetch(*from, *until)
             }
-            Decision::QuorumCommit(SyncDecision::Proven(proof)) if self.revision >= 11 => {
+            Decision::QuorumCommit(SyncDecision::Proven(proof))
+                if self.applies(Change::WinnerOmitsLaggingStandbys) =>
+            {
                 self.quorum_commit.evidence.lagging =
                     self.settings.others().filter(|it| self.lags(*it, proof)).collect();
             }
@@ -228,11 +234,15 @@ impl MemberView {
             Decision::CandidacyOpened { term, .. } => {
                 (evidence.term, evidence.reported) = (*term, Vec::new())
             }
-            Decision::FreezePromised { .. } if self.revision < 12 => evidence.wal_end = None,
+            Decision::FreezePromised { .. }
+                if !self.revision.applies(Change::WalEndOutlastsSealedRecovery) =>
+            {
+                evidence.wal_end = None
+            }
             Decision::PromotionOrderedOf { .. }
             | Decision::LeaseExtended { .. }
             | Decision::FenceOrdered { .. }
-                if self.revision >= 12 =>
+                if self.revision.applies(Change::WalEndOutlastsSealedRecovery) =>
             {
                 evidence.wal_end = None;
             }
@@ -247,7 +257,9 @@ impl MemberView {
             Decision::QuorumCommit(SyncDecision::Proven(proof)) => {
                 evidence.proven = Some((proof.term, proof.own));
             }
-            Decision::CandidacyYielded { .. } if self.revision >= 11 => evidence.fetched_from.clear(),
+            Decision::CandidacyYielded { .. } if self.revision.applies(Change::YieldResetsTriedSources) => {
+                evidence.fetched_from.clear()
+            }
             // The data of an announced primary is the cluster's data.
             Decision::PrimaryAnnounced(_) => evidence.gone_back = None,
             Decision::QuorumCommit(SyncDecision::DiscardOrdered) => self.go_back(),
@@ -270,7 +282,9 @@ impl MemberView {
             }
             Observation::WalEndRead { end } => evidence.wal_end = *end,
             Observation::CatchUpCompleted { .. } => evidence.end_fetch(),
-            Observation::PostmasterSeen { sealed, .. } if !sealed || self.revision < 12 => {
+            Observation::PostmasterSeen { sealed, .. }
+                if !sealed || !self.revision.applies(Change::WalEndOutlastsSealedRecovery) =>
+            {
                 evidence.wal_end = None
             }
             Observation::QuorumCommit(SyncObservation::Checked { outcome: Ok(report), .. }) => {
@@ -281,16 +295,20 @@ impl MemberView {
                 self.see_own_wal(end, end);
             }
             Observation::ProbeCompleted { target, report: ProbeReport::Answered(answer), took, .. } => {
-                evidence
-                    .wal_end
-                    .take_if(|_| *target == me && self.revision >= 12 && self.local.runs == Some(true));
+                evidence.wal_end.take_if(|_| {
+                    *target == me
+                        && self.revision.applies(Change::WalEndOutlastsSealedRecovery)
+                        && self.local.runs == Some(true)
+                });
                 if *target != me {
                     self.see_primary_wal(*target, answer, BootNanos(self.now.0.saturating_sub(took.0)));
                 } else if let Some(own) = self.rough_position().filter(|_| answer.in_recovery) {
                     let replayed = answer.replayed.map(|lsn| Position { lsn, ..own });
                     if self.settled() {
                         self.see_own_wal(Some(own), replayed);
-                    } else if self.revision >= 12 && !planted(Plant::RefusedFreezeHidesCopy) {
+                    } else if self.applies(Change::UnsettledReplayRaisesKnownPosition)
+                        && !planted(Plant::RefusedFreezeHidesCopy)
+                    {
                         // Q5: the WAL may go on, but what has been replayed was on disk. This would also hide that bug.
                         let known = &mut self.quorum_commit.evidence.high_water;
                         *known = replayed.max(*known);
@@ -356,8 +374,9 @@ impl MemberView {
         let standby =
             heartbeat.postgres.filter(|p| follows && p.streaming && p.timeline == Some(own.lineage.timeline));
         let confirmed = self.quorum_commit.standbys.progress.get(&from).and_then(|progress| progress.flushed);
-        let is_counted =
-            self.revision >= 10 && self.is_synchronous(from) && !planted(Plant::PrimaryNeverBehind);
+        let is_counted = self.applies(Change::StoredWalRaisesKnownPosition)
+            && self.is_synchronous(from)
+            && !planted(Plant::PrimaryNeverBehind);
         let is_on_timeline = confirmed > self.announced().and_then(Announcement::fork).map(|(_, at)| at);
         let stored =
             heartbeat.extensions.sync.stored.map(|(_, end)| end).filter(|_| is_counted && is_on_timeline);

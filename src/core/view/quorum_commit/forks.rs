@@ -1,7 +1,7 @@
 //! Decides whether the WAL after a fork may contain an acknowledged commit. A proven election (Q3) rules that out only if the
 //! new timeline began at or after the position of the proof.
 
-use crate::MemberView;
+use crate::{Change, MemberView};
 use pgfo_events::loss::{Count, LostCommits};
 use pgfo_events::{Announcement, Lsn, SyncState, Term};
 
@@ -21,7 +21,7 @@ impl MemberView {
     /// R4: returns whether the local WAL after `fork`, which was read from the history files, was part of a proof.
     pub(in crate::view) fn is_short_fork(&self, fork: Lsn) -> bool {
         let missed = || self.sync_state()?.floor_after((self.data.lineage?, fork));
-        self.revision >= 11 && missed().is_some()
+        self.applies(Change::ShortForkIsLoss) && missed().is_some()
             || self.winners_at(fork).any(|winner| self.quorum_commit.short_forks.contains(&winner.term))
     }
 
@@ -31,7 +31,7 @@ impl MemberView {
 
     /// The state and the announcement of a term arrive in either order.
     pub(super) fn note_short_fork(&mut self) {
-        let Some(state) = self.sync_state().filter(|_| self.revision >= 11) else { return };
+        let Some(state) = self.sync_state().filter(|_| self.applies(Change::ShortForkIsLoss)) else { return };
         let mut winners = self.winners.history.iter().rev();
         let Some(winner) = winners.find(|it| it.forked.is_some() && it.term <= state.version.term) else {
             return;

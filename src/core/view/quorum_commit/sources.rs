@@ -1,6 +1,6 @@
 //! Q12: the members that have more WAL than this one according to their heartbeats, and what an adoption without a proof may lose.
 
-use crate::MemberView;
+use crate::{Change, MemberView};
 use pgfo_events::{Heartbeat, Lineage, Lsn, MemberId, Position, SyncObstacle, Timeline, Unelectable};
 
 /// Why a forced adoption may lose an acknowledged commit.
@@ -51,7 +51,7 @@ impl MemberView {
         let newest =
             self.announced().map(|winner| winner.lineage).filter(|line| self.data.lineage != Some(*line));
         let offered = self.heartbeat(member).and_then(|heartbeat| self.standby_wal(heartbeat));
-        self.revision >= 10
+        self.applies(Change::StandbyOffersNewestTimeline)
             && self.past_fork_bytes() == Some(0)
             && newest.zip(offered).is_some_and(|(line, (timeline, _))| line.timeline == timeline)
     }

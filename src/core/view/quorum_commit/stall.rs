@@ -1,7 +1,7 @@
 //! Q11: if all synchronous standbys stall at once although they are healthy, the primary is the likely cause. It then keeps the
 //! second copy for a while, because no standby could take over from a primary that dies after it has given that copy up.
 
-use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Lsn, MemberId, SyncObstacle, SyncRule, SyncState};
 
@@ -19,8 +19,9 @@ struct Stall {
 
 impl MemberView {
     fn stall(&self, state: &SyncState) -> Option<Stall> {
-        let listed =
-            self.listed_rule().filter(|_| self.revision >= 10 && !planted(Plant::StallEndsWaiting))?;
+        let listed = self.listed_rule().filter(|_| {
+            self.applies(Change::CommonStallImplicatesPrimary) && !planted(Plant::StallEndsWaiting)
+        })?;
         let stuck_since = |member: &MemberId| {
             let progress = self.quorum_commit.standbys.progress.get(member)?;
             let is_connected = progress.flushed > Some(Lsn(0));

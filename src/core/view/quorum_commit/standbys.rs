@@ -2,7 +2,7 @@
 //! the flush position that PostgreSQL reports, so a standby whose daemon is stopped still counts.
 
 use crate::view::instances::divergence_of;
-use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
 use alloc::collections::BTreeMap;
 use pgfo_events::prelude::*;
 use pgfo_events::{Heartbeat, Lsn, MemberId, SyncObstacle, SyncReport, SyncRule, SyncStanding, SyncState};
@@ -69,7 +69,8 @@ impl MemberView {
         let (now, patience) = (self.now, self.settings.lease_duration.0 / PATIENCE_DIVISOR);
         let earlier_end =
             self.quorum_commit.standbys.wal_end.replace(report.wal_end).unwrap_or(report.wal_end);
-        let limits_lag = self.revision >= 10 && !self.quorum_commit.policy().strict;
+        let limits_lag =
+            self.applies(Change::LaggingStandbyLeavesList) && !self.quorum_commit.policy().strict;
         let lag_max = LAG_UNITS * self.stall_unit().0;
         let in_blip = self.patience_in_blip();
         for member in self.settings.others() {
@@ -112,7 +113,7 @@ impl MemberView {
         let reasons = [
             (!self.settings.has_postgres() && !self.settings.keeps_wal(), SyncObstacle::KeepsNoWal),
             // Q10: no other obstacle may hide this one.
-            (self.revision >= 10 && self.diverged(), SyncObstacle::Diverged),
+            (self.applies(Change::DivergenceIsReportedFirst) && self.diverged(), SyncObstacle::Diverged),
             (self.settings.extensions.nosync, SyncObstacle::OptedOut),
             (report.is_some_and(|report| !report.fsync), SyncObstacle::FsyncOff),
             (report.is_some_and(|report| report.delayed && report.in_recovery), SyncObstacle::Delayed),
@@ -140,7 +141,8 @@ impl MemberView {
     /// Q7: returns whether this standby may confirm commits, and too few other members do so for the policy `strict`. The primary
     /// lists only a standby that streams from it (Q10), so a cascaded standby has to move first.
     pub(crate) fn is_needed_for_commits(&self) -> bool {
-        let is_strict = self.revision >= 10 && self.sync_state().is_some_and(|state| state.policy.strict);
+        let is_strict = self.applies(Change::NeededStandbyLeavesCascade)
+            && self.sync_state().is_some_and(|state| state.policy.strict);
         let may_confirm = self.votes(self.me()) && !self.settings.extensions.nosync;
         let primary = self.primary().filter(|_| is_strict && may_confirm).and_then(|it| self.heartbeat(it));
         primary.map(|heartbeat| &heartbeat.extensions.sync).is_some_and(|sync| {
@@ -214,7 +216,10 @@ impl MemberView {
     /// that a listed receiver reports for a confirmation, even if that position lies on another timeline.
     fn is_on_own_history(&self, member: MemberId) -> bool {
         // A WAL store drops the WAL past the fork before it connects.
-        if self.settings.is_witness(member) || self.revision < 10 || planted(Plant::UnprovenStandbyListed) {
+        if self.settings.is_witness(member)
+            || !self.applies(Change::OnlyProvenStandbysAreListed)
+            || planted(Plant::UnprovenStandbyListed)
+        {
             return true;
         }
         let (standbys, heartbeat) = (&self.quorum_commit.standbys, self.heartbeat(member));

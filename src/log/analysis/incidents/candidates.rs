@@ -4,8 +4,8 @@
 use super::gathered::{Gathered, Kept};
 use super::incident::Incident;
 use crate::detection::What;
-use pgfo_core::MemberView;
 use pgfo_core::choice::Criterion;
+use pgfo_core::{Change, MemberView};
 use pgfo_events::{Decision, Event, MemberId, Message, Observation, Placement, Position, Settings};
 use pgfo_story::{electable, grouped, lineage};
 use serde::Serialize;
@@ -74,7 +74,10 @@ pub(super) fn candidates(logs: &[Gathered], incident: &Incident, settings: &Sett
 
 /// Returns how the members of a planned election ranked, pair by pair. Earlier revisions had another order.
 pub(super) fn advantages(view: &MemberView, event: &Event) -> Vec<((MemberId, MemberId), Criterion)> {
-    let (Event::Decided(Decision::ElectionPlanned { placements, .. }), 11..) = (event, view.revision) else {
+    if !view.applies(Change::PreferencesPrecedePosition) {
+        return Vec::new();
+    }
+    let Event::Decided(Decision::ElectionPlanned { placements, .. }) = event else {
         return Vec::new();
     };
     let evidence = view.forecast(placements.iter().map(|placed| {
