@@ -34,7 +34,7 @@ stage() {
   install -D -m 644 -t "$root/etc/pgfo" dist/pgfo.example-3.toml dist/pgfo.example-witness.toml
   mkdir -p "$root/usr/share/pgfo" "$doc"
   install -D -m 755 -t "$root/usr/share/pgfo/hooks" contrib/hooks/*
-  awk '/^```sql/ { on = 1; next } /^```/ { on = 0 } on' docs/privileges.md > "$root/usr/share/pgfo/privileges.sql"
+  install -m 644 -t "$root/usr/share/pgfo" dist/privileges.sql
   install -m 644 -t "$doc" README.md docs/*.md
   install -D -m 644 -t "$root/usr/share/pgfo/contrib/prometheus" contrib/prometheus/*
   install -D -m 644 -t "$root/usr/share/pgfo/contrib/grafana" contrib/grafana/*

@@ -111,6 +111,7 @@ mod tests {
     fn the_manual_has_the_statements() {
         let page = include_str!("../../docs/privileges.md");
         assert!(page.contains(&statements(15, false).join("\n")));
+        assert!(page.contains(concat!("```sql\n", include_str!("../../dist/privileges.sql"), "```")));
         assert!(!statements(14, true).join("\n").contains("pg_checkpoint"));
     }
 

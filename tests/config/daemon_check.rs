@@ -1,6 +1,7 @@
 //! `pgfo daemon --check` and the daemon judge by the same rules: what one refuses, the other does, with exit 2 and the place;
 //! and with what passes, the daemon starts.
 
+use pgfo_lab::testbed::PostgresBin;
 use std::fmt::Write as _;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
@@ -45,6 +46,7 @@ impl Host {
         ] {
             std::fs::write(dir.path().join(name), text).unwrap();
         }
+        std::os::unix::fs::symlink(PostgresBin::find(None).unwrap().dir(), dir.path().join("bin")).unwrap();
         let cert = |args: &[&str]| {
             let made = Command::new(PGFO).arg("cert").args(args).args(["--out", &at]).output().unwrap();
             assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
@@ -54,7 +56,7 @@ impl Host {
         cert(&["member", "PG-Node.02", "--ca", &at]);
         let text = format!(
             "[cluster]\nname = \"main\"\n[node]\nname = \"node1\"\nrun_directory = \"{at}/run\"\n[log]\ndirectory = \"{at}/log\"\n\
-             [postgres]\nconninfo = \"{CONNINFO}\"\ndata_directory = \"{at}/data\"\nbin_directory = \"/usr/lib/postgresql/15/bin\"\n\
+             [postgres]\nconninfo = \"{CONNINFO}\"\ndata_directory = \"{at}/data\"\nbin_directory = \"{at}/bin\"\n\
              [tls]\nca = \"{at}/ca.crt\"\ncertificate = \"{at}/node1.crt\"\nkey = \"{at}/node1.key\"\n\
              [[member]]\nname = \"node1\"\naddress = \"127.0.0.1:7651\"\nconninfo = \"host=127.0.0.1 port=2\"\n\
              [[member]]\nname = \"PG-Node.02\"\naddress = \"127.0.0.1:7652\"\nconninfo = \"host=127.0.0.1 port=3\"\n\
@@ -136,7 +138,7 @@ fn what_the_check_passes_the_daemon_takes_and_what_it_refuses_it_refuses() {
         ("/node1.crt", "/PG-Node.02.crt", "does not name"),
         ("/node1.key", "/PG-Node.02.key", "do not belong together"),
         ("/node1.key", "/file", "tls.key"),
-        ("/usr/lib/postgresql/15/bin", "/usr/bin", "postgres.bin_directory"),
+        ("/bin\"", "/etc\"", "postgres.bin_directory"),
         ("[log]", "listen = \"db1:7654\"\n[log]", "node.listen"),
     ] {
         wrong += &host.refused(from, to, &[word]);

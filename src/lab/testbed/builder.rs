@@ -388,14 +388,13 @@ impl Builder {
 }
 
 /// Returns the statements that leave the role `pgfo` with the privileges of a setup by hand, in which it also logs in locally.
-fn grants(primary: &Node) -> Result<String> {
+pub fn grants(primary: &Node) -> Result<String> {
     // Before PostgreSQL 15, only a superuser can run ALTER SYSTEM.
     if primary.query_one("SELECT current_setting('server_version_num')::int < 150000")? == "t" {
         return Ok(format!("ALTER ROLE {ROLE} SUPERUSER;"));
     }
-    let page = include_str!("../../../docs/privileges.md");
-    let block = page.split("```sql\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap_or_default();
-    Ok(format!("ALTER ROLE {ROLE} NOSUPERUSER;\n{}", block.replace("CREATE ROLE", "ALTER ROLE")))
+    let statements = include_str!("../../../dist/privileges.sql");
+    Ok(format!("ALTER ROLE {ROLE} NOSUPERUSER;\n{}", statements.replace("CREATE ROLE", "ALTER ROLE")))
 }
 
 /// Creates the cluster's certificate authority and every member's certificate.

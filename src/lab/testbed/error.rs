@@ -1,6 +1,7 @@
 //! The errors that can occur while a temporary cluster is created or observed. Every message names the location and the remedy.
 
 use super::wait::Deadline;
+use pgfo_postgres::MAJOR_MIN;
 use std::path::{Path, PathBuf};
 
 /// The result type of this module.
@@ -11,8 +12,8 @@ pub type Result<T, E = DemoError> = std::result::Result<T, E>;
 pub enum DemoError {
     /// No directory with all of PostgreSQL's programs was found.
     #[error(
-        "could not find the PostgreSQL programs (searched {searched}); install the server package (Debian: apt-get \
-         install postgresql) or specify the directory with --postgres-bin"
+        "could not find the programs of PostgreSQL {MAJOR_MIN} or later (searched {searched}); install the server package (Debian: apt-get \
+         install postgresql) or specify the directory with --postgres-bin or PGFO_POSTGRES_BIN"
     )]
     PostgresMissing {
         /// The directories that were searched, as text.

@@ -50,7 +50,7 @@ pub mod watcher;
 mod web;
 
 pub use audience::{Audience, Screen};
-pub use builder::{Auth, Builder};
+pub use builder::{Auth, Builder, grants};
 pub use client::{Client, read_back};
 pub use client_shared::ClientOptions;
 pub use cluster::{Cluster, ReplayOutcome};

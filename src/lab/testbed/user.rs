@@ -21,15 +21,17 @@ struct Other {
 }
 
 impl RunAs {
-    /// Returns the current user. If the current user is root, returns `name`, which defaults to `postgres`.
+    /// Returns the current user. If the current user is root, returns `name`, which defaults to `postgres`. A host whose
+    /// PostgreSQL is not from a package may lack that user, and then uses the system's unprivileged user.
     pub fn resolve(name: Option<&str>) -> Result<Self> {
         if !rustix::process::geteuid().is_root() {
             return Ok(Self { other: None });
         }
-        let name = name.unwrap_or("postgres");
+        let (name, fallback) = (name.unwrap_or("postgres"), name.unwrap_or("nobody"));
         let passwd = Path::new("/etc/passwd");
         let text = pgfo_system::limited::read_to_string(passwd).map_err(DemoError::io("read", passwd))?;
-        match text.lines().find_map(|line| parse_passwd(line, name)) {
+        let find = |name| text.lines().find_map(|line| parse_passwd(line, name));
+        match find(name).or_else(|| find(fallback)) {
             Some(other) if other.uid != 0 => Ok(Self { other: Some(other) }),
             _ => Err(DemoError::NoSuchUser { user: name.to_owned() }),
         }

@@ -5,7 +5,7 @@
 
 use pgfo_core::Nanos;
 use pgfo_events::{Incarnation, Term};
-use pgfo_lab::testbed::{PortBlock, release_shared_memory};
+use pgfo_lab::testbed::{PortBlock, PostgresBin, release_shared_memory};
 use pgfo_postgres::guard::procs::{self, DataDir, Process};
 use pgfo_postgres::guard::protocol::{Notice, ProcessId, Reply, Request, Status};
 use pgfo_postgres::guard::{GuardClient, GuardError, GuardEvent, GuardEvents, LOCK_FILE, spawn};
@@ -14,6 +14,7 @@ use pgfo_system::os::boot_now;
 use rustix::process::{Pid, Signal};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
@@ -21,7 +22,7 @@ use tokio::task::JoinHandle;
 pub const RESERVE: Nanos = Nanos::from_millis(600);
 /// Longest wait for anything at all.
 const PATIENCE: Duration = Duration::from_secs(80);
-const BIN: &str = "/usr/lib/postgresql/15/bin";
+static POSTGRES: LazyLock<PostgresBin> = LazyLock::new(|| PostgresBin::find(None).unwrap());
 /// PostgreSQL refuses to run as root.
 const USER: &str = "postgres";
 
@@ -87,10 +88,11 @@ impl Bed {
         let conninfo = format!("host=127.0.0.1 port={} user={USER}", self.port);
         let text = format!(
             "[cluster]\nname = \"guarded\"\n[node]\nname = \"one\"\nrun_directory = {run_dir:?}\n[log]\ndirectory = {log_dir:?}\n\
-             [postgres]\nconninfo = {conninfo:?}\ndata_directory = {data_dir:?}\nbin_directory = {BIN:?}\n\
+             [postgres]\nconninfo = {conninfo:?}\ndata_directory = {data_dir:?}\nbin_directory = {bin:?}\n\
              [fencing]\nreserve = \"{}ms\"\n\
              [[member]]\nname = \"one\"\naddress = \"127.0.0.1:1\"\nconninfo = {conninfo:?}\n",
-            RESERVE.as_millis()
+            RESERVE.as_millis(),
+            bin = POSTGRES.dir()
         );
         // A running guard may be reading the file.
         if !path.exists() {
@@ -108,7 +110,7 @@ impl Bed {
         let mut command = Command::new("setpriv");
         command
             .args(Self::as_server_user())
-            .arg(format!("{BIN}/{program}"))
+            .arg(POSTGRES.program(program))
             .current_dir("/")
             .stdin(Stdio::null());
         command
@@ -150,7 +152,7 @@ impl Bed {
     }
 
     pub fn try_sql(&self, text: &str) -> Result<String, String> {
-        let Output { status, stdout, stderr } = Command::new(format!("{BIN}/psql"))
+        let Output { status, stdout, stderr } = Command::new(POSTGRES.program("psql"))
             .args(["-XAtq", "-h", "127.0.0.1", "-U", USER, "-d", "postgres", "-c", text])
             .args(["-p", &self.port.to_string()])
             .output()

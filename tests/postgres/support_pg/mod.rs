@@ -2,24 +2,20 @@
 //! `postgres` when the tests run as root, and gone at the end.
 #![allow(dead_code, unreachable_pub)]
 
-use pgfo_lab::testbed::{PortBlock, release_shared_memory};
+use pgfo_lab::testbed::{PortBlock, PostgresBin, release_shared_memory};
 use pgfo_postgres::{ConnInfo, Connector, Environment, Session};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::sync::Once;
+use std::sync::{LazyLock, Once};
 use std::time::Duration;
 use tokio::time::Instant;
 
 static REAPER: Once = Once::new();
 
-/// Returns the path of a program. `PGFO_TEST_BIN` selects the directory of another PostgreSQL version.
+/// Returns the path of a program. `PGFO_POSTGRES_BIN` selects the directory of another PostgreSQL version.
 pub fn bin(program: &str) -> String {
-    if let Ok(dir) = std::env::var("PGFO_TEST_BIN") {
-        return format!("{dir}/{program}");
-    }
-    let dirs = ["/usr/lib/postgresql/17/bin", "/usr/lib/postgresql/16/bin", "/usr/lib/postgresql/15/bin"];
-    let found = dirs.iter().find(|dir| Path::new(dir).join("initdb").exists());
-    format!("{}/{program}", found.unwrap_or(&"/usr/lib/postgresql/15/bin"))
+    static POSTGRES: LazyLock<PostgresBin> = LazyLock::new(|| PostgresBin::find(None).unwrap());
+    POSTGRES.program(program).display().to_string()
 }
 
 /// Runs a program as the user that PostgreSQL may run as.
