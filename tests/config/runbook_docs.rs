@@ -56,11 +56,11 @@ fn links_lead_to_headings_that_exist() {
 }
 
 #[test]
-fn the_readme_lists_every_page() {
-    let (_, index) = include_str!("../../README.md").split_once("\n## Documentation\n").unwrap();
+fn the_index_lists_every_page() {
+    let index = include_str!("../../docs/index.md");
     let docs = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs")).unwrap();
     for page in docs.map(|entry| entry.unwrap()).filter(|entry| entry.path().is_file()) {
-        let link = format!("](docs/{})", page.file_name().to_string_lossy());
-        assert!(index.contains(&link), "the index lacks {link}");
+        let link = format!("]({})", page.file_name().to_string_lossy());
+        assert!(page.file_name() == "index.md" || index.contains(&link), "the index lacks {link}");
     }
 }
