@@ -16,16 +16,6 @@ const HOME: &str = "/root";
 /// The timeout of one command on a host, in seconds.
 const COMMAND_MAX: &str = "240";
 
-/// Returns whether this machine can run such hosts. Panics if it cannot, unless `PGFO_WITHOUT_NETWORKS=1` disables these tests.
-pub(crate) fn possible() -> bool {
-    let dir = tempfile::tempdir().unwrap();
-    let tried = Command::new(WORLD).arg(dir.path()).stdin(Stdio::null()).output().unwrap();
-    let why = String::from_utf8_lossy(&tried.stderr);
-    let allowed = std::env::var_os("PGFO_WITHOUT_NETWORKS").is_some();
-    assert!(tried.status.success() || allowed, "{why}or set PGFO_WITHOUT_NETWORKS=1");
-    tried.status.success()
-}
-
 fn address(host: &str) -> String {
     format!("10.0.0.{}", host.strip_prefix("node").unwrap_or(if host == "app" { "20" } else { "9" }))
 }

@@ -207,9 +207,6 @@ fn invalid_variables_are_refused_without_their_values() {
 #[test]
 #[ignore = "takes minutes: run `make test-long`"]
 fn the_host_with_the_data_is_found_and_a_lost_host_stops_only_unsafe_steps() {
-    if !hosts::possible() {
-        return;
-    }
     let ansible = Ansible::install();
     let package = hosts::package(ansible.dir(), None);
     let mut hosts = Hosts::boot(&["node1", "node2", "node3", "witness1"], &package);
@@ -260,9 +257,6 @@ fn the_host_with_the_data_is_found_and_a_lost_host_stops_only_unsafe_steps() {
 #[test]
 #[ignore = "takes minutes: run `make test-long`"]
 fn the_example_inventory_builds_upgrades_and_reboots_a_cluster() {
-    if !hosts::possible() {
-        return;
-    }
     let ansible = Ansible::install();
     let package = hosts::package(ansible.dir(), None);
     let mut hosts = Hosts::boot(&["node1", "node2", "witness1", CLIENT], &package);
@@ -315,9 +309,6 @@ fn the_example_inventory_builds_upgrades_and_reboots_a_cluster() {
 #[test]
 #[ignore = "takes minutes: run `make test-long`"]
 fn an_existing_instance_is_adopted_and_its_hosts_are_added_replaced_and_removed() {
-    if !hosts::possible() {
-        return;
-    }
     let ansible = Ansible::install();
     let [deb, rpm] = [Layout::Debian, Layout::Rpm].map(|layout| layout.package(ansible.dir(), None));
     let layouts = ["node1", "node2", "node3", "witness1", CLIENT].map(|host| match host {

@@ -1,6 +1,6 @@
 //! The commands of docs/backups.md, word for word.
 
-use crate::hosts::{self, Hosts, package};
+use crate::hosts::{Hosts, package};
 use crate::support::{HEALTHY_WITHIN, invite, invite_witness};
 
 const GUIDE: &str = include_str!("../../docs/backups.md");
@@ -46,9 +46,6 @@ fn backups(hosts: &Hosts, host: &str) -> String {
 #[test]
 #[ignore = "takes long: run `make test-long`"]
 fn the_guide_leads_from_the_first_backup_to_a_point_in_time_restore() {
-    if !hosts::possible() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let mut hosts = Hosts::boot(&["node1", "node2", "witness1"], &package(dir.path(), None));
     for host in ["node1", "node2", "witness1"] {

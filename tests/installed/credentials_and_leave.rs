@@ -1,6 +1,6 @@
 //! One short run of each command that replaces credentials or takes pgfo off a host. The commands share one cluster.
 
-use crate::hosts::{self, Hosts, package};
+use crate::hosts::{Hosts, package};
 use crate::quick_start::MADE;
 use crate::support::{CONFIG, HEALTHY_WITHIN, invite, invite_witness, postmaster, refused};
 
@@ -113,9 +113,6 @@ fn leave(hosts: &Hosts) {
 
 #[test]
 fn credentials_are_restricted_and_replaced_and_pgfo_leaves_without_a_restart() {
-    if !hosts::possible() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let hosts = Hosts::boot(&MADE, &package(dir.path(), None));
     set_up(&hosts);

@@ -1,6 +1,6 @@
 //! `pgfo init`, `pgfo invite` and `pgfo join`: refusals, interruptions, existing standbys and `--undo`.
 
-use crate::hosts::{self, Hosts, package};
+use crate::hosts::{Hosts, package};
 use crate::support::{HEALTHY_WITHIN, NODES, await_healthy, carry, invite, refused};
 
 /// Removes node3 from the cluster and deletes its data. The host keeps a backup, a WAL archive, and a restore script. As with
@@ -96,9 +96,6 @@ fn passwords_and_rpm_layout(hosts: &Hosts) {
 #[test]
 #[ignore = "takes minutes: run `make test-long`"]
 fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
-    if !hosts::possible() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let mut hosts = Hosts::boot(&NODES, &package(dir.path(), None));
     for host in NODES {

@@ -1,6 +1,6 @@
 //! A production cluster from few commands: its privileges, its cluster-wide settings, a broken file, and how pgfo leaves it.
 
-use crate::hosts::{self, Hosts, Layout};
+use crate::hosts::{Hosts, Layout};
 use crate::quick_start::MADE;
 use crate::support::{CONFIG, HEALTHY_WITHIN, invite, invite_witness, postmaster, refused};
 
@@ -203,9 +203,6 @@ fn check_leave(hosts: &mut Hosts) {
 #[test]
 #[ignore = "takes minutes: run `make test-long`"]
 fn six_commands_build_a_production_cluster_and_one_takes_pgfo_out() {
-    if !hosts::possible() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let [deb, rpm] = [Layout::Debian, Layout::Rpm].map(|layout| layout.package(dir.path(), None));
     let mut hosts = Hosts::boot_layouts(&[

@@ -1,6 +1,6 @@
 //! `pgfo upgrade` on untidy hosts with systemd, while a client writes.
 
-use crate::hosts::{self, Hosts, Layout};
+use crate::hosts::{Hosts, Layout};
 use crate::observed::make_untidy;
 use crate::support::{HEALTHY_WITHIN, NODES, await_healthy, invite, refused};
 
@@ -126,9 +126,6 @@ impl Untidy {
 }
 
 fn upgrade_and_fail_over(layouts: [Layout; 3], from: u32, to: u32) {
-    if !hosts::possible() {
-        return;
-    }
     let versions: Vec<u32> = [from, to].into_iter().filter(|major| *major != 15).collect();
     let mut untidy = Untidy::boot(layouts, from, &versions);
     let dry_run = format!("pgfo upgrade --to {to} --dry-run");
@@ -173,9 +170,6 @@ fn hosts_of_both_layouts_are_upgraded_from_15_to_17() {
 #[test]
 #[ignore = "takes long: run `make test-long`"]
 fn no_usual_removal_of_the_old_version_removes_the_new_data() {
-    if !hosts::possible() {
-        return;
-    }
     let mut untidy = Untidy::boot([Layout::Debian; 3], 15, &[17]);
     let data = "/var/lib/postgresql/15/main";
     let while_stopped = |script: &str| {
@@ -206,9 +200,6 @@ fn no_usual_removal_of_the_old_version_removes_the_new_data() {
 /// Cuts the power of a host after each of these steps of a command that runs on node2. Each upgrade that gets through is followed by
 /// one to the next version.
 fn interrupt(cuts: &[(&str, &str)]) {
-    if !hosts::possible() {
-        return;
-    }
     let (mut untidy, mut major) =
         (Untidy::boot([Layout::Debian, Layout::Rpm, Layout::Debian], 15, &[16, 17, 18]), 15);
     for (step, host) in cuts {
@@ -262,9 +253,6 @@ fn a_power_cut_after_the_start_leads_on() {
 #[test]
 #[ignore = "takes long: run `make test-long`"]
 fn the_commits_of_an_adopted_standby_survive_the_return_of_the_lost_primary() {
-    if !hosts::possible() {
-        return;
-    }
     let mut untidy = Untidy::boot([Layout::Debian; 3], 15, &[17]);
     let command = untidy.prepare(17);
     untidy.run_until(&command, "switching to the new version");

@@ -1,6 +1,6 @@
 //! Installation, upgrade and removal of the packages while PostgreSQL runs.
 
-use crate::hosts::{self, Hosts, Layout, package};
+use crate::hosts::{Hosts, Layout, package};
 use crate::quick_start::{MADE, set_up_and_fail_over};
 use crate::support::{CHECK, CONFIG, HEALTHY_WITHIN, IS_PRIMARY, postmaster, upgrade};
 use std::process::Command;
@@ -24,9 +24,6 @@ fn assert_unsafe_removal_is_refused(hosts: &Hosts, host: &str, remove: &str) {
 #[test]
 #[ignore = "takes long: run `make test-long`"]
 fn the_debian_package_never_stops_a_running_postgresql() {
-    if !hosts::possible() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let deb = package(dir.path(), None);
     // The tests' package is not compressed, for speed.
@@ -183,9 +180,6 @@ fn the_debian_package_never_stops_a_running_postgresql() {
 #[test]
 #[ignore = "takes minutes: run `make test-long`"]
 fn the_rpm_package_sets_up_a_cluster_and_never_stops_a_running_postgresql() {
-    if !hosts::possible() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let rpm = Layout::Rpm.package(dir.path(), None);
     let rpmlint = Command::new("rpmlint").arg("--strict").arg(&rpm).output().expect("run `make setup`");

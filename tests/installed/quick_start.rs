@@ -1,6 +1,6 @@
 //! The commands of docs/quick-start.md, and the failures and maintenance that the resulting cluster must survive.
 
-use crate::hosts::{self, Hosts, Layout};
+use crate::hosts::{Hosts, Layout};
 use crate::observed::{Observed, make_untidy};
 use crate::support::{
     CONFIG, HEALTHY_WITHIN, IS_PRIMARY, NODES, await_healthy, carry, invite, postmaster, refused, upgrade,
@@ -9,9 +9,9 @@ use crate::support::{
 const QUICK_START: &str = include_str!("../../docs/quick-start.md");
 /// The hosts of the quick start.
 pub(crate) const MADE: [&str; 3] = ["node1", "node2", "witness1"];
-/// The options of the quick start that the tests omit. Their hosts use different ports, which a virtual address does not allow,
-/// and they make a primary commit without its standbys, which quorum commit does not allow.
-const OMITTED: [&str; 3] = [" --vip 10.0.0.100/24", " --replication quorum", " --keep-wal"];
+/// The options of the quick start that a cluster without a virtual address and without quorum commit omits. Its hosts can use
+/// different ports, and its primary can commit without the standbys.
+const OPTIONAL: [&str; 3] = [" --vip 10.0.0.100/24", " --replication quorum", " --keep-wal"];
 const WRITES: &str = "runuser -u postgres -- psql -d 'host=10.0.0.1,10.0.0.2,10.0.0.3 port=5433,5432,5432 \
                   user=pgfo dbname=postgres passfile=/etc/pgfo/pgpass target_session_attrs=read-write connect_timeout=2' -c 'select 1'";
 
@@ -35,15 +35,15 @@ fn steps() -> Vec<(Vec<&'static str>, Vec<&'static str>)> {
     steps
 }
 
-/// Runs the commands of the quick start.
-fn set_up(hosts: &Hosts) {
+/// Runs the commands of the quick start without the options in `omitted`, and waits until the cluster is healthy.
+fn set_up(hosts: &Hosts, omitted: &[&str]) {
     for (on, blocks) in steps() {
         for host in on {
             let block = match hosts.layout(host) {
                 Layout::Debian => blocks[0],
                 Layout::Rpm => blocks[blocks.len() - 1],
             };
-            let block = OMITTED.iter().fold(block.to_owned(), |block, option| block.replace(option, ""));
+            let block = omitted.iter().fold(block.to_owned(), |block, option| block.replace(option, ""));
             for line in block.lines() {
                 // `pgfo init` asks on a terminal for confirmation, whether to accept configuration changes, whether to serve HTTP,
                 // and whether to use quorum commit.
@@ -61,6 +61,9 @@ fn set_up(hosts: &Hosts) {
                 }
             }
         }
+    }
+    for host in MADE {
+        hosts.await_run(host, "healthy", "pgfo status", HEALTHY_WITHIN);
     }
 }
 
@@ -115,10 +118,7 @@ fn journal(hosts: &Hosts, host: &str) -> Vec<(u8, String)> {
 /// difference, and returns the observations. `spare` lists the hosts that join later.
 pub(crate) fn set_up_and_fail_over(hosts: &mut Hosts, spare: &[&str]) -> Observed {
     make_untidy(hosts, ("node1", 15), &[&["node2"], spare].concat());
-    set_up(hosts);
-    for host in MADE {
-        hosts.await_run(host, "healthy", "pgfo status", HEALTHY_WITHIN);
-    }
+    set_up(hosts, &OPTIONAL);
     // The units that have nothing to do have neither failed nor restarted.
     for (host, unit) in [("node2", "pgfo-vip"), ("witness1", "pgfo-guard")] {
         let ended = format!(
@@ -147,18 +147,63 @@ pub(crate) fn set_up_and_fail_over(hosts: &mut Hosts, spare: &[&str]) -> Observe
     observed
 }
 
-#[test]
-fn the_quick_start_leads_to_a_cluster_that_fails_over_and_switches_back() {
-    if !hosts::possible() {
-        return;
-    }
+fn boot_both_layouts() -> Hosts {
     let dir = tempfile::tempdir().unwrap();
     let [deb, rpm] = [Layout::Debian, Layout::Rpm].map(|layout| layout.package(dir.path(), None));
-    let mut hosts = Hosts::boot_layouts(&[
+    Hosts::boot_layouts(&[
         ("node1", Layout::Debian, &deb),
         ("node2", Layout::Rpm, &rpm),
         ("witness1", Layout::Debian, &deb),
-    ]);
+    ])
+}
+
+#[test]
+fn the_readme_has_the_commands_of_the_quick_start() {
+    let prompts = include_str!("../../README.md").lines().filter_map(|line| line.split_once("# "));
+    let shown: Vec<_> =
+        prompts.filter(|(host, _)| MADE.contains(host)).map(|(host, line)| (host, line.trim())).collect();
+    let run = steps().into_iter().flat_map(|(on, blocks)| blocks[0].lines().map(move |line| (on[0], line)));
+    let run: Vec<_> = run.filter(|(_, line)| line.starts_with("pgfo ") && *line != "pgfo status").collect();
+    assert_eq!(shown, run);
+}
+
+#[test]
+fn the_quick_start_leads_to_a_cluster_that_fails_over_and_switches_back() {
+    let mut hosts = boot_both_layouts();
+    make_untidy(&hosts, ("node1", 15), &["node2"]);
+    // The quick start requires the same port on both hosts.
+    let (directory, unit) = (Layout::Rpm.config_directory(), Layout::Rpm.unit());
+    hosts.run(
+        "node2",
+        &format!("echo 'port = 5433' >> {directory}/postgresql.conf; systemctl restart {unit}"),
+    );
+    set_up(&hosts, &[]);
+    hosts.sql("node1", "create table orders (server text); grant all on orders to app").unwrap();
+    let client = "timeout 10 psql -XAtq 'host=10.0.0.100 port=5433 user=app password=app dbname=postgres connect_timeout=2' -c";
+    let commit_on = |hosts: &Hosts, host: &str| {
+        let insert = format!("{client} \"insert into orders values ('{host}')\"");
+        hosts.await_run("witness1", "committing through the virtual address", &insert, HEALTHY_WITHIN);
+        hosts.run(host, "ip address | grep -F 10.0.0.100/");
+    };
+    commit_on(&hosts, "node1");
+
+    hosts.kill("node1");
+    commit_on(&hosts, "node2");
+    hosts.boot_one("node1");
+    for host in MADE {
+        hosts.await_run(host, "healthy after a host was lost", "pgfo status", HEALTHY_WITHIN);
+    }
+    hosts.run("node1", "pgfo switchover --to node1");
+    let kept =
+        format!("{client} 'select distinct server from orders order by 1' | xargs | grep -x 'node1 node2'");
+    hosts.await_run("witness1", "reading every commit", &kept, HEALTHY_WITHIN);
+    commit_on(&hosts, "node1");
+    hosts.await_run("node1", "healthy after the switchover", "pgfo status", HEALTHY_WITHIN);
+}
+
+#[test]
+fn an_asynchronous_cluster_with_different_ports_fails_over_and_switches_back() {
+    let mut hosts = boot_both_layouts();
     let observed = set_up_and_fail_over(&mut hosts, &[]);
     hosts.run("node1", "pgfo switchover --to node1");
     hosts.await_run("node1", "healthy after the switchover", "pgfo status", HEALTHY_WITHIN);
@@ -168,9 +213,6 @@ fn the_quick_start_leads_to_a_cluster_that_fails_over_and_switches_back() {
 #[test]
 #[ignore = "takes ten minutes: run `make test-long`"]
 fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
-    if !hosts::possible() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let [deb, rpm] = [Layout::Debian, Layout::Rpm].map(|layout| layout.package(dir.path(), None));
     let mut hosts = Hosts::boot_layouts(&[

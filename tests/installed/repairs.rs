@@ -1,7 +1,6 @@
 //! pgfo's own roles after a hardening script, a restored dump, and a change of the password that the next primary has missed.
 
 use crate::containers::Containers;
-use crate::hosts;
 use crate::supervisor::{ALL, start_all};
 use std::fs;
 
@@ -52,9 +51,6 @@ fn await_status(containers: &Containers, name: &str, all: &[&str]) {
 
 #[test]
 fn the_roles_are_repaired_and_no_password_is_set_back() {
-    if !hosts::possible() {
-        return;
-    }
     let mut containers = Containers::new("node1,node2", "witness");
     fs::write(containers.path("scripts/2.sql"), format!("\\connect postgres\n{HARDENING}")).unwrap();
     start_all(&mut containers, [1, 2, 3]);
@@ -138,9 +134,6 @@ fn the_roles_are_repaired_and_no_password_is_set_back() {
 #[test]
 #[ignore = "takes long: run `make test-long`"]
 fn another_superuser_repairs_the_local_role_without_a_primary() {
-    if !hosts::possible() {
-        return;
-    }
     let mut containers = Containers::new("node1", "");
     containers.start("node1", 1);
     let client = containers.client();

@@ -9,9 +9,6 @@ use std::path::PathBuf;
 #[test]
 #[ignore = "needs an earlier release: run `make upgrade-test`"]
 fn an_existing_cluster_is_hardened_while_it_runs() {
-    if !hosts::possible() {
-        return;
-    }
     let (dir, old) = (tempfile::tempdir().unwrap(), std::env::var("PGFO_OLD_PACKAGE").unwrap());
     let hosts = Hosts::boot(&["node1", "node2", "witness1", "node4"], old.as_ref());
     for host in MADE {
@@ -53,9 +50,6 @@ fn an_existing_cluster_is_hardened_while_it_runs() {
 #[test]
 #[ignore = "needs an earlier release: run `make upgrade-test`"]
 fn both_packages_are_upgraded_while_clients_write() {
-    if !hosts::possible() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let [deb, rpm] =
         ["PGFO_OLD_PACKAGE", "PGFO_OLD_RPM"].map(|name| PathBuf::from(std::env::var(name).unwrap()));

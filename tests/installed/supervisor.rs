@@ -1,7 +1,6 @@
 //! `pgfo supervise` as the first process of a container.
 
 use crate::containers::Containers;
-use crate::hosts;
 use rustix::process::Signal;
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -30,9 +29,6 @@ fn show(containers: &Containers, container: &str, setting: &str) -> String {
 
 #[test]
 fn members_are_stopped_killed_and_moved_without_a_lost_commit() {
-    if !hosts::possible() {
-        return;
-    }
     let mut containers = Containers::new("node1,node2", "witness");
     start_all(&mut containers, [1, 2, 3]);
     let (primary, term) = containers.await_ready(&ALL);
@@ -105,9 +101,6 @@ fn members_are_stopped_killed_and_moved_without_a_lost_commit() {
 
 #[test]
 fn an_empty_volume_never_leads_to_a_second_cluster() {
-    if !hosts::possible() {
-        return;
-    }
     let mut containers = Containers::new("node1,node2", "witness");
     containers.start("node1", 1);
     containers.start("node2", 2);
@@ -148,9 +141,6 @@ fn an_empty_volume_never_leads_to_a_second_cluster() {
 
 #[test]
 fn a_volume_has_one_postmaster_and_one_member() {
-    if !hosts::possible() {
-        return;
-    }
     let mut containers = Containers::new("node1", "");
     // A process manager starts the supervisor again after it was killed.
     let manager =
@@ -229,9 +219,6 @@ fn a_volume_has_one_postmaster_and_one_member() {
 
 #[test]
 fn a_base_backup_becomes_a_new_cluster() {
-    if !hosts::possible() {
-        return;
-    }
     let mut containers = Containers::new("node1", "");
     fs::create_dir(containers.path("backup")).unwrap();
     fs::set_permissions(containers.path("backup"), fs::Permissions::from_mode(0o777)).unwrap();
@@ -294,9 +281,6 @@ fn a_base_backup_becomes_a_new_cluster() {
 #[test]
 #[ignore = "takes long: run `make test-long`"]
 fn members_are_added_removed_and_added_again() {
-    if !hosts::possible() {
-        return;
-    }
     let mut containers = Containers::new("node1,node2", "witness");
     start_all(&mut containers, [1, 2, 3]);
     containers.await_ready(&ALL);
@@ -334,9 +318,6 @@ fn members_are_added_removed_and_added_again() {
 
 #[test]
 fn the_variables_set_the_locations_and_who_confirms() {
-    if !hosts::possible() {
-        return;
-    }
     let mut containers = Containers::new("node1,node2", "witness");
     containers.variables.insert("PGFO_CONFIRM", "other-location".to_owned());
     for (name, address, zone) in [("node1", 1, "eastus-1"), ("node2", 2, "0"), ("witness", 3, "c")] {

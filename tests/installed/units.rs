@@ -1,6 +1,6 @@
 //! The systemd units that start PostgreSQL, and the guard's drop-in for them.
 
-use crate::hosts::{self, Hosts, package};
+use crate::hosts::{Hosts, package};
 use crate::support::{CONFIG, carry, invite, refused};
 use std::time::Duration;
 
@@ -18,9 +18,6 @@ fn unit_file(hosts: &Hosts, host: &str, name: &str, text: &str) {
 #[test]
 #[ignore = "takes minutes: run `make test-long`"]
 fn every_unit_that_starts_postgresql_runs_the_guard_or_is_reported() {
-    if !hosts::possible() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let hosts = Hosts::boot(&["node1", "node2"], &package(dir.path(), None));
     hosts.run(
@@ -102,9 +99,6 @@ fn every_unit_that_starts_postgresql_runs_the_guard_or_is_reported() {
 
 #[test]
 fn a_kernel_without_pidfds_is_refused_before_anything_changes() {
-    if !hosts::possible() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let hosts = Hosts::boot(&["node1", "node2"], &package(dir.path(), None));
     hosts.run_on_each(&["node1", "node2"], "dpkg -i pgfo_*.deb");

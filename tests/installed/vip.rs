@@ -1,6 +1,6 @@
 //! The virtual address on hosts with systemd: its unit, its checks, failovers, a partition, pauses and reloads.
 
-use crate::hosts::{self, Hosts, package};
+use crate::hosts::{Hosts, package};
 use crate::support::{CONFIG, HEALTHY_WITHIN, invite, invite_witness, postmaster, refused};
 
 const VIP: &str = "10.0.0.100";
@@ -60,9 +60,6 @@ fn set_up(hosts: &Hosts) {
 
 #[test]
 fn the_virtual_address_follows_the_lease() {
-    if !hosts::possible() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let mut hosts = Hosts::boot(&["node1", "node2", CLIENT], &package(dir.path(), None));
     set_up(&hosts);

@@ -74,9 +74,6 @@ impl Drop for Progress {
 #[test]
 #[ignore = "takes long: run `make test-long`"]
 fn no_acknowledged_row_and_no_reported_change_is_lost() {
-    if !crate::hosts::possible() {
-        return;
-    }
     let seed = std::env::var("PGFO_TEST_SEED").map_or(0, |seed| seed.parse().expect("PGFO_TEST_SEED"));
     let steps = std::env::var("PGFO_TEST_STEPS")
         .map_or_else(|_| draw(seed), |names| names.split(',').map(named).collect());
