@@ -313,3 +313,35 @@ fn there_is_one_program_to_install() {
         packages.iter().filter(|p| p["targets"].as_array().unwrap().iter().any(is_program)).collect();
     assert_eq!(with.iter().map(|p| p["name"].as_str().unwrap()).collect::<Vec<_>>(), ["pgfo"]);
 }
+
+/// The development dependencies enable these features, which must not reach the executable that `cargo build` makes.
+#[test]
+fn a_release_has_no_planted_bugs_and_no_fault_injection() {
+    let features = |edges: &str| {
+        let mut cargo = std::process::Command::new(env!("CARGO"));
+        cargo.args(["tree", "--frozen", "--format", "{f}", "--edges", edges]);
+        let output = cargo.current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let text = String::from_utf8(output.stdout).unwrap();
+        ["planted-bugs", "fault-injection"].map(|feature| text.contains(feature))
+    };
+    assert_eq!(features("normal,build,dev"), [true, true]);
+    assert_eq!(features("normal,build"), [false, false]);
+}
+
+/// `scripts/test` selects these tests by name, so one with another name would never run.
+#[test]
+fn a_test_that_needs_root_is_named_so() {
+    for path in files("src", ".rs").into_iter().chain(files("tests", ".rs")) {
+        let text = std::fs::read_to_string(&path).unwrap();
+        for (line, next) in text.lines().zip(text.lines().skip(1)) {
+            let needs_root = line.trim_start().starts_with("#[ignore = \"needs root");
+            assert_eq!(
+                needs_root,
+                next.trim_start().starts_with("fn as_root_"),
+                "{}: {next}",
+                path.display()
+            );
+        }
+    }
+}

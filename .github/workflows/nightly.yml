@@ -13,7 +13,7 @@ jobs:
   long-tests:
     uses: ./.github/workflows/debian.yml
     with:
-      command: PGFO_TEST_SEED=${{ github.run_number }} PGFO_TEST_PROFILE=ci make setup test-long
+      command: PGFO_TEST_SEED=${{ github.run_number }} make setup test-long
       # A failed test keeps the logs of its hosts there.
       artifact: tmp
 

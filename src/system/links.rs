@@ -115,10 +115,8 @@ mod tests {
     use std::os::unix::fs::{chown, lchown, symlink};
 
     #[test]
-    fn root_follows_the_link_of_a_user_only_to_the_files_of_that_user() {
-        if !rustix::process::geteuid().is_root() {
-            return;
-        }
+    #[ignore = "needs root: run `make verify`"]
+    fn as_root_the_link_of_a_user_leads_only_to_the_files_of_that_user() {
         let dir = tempfile::tempdir().unwrap();
         let (roots, users) = (dir.path().join("root"), dir.path().join("user"));
         for (place, owner) in [(&roots, 0), (&users, 4321)] {

@@ -228,9 +228,7 @@ fn await_no_marks(cluster: &Cluster, node: &Node) {
 /// The power cut takes the last extensions of the lease from the event log, and the guard's record of its deadline too.
 #[test]
 fn a_primary_that_loses_power_after_its_daemon_has_stalled_rejoins_by_itself() {
-    if let Err(why) = check_hosts(&SandboxOptions::default()) {
-        return eprintln!("skipped: {why}");
-    }
+    check_hosts(&SandboxOptions::default()).unwrap();
     let toml = "[rejoin]\nmode = \"rewind\"\nloss_span_max = \"1h\"";
     let builder = support::cluster_with_daemons().data(2).witness(1).own_hosts().small_wal_segments();
     let cluster = healthy(builder.toml(toml).setting("wal_keep_size = 64MB"));
@@ -262,10 +260,7 @@ fn a_daemon_without_a_priority_gets_ahead_of_an_overloaded_instance() {
     };
     let before = nice(first);
     let mut sessions: Vec<_> = (0..24).map(|_| first.session().unwrap()).collect();
-    let _limit = match ControlGroup::new(Limit::Cpu(40)) {
-        Ok(group) => group.confine(first).unwrap(),
-        Err(why) => return eprintln!("skipped: {why}"),
-    };
+    let _limit = ControlGroup::new(Limit::Cpu(40)).unwrap().confine(first).unwrap();
     let busy = "DO $$ BEGIN WHILE clock_timestamp() < now() + '6 s' LOOP END LOOP; END $$";
     std::thread::scope(|scope| {
         for session in &mut sessions {

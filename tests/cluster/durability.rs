@@ -1,7 +1,5 @@
 //! Short runs of `pgfo bench durability`, which normally injects a hundred faults.
 
-use crate::support;
-
 use serde_json::Value;
 use std::process::{Command, Stdio};
 
@@ -28,24 +26,18 @@ fn run(options: &str) -> Value {
 
 #[test]
 fn quorum_commit_loses_nothing_in_two_faults_at_a_time() {
-    if support::networks_possible() {
-        let found = run("--layout witness --faults 2 --only isolated,power-cut");
-        assert!(found["faults"] == 2 && found["lost"] == 0 && found["disappeared"] == 0, "{found}");
-        assert!(found["unknown"].as_u64() > Some(0), "clients kept writing to the isolated primary: {found}");
-        let isolated = &found["rounds"][0];
-        assert!(isolated["faults"][0]["bounded"] == true && found["bound_ms"] == 45_000, "{found}");
-        assert!(found["longest_outage_ms"].as_u64() > Some(1_000), "the lease had to expire: {found}");
-        assert_eq!(isolated["faults"][1]["what"], "power cut");
-        let mounts_disks =
-            Command::new("losetup").arg("--find").output().is_ok_and(|free| free.status.success());
-        assert_eq!(found["disks_lose_writes"], mounts_disks, "{found}");
-    }
+    let found = run("--layout witness --faults 2 --only isolated,power-cut");
+    assert!(found["faults"] == 2 && found["lost"] == 0 && found["disappeared"] == 0, "{found}");
+    assert!(found["unknown"].as_u64() > Some(0), "clients kept writing to the isolated primary: {found}");
+    let isolated = &found["rounds"][0];
+    assert!(isolated["faults"][0]["bounded"] == true && found["bound_ms"] == 45_000, "{found}");
+    assert!(found["longest_outage_ms"].as_u64() > Some(1_000), "the lease had to expire: {found}");
+    assert_eq!(isolated["faults"][1]["what"], "power cut");
+    assert_eq!(found["disks_lose_writes"], true, "{found}");
 }
 
 #[test]
 fn the_check_finds_what_asynchronous_replication_loses() {
-    if support::networks_possible() {
-        let found = run("--layout witness --faults 1 --replication asynchronous");
-        assert!(found["lost"].as_u64() > Some(0) && found["disappeared"].as_u64() > Some(0), "{found}");
-    }
+    let found = run("--layout witness --faults 1 --replication asynchronous");
+    assert!(found["lost"].as_u64() > Some(0) && found["disappeared"].as_u64() > Some(0), "{found}");
 }

@@ -103,9 +103,6 @@ fn a_host_that_stalled_is_named() {
 /// Writes to the isolated primary are lost, so they do not count as service.
 #[test]
 fn a_primary_that_was_cut_off_is_named_and_knows_what_it_does_not_know() {
-    if !support::networks_possible() {
-        return;
-    }
     let cluster = healthy(support::quick_cluster().data(3).networks());
     let old = cluster.node("node1");
     let client = writing(&cluster);
@@ -145,9 +142,6 @@ fn a_primary_that_was_cut_off_is_named_and_knows_what_it_does_not_know() {
 /// With fencing off, an isolated former primary keeps accepting writes. The report shows this split brain first.
 #[test]
 fn two_primaries_are_the_first_thing_on_the_page() {
-    if !support::networks_possible() {
-        return;
-    }
     let off = "[fencing]\nmode = \"off\"\n";
     let cluster = support::cluster_with_daemons().data(3).networks().toml(off).build().unwrap();
     let old = cluster.wait_primary(None, within(40)).unwrap();

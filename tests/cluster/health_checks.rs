@@ -114,9 +114,6 @@ fn two_primaries_are_replaced(cluster: &Cluster) {
 
 #[test]
 fn no_two_members_pass_the_check_for_the_primary_at_once() {
-    if !support::networks_possible() {
-        return;
-    }
     let cluster = &healthy(support::quick_cluster().data(3).networks().http());
     a_restart_of_the_daemon_keeps_a_standby_in_service(cluster, cluster.node("node2"));
     a_frozen_standby_is_no_replica(cluster, cluster.node("node3"));

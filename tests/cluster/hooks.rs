@@ -78,9 +78,6 @@ fn assert_documented(event: &Value, environment: &str) {
 
 #[test]
 fn hooks_and_events_follow_the_primary() {
-    if !support::networks_possible() {
-        return;
-    }
     let builder = support::quick_cluster().data(2).witness(1).networks().toml(HOOKS);
     let cluster =
         healthy(builder.daemon_environment("HOME", "{dir}").daemon_environment("API_TOKEN", "s3cret"));

@@ -69,9 +69,6 @@ fn boot(node: &Node) {
 #[test]
 #[ignore = "takes long: run `make test-long`"]
 fn the_guide_leads_through_a_swap_a_takeover_the_return_and_the_failback() {
-    if !support::networks_possible() {
-        return;
-    }
     let (cluster, _delay) = two_sites(STRICT);
     let (first, client) = (cluster.node("node1"), support::writing(&cluster));
     let moves = |line: &str| {
@@ -133,9 +130,6 @@ fn rejoin_plans(cluster: &Cluster, name: &str) -> Vec<Plan> {
 #[test]
 #[ignore = "takes long: run `make test-long`"]
 fn a_site_that_returns_behind_a_broken_link_serves_until_its_first_contact() {
-    if !support::networks_possible() {
-        return;
-    }
     let (cluster, _delay) = two_sites("");
     let primary = lose_site(&cluster);
     let mut session = primary.session().unwrap();

@@ -1,15 +1,10 @@
 //! A short run of `pgfo bench noise`, which normally compares eight disturbances of four lengths.
 
-use crate::support;
-
 use serde_json::Value;
 use std::process::Command;
 
 #[test]
 fn a_blip_is_compared_with_plain_postgresql() {
-    if !support::networks_possible() {
-        return;
-    }
     let mut command = Command::new(env!("CARGO_BIN_EXE_pgfo"));
     command.args("bench noise --json --disturbances all-links --lengths 1s --runs 1".split(' '));
     let output =

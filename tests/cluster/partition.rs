@@ -13,10 +13,8 @@ use support::{
     wait_member, within, writing,
 };
 
-/// Returns a healthy cluster, or `None` if the network tests are disabled.
-fn networked(data: u8, witness: u8) -> Option<Cluster> {
-    let build = || healthy(support::quick_cluster().data(data).witness(witness).networks());
-    support::networks_possible().then(build)
+fn networked(data: u8, witness: u8) -> Cluster {
+    healthy(support::quick_cluster().data(data).witness(witness).networks())
 }
 
 /// Waits until all `judges` report the same primary, which is not `old`, and that primary accepts writes.
@@ -100,9 +98,6 @@ fn an_isolated_primary_of_two_with_a_witness_is_fenced_and_replaced() {
 /// L14. The primary is resumed if no member could be elected, and killed as soon as it learns of a successor.
 #[test]
 fn a_suspended_primary_keeps_its_sessions_unless_it_was_replaced() {
-    if !support::networks_possible() {
-        return;
-    }
     let builder = support::cluster_with_daemons().toml("[fencing]\nsuspend_max = \"10m\"");
     let cluster = healthy(builder.data(2).witness(1).networks());
     let old = cluster.node("node1");
@@ -157,7 +152,7 @@ fn stays_primary(cluster: &Cluster) {
 /// with the witness's grant.
 #[test]
 fn a_cut_that_the_witness_does_not_see_is_no_failover() {
-    let Some(cluster) = networked(2, 1) else { return };
+    let cluster = networked(2, 1);
     let before = cluster.node("node1").status().unwrap();
     cluster.cut("node1", "node2").unwrap();
     stays_primary(&cluster);
@@ -173,7 +168,7 @@ fn a_cut_that_the_witness_does_not_see_is_no_failover() {
 /// An isolated standby does not disturb the cluster, neither during the isolation nor when it returns.
 #[test]
 fn an_isolated_standby_disturbs_no_member() {
-    let Some(cluster) = networked(3, 0) else { return };
+    let cluster = networked(3, 0);
     let before = cluster.node("node1").status().unwrap();
     cluster.isolate("node3").unwrap();
     stays_primary(&cluster);
@@ -187,7 +182,7 @@ fn an_isolated_standby_disturbs_no_member() {
 /// member that has all commits is promoted automatically. That member may be the former primary.
 #[test]
 fn a_network_that_falls_apart_and_heals_leaves_one_primary() {
-    let Some(cluster) = networked(3, 0) else { return };
+    let cluster = networked(3, 0);
     let client = writing(&cluster);
     never_two_primaries(&cluster, || {
         for node in ["node1", "node2", "node3"] {
@@ -212,7 +207,7 @@ fn a_network_that_falls_apart_and_heals_leaves_one_primary() {
 /// recovers without an operator.
 #[test]
 fn what_only_the_lonely_primary_has_survives_an_outage_of_the_whole_network() {
-    let Some(cluster) = networked(3, 0) else { return };
+    let cluster = networked(3, 0);
     let nodes = ["node1", "node2", "node3"];
     let client = writing(&cluster);
     never_two_primaries(&cluster, || {

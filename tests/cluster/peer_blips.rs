@@ -80,9 +80,6 @@ async fn resumed_after(case: u32) -> Duration {
 
 #[test]
 fn requests_are_answered_soon_after_a_blip_of_any_length() {
-    if !crate::support::networks_possible() {
-        return;
-    }
     let play = |case| {
         enter_own_network();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -7,7 +7,7 @@ use pgfo_lab::testbed::acts::{ACTS, Act, DemoOptions, run_acts};
 use std::process::Command;
 use std::sync::Arc;
 use support::watch_demo::Watcher;
-use support::{finish, healthy, networks_possible, postgres, within, writing};
+use support::{finish, healthy, postgres, within, writing};
 
 /// Runs acts of the demo, then isolates a primary and checks that it is fenced.
 fn takes_over(major: u32, acts: &[Act]) {
@@ -29,9 +29,6 @@ fn takes_over(major: u32, acts: &[Act]) {
         assert_eq!(awaited_lease, act.fault == "node_killed", "{reported}");
     }
 
-    if !networks_possible() {
-        return;
-    }
     let sandbox = SandboxOptions { postgres_bin: options.postgres_bin, ..SandboxOptions::default() };
     let cluster = healthy(support::cluster_with_daemons().sandbox(sandbox).data(3).networks());
     let client = writing(&cluster);

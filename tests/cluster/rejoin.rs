@@ -10,41 +10,8 @@ use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::Duration;
+use support::rejoin::{ask_kept, leave_behind, past_the_fork, rejoin, said};
 use support::{finish, healthy, wait_followed, within};
-
-/// Makes node1 write WAL that no standby receives, and then kills it. Returns the new primary.
-pub(crate) fn past_the_fork<'a>(cluster: &'a Cluster, lost: &str) -> &'a Node {
-    let standbys: Vec<&Node> = cluster.data_nodes().filter(|node| node.name() != "node1").collect();
-    leave_behind(cluster, &standbys, cluster.node("node1"), lost)
-}
-
-/// Does the same for any primary `old` and its standbys.
-fn leave_behind<'a>(cluster: &'a Cluster, standbys: &[&Node], old: &Node, lost: &str) -> &'a Node {
-    for standby in standbys {
-        standby.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
-        standby.query("SELECT pg_reload_conf()").unwrap();
-    }
-    cluster.wait_streaming(old, 0, within(10)).unwrap();
-    old.query(lost).unwrap();
-    old.kill_postmaster().unwrap();
-    cluster.wait_primary(Some(old.name()), within(20)).unwrap()
-}
-
-/// Runs `pgfo rejoin --json` on a member; returns its exit code and what it printed.
-pub(crate) fn rejoin(node: &Node, more: &[&str]) -> (i32, Vec<Value>) {
-    let config = node.config_file();
-    let arguments = ["rejoin", "--json", "--config", &config.to_string_lossy()];
-    let arguments: Vec<&str> = arguments.iter().chain(more).copied().collect();
-    let output = node.pgfo(&arguments, Duration::from_secs(90)).unwrap();
-    let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    println!("{text}");
-    let lines = text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
-    (output.status.code().unwrap_or(-1), lines)
-}
-
-pub(crate) fn said<'l>(lines: &'l [Value], key: &str) -> &'l Value {
-    lines.iter().rev().find_map(|line| line.get(key)).unwrap_or_else(|| panic!("no {key} in {lines:?}"))
-}
 
 /// Suspends the checkpointer and returns its process ID. A rewind does not start until the primary has written a checkpoint.
 fn hold_rewinds(primary: &Node) -> u32 {
@@ -61,52 +28,6 @@ fn await_held(cluster: &Cluster, asked: &Node, name: &str) -> Result<(), String>
         if member["rejoin"]["step"] == "checkpoint" { Ok(()) } else { Err(member.to_string()) }
     });
     seen.map_err(|why| why.to_string())
-}
-
-/// Opens the data that a rejoin saved, using the commands from its result, and runs a query there.
-pub(crate) fn ask_kept(cluster: &Cluster, result: &Value, sql: &str) -> String {
-    let (open, kept) = (result["open_by"].as_str().unwrap(), result["kept"].as_str().unwrap());
-    let bin = cluster.sandbox().postgres().dir().display().to_string();
-    let script = format!("{open} -Atc '{sql}'; exec {bin}/pg_ctl stop -s -D {kept}/data");
-    let mut shell = std::process::Command::new("/bin/sh");
-    let asked = cluster.sandbox().user().apply(shell.arg("-c").arg(script)).output().unwrap();
-    let text = String::from_utf8_lossy(&asked.stdout).into_owned();
-    println!("{text}{}", String::from_utf8_lossy(&asked.stderr));
-    text.lines().last().unwrap_or_default().to_owned()
-}
-
-/// A rejoin reports the lost rows by table, and keeps a readable copy of the old data next to the data directory. The member
-/// then streams again. The role needs only the documented privileges.
-#[test]
-fn an_old_primary_rejoins_and_says_what_is_lost() {
-    let builder = support::quick_cluster().data(2).witness(1);
-    let cluster = healthy(builder.toml("[rejoin]\nkeep = \"copy\"\n"));
-    let old = cluster.node("node1");
-    support::least_privilege(old);
-    old.query("CREATE TABLE kept (id int)").unwrap();
-    let (code, lines) = rejoin(old, &[]);
-    assert_eq!((code, &said(&lines, "result")["why"]), (5, &"node1 is the primary".into()), "{lines:?}");
-    support::wait_received(&cluster, old, cluster.node("node2"));
-    let lost =
-        "CREATE TABLE lost (id int); INSERT INTO lost VALUES (1), (2), (3); INSERT INTO kept VALUES (4)";
-    let primary = past_the_fork(&cluster, lost);
-    let (code, lines) = rejoin(old, &["--dry-run"]);
-    assert_eq!((code, &said(&lines, "plan")["method"]), (0, &"rewind".into()), "{lines:?}");
-    let (code, lines) = rejoin(old, &[]);
-    assert_eq!(code, 0, "{lines:?}");
-    let result = said(&lines, "result");
-    assert_eq!(result["streams"], true);
-    let tables = result["loss"]["tables"].as_array().unwrap();
-    let rows: Vec<_> =
-        tables.iter().map(|t| (t["name"].as_str().unwrap(), t["inserted"].as_u64().unwrap())).collect();
-    assert_eq!(rows, [("public.kept", 1), ("public.lost", 3)]);
-    wait_followed(&cluster, primary, &["node1"], within(20));
-    assert_eq!(old.query_one("SELECT count(*) FROM kept").unwrap(), "0");
-    assert_eq!(ask_kept(&cluster, result, "SELECT string_agg(id::text, NULL) FROM lost"), "123");
-    cluster.wait_healthy(within(40)).unwrap();
-    let (code, lines) = rejoin(old, &[]);
-    assert_eq!((code, &said(&lines, "plan")["method"]), (0, &"nothing".into()), "{lines:?}");
-    finish(&cluster);
 }
 
 /// With the operator's own `synchronous_standby_names`, commits on the new primary wait for the former one and take every
@@ -135,20 +56,6 @@ fn a_rejoin_ends_a_wait_that_has_taken_every_connection() {
     assert_eq!((code, &said(&lines, "plan")["method"]), (0, &"rewind".into()), "{lines:?}");
     cluster.wait_until("the wait to end", within(20), || commits_wait(false)).unwrap();
     drop(clients);
-    finish(&cluster);
-}
-
-/// If the configuration allows it, the former primary rejoins automatically after a failover.
-#[test]
-fn an_old_primary_rejoins_by_itself_where_it_may() {
-    let builder = support::quick_cluster().data(2).witness(1).toml("[rejoin]\nmode = \"rewind\"\n");
-    let cluster = healthy(builder);
-    let old = cluster.node("node1");
-    let mark = old.log_mark();
-    let primary = past_the_fork(&cluster, "CREATE TABLE lost AS SELECT 1");
-    wait_followed(&cluster, primary, &["node1"], within(60));
-    support::await_said(&cluster, old, mark, "node1 rejoined and is streaming");
-    cluster.wait_healthy(within(40)).unwrap();
     finish(&cluster);
 }
 

@@ -1,8 +1,9 @@
 //! Rejoins with unusual layouts: mount points, server logs in the data directory, read-only files, and a source that loses its
 //! WAL.
 
-use crate::rejoin::{killed_at, past_the_fork, rejoin, said};
+use crate::rejoin::killed_at;
 use crate::support;
+use crate::support::rejoin::{ask_kept, past_the_fork, rejoin, said};
 
 use pgfo_lab::testbed::{Cluster, Node, StopMode};
 use std::fs;
@@ -56,10 +57,6 @@ fn refusal(node: &Node) -> String {
 
 #[test]
 fn mount_points_and_logs_stay_where_they_are_through_a_rewind_and_a_rebuild() {
-    // Mounting needs the same privileges as a network namespace.
-    if !support::networks_possible() {
-        return;
-    }
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
     let old = cluster.node("node1");
     old.query("ALTER SYSTEM SET log_directory = 'pg_wal/log'").unwrap();
@@ -121,7 +118,7 @@ fn a_resumed_rewind_whose_wal_is_gone_is_refused_and_a_rebuild_keeps_the_copy() 
     let (code, lines) = rejoin(old, &["--rebuild"]);
     assert_eq!(code, 0, "{lines:?}");
     wait_followed(&cluster, primary, &["node1"], within(20));
-    assert_eq!(crate::rejoin::ask_kept(&cluster, said(&lines, "result"), "SELECT count(*) FROM lost"), "1");
+    assert_eq!(ask_kept(&cluster, said(&lines, "result"), "SELECT count(*) FROM lost"), "1");
     finish(&cluster);
 }
 

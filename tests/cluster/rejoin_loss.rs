@@ -1,7 +1,7 @@
 //! R4 and R5 on real servers: an automatic rejoin discards only a bounded loss, and every loss is shown until it is acknowledged.
 
-use crate::rejoin::{ask_kept, past_the_fork, rejoin, said};
 use crate::support;
+use crate::support::rejoin::{ask_kept, past_the_fork, rejoin, said};
 
 use pgfo_lab::testbed::{Cluster, Node, StopMode};
 use serde_json::{Value, json};

@@ -1,7 +1,8 @@
 //! A copy of the primary does not inherit its divergence mark, and a resumed rejoin keeps the mark of other data.
 
-use crate::rejoin::{killed_at, rejoin};
+use crate::rejoin::killed_at;
 use crate::support;
+use crate::support::rejoin::rejoin;
 
 use pgfo_config::Config;
 use pgfo_lab::testbed::{Node, StopMode};

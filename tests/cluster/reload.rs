@@ -5,7 +5,7 @@ use crate::support;
 
 use pgfo_lab::testbed::Signal;
 use serde_json::Value;
-use support::{await_said, finish, healthy, networks_possible, pgfo, signal, within};
+use support::{await_said, finish, healthy, pgfo, signal, within};
 
 const TIMINGS_MAY_DIFFER: &str = "[config]\nmay_differ = [\"escalation.*\", \"heartbeat.*\"]";
 
@@ -153,9 +153,6 @@ fn commands_change_the_preset_and_the_mode_of_the_running_cluster() {
 #[test]
 fn a_certificate_is_renewed_with_and_without_a_reload() {
     // Only these clusters have certificates.
-    if !networks_possible() {
-        return;
-    }
     let cluster = healthy(support::cluster_with_daemons().data(1).witness(2).networks());
     let node = cluster.node("node1");
     let (authority, tls) = (node.dir().parent().unwrap().join("authority"), node.dir().join("tls"));

@@ -2,7 +2,7 @@
 
 use crate::support::http;
 use pgfo_lab::testbed::vip::{CLIENT, VIP_V4, VIP_V6, VipNetwork};
-use pgfo_lab::testbed::{Cluster, Deadline, SHARED_PORT, Session, application, networks_possible, takeover};
+use pgfo_lab::testbed::{Cluster, Deadline, SHARED_PORT, Session, application, takeover};
 use pgfo_log::analysis::incidents::{Page, Why, gather, incidents};
 use std::io::{ErrorKind, Read as _};
 use std::net::{SocketAddr, TcpStream};
@@ -10,20 +10,8 @@ use std::time::Duration;
 
 const ADDRESS: &str = "fd77::200";
 
-fn has_networks() -> bool {
-    let is_possible = networks_possible();
-    assert!(
-        is_possible || std::env::var_os("PGFO_WITHOUT_NETWORKS").is_some(),
-        "run as root, or set PGFO_WITHOUT_NETWORKS=1"
-    );
-    is_possible
-}
-
 #[test]
 fn an_ipv6_address_moves_at_once_and_its_former_holder_refuses_clients() {
-    if !has_networks() {
-        return;
-    }
     let cluster = Cluster::builder().pgfo(env!("CARGO_BIN_EXE_pgfo")).vip(VIP_V6).http().build().unwrap();
     let network = VipNetwork::start(&cluster).unwrap();
     let ip = |host: &str, arguments: &str| network.ip(host, arguments).unwrap();
@@ -97,9 +85,6 @@ fn an_ipv6_address_moves_at_once_and_its_former_holder_refuses_clients() {
 
 #[test]
 fn the_next_holder_resets_the_idle_connections_to_a_lost_host() {
-    if !has_networks() {
-        return;
-    }
     for vip in [VIP_V4, VIP_V6] {
         let address = vip.split_once('/').unwrap().0;
         let builder = crate::support::cluster_with_daemons().data(2).witness(1).vip(vip);
@@ -132,9 +117,6 @@ fn the_next_holder_resets_the_idle_connections_to_a_lost_host() {
 /// G6. The members' own network works throughout.
 #[test]
 fn a_primary_whose_interface_fails_switches_over_to_a_standby_that_clients_can_reach() {
-    if !has_networks() {
-        return;
-    }
     let cluster = Cluster::builder().pgfo(env!("CARGO_BIN_EXE_pgfo")).vip(VIP_V4).build().unwrap();
     let network = VipNetwork::start(&cluster).unwrap();
     let ip = |host: &str, arguments: &str| network.ip(host, arguments).unwrap();

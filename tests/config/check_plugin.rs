@@ -71,11 +71,8 @@ fn planned_work_on_the_only_standby_exceeds_no_threshold() {
 }
 
 #[test]
-fn a_socket_in_a_directory_of_another_user_is_not_asked() {
-    // Only root can give a directory away.
-    if !rustix::process::geteuid().is_root() {
-        return;
-    }
+#[ignore = "needs root: run `make verify`"]
+fn as_root_a_socket_in_a_directory_of_another_user_is_not_asked() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o1777)).unwrap();
     let directory = dir.path().join("db-check");

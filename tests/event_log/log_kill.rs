@@ -17,8 +17,9 @@ const PACK_OFTEN: PackOptions =
 /// Not a test of its own: the process that the tests below start and kill. It prints each record
 /// that was acknowledged.
 #[test]
+#[ignore = "run by the tests that kill it"]
 fn child_that_appends_until_killed() {
-    let Ok(dir) = std::env::var(CHILD_DIR) else { return };
+    let dir = std::env::var(CHILD_DIR).unwrap();
     let opened = open_with(Path::new(&dir), PACK_OFTEN);
     let mut out = std::io::stdout();
     writeln!(out, "open {}", opened.last.map_or(0, |(seq, _)| seq.0)).unwrap();
@@ -42,6 +43,7 @@ struct Appender {
 impl Appender {
     fn start(dir: &Path) -> Self {
         let mut child = Command::new(std::env::current_exe().unwrap())
+            .arg("--ignored")
             .args(["--exact", "log_kill::child_that_appends_until_killed", "--nocapture", "--test-threads=1"])
             .env(CHILD_DIR, dir)
             .stdout(Stdio::piped())
@@ -160,7 +162,8 @@ impl Drop for SmallDisk {
 }
 
 #[test]
-fn a_full_disk_stalls_the_log_and_nothing_is_lost() {
+#[ignore = "needs root: run `make verify`"]
+fn as_root_a_full_disk_stalls_the_log_and_nothing_is_lost() {
     let disk = SmallDisk::mount("12m");
     let dir = disk.path().join("log");
     let mut opened = open_with(&dir, PACK_OFTEN);
@@ -216,7 +219,8 @@ fn a_full_disk_stalls_the_log_and_nothing_is_lost() {
 
 /// A daemon that crashed must be back within its lease, and one that is told to end must end, whatever filled the disk.
 #[test]
-fn a_log_with_ballast_begins_and_ends_on_a_full_disk() {
+#[ignore = "needs root: run `make verify`"]
+fn as_root_a_log_with_ballast_begins_and_ends_on_a_full_disk() {
     let disk = SmallDisk::mount("24m");
     let dir = disk.path().join("log");
     let log = open(&dir).log;
@@ -255,7 +259,8 @@ fn a_log_with_ballast_begins_and_ends_on_a_full_disk() {
 }
 
 #[test]
-fn a_log_on_a_full_disk_can_be_closed_and_says_what_is_missing() {
+#[ignore = "needs root: run `make verify`"]
+fn as_root_a_log_on_a_full_disk_can_be_closed_and_says_what_is_missing() {
     let disk = SmallDisk::mount("8m");
     let dir = disk.path().join("log");
     let opened = open(&dir);

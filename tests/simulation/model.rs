@@ -260,7 +260,6 @@ fn what_is_left_out_of_a_state_is_noticed() {
     }
 }
 
-#[cfg(feature = "planted-bugs")]
 mod planted {
     use super::*;
     use model_support::planted::{Case, cases};

@@ -330,7 +330,6 @@ fn a_reader_that_has_seen_enough_is_no_error() {
     }
 }
 
-#[cfg(feature = "planted-bugs")]
 #[test]
 fn one_scenario_is_rehearsed_with_a_planted_bug() {
     let seed = ["simulate", "--plant", "WritesWithoutLease", "--seed", "0"];

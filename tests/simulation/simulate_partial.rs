@@ -80,7 +80,7 @@ fn an_asynchronous_standby_wins_with_the_position_that_it_can_replay() {
     let scenario = lasting(with_witness(), ASYNCHRONOUS, damage_then_loss());
     play(&scenario, |_, world| assert!(commits(world, B)));
     let planted = Scenario { planted: Some(Plant::ReceivedCountsAsReplayed), ..scenario };
-    assert_eq!(run(&planted).broken.map(|it| it.id), pgfo_core::PLANTS_BUILT_IN.then_some("E18"));
+    assert_eq!(run(&planted).broken.map(|it| it.id), Some("E18"));
 }
 
 #[test]

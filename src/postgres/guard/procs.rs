@@ -361,7 +361,8 @@ mod tests {
 
     /// A PostgreSQL instance in another container, with the same user and the same path.
     #[test]
-    fn the_same_path_among_other_mounts_is_another_directory() {
+    #[ignore = "needs root: run `make verify`"]
+    fn as_root_the_same_path_among_other_mounts_is_another_directory() {
         let inside = tempfile::tempdir().unwrap();
         let path = inside.path().canonicalize().unwrap();
         let script = "mount -t tmpfs none \"$0\" && cd \"$0\" && echo ready && exec sleep 60";

@@ -7,7 +7,9 @@ pub(crate) mod history;
 pub(crate) mod http;
 pub(crate) mod log_messages;
 pub(crate) mod pooled;
+pub(crate) mod rejoin;
 pub(crate) mod repmgr;
+pub(crate) mod switchover;
 pub(crate) mod tools;
 pub(crate) mod watch;
 pub(crate) mod watch_demo;
@@ -48,22 +50,6 @@ pub(crate) fn postgres(major: u32) -> PostgresBin {
     ];
     let found = places.iter().find_map(|dir| PostgresBin::find(Some(dir)).ok());
     found.unwrap_or_else(|| panic!("PostgreSQL {major} is in none of {places:?}: run `make setup`"))
-}
-
-/// Returns whether network namespaces can be created here.
-///
-/// Creating them needs root and the corresponding capability. The function panics without these, unless
-/// `PGFO_WITHOUT_NETWORKS=1` disables the network tests.
-pub(crate) fn networks_possible() -> bool {
-    let possible = pgfo_lab::testbed::networks_possible();
-    if !possible {
-        let allowed = std::env::var_os("PGFO_WITHOUT_NETWORKS").is_some();
-        assert!(
-            allowed,
-            "network namespaces can't be made here: run as root with iproute2, or set PGFO_WITHOUT_NETWORKS=1"
-        );
-    }
-    possible
 }
 
 /// The factor by which deadlines exceed the time on an idle machine. Test hosts can stall, and a longer deadline does not slow
@@ -226,11 +212,7 @@ pub(crate) fn await_follower(cluster: &Cluster, node: &Node, since: LogMark, ter
 
 /// Revokes superuser status from the role `pgfo`, and grants it the privileges in `docs/privileges.md` instead.
 pub(crate) fn least_privilege(primary: &Node) {
-    let text = include_str!("../../../docs/privileges.md");
-    let grants: String = text.split("```sql").skip(1).filter_map(|part| part.split("```").next()).collect();
-    let there = grants.replace("CREATE ROLE pgfo LOGIN REPLICATION", "ALTER ROLE pgfo NOSUPERUSER");
-    assert_ne!(grants, there);
-    primary.query(&there).unwrap();
+    primary.query(&pgfo_lab::testbed::grants(primary).unwrap()).unwrap();
 }
 
 /// Appends a recovery target in the distant past, and `more`, to the settings of `node`, as backup tools do after a restore.

@@ -1,7 +1,6 @@
 //! The model under stateright: every invariant must hold always, every mark must be reached sometimes.
 #![allow(dead_code, unreachable_pub)]
 
-#[cfg(feature = "planted-bugs")]
 pub mod planted;
 pub mod quorum;
 
