@@ -33,12 +33,16 @@ jobs:
           micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
           init-shell: none
 
+      # Ubuntu's AppArmor denies user namespaces to unprivileged users, even in a privileged container. tests/cluster/identity.rs needs them.
+      - name: Allow user namespaces
+        run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
+
       # `--init` reaps the children of killed postmasters. New loop devices appear only in the runner's /dev. The source tree is
       # copied, because the test hosts boot from an overlay of the root file system, which does not show mounted directories.
       - name: Start the container
         run: |
           docker run --detach --name pgfo --privileged --init --cgroupns host --volume /dev:/dev \
-            --workdir /source --env LANG=C.UTF-8 docker.io/library/rust:1.95-bookworm sleep infinity
+            --workdir /source --env CI --env LANG=C.UTF-8 docker.io/library/rust:1.95-bookworm sleep infinity
           docker cp . pgfo:/source
           docker cp "$RUNNER_TEMP/bin/micromamba" pgfo:/usr/local/bin/
           docker exec pgfo chown -R root:root /source
