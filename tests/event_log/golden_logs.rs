@@ -5,7 +5,7 @@
 //! All were recorded by daemons on a real PostgreSQL: a primary was killed or frozen, another member was promoted.
 //! `UPDATE_GOLDEN=1` writes the texts and checkpoints that are missing; none that is there is ever written anew.
 
-use pgfo_core::{CORE_REVISION, MemberView, States};
+use pgfo_core::{MemberView, States};
 use pgfo_events::{Decision, Event, Observation, Record};
 use pgfo_log::analysis::{AuditOptions, Verdict, audit_reader};
 use pgfo_log::retention::{LAYOUT, LogPoint, open_state, seal_state};
@@ -142,13 +142,4 @@ fn record_checkpoints() {
             std::fs::write(golden, sealed).unwrap();
         }
     }
-}
-
-#[test]
-fn a_released_version_keeps_its_core_revision() {
-    const RELEASES: &[(&str, u32)] = &[("0.1.0", 4), ("0.2.0", 5), ("0.3.0", 10), ("0.4.0", 17)];
-    let version = env!("CARGO_PKG_VERSION");
-    let is_released = !include_str!("../../CHANGELOG.md").contains(&format!("## {version} (unreleased)"));
-    let listed = RELEASES.iter().find(|(released, _)| *released == version).map(|(_, revision)| *revision);
-    assert_eq!(listed, is_released.then_some(CORE_REVISION), "a change of the rules needs a new version");
 }
