@@ -23,3 +23,4 @@ mod supervisor;
 mod support;
 mod units;
 mod vip;
+mod webhook;
