@@ -109,7 +109,7 @@ async fn members_change_while_the_other_connections_stay() {
     let mut config = town.config(C, Security::PlainLoopback);
     config.members[0].address = "127.0.0.1:1".to_owned();
     let c = town.start(config);
-    let new_address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let new_address = town.unused_address();
     c.handle.listen_on(new_address).await.unwrap();
     // A failed move leaves the link where it was, also if it had to give up its port for the attempt.
     let taken = std::net::TcpListener::bind(("127.0.0.2", new_address.port())).unwrap();

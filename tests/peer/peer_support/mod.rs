@@ -2,6 +2,7 @@
 #![allow(dead_code, unreachable_pub)]
 
 use pgfo_events::{BootId, Incarnation, MemberId};
+use pgfo_lab::testbed::{Deadline, PortBlock};
 use pgfo_peer::frame::{self, FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX};
 use pgfo_peer::handshake::{MAGIC, PROTOCOL_VERSION};
 use pgfo_peer::{
@@ -51,13 +52,35 @@ pub fn hello(member: MemberId, nonce: u64) -> Hello {
 pub struct Town {
     listeners: Vec<Option<TcpListener>>,
     pub addresses: Vec<SocketAddr>,
+    /// No other test takes the port of a member that has stopped.
+    ports: PortBlock,
+}
+
+/// Listens on a reserved port. A program that another test is starting has a copy of each socket until its `exec`, also of one that
+/// was just closed.
+fn listen(address: SocketAddr) -> TcpListener {
+    let deadline = Deadline::after(PATIENCE);
+    loop {
+        match TcpListener::bind(address) {
+            Err(why) if why.kind() == std::io::ErrorKind::AddrInUse && !deadline.has_passed() => {
+                std::thread::yield_now()
+            }
+            bound => return bound.unwrap(),
+        }
+    }
 }
 
 impl Town {
     pub fn new() -> Self {
-        let listeners: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let addresses = listeners.iter().map(|l| l.local_addr().unwrap()).collect();
-        Self { listeners: listeners.into_iter().map(Some).collect(), addresses }
+        let mut town =
+            Self { listeners: Vec::new(), addresses: Vec::new(), ports: PortBlock::take().unwrap() };
+        town.addresses = NAMES.map(|_| town.unused_address()).to_vec();
+        town.listeners = town.addresses.iter().map(|address| Some(listen(*address))).collect();
+        town
+    }
+
+    pub fn unused_address(&mut self) -> SocketAddr {
+        ([127, 0, 0, 1], self.ports.next().unwrap()).into()
     }
 
     /// Closes a member's socket: whoever dials it is refused by the kernel.
@@ -89,10 +112,8 @@ impl Town {
 
     pub fn start(&mut self, config: LinkConfig) -> Node {
         let id = config.me;
-        let (handle, events) = match self.listeners[usize::from(id.0)].take() {
-            Some(listener) => PeerLink::start_on(listener, config).unwrap(),
-            None => PeerLink::start(config).unwrap(),
-        };
+        let listener = self.listeners[usize::from(id.0)].take().unwrap_or_else(|| listen(config.listen));
+        let (handle, events) = PeerLink::start_on(listener, config).unwrap();
         Node { id, handle, events }
     }
 
