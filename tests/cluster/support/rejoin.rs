@@ -45,6 +45,8 @@ pub(crate) fn ask_kept(cluster: &Cluster, result: &Value, sql: &str) -> String {
     let bin = cluster.sandbox().postgres().dir().display().to_string();
     let script = format!("{open} -Atc '{sql}'; exec {bin}/pg_ctl stop -s -D {kept}/data");
     let mut shell = std::process::Command::new("/bin/sh");
+    // The superuser of a temporary cluster is not named after the user who runs the tests.
+    shell.env("PGUSER", "postgres");
     let asked = cluster.sandbox().user().apply(shell.arg("-c").arg(script)).output().unwrap();
     let text = String::from_utf8_lossy(&asked.stdout).into_owned();
     println!("{text}{}", String::from_utf8_lossy(&asked.stderr));
