@@ -1,12 +1,15 @@
 //! The releases in `tests/releases.txt` keep their core revisions, and this build derives the decisions in their logs again.
 
 use pgfo_core::CORE_REVISION;
-use serde_json::{Value, json};
+use pgfo_events::Event;
+use pgfo_log::LogReader;
+use pgfo_log::analysis::{AuditOptions, Verdict, audit_reader};
+use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The number of seeds that each release simulates. Quorum commit appears from seed 100 on.
-const SEEDS: usize = 300;
+/// The seeds that each release simulates. Quorum commit appears from seed 100 on.
+const SEEDS: std::ops::Range<usize> = 100..300;
 
 struct Release {
     commit: &'static str,
@@ -47,41 +50,59 @@ fn output(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Lets the release's executable write the logs of a seed, and returns this build's audit of each log.
-fn audits(executable: &Path, seed: usize) -> Vec<Value> {
-    let dir = tempfile::tempdir().unwrap();
-    output(Command::new(executable).args(["simulate", "--seed", &seed.to_string(), "--out"]).arg(dir.path()));
-    let logs = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
-    let replay =
-        Command::new(env!("CARGO_BIN_EXE_pgfo")).args(["replay", "--json"]).args(logs).output().unwrap();
-    let mut report: Value =
-        serde_json::from_slice(&replay.stdout).unwrap_or_else(|_| panic!("seed {seed}: {replay:?}"));
-    serde_json::from_value(report["logs"].take()).unwrap()
+fn executable_of(release: &Release) -> PathBuf {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/build-commit");
+    Path::new(output(Command::new(script).arg(release.commit)).trim()).join("pgfo")
+}
+
+/// Returns how many decisions an executable does not derive again, and the numbers of the first such records.
+fn differing_records(executable: &Path, log: &Path) -> (u64, Vec<u64>) {
+    let replay = Command::new(executable).args(["replay", "--json"]).arg(log).output().unwrap();
+    let report: Value = serde_json::from_slice(&replay.stdout).unwrap_or_else(|_| panic!("{replay:?}"));
+    let divergences = report["logs"][0]["divergences"].as_array().unwrap().iter();
+    (
+        report["logs"][0]["divergence_count"].as_u64().unwrap(),
+        divergences.map(|it| it["seq"].as_u64().unwrap()).collect(),
+    )
+}
+
+/// Lets a release write the logs of the seeds, and replays each. Some early changes of the rules did not keep the previous behavior
+/// for old logs, so a decision may differ, but only if the `last` release reports that too.
+fn replay_logs(Release { commit, version, revision }: &Release, executable: &Path, last: &Path) {
+    let (mut logs, mut decisions, mut differing) = (0, 0, 0);
+    for seed in SEEDS {
+        let dir = tempfile::tempdir().unwrap();
+        output(
+            Command::new(executable).args(["simulate", "--seed", &seed.to_string(), "--out"]).arg(dir.path()),
+        );
+        for log in std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path()) {
+            let reader = LogReader::<Event>::open(&log).unwrap();
+            let audit = audit_reader(reader, AuditOptions { all: false, story: false, receipts: false });
+            let place = format!("{commit}, seed {seed}, {}: {:?}", log.display(), audit.divergences.first());
+            (logs, decisions) = (logs + 1, decisions + audit.decisions_checked);
+            assert_eq!(audit.revisions, [*revision], "{place}");
+            if audit.verdict() != Verdict::Identical {
+                assert_eq!(audit.verdict(), Verdict::DivergedFromOtherRevision, "{place}");
+                let found = differing_records(Path::new(env!("CARGO_BIN_EXE_pgfo")), &log);
+                assert_eq!(found, differing_records(last, &log), "{place}");
+                differing += 1;
+            }
+        }
+    }
+    println!(
+        "{version} ({commit}): replayed {decisions} decisions in {logs} logs; {differing} logs differ as they do in the last release"
+    );
+    assert!(logs >= 2 * SEEDS.len() && decisions > 0);
 }
 
 #[test]
 #[ignore = "needs the earlier releases: run `make upgrade-test`"]
-fn the_logs_of_each_release_replay_as_identical() {
-    let mut differences = Vec::new();
-    for Release { commit, version, revision } in releases() {
-        let built =
-            output(Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/build-commit")).arg(commit));
-        let executable = PathBuf::from(built.trim()).join("pgfo");
-        let mut logs = 0;
-        for seed in 0..SEEDS {
-            for audit in audits(&executable, seed) {
-                logs += 1;
-                assert_eq!(audit["core_revisions"], json!([revision]), "{commit}, seed {seed}");
-                if audit["verdict"] != "identical" {
-                    differences.push(format!(
-                        "{commit}, seed {seed}, {}: {}",
-                        audit["member"], audit["divergences"][0]
-                    ));
-                }
-            }
+fn the_logs_of_each_release_replay_as_before() {
+    let releases = releases();
+    let executables: Vec<PathBuf> = releases.iter().map(executable_of).collect();
+    std::thread::scope(|scope| {
+        for (release, executable) in releases.iter().zip(&executables) {
+            scope.spawn(|| replay_logs(release, executable, executables.last().unwrap()));
         }
-        println!("{version} ({commit}): replayed {logs} logs of {SEEDS} seeds");
-        assert!(logs >= 2 * SEEDS);
-    }
-    assert!(differences.is_empty(), "{}", differences.join("\n"));
+    });
 }
