@@ -83,16 +83,12 @@ fn an_isolated_primary_is_fenced(cluster: &Cluster, others: [&str; 2]) {
 
 #[test]
 fn an_isolated_primary_of_three_is_fenced_and_replaced() {
-    if let Some(cluster) = networked(3, 0) {
-        an_isolated_primary_is_fenced(&cluster, ["node2", "node3"]);
-    }
+    an_isolated_primary_is_fenced(&networked(3, 0), ["node2", "node3"]);
 }
 
 #[test]
 fn an_isolated_primary_of_two_with_a_witness_is_fenced_and_replaced() {
-    if let Some(cluster) = networked(2, 1) {
-        an_isolated_primary_is_fenced(&cluster, ["node2", "witness1"]);
-    }
+    an_isolated_primary_is_fenced(&networked(2, 1), ["node2", "witness1"]);
 }
 
 /// L14. The primary is resumed if no member could be elected, and killed as soon as it learns of a successor.

@@ -4,12 +4,10 @@ use crate::support;
 
 use pgfo_lab::testbed::{Builder, Cluster, Node, StopMode};
 use rustix::process::Signal;
-use serde_json::Value;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::time::Duration;
 use support::rejoin::{ask_kept, leave_behind, past_the_fork, rejoin, said};
 use support::{finish, healthy, wait_followed, within};
 

@@ -4,7 +4,7 @@
 
 use pgfo_lab::testbed::{PortBlock, PostgresBin, release_shared_memory};
 use pgfo_postgres::{ConnInfo, Connector, Environment, Session};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::sync::{LazyLock, Once};
 use std::time::Duration;
