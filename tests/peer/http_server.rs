@@ -200,7 +200,7 @@ fn no_client_keeps_a_connection_or_delays_a_health_check() {
     let keep_alive = "GET /primary HTTP/1.1\r\nHost: x\r\n\r\n";
     let stalled_body = "GET / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nx";
     let repeat = |first: &str, then: &str, pause| {
-        let (mut stream, begun) = (member.connect().unwrap(), Instant::now());
+        let (begun, mut stream) = (Instant::now(), member.connect().unwrap());
         stream.set_write_timeout(Some(WITHIN)).and_then(|()| stream.write_all(first.as_bytes())).unwrap();
         while stream.write_all(then.as_bytes()).is_ok() && begun.elapsed() < WITHIN {
             std::thread::sleep(pause);
@@ -262,7 +262,7 @@ fn tls_and_authentication_follow_their_files() {
     let ask = certify(&member, 4000);
     member.wait_fault(None);
     assert_eq!(member.run(&["daemon", "--check"]).0, 0);
-    let (silent, begun) = (member.connect().unwrap(), Instant::now());
+    let (begun, silent) = (Instant::now(), member.connect().unwrap());
     assert!(member.ask(CHECK).contains("requires HTTPS"));
 
     let status = |credentials: &str| {
