@@ -235,9 +235,12 @@ fn a_standby_at_its_connection_limit_takes_over() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1).setting("max_connections = 20"));
     let (old, standby) = (cluster.node("node1"), cluster.node("node2"));
     support::least_privilege(old);
+    // Under PostgreSQL 14, the role has to stay a superuser.
+    let is_superuser = "SELECT rolsuper FROM pg_roles WHERE rolname = 'pgfo'";
+    let on_primary = old.query_one(is_superuser).unwrap();
     let granted = cluster.wait_until("the standby to have the grants", within(10), || {
-        match standby.query_one("SELECT rolsuper FROM pg_roles WHERE rolname = 'pgfo'") {
-            Ok(superuser) if superuser == "f" => Ok(()),
+        match standby.query_one(is_superuser) {
+            Ok(superuser) if superuser == on_primary => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
