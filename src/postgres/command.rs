@@ -1,6 +1,7 @@
 //! Runs the commands that the operator configured, with limits on time and output. This module must never wait for a process
 //! that a command left in the background. When it kills a command, it must kill all of the command's processes.
 
+use super::stall::Stall;
 use pgfo_core::Nanos;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::os::unix::process::ExitStatusExt;
@@ -8,12 +9,14 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// This many bytes from the end of a command's output are kept, because errors are printed last.
 pub const OUTPUT_TAIL_BYTES: usize = 4096;
 /// Output that a finished command left in the pipe arrives immediately, but a background child may keep the pipe open forever.
 const DRAIN: Duration = Duration::from_millis(50);
+/// The same for output that the caller needs. The WAL streamer of a killed `pg_basebackup` keeps the pipe open.
+const DRAIN_WATCHED: Duration = Duration::from_secs(60);
 /// A killed process group ends immediately, unless it is in uninterruptible sleep.
 const REAP: Duration = Duration::from_millis(200);
 
@@ -22,7 +25,7 @@ const REAP: Duration = Duration::from_millis(200);
 pub enum CommandEnd {
     Exited(i32),
     Signalled(i32),
-    /// The command was killed at the deadline. Its effects are unknown.
+    /// The command was killed at the deadline, or because it made no progress. Its effects are unknown.
     TimedOut,
     /// The command could not be started, so it had no effect. Holds the operating system's error number.
     NotStarted(i32),
@@ -53,19 +56,20 @@ pub struct CommandReport {
 /// Runs `line` with `sh -c` until `deadline`, in its own process group and with `env` added to this process's environment. The
 /// working directory is `/`, because a process in the data directory would count as a PostgreSQL process.
 pub async fn run_command(line: &str, env: &[(&str, &str)], deadline: Instant) -> CommandReport {
-    run(line, env, deadline, &mut Reader::None).await
+    run(line, env, |_| sleep_until(deadline), &mut Reader::None).await
 }
 
 /// Like [`run_command`], for a program whose output the caller reads. `output` receives all standard output and `said` all
 /// standard error, in chunks. Both streams are read to their end, so the program must leave nothing running in the background.
-pub async fn run_watched(
+/// The program may run for as long as it makes progress.
+pub(crate) async fn run_watched(
     line: &str,
     env: &[(&str, &str)],
-    deadline: Instant,
+    stall: Stall<'_>,
     output: &mut dyn FnMut(&[u8]),
     said: &mut dyn FnMut(&[u8]),
 ) -> CommandReport {
-    run(line, env, deadline, &mut Reader::Both { output, said }).await
+    run(line, env, |group| stall.occurs(group), &mut Reader::Both { output, said }).await
 }
 
 /// The consumer of a command's output, in addition to the report.
@@ -85,23 +89,29 @@ impl Reader<'_> {
         }
     }
 
-    /// Returns the deadline for the remaining output.
-    fn patience(&self, deadline: Instant) -> Instant {
+    /// Returns how long to wait for the remaining output.
+    const fn patience(&self) -> Duration {
         match self {
-            Self::None => Instant::now() + DRAIN,
-            Self::Both { .. } => deadline,
+            Self::None => DRAIN,
+            Self::Both { .. } => DRAIN_WATCHED,
         }
     }
 }
 
-async fn run(line: &str, env: &[(&str, &str)], deadline: Instant, reader: &mut Reader<'_>) -> CommandReport {
+/// `expiry` receives the command's process group, and completes when the command has to be killed.
+async fn run<F: Future<Output = ()>>(
+    line: &str,
+    env: &[(&str, &str)],
+    expiry: impl FnOnce(i32) -> F,
+    reader: &mut Reader<'_>,
+) -> CommandReport {
     let started = Instant::now();
     let mut command = Command::new("/bin/sh");
     command.arg("-c").arg(pgfo_system::raw_text::os_string(line)).envs(env.iter().copied()).current_dir("/");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.process_group(0).kill_on_drop(true);
     let (end, tail) = match command.spawn() {
-        Ok(child) => wait(child, deadline, reader).await,
+        Ok(child) => wait(child, expiry, reader).await,
         Err(e) => (CommandEnd::NotStarted(e.raw_os_error().unwrap_or(0)), Tail::default()),
     };
     let output_tail = String::from_utf8_lossy(&tail.0).into_owned();
@@ -136,11 +146,15 @@ impl Drop for Group {
     }
 }
 
-async fn wait(mut child: Child, deadline: Instant, reader: &mut Reader<'_>) -> (CommandEnd, Tail) {
+async fn wait<F: Future<Output = ()>>(
+    mut child: Child,
+    expiry: impl FnOnce(i32) -> F,
+    reader: &mut Reader<'_>,
+) -> (CommandEnd, Tail) {
     let mut group = Group::of(&child);
     let (mut out, mut err) = (child.stdout.take(), child.stderr.take());
     let mut tail = Tail::default();
-    let status = timeout_at(deadline, async {
+    let exit = async {
         loop {
             tokio::select! {
                 biased;
@@ -148,28 +162,34 @@ async fn wait(mut child: Child, deadline: Instant, reader: &mut Reader<'_>) -> (
                 status = child.wait() => return status,
             }
         }
-    })
-    .await;
+    };
+    // A command that prints without pause uses up the task's budget, so the timer must not depend on that budget.
+    let expiry = tokio::task::unconstrained(expiry(Pid::as_raw(group.0)));
+    let status = tokio::select! {
+        biased;
+        status = exit => Some(status),
+        () = expiry => None,
+    };
     let end = match status {
-        Ok(Ok(status)) => {
+        Some(Ok(status)) => {
             group.let_go();
             ended(status)
         }
         // The exit status is unavailable, so the command's effects are unknown, as after a timeout.
-        Ok(Err(_)) | Err(_) => {
+        Some(Err(_)) | None => {
             group.kill();
             let _reaped = timeout(REAP, child.wait()).await;
             CommandEnd::TimedOut
         }
     };
-    let patience = reader.patience(deadline);
+    let patience = reader.patience();
     let rest = async {
         while out.is_some() || err.is_some() {
             let read = read_either(&mut out, &mut err).await;
             reader.take(&read, &mut tail);
         }
     };
-    let _background_child_holds_the_pipe = timeout_at(patience, rest).await;
+    let _background_child_holds_the_pipe = timeout(patience, rest).await;
     (end, tail)
 }
 
@@ -277,6 +297,15 @@ mod tests {
             pid = reported_pid => pid,
         };
         await_end_of(pid);
+    }
+
+    #[tokio::test]
+    async fn a_watched_program_is_killed_only_when_it_makes_no_progress() {
+        let stall = Stall { max: Duration::from_secs(2), work: &crate::stall::group_work };
+        let line = "(for i in $(seq 30); do echo >/dev/null; sleep 0.1; done); echo $$; sleep 600";
+        let report = run_watched(line, &[], stall, &mut |_| {}, &mut |_| {}).await;
+        assert_eq!(report.end, CommandEnd::TimedOut);
+        await_end_of(report.output_tail.trim().parse().unwrap());
     }
 
     fn await_end_of(pid: i32) {

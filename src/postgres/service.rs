@@ -107,7 +107,7 @@ pub(super) fn is_titled(pid: i32, titles: &[&str]) -> bool {
 
 /// Returns the bytes read and written plus the clock ticks in user and kernel mode (proc(5)), or `None` if the process has
 /// exited.
-fn done_by(pid: i32) -> Option<u64> {
+pub(super) fn done_by(pid: i32) -> Option<u64> {
     let io = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
     let bytes = io.lines().filter(|l| l.starts_with("rchar:") || l.starts_with("wchar:"));
     let bytes = bytes.filter_map(|l| l.split_once(' ')?.1.parse::<u64>().ok()).sum::<u64>();

@@ -1,6 +1,6 @@
 //! Reads `global/pg_control`, which describes a PostgreSQL instance even when it is not running: which cluster the data belongs
-//! to, and how the instance was shut down. This module is the only reader of that file, which PostgreSQL writes atomically.
-//! pgfo never writes the file.
+//! to, and how the instance was shut down. PostgreSQL writes the file atomically. pgfo changes it only for the duration of a
+//! rewind.
 
 use pgfo_events::{Lsn, SystemId};
 use std::io::{self, ErrorKind, Read as _};

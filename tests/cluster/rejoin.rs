@@ -516,7 +516,7 @@ fn diverge_on_same_timeline(cluster: &Cluster, rows: u32) -> &Node {
     primary
 }
 
-fn await_notified_of(cluster: &Cluster, node: &Node, primary: &Node) {
+pub(crate) fn await_notified_of(cluster: &Cluster, node: &Node, primary: &Node) {
     let knows = cluster.wait_until("its daemon to know the primary", within(20), || {
         let status = node.status().map_err(|e| e.to_string())?;
         status
@@ -552,7 +552,7 @@ fn a_diverged_standby_with_the_same_timeline_id_that_streams_is_not_taken_for_re
 }
 
 /// A member that was promoted manually, and so chose the same timeline ID as the new primary, is not mistaken for a follower.
-/// It gets a new base backup if that is allowed, and its old data remains readable.
+/// It gets a new base backup on request, and its old data remains readable.
 #[test]
 fn a_diverged_standby_with_the_new_primarys_timeline_id_is_rebuilt() {
     let cluster = healthy(support::quick_cluster().data(2).witness(1));
@@ -561,9 +561,8 @@ fn a_diverged_standby_with_the_new_primarys_timeline_id_is_rebuilt() {
     old.stop_postgres(StopMode::Fast).unwrap();
     old.start_daemon().unwrap();
     await_notified_of(&cluster, old, primary);
-    let (code, lines) = rejoin(old, &[]);
-    let why = said(&lines, "result")["why"].as_str().unwrap().to_owned();
-    assert!(code == 5 && why.contains("the same timeline ID") && why.contains("--rebuild"), "{code}: {why}");
+    let (code, lines) = rejoin(old, &["--dry-run"]);
+    assert_eq!((code, &said(&lines, "plan")["method"]), (0, &"rewind".into()), "{lines:?}");
     let (code, lines) = rejoin(old, &["--rebuild"]);
     let result = said(&lines, "result");
     assert_eq!((code, &result["method"]), (0, &"base-backup".into()), "{lines:?}");

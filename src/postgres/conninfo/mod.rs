@@ -341,6 +341,18 @@ impl ConnInfo {
         self.to_primary_conninfo("", application_name)
     }
 
+    /// Like [`ConnInfo::to_libpq_string`], for a program that must fail once the server's host has been silent for `silence_max`. By
+    /// default, libpq waits for two hours. The operator's own parameters come later, and so take precedence.
+    pub fn for_program(&self, application_name: &str, silence_max: std::time::Duration) -> String {
+        let seconds = silence_max.as_secs();
+        format!(
+            "connect_timeout={seconds} keepalives_idle=2 keepalives_interval=2 keepalives_count={} tcp_user_timeout={} {}",
+            seconds / 2,
+            silence_max.as_millis(),
+            self.to_libpq_string(application_name)
+        )
+    }
+
     /// Like [`ConnInfo::to_libpq_string`], for a standby whose previous `primary_conninfo` was `former`. Parameters that only
     /// `former` has, such as keepalives, are kept. Credentials are kept only if the role is the same. `dbname` is kept although
     /// a WAL receiver does not need it, because PostgreSQL 17 and later use it to synchronize failover slots.

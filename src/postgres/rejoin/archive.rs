@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The file in the state directory that receives an archived segment for a check.
+pub(super) const PROBE: &str = "rejoin.probe";
 /// Timeout for fetching one file from the archive.
 const FILE_MAX: Duration = Duration::from_secs(300);
 const ASK_MAX: Duration = Duration::from_secs(10);

@@ -10,14 +10,21 @@ use super::plan::begins_at;
 use super::primary::Primary;
 use super::progress::Meter;
 use super::room::Room;
+use super::saved::files;
 use super::settings;
 use super::source::Source;
 use super::timelines::first_timeline;
 use super::tools::{Tools, succeeded};
+use crate::stall::{Stall, group_work};
 use crate::{ConnInfo, expand};
 use pgfo_events::rejoin::{News, Step};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+/// With the default `wal_sender_timeout`, the source ends a base backup after an outage of this length too.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// A backup tool may prepare its files on another host for a long time.
+const COPY_STALL_MAX: Duration = Duration::from_secs(3600);
 /// The label of the base backups that become a member's data.
 pub const COPY_LABEL: &str = "pgfo copy";
 /// The file that lists the directories outside the work area while they are being filled.
@@ -77,8 +84,12 @@ fn stream(
     directories: &[String],
     on_news: &mut dyn FnMut(News),
 ) -> Result<(), RejoinError> {
-    let source =
-        job.source.as_ref().unwrap_or(&job.primary_connector).conninfo().to_libpq_string("pgfo rejoin");
+    let source = job
+        .source
+        .as_ref()
+        .unwrap_or(&job.primary_connector)
+        .conninfo()
+        .for_program("pgfo rejoin", SILENCE_MAX);
     let (source, password) = ConnInfo::password_apart(&source);
     let source = format!("--dbname={source}");
     let mut arguments =
@@ -121,7 +132,9 @@ fn bring(
     empty(new)?;
     let line = expand(command, &[('d', &new.display().to_string())])
         .map_err(|why| RejoinError::Refused(format!("invalid copy command: {why}")))?;
-    succeeded("the copy command", &tools.shell(&line))?;
+    // The files may arrive through a process that the command has not started, such as an SSH server.
+    let work = |group| Ok(group_work(group)? + files(new)?.iter().map(|(_, size)| size).sum::<u64>());
+    succeeded("the copy command", &tools.shell(&line, Stall { max: COPY_STALL_MAX, work: &work }))?;
     if !new.join("PG_VERSION").exists() {
         let why = format!("the copy command succeeded, but left no data in {}", new.display());
         return Err(RejoinError::Failed(why));

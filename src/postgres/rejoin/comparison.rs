@@ -41,17 +41,20 @@ pub(super) fn by_timelines(
     // The control file of a stopped standby does not show the commits that it has received and not replayed.
     let past = |from| {
         let received = if own.replayed.is_none() && own.control.was_standby() { written()? } else { None };
-        Ok::<_, RejoinError>(histories::past(
-            &own.history,
-            fork.index,
-            from,
-            own.end.max(received.unwrap_or_default()),
-        ))
+        Ok::<_, RejoinError>(histories::past(&own.history, from, own.end.max(received.unwrap_or_default())))
     };
-    match timeline_identity::is_same(primary, &job.data_dir, fork.line, until, own.control.segment_bytes)? {
+    let is_same = |line, until| timeline_identity::is_same(primary, &job.data_dir, own, line, until);
+    match is_same(fork.line, until)? {
         Some(true) => {}
         Some(false) => {
-            let from = fork.line.begin;
+            // Consecutive promotions may all have collided.
+            let mut from = fork.line.begin;
+            for line in own.history[..fork.index].iter().rev() {
+                if line.begin < from && is_same(*line, from)? != Some(false) {
+                    break;
+                }
+                from = line.begin;
+            }
             return Ok(HistoryRelation::Past { fork: from, wal: past(from)?, same_timeline_id: true });
         }
         // A timeline that has just begun contains no WAL yet.

@@ -43,6 +43,12 @@ pub(super) fn file(from: &Path, to: &Path) -> io::Result<u64> {
     Ok(meta.len())
 }
 
+/// Gives a file a second name, or copies it if the file system has no hard links.
+pub(super) fn link(from: &Path, to: &Path) -> io::Result<()> {
+    remove_file(to)?;
+    fs::hard_link(from, to).or_else(|_| file(from, to).map(drop))
+}
+
 /// Removes a directory and its contents, if it exists.
 pub(super) fn remove(dir: &Path) -> io::Result<()> {
     if_there(fs::remove_dir_all(dir)).map(drop)

@@ -118,14 +118,14 @@ fn compare_once(
         return Ok(Compared::Inconclusive);
     }
     let relation = by_timelines(own, primary, job, theirs)?;
-    if let HistoryRelation::Past { same_timeline_id: true, .. } = relation {
-        let why = format!("its timeline {timeline} differs from the primary's: {SAME_NUMBER}");
-        return Ok(Compared::Diverged(DivergenceMark { why, fork: None }));
-    }
-    if let Some(why) = contradiction(own, primary, job, theirs)? {
+    if let Some(why) = contradiction(&relation, own, primary, job, theirs)? {
         return Ok(Compared::Diverged(DivergenceMark { why, fork: None }));
     }
     Ok(match relation {
+        HistoryRelation::Past { fork, same_timeline_id: true, .. } => {
+            let why = format!("its timeline {timeline} differs from the primary's: {SAME_NUMBER}");
+            Compared::Diverged(DivergenceMark { why, fork: Some(fork) })
+        }
         HistoryRelation::Past { fork, .. } if own.replayed > Some(fork) => {
             let why = match theirs.starts_with(&own.history) {
                 false => format!(
@@ -171,9 +171,7 @@ fn overrules(
     theirs: &History,
 ) -> Result<Option<String>, RejoinError> {
     let rewinds_to = match relation {
-        HistoryRelation::Past { same_timeline_id: true, .. } | HistoryRelation::Unknown { .. } => {
-            return Ok(None);
-        }
+        HistoryRelation::Unknown { .. } => return Ok(None),
         HistoryRelation::Past { fork, .. } => Some(*fork),
         HistoryRelation::Behind { .. } => None,
     };
@@ -181,25 +179,27 @@ fn overrules(
         .map_err(at("could not read the divergence mark in", &job.data_dir))?;
     match mark {
         Some(mark) if rewinds_to.zip(mark.fork).is_none_or(|(to, fork)| to > fork) => Ok(Some(mark.why)),
-        _ => contradiction(own, primary, job, theirs),
+        _ => contradiction(relation, own, primary, job, theirs),
     }
 }
 
 /// Returns how the data contradicts the primary's WAL in a range that the timeline histories show as shared. A server that was
 /// started without `standby.signal` writes WAL without changing its timeline.
 fn contradiction(
+    relation: &HistoryRelation,
     own: &Own,
     primary: &Primary<'_>,
     job: &Job,
     theirs: &History,
 ) -> Result<Option<String>, RejoinError> {
     let Some(fork) = histories::fork(&own.history, theirs) else { return Ok(None) };
-    let shared = |at: Lsn| fork.at.is_none_or(|fork| at < fork);
+    let fork = if let HistoryRelation::Past { fork, .. } = relation { Some(*fork) } else { fork.at };
+    let shared = |at: Lsn| fork.is_none_or(|fork| at < fork);
     let found = |what: String| Ok(Some(format!("{what}: {SAME_NUMBER}")));
     // The received position may still be that of an earlier timeline.
     let end = own.replayed.unwrap_or(own.end);
     let written = primary.value("SELECT pg_current_wal_insert_lsn()")?.parse::<Lsn>().ok();
-    if fork.at.is_none() && written.is_some_and(|written| end > written) {
+    if fork.is_none() && written.is_some_and(|written| end > written) {
         return found(format!("it is ahead of the primary, at {end}"));
     }
     let pages = Pages {
@@ -214,7 +214,7 @@ fn contradiction(
     if shared(control.checkpoint()) && pages.lack_checkpoint(&control)? {
         return found(format!("its checkpoint at {} is not in the primary's WAL", control.checkpoint()));
     }
-    let until = fork.at.map_or(end, |fork| fork.min(end));
+    let until = fork.map_or(end, |fork| fork.min(end));
     if pages.equal_before(until)? == Some(false) {
         return found(format!("its WAL before {until} differs from the primary's"));
     }
@@ -248,9 +248,7 @@ impl Pages<'_> {
     /// Returns the file that holds the page at `start` in a history, and the page's offset in it.
     fn place(&self, history: &History, start: u64) -> (String, u64) {
         let segment_bytes = self.segment_bytes;
-        let end = (start / segment_bytes + 1) * segment_bytes;
-        let line =
-            history.iter().rev().find(|line| line.begin.0 < end).map_or(Timeline(1), |line| line.timeline);
+        let line = histories::timeline_of_segment(history, start / segment_bytes, segment_bytes);
         (file_name(line, Lsn(start), segment_bytes), start % segment_bytes)
     }
 

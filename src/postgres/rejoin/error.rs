@@ -9,7 +9,7 @@ pub enum RejoinError {
     /// A rule forbids the rejoin. Nothing was changed.
     #[error("{0}")]
     Refused(String),
-    /// The new primary cannot be queried. Nothing was changed.
+    /// The new primary cannot be queried, or a program made no progress. The same method may succeed in the next run.
     #[error("{0}")]
     Unreachable(String),
     /// The rejoin failed partway. The next run resumes from that point, or starts over.

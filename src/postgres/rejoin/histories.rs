@@ -50,6 +50,13 @@ pub(super) fn fork(one: &[Line], other: &[Line]) -> Option<Fork> {
     Some(Fork { line: *one.get(index)?, index, at })
 }
 
+/// Returns the timeline whose file holds a segment: the newest one that began before the end of the segment. Its file also contains
+/// the earlier WAL of that segment.
+pub(super) fn timeline_of_segment(history: &[Line], number: u64, segment_bytes: u64) -> Timeline {
+    let end = (number + 1) * segment_bytes;
+    history.iter().rev().find(|line| line.begin.0 < end).map_or(Timeline(1), |line| line.timeline)
+}
+
 /// A range of WAL on one timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stretch {
@@ -87,10 +94,10 @@ impl Stretch {
     }
 }
 
-/// Returns the WAL ranges of a history, starting at `from` on the timeline at `index` and ending at `end`.
-pub(super) fn past(history: &[Line], index: usize, from: Lsn, end: Lsn) -> Vec<Stretch> {
+/// Returns the WAL ranges of a history, starting at `from` and ending at `end`.
+pub(super) fn past(history: &[Line], from: Lsn, end: Lsn) -> Vec<Stretch> {
     let mut stretches = Vec::new();
-    for (i, line) in history.iter().enumerate().skip(index) {
+    for (i, line) in history.iter().enumerate() {
         let from = from.max(line.begin);
         let to = history.get(i + 1).map_or(end, |next| next.begin.min(end));
         if to > from {
@@ -135,8 +142,8 @@ mod tests {
     fn what_is_past_the_fork_may_lie_on_several_lines() {
         let stretch = |t, from, to| Stretch { timeline: Timeline(t), from: Lsn(from), to: Lsn(to) };
         let history = of(&[(1, 0), (2, 9)]);
-        assert_eq!(past(&history, 0, Lsn(7), Lsn(12)), [stretch(1, 7, 9), stretch(2, 9, 12)]);
-        assert_eq!(past(&history, 0, Lsn(7), Lsn(7)), []);
+        assert_eq!(past(&history, Lsn(7), Lsn(12)), [stretch(1, 7, 9), stretch(2, 9, 12)]);
+        assert_eq!(past(&history, Lsn(7), Lsn(7)), []);
     }
 
     #[test]

@@ -6,9 +6,11 @@
 //! area (`Room`) next to the data directory. The data directory then has no `PG_VERSION`, so PostgreSQL cannot be started in
 //! it, and `standby.signal` stays in place.
 
+mod alias;
 mod archive;
 mod backup;
 mod comparison;
+mod consistency;
 mod controldata;
 mod copy;
 mod discard;
@@ -61,7 +63,7 @@ pub use unused::set_aside_unused;
 
 use crate::Connector;
 use pgfo_events::loss::Limit;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The actions that are allowed on data that cannot simply follow the primary, and what is kept of that data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,4 +104,11 @@ pub struct Job {
     pub allowed: Allowed,
     /// The major version that an upgrade has replaced, and whose files it has not removed yet.
     pub replaced_major: Option<u32>,
+}
+
+impl Job {
+    /// Returns the same job for examining data that has been moved into the work area.
+    fn with_data_in(&self, dir: &Path) -> Self {
+        Self { data_dir: dir.to_path_buf(), ..self.clone() }
+    }
 }

@@ -1,12 +1,12 @@
 //! Plans a rejoin: the method, the reason, the amount to copy and the estimated time, or the reason for a refusal. Planning
 //! changes nothing.
 
-use super::archive::Archive;
+use super::archive::{Archive, PROBE};
 use super::comparison::HistoryRelation;
 use super::controldata::ControlData;
 use super::divergence::compare;
 use super::error::{RejoinError, at};
-use super::histories::{History, parse_name};
+use super::histories::{History, parse_name, timeline_of_segment};
 use super::names::{self, Names};
 use super::own::Own;
 use super::prerequisites::{self, Work};
@@ -173,7 +173,7 @@ pub(super) fn wal_gone(
 /// Returns the archive, if it has this file.
 fn archive_with(tools: &Tools, job: &Job, file: &str) -> Result<Option<Archive>, RejoinError> {
     let found = Archive::find(tools, &job.data_dir, &job.state_dir)?;
-    let probe = job.state_dir.join("rejoin.probe");
+    let probe = job.state_dir.join(PROBE);
     let archive = found.filter(|archive| archive.fetch(tools, file, &probe));
     let _probed = std::fs::remove_file(&probe);
     Ok(archive)
@@ -253,8 +253,8 @@ pub(super) fn find(
     let relation = compare(&own, primary, job, &theirs)?;
     let common = match &relation {
         HistoryRelation::Behind { at, .. } => Some(*at),
-        HistoryRelation::Past { fork, same_timeline_id: false, .. } => Some(*fork),
-        HistoryRelation::Past { .. } | HistoryRelation::Unknown { .. } => None,
+        HistoryRelation::Past { fork, .. } => Some(*fork),
+        HistoryRelation::Unknown { .. } => None,
     };
     let mut archive = None;
     let gap = match common {
@@ -279,19 +279,14 @@ pub(super) fn find(
         (HistoryRelation::Behind { at, .. }, None) => {
             (Method::Follow, format!("all of its WAL, up to {at}, is in the primary's history"))
         }
-        (HistoryRelation::Past { fork, same_timeline_id: false, .. }, None) if own.control.tracks_changes => {
+        (HistoryRelation::Past { fork, .. }, None) if own.control.tracks_changes => {
             match endangered_entry(job, &job.data_dir)? {
                 None => (Method::Rewind, past(fork)),
                 Some(why) => (Method::BaseBackup, why),
             }
         }
-        (HistoryRelation::Past { fork, same_timeline_id: false, .. }, None) => {
+        (HistoryRelation::Past { fork, .. }, None) => {
             (Method::BaseBackup, format!("{}, and {HINTS}", past(fork)))
-        }
-        (HistoryRelation::Past { fork, same_timeline_id: true, .. }, _) => {
-            let same =
-                "another promotion chose the same timeline ID, so pg_rewind would not detect the divergence";
-            (Method::BaseBackup, format!("{}: {same}", past(fork)))
         }
         (HistoryRelation::Unknown { why }, _) => (Method::BaseBackup, why.clone()),
         (_, Some(gone)) => (Method::BaseBackup, gone),
@@ -331,11 +326,7 @@ pub(super) fn missing(
         primary.wal_files()?.iter().filter_map(|(name, _)| parse_name(name, segment_bytes)).collect();
     // A position at the end of a segment does not need the next segment yet.
     for number in from.0 / segment_bytes..=now.0.saturating_sub(1) / segment_bytes {
-        let end = (number + 1) * segment_bytes;
-        // Use the newest timeline that began before the end of the segment. Its file also contains the earlier WAL of that
-        // segment.
-        let line =
-            history.iter().rev().find(|line| line.begin.0 < end).map_or(Timeline(1), |line| line.timeline);
+        let line = timeline_of_segment(history, number, segment_bytes);
         if !there.contains(&(line, number)) {
             return Ok(Some(super::histories::file_name(line, Lsn(number * segment_bytes), segment_bytes)));
         }

@@ -1,5 +1,5 @@
-//! The queries that a rejoin sends to the new primary. The only changes that they make there are a checkpoint and a replication
-//! slot for this standby.
+//! The queries that a rejoin sends to the new primary. The only changes that they make there are a checkpoint, an empty commit
+//! and a replication slot for this standby.
 
 use super::error::{RejoinError, at};
 use super::histories::{self, History};
@@ -16,7 +16,7 @@ const CHECKPOINT_WAIT_MAX: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The number of bytes of a WAL file that one query fetches. They arrive as hex text of twice that size.
-const PART_BYTES: u64 = 4 << 20;
+pub(super) const PART_BYTES: u64 = 4 << 20;
 
 /// An open session with the new primary.
 pub(super) struct Primary<'t> {
@@ -83,6 +83,15 @@ impl<'t> Primary<'t> {
         let unclear =
             || RejoinError::Failed(format!("{} returned the unexpected WAL file name {file:?}", self.name));
         Ok((Timeline(timeline.ok_or_else(unclear)?), self.parsed("SELECT pg_current_wal_lsn()")?))
+    }
+
+    /// Makes the primary flush its WAL up to a position, and returns how far it is flushed.
+    pub(super) fn flush_until(&self, position: Lsn) -> Result<Lsn, RejoinError> {
+        let flushed = || self.parsed::<Lsn>("SELECT pg_current_wal_flush_lsn()");
+        if flushed()? < position {
+            self.rows(crate::service::COMMIT)?;
+        }
+        flushed()
     }
 
     pub(super) fn history(&self, timeline: Timeline) -> Result<History, RejoinError> {

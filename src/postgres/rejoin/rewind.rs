@@ -5,6 +5,7 @@ use super::error::{RejoinError, at};
 use super::histories::{Stretch, file_name, parse_name};
 use super::mounts::LOST_AND_FOUND;
 use super::own::Own;
+use super::plan::FRESH;
 use super::progress::Meter;
 use super::room::is_data;
 use super::tools::{Tools, last_words, succeeded};
@@ -12,6 +13,10 @@ use crate::{CommandReport, ConnInfo};
 use pgfo_events::rejoin::{News, Step};
 use pgfo_events::{Lsn, Timeline};
 use std::path::Path;
+use std::time::Duration;
+
+/// A primary whose host is silent for this long has usually been replaced.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// After this many missing WAL files were fetched for the old data, no further dry run starts. A thousand files are 16 GB.
 const FETCHED_MAX: usize = 1000;
@@ -32,10 +37,11 @@ pub(super) struct Trial {
 pub(super) fn trial(
     tools: &Tools,
     job: &Job,
+    data: &Path,
     own: &Own,
     fetch: &dyn Fn(&str, &Path) -> Result<bool, RejoinError>,
 ) -> Result<Trial, RejoinError> {
-    let (data, segment_bytes, mut fetched) = (&job.data_dir, own.control.segment_bytes, 0);
+    let (segment_bytes, mut fetched) = (own.control.segment_bytes, 0);
     let wal = data.join("pg_wal");
     while fetched < FETCHED_MAX {
         let mut said = Vec::new();
@@ -78,23 +84,19 @@ pub(super) fn run(
     on_news: &mut dyn FnMut(News),
 ) -> Result<(), RejoinError> {
     let mut meter = Meter::new(Step::Rewind);
-    let mut words = Vec::new();
     let report = rewind(tools, job, data, &["--progress"], &mut |bytes| {
-        words.extend_from_slice(bytes);
-        let excess = words.len().saturating_sub(1 << 16);
-        words.drain(..excess);
         if let Some(progress) = meter.read(bytes) {
             on_news(News::Progress(progress));
         }
     });
     succeeded("pg_rewind", &report)?;
-    // `pg_rewind` prints this for a diverged timeline that has the same ID.
-    match String::from_utf8_lossy(&words).contains("no rewind required") {
-        true => Err(RejoinError::Failed(format!(
+    // `pg_rewind` also succeeds if it finds nothing to do.
+    match data.join(FRESH).exists() {
+        false => Err(RejoinError::Failed(format!(
             "pg_rewind did not detect the divergence: {}",
             last_words(&report.output_tail)
         ))),
-        false => Ok(()),
+        true => Ok(()),
     }
 }
 
@@ -119,7 +121,7 @@ fn rewind(
 /// Returns the connection string for PostgreSQL's programs and, separately, the password. Command-line arguments are visible to
 /// all users.
 pub(super) fn source(job: &Job) -> (String, Option<String>) {
-    ConnInfo::password_apart(&job.primary_connector.conninfo().to_libpq_string("pgfo rejoin"))
+    ConnInfo::password_apart(&job.primary_connector.conninfo().for_program("pgfo rejoin", SILENCE_MAX))
 }
 
 fn parse(said: &str) -> Trial {

@@ -5,6 +5,7 @@ mod follow;
 mod keep;
 mod rebuild;
 mod relocate;
+mod replan;
 mod resume;
 mod rewinding;
 
@@ -20,7 +21,7 @@ use super::primary::Primary;
 use super::room::Room;
 use super::state::{Lock, State};
 use super::tools::Tools;
-use super::{Job, kept, settle};
+use super::{Allowed, Job, alias, consistency, kept, settle};
 use crate::guard::seal;
 use crate::{Sweep, confirm_gone};
 use pgfo_events::rejoin::{Loss, Method, News, Step};
@@ -56,6 +57,8 @@ fn require_unused(data_dir: &Path) -> Result<(), RejoinError> {
 /// One run of a rejoin.
 struct Run<'r> {
     job: &'r Job,
+    /// What the job allows, and a base backup once an automatic rejoin has left data that cannot start.
+    allowed: Allowed,
     tools: &'r Tools,
     primary: Primary<'r>,
     lock: &'r Lock,
@@ -77,7 +80,7 @@ pub fn run(
     let names = inspection.map(|inspection| inspection.names.clone()).unwrap_or_default();
     let unfinished =
         State::load(&job.state_dir).map_err(at("could not read the rejoin state in", &job.state_dir))?;
-    let mut run = Run { job, tools: &tools, primary, lock, names, on_news };
+    let mut run = Run { job, allowed: job.allowed, tools: &tools, primary, lock, names, on_news };
     let done = match unfinished {
         None => run.shrink_kept_wal().and_then(|()| run.begin()),
         Some(state) => run.go_on(state),
@@ -103,6 +106,8 @@ impl Run<'_> {
         self.keep_abandoned_work()?;
         match plan::without_inspection(self.tools, job, &self.primary)? {
             Some((Method::BaseBackup, _)) => return self.rebuild(None, None),
+            // Its source has been replaced. After its recovery, the data is rewound like any other.
+            Some(_) if consistency::is_past_fork(self.tools, &self.primary, data)? => {}
             Some(_) => return self.point_fresh(),
             None => {}
         }
@@ -131,6 +136,8 @@ impl Run<'_> {
     /// Runs crash recovery if necessary, compares the data with the primary's, and reads the WAL that only this member has.
     fn examine(&mut self) -> Result<(Comparison, Option<Diverged>), RejoinError> {
         let job = self.job;
+        // The state of an interrupted run may have been moved away together with the event log.
+        alias::remove(&job.data_dir)?;
         let control = ControlData::read(self.tools, &job.data_dir)?;
         plan::same_system(job, &self.primary, &control)?;
         if !control.is_settled() {
@@ -138,9 +145,14 @@ impl Run<'_> {
             settle::run_alone(self.tools, job, |_| {})?;
         }
         let mut found = plan::find(self.tools, job, &self.primary, Own::inspect(self.tools, job, None)?)?;
-        if matches!(found.relation, HistoryRelation::Behind { loose: Some(_), .. })
-            && found.own.lacks_first_checkpoint()
-        {
+        let has_unreplayed_wal = match &found.relation {
+            HistoryRelation::Behind { loose, .. } => loose.is_some(),
+            HistoryRelation::Past { wal, .. } => {
+                found.method == Method::Rewind && wal.last().is_some_and(|last| last.to > found.own.end)
+            }
+            HistoryRelation::Unknown { .. } => false,
+        };
+        if has_unreplayed_wal && found.own.lacks_first_checkpoint() {
             self.step(Step::Settle);
             settle::replay_all(self.tools, job)?;
             found = plan::find(self.tools, job, &self.primary, Own::inspect(self.tools, job, None)?)?;

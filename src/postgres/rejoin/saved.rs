@@ -4,10 +4,9 @@
 
 use super::copy;
 use super::error::{RejoinError, at};
-use super::histories::{file_name, parse_name};
-use super::own::Own;
+use super::histories::parse_name;
 use super::room::{Room, data_in};
-use pgfo_events::{Lsn, Timeline};
+use pgfo_events::Timeline;
 use pgfo_system::os::if_there;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,7 +14,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-const CONTROL: &str = "global/pg_control";
+pub(super) const CONTROL: &str = "global/pg_control";
 const FILES: &str = "files";
 
 /// Returns the WAL files in a directory, sorted by name.
@@ -31,8 +30,9 @@ pub(super) fn wal_files(dir: &Path, segment_bytes: u64) -> io::Result<Vec<(Strin
     Ok(found)
 }
 
-/// Saves the WAL starting at segment `first`, together with the timeline history files. Returns the total size.
-pub(super) fn save_wal(data: &Path, into: &Path, first: u64, segment_bytes: u64) -> Result<u64, RejoinError> {
+/// Saves the WAL starting at segment `first`, together with the timeline history files. A file that is already saved stays
+/// unchanged.
+pub(super) fn save_wal(data: &Path, into: &Path, first: u64, segment_bytes: u64) -> Result<(), RejoinError> {
     let wal = data.join("pg_wal");
     copy::make_dir(into).map_err(at("could not create", into))?;
     let mut names: Vec<String> = wal_files(&wal, segment_bytes)
@@ -45,13 +45,14 @@ pub(super) fn save_wal(data: &Path, into: &Path, first: u64, segment_bytes: u64)
         let entry = entry.map_err(at("could not read", &wal))?;
         names.extend(entry.file_name().into_string().ok().filter(|name| name.ends_with(".history")));
     }
-    let mut size = 0;
-    for name in names {
-        size += copy::file(&wal.join(&name), &into.join(&name))
-            .map_err(at("could not save", &wal.join(&name)))?;
+    // PostgreSQL removes a file with this name when it starts.
+    let part = into.join("xlogtemp.pgfo");
+    for name in names.iter().filter(|name| !into.join(name).exists()) {
+        copy::file(&wal.join(name), &part)
+            .and_then(|_| fs::rename(&part, into.join(name)))
+            .map_err(at("could not save", &wal.join(name)))?;
     }
-    copy::flush_dir(into).map_err(at("could not fsync", into))?;
-    Ok(size)
+    copy::flush_dir(into).map_err(at("could not fsync", into))
 }
 
 /// Restores each saved WAL file before segment `end` that is missing from the data. The new primary may no longer have these
@@ -67,44 +68,21 @@ pub(super) fn fill_wal(saved: &Path, data: &Path, end: u64, segment_bytes: u64) 
     copy::flush_dir(&wal).map_err(at("could not fsync", &wal))
 }
 
-/// Lets `pg_rewind` find all WAL of a standby that switched to a later timeline after its last checkpoint. Before PostgreSQL
-/// 16, `pg_rewind` reads only the files of that checkpoint's timeline. The files of the later timeline begin with the same WAL,
-/// so they are also copied to the names of the earlier timeline.
-pub(super) fn name_by_checkpoint(data: &Path, own: &Own) -> Result<(), RejoinError> {
-    let (wal, control) = (data.join("pg_wal"), &own.control);
-    // The segments after the end of the member's WAL contain nothing yet.
-    let last = own.end.0 / control.segment_bytes;
-    let later = |(_, line, number): &(String, Timeline, u64)| {
-        *line > control.timeline && *line <= control.replayed_timeline && *number <= last
-    };
-    let files = wal_files(&wal, control.segment_bytes).map_err(at("could not read", &wal))?;
-    // The files are sorted by name, so the last file for each segment belongs to the latest timeline.
-    let newest: BTreeMap<u64, String> =
-        files.into_iter().filter(later).map(|(name, _, number)| (number, name)).collect();
-    // PostgreSQL removes a file with this name when it starts.
-    let part = wal.join("xlogtemp.pgfo");
-    for (number, name) in newest {
-        let begin = Lsn(number * control.segment_bytes);
-        let named = wal.join(file_name(control.timeline, begin, control.segment_bytes));
-        let copied = copy::file(&wal.join(name), &part).and_then(|_| fs::rename(&part, &named));
-        copied
-            .or_else(|e| if_there(fs::remove_file(&part)).and(Err(e)))
-            .map_err(at("could not write", &named))?;
-    }
-    copy::flush_dir(&wal).map_err(at("could not fsync", &wal))
-}
-
 /// Records the state of the data: the file list with sizes, and the control file.
 pub(super) fn note(data: &Path, room: &Room) -> Result<(), RejoinError> {
     let before = room.before();
     copy::make_dir(&before).map_err(at("could not create", &before))?;
+    copy::file(&data.join(CONTROL), &before.join("pg_control"))
+        .map_err(at("could not save", &data.join(CONTROL)))?;
+    note_files(data, &before)
+}
+
+fn note_files(data: &Path, before: &Path) -> Result<(), RejoinError> {
     let mut list = String::new();
     for (path, size) in files(data).map_err(at("could not list the files in", data))? {
         // Writing to a string cannot fail.
         let _written = writeln!(list, "{size} {path}");
     }
-    copy::file(&data.join(CONTROL), &before.join("pg_control"))
-        .map_err(at("could not save", &data.join(CONTROL)))?;
     copy::write(&before.join(FILES), list.as_bytes()).map_err(at("could not write", &before.join(FILES)))
 }
 
@@ -112,6 +90,7 @@ pub(super) fn note(data: &Path, room: &Room) -> Result<(), RejoinError> {
 /// the control file are restored.
 pub(super) fn prepare_another_rewind(room: &Room, saved_wal: &Path) -> Result<(), RejoinError> {
     let (work, before) = (room.work(), room.before());
+    let saved_files = fs::read_dir(saved_wal).map_err(at("could not read", saved_wal))?;
     let list = pgfo_system::limited::read_to_string(before.join(FILES))
         .map_err(at("could not read", &before.join(FILES)))?;
     let known: BTreeMap<&str, u64> = list
@@ -120,7 +99,9 @@ pub(super) fn prepare_another_rewind(room: &Room, saved_wal: &Path) -> Result<()
         .collect();
     for (path, size) in files(&work).map_err(at("could not list the files in", &work))? {
         let file = work.join(&path);
-        match known.get(path.as_str()) {
+        // A segment may have been overwritten in part. Those that the rewind needs are among the saved ones.
+        let is_segment = path.strip_prefix("pg_wal/").is_some_and(crate::timelines::is_segment_name);
+        match known.get(path.as_str()).filter(|_| !is_segment) {
             None => fs::remove_file(&file).map_err(at("could not remove", &file))?,
             Some(before) if *before < size => {
                 let shortened = fs::OpenOptions::new().write(true).open(&file);
@@ -130,14 +111,15 @@ pub(super) fn prepare_another_rewind(room: &Room, saved_wal: &Path) -> Result<()
         }
     }
     let wal = work.join("pg_wal");
-    for entry in fs::read_dir(saved_wal).map_err(at("could not read", saved_wal))? {
+    for entry in saved_files {
         let name = entry.map_err(at("could not read", saved_wal))?.file_name();
         copy::file(&saved_wal.join(&name), &wal.join(&name))
             .map_err(at("could not write", &wal.join(&name)))?;
     }
     copy::file(&before.join("pg_control"), &work.join(CONTROL))
         .map_err(at("could not write", &work.join(CONTROL)))?;
-    Ok(())
+    // The next rewind may refill a file that this one has shortened or removed. Those blocks are not the member's own either.
+    note_files(&work, &before)
 }
 
 /// Returns all files of the data with their sizes, including the files in tablespaces. The paths are relative to the data
@@ -194,5 +176,11 @@ mod tests {
         assert_eq!((read("base/1/7").as_str(), read("global/pg_control").as_str()), ("ABCD", "old"));
         assert!(!work.join("base/1/8").exists() && !work.join("backup_label").exists());
         assert_eq!(read(&format!("pg_wal/00000001{:08X}{:08X}", 0, 5)), "wal 5");
+
+        for text in ["AB", "ABxy"] {
+            fs::write(work.join("base/1/7"), text).unwrap();
+            prepare_another_rewind(&room, &saved).unwrap();
+        }
+        assert_eq!(read("base/1/7"), "AB", "the blocks of the second source are removed too");
     }
 }

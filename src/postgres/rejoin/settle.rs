@@ -5,11 +5,13 @@
 
 use super::controldata::ControlData;
 use super::error::{RejoinError, at};
-use super::tools::{Tools, last_words, succeeded};
+use super::tools::{STALL_MAX, Tools, last_words, succeeded};
 use super::{Job, copy};
+use crate::service::recovery_work;
+use crate::stall::Stall;
 use crate::{
-    ALONE, CommandEnd, ConnInfo, Connector, Environment, Postmaster, StartOptions, keep_last_start,
-    restore_last_start, shell_quote,
+    ALONE, CommandEnd, CommandReport, ConnInfo, Connector, Environment, Postmaster, StartOptions,
+    keep_last_start, restore_last_start, shell_quote,
 };
 use pgfo_events::Lsn;
 use pgfo_system::os::if_there;
@@ -70,7 +72,7 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
         let ((starting, has_started), requests) = (channel(), &requests);
         let watch = scope.spawn(move || stop_at_end(data_dir, requests, &has_started));
         let name = requests.display().to_string();
-        let started = tools.run("pg_ctl", &start, &[("PGFO_REQUESTS", &name)], &mut |_| {}, &mut |_| {});
+        let started = pg_ctl(tools, data_dir, &start, &[("PGFO_REQUESTS", &name)]);
         drop(starting);
         (started, watch.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     });
@@ -92,8 +94,9 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
         let why = format!("the WAL of the old data ends before that data is consistent; see {log_name}");
         return if end >= Some(control.replayed) { Ok(()) } else { Err(RejoinError::Failed(why)) };
     }
-    if started.end != CommandEnd::Exited(0) {
+    if !started.as_ref().is_ok_and(|started| started.end == CommandEnd::Exited(0)) {
         restored()?;
+        started?;
         if Postmaster::open(data_dir).is_ok() {
             let why = "another program has started PostgreSQL in the meantime: run the command again";
             return Err(RejoinError::Refused(why.to_owned()));
@@ -106,11 +109,27 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
     let connector = ConnInfo::parse(&text, &Environment::default()).and_then(Connector::new);
     let asked = connector.map(|connector| ask(&connector));
     let stop = ["stop", "-D", &data, "-w", "-t", RECOVERY_MAX_S, "-s", "-m", "fast"];
-    let stopped = tools.run("pg_ctl", &stop, &[], &mut |_| {}, &mut |_| {});
+    let stopped = pg_ctl(tools, data_dir, &stop, &[]);
     restored()?;
-    succeeded("pg_ctl stop", &stopped)?;
+    succeeded("pg_ctl stop", &stopped?)?;
     asked.map_err(|why| RejoinError::Failed(why.to_string()))?;
     is_settled().map(drop)
+}
+
+/// Runs `pg_ctl` for as long as the recovery or the shutdown makes progress. Otherwise PostgreSQL is stopped immediately.
+fn pg_ctl(
+    tools: &Tools,
+    data_dir: &Path,
+    arguments: &[&str],
+    env: &[(&str, &str)],
+) -> Result<CommandReport, RejoinError> {
+    let stall = Stall { max: STALL_MAX, work: &|_| recovery_work(data_dir).map_err(io::Error::other) };
+    let report = tools.run_until(stall, "pg_ctl", arguments, env, &mut |_| {}, &mut |_| {});
+    if report.end != CommandEnd::TimedOut {
+        return Ok(report);
+    }
+    tools.text("pg_ctl", &["stop", "-D", &data_dir.display().to_string(), "-s", "-m", "immediate"])?;
+    Err(RejoinError::Failed("PostgreSQL was stopped, because it made no progress on the old data".to_owned()))
 }
 
 /// Shuts PostgreSQL down if it has replayed all WAL and is still starting, and returns whether it did. It would wait forever,
@@ -122,7 +141,11 @@ fn stop_at_end(data_dir: &Path, requests: &Path, has_started: &Receiver<()>) -> 
         if text.lines().filter(|line| Some(*line) == last).count() >= REQUESTS_AT_END {
             let postmaster = Postmaster::open(data_dir).map_err(io::Error::other)?;
             postmaster.signal(Signal::INT)?;
+            let until = Instant::now() + STALL_MAX;
             while !postmaster.has_died()? {
+                if Instant::now() >= until {
+                    return Err(io::ErrorKind::TimedOut.into());
+                }
                 std::thread::sleep(REPLAY_POLL);
             }
             return Ok(true);

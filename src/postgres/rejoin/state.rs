@@ -25,6 +25,8 @@ const STATE: &str = "rejoin.json";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Phase {
+    /// The data is in the data directory, and may be on the alias timeline for a dry run of `pg_rewind`.
+    Aliased,
     /// The data is unchanged. The parts to keep are still being saved.
     Saving,
     /// The data is in the work area and is being rewound.
@@ -95,6 +97,7 @@ pub fn rejoin_state(state_dir: &Path) -> io::Result<RejoinState> {
     }
     Ok(match State::load(state_dir)?.map(|state| state.phase) {
         None | Some(Phase::Saving) => RejoinState::Free,
+        Some(Phase::Aliased) => RejoinState::Interrupted { doing: "preparing the rewind" },
         Some(Phase::Rewinding) => RejoinState::Interrupted { doing: "rewinding the data" },
         Some(Phase::MovingAside | Phase::PuttingBack) => {
             RejoinState::Interrupted { doing: "moving the data into place" }

@@ -11,10 +11,10 @@ const STATE_QUERY: &str = "SELECT coalesce(w.status, 'stopped'), w.received_tli,
     pg_last_wal_replay_lsn() FROM (VALUES (1)) AS v LEFT JOIN pg_stat_wal_receiver w ON true";
 
 /// Waits until the local standby streams the primary's timeline and has replayed up to the start of that timeline. Returns the
-/// timeline, or the last observed state after a timeout.
+/// timeline, or the last observed state after a timeout. Fails if the primary is lost, because the next run has to plan again.
 pub fn await_streaming(job: &Job, until: Instant) -> Result<Result<u32, String>, RejoinError> {
     let tools = Tools::new(&job.bin_dir)?;
-    let primary = Primary::open(&tools, job)?;
+    let mut primary = Primary::open(&tools, job)?;
     let (timeline, _) = primary.position()?;
     let begin = primary.history(timeline)?.last().map_or(pgfo_events::Lsn(0), |line| line.begin);
     let sql = STATE_QUERY.replace('$', &format!("'{begin}'::pg_lsn"));
@@ -38,6 +38,16 @@ pub fn await_streaming(job: &Job, until: Instant) -> Result<Result<u32, String>,
         };
         if Instant::now() >= until {
             return Ok(Err(seen));
+        }
+        if primary.position().is_err() {
+            primary = Primary::open(&tools, job).map_err(|why| RejoinError::Unreachable(why.to_string()))?;
+            if primary.position()?.0 != timeline {
+                let why = format!(
+                    "{} has begun a new timeline in the meantime: run `pgfo rejoin` again",
+                    job.primary
+                );
+                return Err(RejoinError::Failed(why));
+            }
         }
         std::thread::sleep(POLL_INTERVAL);
     }

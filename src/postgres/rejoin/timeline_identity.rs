@@ -4,7 +4,8 @@
 //! reveals the difference.
 
 use super::error::{RejoinError, at};
-use super::histories::{Line, file_name, parse_name};
+use super::histories::{Line, Stretch, file_name, parse_name, timeline_of_segment};
+use super::own::Own;
 use super::primary::Primary;
 use pgfo_events::{Lsn, Timeline};
 use std::fs::File;
@@ -21,34 +22,51 @@ const TRIES_MAX: usize = 64;
 pub(super) fn is_same(
     primary: &Primary<'_>,
     data_dir: &Path,
+    own: &Own,
     line: Line,
     until: Lsn,
-    segment_bytes: u64,
 ) -> Result<Option<bool>, RejoinError> {
     // The first timeline is identified by the system identifier.
     if line.begin == Lsn(0) {
         return Ok(Some(true));
     }
-    let wal = data_dir.join("pg_wal");
-    let own = segments_of(&wal, line.timeline, segment_bytes).map_err(at("could not read", &wal))?;
-    for (number, path) in own.into_iter().take(TRIES_MAX) {
-        let begin = Lsn(line.begin.0.max(number * segment_bytes));
-        let bytes = COMPARED_BYTES
-            .min(until.bytes_since(begin))
-            .min(Lsn((number + 1) * segment_bytes).bytes_since(begin));
-        if bytes == 0 {
-            continue;
+    let (wal, segment_bytes) = (data_dir.join("pg_wal"), own.control.segment_bytes);
+    let mut files = segments_of(&wal, line.timeline, segment_bytes).map_err(at("could not read", &wal))?;
+    // The first file of the next timeline begins with the last WAL of this one.
+    let last = until.0 / segment_bytes;
+    let next =
+        wal.join(file_name(timeline_of_segment(&own.history, last, segment_bytes), until, segment_bytes));
+    files.truncate(TRIES_MAX);
+    files.extend((own.end > until && next.exists()).then_some((last, next)));
+    for (number, path) in files {
+        let from = Lsn(line.begin.0.max(number * segment_bytes));
+        let to = until.min(Lsn((number + 1) * segment_bytes));
+        let stretch = Stretch { timeline: line.timeline, from, to };
+        if let Some(is_same) = begins_alike(primary, &path, stretch, segment_bytes)? {
+            return Ok(Some(is_same));
         }
-        let file = file_name(line.timeline, begin, segment_bytes);
-        let offset = begin.0 % segment_bytes;
-        let Some(theirs) = primary.read_segment(&file, offset, bytes)? else { continue };
-        let mut ours = vec![0; usize::try_from(bytes).unwrap_or_default()];
-        File::open(&path)
-            .and_then(|f| f.read_exact_at(&mut ours, offset))
-            .map_err(at("could not read", &path))?;
-        return Ok(Some(ours == theirs));
     }
     Ok(None)
+}
+
+/// Returns whether a range of WAL begins with the same bytes in the segment at `path` as on the primary. Returns `None` if the range
+/// is empty, or if the primary lacks the segment.
+pub(super) fn begins_alike(
+    primary: &Primary<'_>,
+    path: &Path,
+    Stretch { timeline, from, to }: Stretch,
+    segment_bytes: u64,
+) -> Result<Option<bool>, RejoinError> {
+    let offset = from.0 % segment_bytes;
+    let bytes = COMPARED_BYTES.min(to.bytes_since(from)).min(segment_bytes - offset);
+    if bytes == 0 {
+        return Ok(None);
+    }
+    let file = file_name(timeline, from, segment_bytes);
+    let Some(theirs) = primary.read_segment(&file, offset, bytes)? else { return Ok(None) };
+    let mut ours = vec![0; usize::try_from(bytes).unwrap_or_default()];
+    File::open(path).and_then(|f| f.read_exact_at(&mut ours, offset)).map_err(at("could not read", path))?;
+    Ok(Some(ours == theirs))
 }
 
 /// Returns the numbers and paths of a timeline's segments in order, including one that a promotion renamed to `.partial`.

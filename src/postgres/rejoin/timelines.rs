@@ -2,15 +2,17 @@
 //! follows the newest timeline whose history file it finds in the archive or in `pg_wal`. The daemon restores the operator's
 //! `restore_command` once the standby is streaming.
 
-use super::archive::Archive;
+use super::archive::{Archive, PROBE};
 use super::controldata::ControlData;
 use super::error::{RejoinError, at};
-use super::plan::FRESH;
+use super::histories::{self, Stretch};
+use super::plan::{FRESH, begins_at};
 use super::primary::Primary;
+use super::timeline_identity::begins_alike;
 use super::tools::Tools;
 use super::{Job, copy, settings};
 use crate::{StartOptions, archived_history, history_name, local_history, remove_unused_histories};
-use pgfo_events::Timeline;
+use pgfo_events::{Lsn, Timeline};
 use pgfo_system::restore_command::{is_pgfos, limited_to};
 use std::path::Path;
 use std::time::Duration;
@@ -27,10 +29,11 @@ pub(super) fn adopt_those_of_primary(
     job: &Job,
     primary: &Primary<'_>,
 ) -> Result<(), RejoinError> {
-    let (data, (newest, _)) = (&job.data_dir, primary.position()?);
+    let (data, (newest, now)) = (&job.data_dir, primary.position()?);
     let archive = Archive::find(tools, data, &job.state_dir)?;
+    let first = first_timeline(tools, data)?;
     // PostgreSQL counts upward from the data's timeline, and stops at the first ID without a history file.
-    for timeline in (first_timeline(tools, data)?.0.max(2)..=newest.0).map(Timeline) {
+    for timeline in (first.0.max(2)..=newest.0).map(Timeline) {
         let name = history_name(timeline);
         let path = data.join("pg_wal").join(&name);
         match (primary.read_wal(&name, 0, HISTORY_BYTES_MAX)?, &archive) {
@@ -49,18 +52,45 @@ pub(super) fn adopt_those_of_primary(
         copy::remove_file(&path).map_err(at("could not remove", &path))?;
     }
     let Some(archive) = archive else { return Ok(()) };
-    let mut lines: Vec<_> = primary.history(newest)?.iter().map(|line| line.timeline).collect();
-    if newest.0 > 1 {
-        // The archive may contain another server's timeline under the primary's timeline ID.
-        let archived = tools.wait(archived_history(data, archive.command(), newest));
-        if archived.is_ok_and(|archived| archived.is_some() && archived != local_history(data, newest)) {
-            lines.pop();
+    let history = primary.history(newest)?;
+    let mut lines: Vec<_> = history.iter().map(|line| line.timeline).collect();
+    // Recovery prefers the archive to `pg_wal`, so it would replay the WAL that a rewind has just undone.
+    let begin = begins_at(data).unwrap_or(now);
+    for stretch in histories::past(&history, Lsn(0), now) {
+        let is_replayed = stretch.timeline >= first || stretch.to > begin;
+        if stretch.timeline.0 > 1 && is_replayed && is_foreign(tools, job, primary, &archive, stretch)? {
+            lines.retain(|timeline| *timeline != stretch.timeline);
         }
     }
     let in_auto_conf = settings::get(data, RESTORE_COMMAND)?;
     let from_other_file =
         in_auto_conf.is_none_or(|value| pgfo_system::restore_command::is_of_other_file(&value));
     settings::set(data, &[(RESTORE_COMMAND, Some(&limited_to(&lines, archive.command(), from_other_file)))])
+}
+
+/// Returns whether the archive has another server's timeline under the ID of this timeline of the primary.
+fn is_foreign(
+    tools: &Tools,
+    job: &Job,
+    primary: &Primary<'_>,
+    archive: &Archive,
+    whole: Stretch,
+) -> Result<bool, RejoinError> {
+    let (data, timeline) = (&job.data_dir, whole.timeline);
+    let archived = tools.wait(archived_history(data, archive.command(), timeline));
+    // PostgreSQL archives a history file before any segment of its timeline.
+    let Ok(Some(archived)) = archived else { return Ok(false) };
+    if local_history(data, timeline).is_some_and(|local| local != archived) {
+        return Ok(true);
+    }
+    // Two promotions at the same position write the same history file.
+    let (segment_bytes, probe) = (ControlData::read(tools, data)?.segment_bytes, job.state_dir.join(PROBE));
+    if !archive.fetch(tools, &histories::file_name(timeline, whole.from, segment_bytes), &probe) {
+        return Ok(false);
+    }
+    let is_same = begins_alike(primary, &probe, whole, segment_bytes);
+    copy::remove_file(&probe).map_err(at("could not remove", &probe))?;
+    Ok(is_same? == Some(false))
 }
 
 /// Returns the timeline on which recovery begins.

@@ -1,17 +1,16 @@
 //! Runs PostgreSQL's programs and queries servers from blocking code.
 
 use super::error::RejoinError;
-use crate::{
-    CommandEnd, CommandReport, Connector, Link, LinkError, NO_TIMEOUT_OPTIONS, Relay, run_watched,
-    shell_quote,
-};
+use crate::command::run_watched;
+use crate::stall::{Stall, group_work};
+use crate::{CommandEnd, CommandReport, Connector, Link, LinkError, NO_TIMEOUT_OPTIONS, Relay, shell_quote};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
-/// Timeout for one program. Copying a terabyte over a slow link takes days.
-const LASTS_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+/// How long a program may make no progress. A base backup first waits for a checkpoint on its source.
+pub(super) const STALL_MAX: Duration = Duration::from_nanos(pgfo_events::rejoin::STUCK_AFTER.0);
 /// Timeout for one connection attempt or query.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// Whether so few ordinary connections are left that clients may take them before a program has started.
@@ -51,6 +50,19 @@ impl Tools {
         output: &mut dyn FnMut(&[u8]),
         said: &mut dyn FnMut(&[u8]),
     ) -> CommandReport {
+        self.run_until(Stall { max: STALL_MAX, work: &group_work }, program, arguments, env, output, said)
+    }
+
+    /// Like [`Self::run`], with another limit on the time without progress.
+    pub(super) fn run_until(
+        &self,
+        stall: Stall<'_>,
+        program: &str,
+        arguments: &[&str],
+        env: &[(&str, &str)],
+        output: &mut dyn FnMut(&[u8]),
+        said: &mut dyn FnMut(&[u8]),
+    ) -> CommandReport {
         let mut line = format!("exec {}", shell_quote(&self.bin_dir.join(program).display().to_string()));
         for argument in arguments {
             line.push(' ');
@@ -61,14 +73,12 @@ impl Tools {
         let options =
             format!("-c jit=off {} {NO_TIMEOUT_OPTIONS}", std::env::var("PGOPTIONS").unwrap_or_default());
         let env: Vec<_> = env.iter().copied().chain([("LC_ALL", "C"), ("PGOPTIONS", &options)]).collect();
-        self.wait(async { run_watched(&line, &env, Instant::now() + LASTS_MAX, output, said).await })
+        self.wait(run_watched(&line, &env, stall, output, said))
     }
 
     /// Runs a shell command to completion.
-    pub(super) fn shell(&self, line: &str) -> CommandReport {
-        self.wait(async {
-            run_watched(line, &[], Instant::now() + LASTS_MAX, &mut |_| {}, &mut |_| {}).await
-        })
+    pub(super) fn shell(&self, line: &str, stall: Stall<'_>) -> CommandReport {
+        self.wait(run_watched(line, &[], stall, &mut |_| {}, &mut |_| {}))
     }
 
     /// Runs a program that only prints information, and returns its output.
@@ -110,7 +120,14 @@ impl Tools {
         let conninfo = format!("{conninfo} connect_timeout=10 dbname=replication replication=true");
         let env = password.map(|password| ("PGPASSWORD", password));
         let arguments = ["-X", "-w", "-d", conninfo.as_str(), "-c", "IDENTIFY_SYSTEM"];
-        self.run("psql", &arguments, env.as_slice(), &mut |_| {}, &mut |_| {})
+        self.run_until(
+            Stall { max: ANSWER_MAX, work: &group_work },
+            "psql",
+            &arguments,
+            env.as_slice(),
+            &mut |_| {},
+            &mut |_| {},
+        )
     }
 }
 
@@ -119,6 +136,9 @@ pub(super) fn succeeded(program: &str, report: &CommandReport) -> Result<(), Rej
     let how = report.end;
     if how == CommandEnd::Exited(0) {
         return Ok(());
+    }
+    if how == CommandEnd::TimedOut {
+        return Err(RejoinError::Unreachable(format!("{program} was stopped, because it made no progress")));
     }
     let said = last_words(&report.output_tail);
     Err(RejoinError::Failed(format!("{program} {how}{}{said}", if said.is_empty() { "" } else { ": " })))

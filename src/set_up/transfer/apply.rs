@@ -198,7 +198,9 @@ fn log_in(target: &Target, connector: &Connector, replication: bool) -> anyhow::
     if !replication {
         return Server::open(connector).map(drop);
     }
-    let (conninfo, password) = ConnInfo::password_apart(&connector.conninfo().to_libpq_string("pgfo config"));
+    let (conninfo, password) = ConnInfo::password_apart(
+        &connector.conninfo().for_program("pgfo config", std::time::Duration::from_secs(20)),
+    );
     let mut psql = target.command(&target.bin_dir.join("psql"));
     psql.args(["-X", "-w", "-c", "IDENTIFY_SYSTEM", "-d"]).arg(format!("{conninfo} replication=true"));
     psql.env("PGCONNECT_TIMEOUT", "10").envs(password.map(|password| ("PGPASSWORD", password)));

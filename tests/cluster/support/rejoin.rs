@@ -52,3 +52,34 @@ pub(crate) fn ask_kept(cluster: &Cluster, result: &Value, sql: &str) -> String {
     println!("{text}{}", String::from_utf8_lossy(&asked.stderr));
     text.lines().last().unwrap_or_default().to_owned()
 }
+
+/// A table whose rows are updated in place, so that each range of IDs has its own blocks.
+pub(crate) const ACCOUNTS: &str = "CREATE TABLE accounts (id int PRIMARY KEY, owner text) WITH (fillfactor = 20, autovacuum_enabled = off); \
+    INSERT INTO accounts SELECT generate_series(0, 4999), 'common'";
+pub(crate) const ACCOUNTS_DIGEST: &str =
+    "SELECT count(*) || md5(string_agg(ctid || owner, '' ORDER BY id)) FROM accounts";
+
+/// Returns a statement that changes one of the five ranges of accounts.
+pub(crate) fn assign(range: u32, owner: &str) -> String {
+    format!("UPDATE accounts SET owner = '{owner}' WHERE id / 1000 = {range}")
+}
+
+/// Checks that a standby replays the primary's WAL, and then has the same rows in the same places.
+pub(crate) fn assert_same_accounts(cluster: &Cluster, primary: &Node, standby: &Node) {
+    primary.query("INSERT INTO accounts SELECT max(id) + 1, 'last' FROM accounts").unwrap();
+    let expected = primary.query_one(ACCOUNTS_DIGEST).unwrap();
+    let same = cluster.wait_until("the standby to have the primary's rows", within(60), || {
+        let found = standby.query_one(ACCOUNTS_DIGEST).map_err(|error| error.to_string())?;
+        if found == expected { Ok(()) } else { Err(format!("{found} instead of {expected}")) }
+    });
+    same.unwrap();
+    assert_eq!(standby.query_one("SELECT count(*) FROM pg_ls_waldir() WHERE name LIKE '7F%'").unwrap(), "0");
+}
+
+/// Runs `pgfo rejoin`, which must rewind the member to the primary's data. Returns the result.
+pub(crate) fn assert_rewound(cluster: &Cluster, primary: &Node, node: &Node) -> Value {
+    let (code, lines) = rejoin(node, &[]);
+    assert_eq!((code, &said(&lines, "result")["method"]), (0, &"rewind".into()), "{lines:?}");
+    assert_same_accounts(cluster, primary, node);
+    said(&lines, "result").clone()
+}

@@ -12,16 +12,22 @@ use crate::rejoin::{backup, copy, kept};
 use pgfo_events::rejoin::{Method, News, Step};
 
 impl Run<'_> {
-    /// Takes a base backup after a failed rewind, if that is allowed.
+    /// Takes a base backup after a failed rewind, if that is allowed. A rewind that has only lost its source is repeated
+    /// instead, by the next run.
     pub(super) fn rebuild_instead(
         &mut self,
         diverged: Option<&Diverged>,
         why: &RejoinError,
         state: Option<&State>,
     ) -> Result<Done, RejoinError> {
-        if !self.job.allowed.rebuild {
+        if matches!(why, RejoinError::Unreachable(_)) || self.primary.position().is_err() {
+            return Err(RejoinError::Failed(format!(
+                "{why}; run `pgfo rejoin` again when a primary is reachable"
+            )));
+        }
+        if !self.allowed.rebuild {
             if state.is_none() {
-                allowed(Method::BaseBackup, &why.to_string(), self.job, self.job.allowed)?;
+                allowed(Method::BaseBackup, &why.to_string(), self.job, self.allowed)?;
             }
             let remedy = "run `pgfo rejoin` again, or run it with --rebuild";
             return Err(RejoinError::Failed(format!(

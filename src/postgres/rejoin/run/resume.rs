@@ -5,7 +5,7 @@ use crate::rejoin::error::{RejoinError, at};
 use crate::rejoin::plan::{self, allowed};
 use crate::rejoin::room::{Room, data_in};
 use crate::rejoin::state::{Phase, State};
-use crate::rejoin::{copy, kept, saved};
+use crate::rejoin::{alias, consistency, copy, kept};
 use pgfo_events::rejoin::{Method, News};
 use std::path::Path;
 
@@ -14,6 +14,11 @@ impl Run<'_> {
     pub(super) fn go_on(&mut self, state: State) -> Result<Done, RejoinError> {
         let room = Room::known(&self.job.data_dir, state.room.clone())?;
         match state.phase {
+            Phase::Aliased => {
+                alias::remove(&self.job.data_dir)?;
+                State::forget(&self.job.state_dir)?;
+                self.begin()
+            }
             Phase::Saving => {
                 // Keep a complete copy. It may be the only one left if the operator has replaced the data since.
                 let half = room.kept(&state.stamp);
@@ -38,17 +43,6 @@ impl Run<'_> {
                     self.job.data_dir.display()
                 )))
             }
-            // R4: the verdict applied to the fork point of a different primary.
-            Phase::Rewinding
-                if self.job.allowed.limit.is_some()
-                    && state.primary != self.job.primary
-                    && !kept::is_openable(&room.kept(&state.stamp)) =>
-            {
-                Err(RejoinError::Refused(format!(
-                    "the rewind to {} was interrupted, and a rewind to {} may discard more; run `pgfo rejoin` to continue",
-                    state.primary, self.job.primary
-                )))
-            }
             Phase::Rewinding => {
                 room.take_over_missing(&room.work())?;
                 self.vacate(&room, &room.work())?;
@@ -57,13 +51,8 @@ impl Run<'_> {
                 }
                 // A base backup that was to replace a failed rewind may be incomplete.
                 copy::remove(&room.new_data()).map_err(at("could not remove", &room.new_data()))?;
-                match saved::prepare_another_rewind(&room, &room.kept(&state.stamp).join("wal")) {
-                    Ok(()) => {
-                        self.check(Method::Rewind, &room.work(), 0)?;
-                        self.rewind_in_room(&room, &state)
-                    }
-                    Err(why) => self.rebuild_instead(None, &why, Some(&state)),
-                }
+                self.allow_rebuild();
+                self.rewind_again(&room, &state)
             }
             Phase::MovingAside => {
                 let done = self.move_aside(&room, &state)?;
@@ -77,15 +66,24 @@ impl Run<'_> {
         }
     }
 
+    /// Lets an automatic rejoin replace the data that it has begun to change. That data cannot start, and a base backup keeps it.
+    const fn allow_rebuild(&mut self) {
+        self.allowed.rebuild |= self.allowed.limit.is_some();
+    }
+
     /// Checks that data prepared by an earlier run can still follow. The primary may have removed the WAL that the data needs
-    /// since then.
+    /// since then, or may have been replaced by one that never had it.
     fn check_resumed(&mut self, done: Done) -> Result<Done, RejoinError> {
         let job = self.job;
         if !job.allowed.always_rebuild || done.method == Method::BaseBackup {
+            self.allow_rebuild();
+            if consistency::is_past_fork(self.tools, &self.primary, &job.data_dir)? {
+                return self.begin();
+            }
             let Some(why) = plan::never_consistent(self.tools, job, &self.primary, &job.data_dir)? else {
                 return Ok(done);
             };
-            allowed(Method::BaseBackup, &why, job, job.allowed)?;
+            allowed(Method::BaseBackup, &why, job, self.allowed)?;
             (self.on_news)(News::Note(format!("{why}; taking a new base backup instead")));
         }
         // Report the member's original data, which the first run kept.

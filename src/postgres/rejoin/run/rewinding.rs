@@ -1,21 +1,29 @@
 //! Saves the diverged WAL, and rewinds the data in the work area.
 
 use super::{Done, Run, unused_stamp};
+use crate::rejoin::alias::{self, Alias};
 use crate::rejoin::archive::Archive;
-use crate::rejoin::controldata::ControlData;
 use crate::rejoin::discard::Diverged;
 use crate::rejoin::divergence::remove_inherited_mark;
 use crate::rejoin::error::{RejoinError, at};
-use crate::rejoin::histories;
-use crate::rejoin::own::history_in;
+use crate::rejoin::own::Own;
 use crate::rejoin::plan::{self, Comparison, allowed};
+use crate::rejoin::primary::Primary;
 use crate::rejoin::room::Room;
 use crate::rejoin::source::Source;
 use crate::rejoin::state::{Phase, State};
-use crate::rejoin::{copy, kept, logs, rewind, saved};
+use crate::rejoin::{consistency, copy, kept, logs, rewind, saved};
 use crate::tablespaces::remove_old_links;
+use pgfo_events::Lsn;
 use pgfo_events::rejoin::{Method, Step};
 use std::path::Path;
+
+/// What a rewind needs, according to a dry run.
+pub(super) struct Needs {
+    /// The first WAL segment that the rewind and the following recovery read.
+    pub(super) first_segment: u64,
+    copy_bytes: u64,
+}
 
 impl Run<'_> {
     pub(super) fn rewind(
@@ -29,27 +37,6 @@ impl Run<'_> {
         logs::directory(self.tools, &job.data_dir)?;
         self.step(Step::Checkpoint);
         self.primary.checkpoint()?;
-        let archive = match &found.archive {
-            Some(archive) => Some(archive.clone()),
-            None => Archive::find(self.tools, &job.data_dir, &job.state_dir)?,
-        };
-        // A rewind begins before the fork point, but a former primary that was started as a standby has removed the WAL before
-        // its last checkpoint.
-        let fetch = |file: &str, into: &Path| {
-            let archived = archive.as_ref().is_some_and(|archive| archive.fetch(self.tools, file, into));
-            if archived { Ok(true) } else { self.primary.fetch_wal(file, into) }
-        };
-        saved::name_by_checkpoint(&job.data_dir, &found.own)?;
-        let trial = rewind::trial(self.tools, job, &found.own, &fetch);
-        let tried = trial.and_then(|trial| {
-            let unseen = || RejoinError::Failed("pg_rewind does not detect the divergence".to_owned());
-            Ok((trial, trial.checkpoint.ok_or_else(unseen)?))
-        });
-        let (trial, checkpoint) = match tried {
-            Ok(tried) => tried,
-            Err(why) => return self.rebuild_instead(Some(diverged), &why, None),
-        };
-        let needed = self.check(Method::Rewind, &job.data_dir, trial.copy_bytes)?;
         let room = Room::make(&job.data_dir)?;
         let state = State {
             phase: Phase::Saving,
@@ -57,49 +44,87 @@ impl Run<'_> {
             stamp: unused_stamp(&room),
             primary: job.primary.clone(),
         };
+        let alias = Alias::if_needed(&found.own, &found.theirs, diverged.found.fork);
+        if alias.is_some() {
+            State { phase: Phase::Aliased, ..state.clone() }.save(&job.state_dir)?;
+        }
+        let tried = self.try_rewind(&job.data_dir, &found.own, alias.as_ref())?;
+        State::forget(&job.state_dir)?;
+        let needs = match tried {
+            Ok(needs) => needs,
+            Err(why) => return self.rebuild_instead(Some(diverged), &why, None),
+        };
+        let needed = self.check(Method::Rewind, &job.data_dir, needs.copy_bytes)?;
         state.save(&job.state_dir)?;
         let kept = room.kept(&state.stamp);
         let segment = found.own.control.segment_bytes;
 
         self.step(Step::Save);
-        let wal = job.data_dir.join("pg_wal");
-        let redo = rewind::redo_of(self.tools, &wal, checkpoint, &found.own)?;
         if job.allowed.keep_copy || protected {
             self.keep_copy((&room, &kept), &found.own, needed, Some(diverged).filter(|_| protected))?;
         }
-        saved::save_wal(&job.data_dir, &kept.join("wal"), redo.0 / segment, segment)?;
+        saved::save_wal(&job.data_dir, &kept.join("wal"), needs.first_segment, segment)?;
         self.report_loss(diverged, &kept)?;
         saved::note(&job.data_dir, &room)?;
         copy::remove(&room.new_data()).map_err(at("could not remove", &room.new_data()))?;
         let state = State { phase: Phase::Rewinding, ..state };
         state.save(&job.state_dir)?;
-        self.rewind_in_room(&room, &state)
+        self.vacate(&room, &room.work())?;
+        self.rewind_in_room(&room, &state, diverged.found.fork)
     }
 
-    pub(super) fn rewind_in_room(&mut self, room: &Room, state: &State) -> Result<Done, RejoinError> {
+    /// Runs `pg_rewind` as a dry run, and adds the WAL that it lacks. The inner error says why the data cannot be rewound. After the
+    /// outer one, the alias may still exist.
+    pub(super) fn try_rewind(
+        &self,
+        data: &Path,
+        own: &Own,
+        alias: Option<&Alias<'_>>,
+    ) -> Result<Result<Needs, RejoinError>, RejoinError> {
+        let (job, wal) = (self.job, data.join("pg_wal"));
+        let archive = Archive::find(self.tools, &job.data_dir, &job.state_dir)?;
+        // A rewind begins before the fork point, but a former primary that was started as a standby has removed the WAL before
+        // its last checkpoint.
+        let fetch = |file: &str, into: &Path| {
+            let real = alias.map_or_else(|| Some(file.to_owned()), |alias| alias.real_name(file));
+            let Some(real) = real else { return Ok(false) };
+            let path = wal.join(&real);
+            let came = archive.as_ref().is_some_and(|archive| archive.fetch(self.tools, &real, &path))
+                || self.primary.fetch_wal(&real, &path)?;
+            if came && path != into {
+                copy::link(&path, into).map_err(at("could not write", into))?;
+            }
+            Ok(came)
+        };
+        let created = alias.map_or(Ok(()), |alias| alias.create(data));
+        let trial = created.and_then(|()| rewind::trial(self.tools, job, data, own, &fetch));
+        alias::remove(data)?;
+        Ok(trial.and_then(|trial| {
+            let unseen = || RejoinError::Failed("pg_rewind does not detect the divergence".to_owned());
+            let redo = rewind::redo_of(self.tools, &wal, trial.checkpoint.ok_or_else(unseen)?, own)?;
+            Ok(Needs { first_segment: redo.0 / own.control.segment_bytes, copy_bytes: trial.copy_bytes })
+        }))
+    }
+
+    /// Rewinds the data in the work area to `fork`. The primary must have completed a checkpoint on its timeline.
+    pub(super) fn rewind_in_room(
+        &mut self,
+        room: &Room,
+        state: &State,
+        fork: Lsn,
+    ) -> Result<Done, RejoinError> {
         let job = self.job;
         let (work, kept) = (room.work(), room.kept(&state.stamp));
-        self.vacate(room, &work)?;
-        let control = ControlData::read(self.tools, &work)?;
-        let segment = control.segment_bytes;
-        let (timeline, _) = self.primary.position()?;
-        let theirs = self.primary.history(timeline)?;
-        let line = control.timeline.max(control.replayed_timeline);
-        let fork = histories::fork(&history_in(&work, line)?, &theirs).and_then(|fork| fork.at);
-        let fork =
-            fork.ok_or_else(|| RejoinError::Failed("the timeline histories no longer diverge".to_owned()));
+        let own = Own::inspect(self.tools, &job.with_data_in(&work), None)?;
+        let segment = own.control.segment_bytes;
         // The source of an interrupted run may have failed, and its successor may lack the WAL.
-        plan::same_system(job, &self.primary, &control)?;
-        if let Ok(fork) = &fork
-            && let Some(why) = plan::wal_gone(self.tools, job, &self.primary, *fork, segment)?
-                .or(plan::endangered_entry(job, &work)?)
+        if let Some(why) = plan::wal_gone(self.tools, job, &self.primary, fork, segment)?
+            .or(plan::endangered_entry(job, &work)?)
         {
-            allowed(Method::BaseBackup, &why, job, job.allowed)?;
+            allowed(Method::BaseBackup, &why, job, self.allowed)?;
             return self.rebuild_instead(None, &RejoinError::Failed(why), Some(state));
         }
         self.step(Step::Rewind);
-        // The primary may have changed since the interrupted run.
-        self.primary.checkpoint()?;
         for (oid, location) in Source::open(self.tools, job, &self.primary)?.tablespaces()? {
             // A tablespace that the new primary created after the fork point uses the same directory on this host.
             if std::fs::symlink_metadata(work.join("pg_tblspc").join(oid)).is_err() {
@@ -107,13 +132,22 @@ impl Run<'_> {
             }
         }
         remove_old_links(&work).map_err(at("could not remove the old version's links in", &work))?;
+        let begin = self.primary.position()?;
+        if let Some(alias) = Alias::if_needed(&own, &self.primary.history(begin.0)?, fork) {
+            alias.create(&work)?;
+        }
         self.lock.share(true)?;
         let rewound = rewind::run(self.tools, job, &work, self.on_news);
         self.lock.share(false)?;
-        let fork = match rewound.and(fork) {
-            Ok(fork) => fork,
-            Err(why) => return self.rebuild_instead(None, &why, Some(state)),
-        };
+        alias::remove(&work)?;
+        if let Err(why) = rewound {
+            return self.rebuild_instead(None, &why, Some(state));
+        }
+        // A short outage ends the idle session sooner than the rewind.
+        if self.primary.position().is_err() {
+            self.primary = Primary::open(self.tools, job)?;
+        }
+        consistency::complete_wal(self.tools, &self.primary, &work, begin)?;
         remove_inherited_mark(&work)?;
         saved::fill_wal(&kept.join("wal"), &work, fork.0 / segment, segment)?;
         State { phase: Phase::PuttingBack, ..state.clone() }.save(&job.state_dir)?;

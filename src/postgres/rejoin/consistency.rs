@@ -1,0 +1,75 @@
+//! The WAL that rewound data has to replay before it is consistent. `pg_rewind` does not copy the part that its source wrote during
+//! the rewind. If the source then fails, no other server may have that part, and the data could neither start nor be rewound again.
+
+use super::controldata::ControlData;
+use super::copy;
+use super::error::{RejoinError, at};
+use super::histories::{self, file_name};
+use super::own::history_in;
+use super::plan::begins_at;
+use super::primary::{PART_BYTES, Primary};
+use super::tools::Tools;
+use crate::format::wal::PAGE_BYTES;
+use crate::{end_of_wal, local_history};
+use pgfo_events::{Lsn, Timeline};
+use std::fs::File;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::Path;
+
+/// Adds the WAL that the primary has written since the position at which the rewind of `data` began.
+pub(super) fn complete_wal(
+    tools: &Tools,
+    primary: &Primary<'_>,
+    data: &Path,
+    (timeline, Lsn(mut from)): (Timeline, Lsn),
+) -> Result<(), RejoinError> {
+    let (control, wal) = (ControlData::read(tools, data)?, data.join("pg_wal"));
+    let (flushed, segment_bytes) = (primary.flush_until(control.replayed)?, control.segment_bytes);
+    if primary.position()?.0 != timeline || flushed < control.replayed {
+        let why = "the primary was restarted during the rewind: run `pgfo rejoin` again";
+        return Err(RejoinError::Failed(why.to_owned()));
+    }
+    let mode = wal.metadata().map_err(at("could not examine", &wal))?.permissions().mode() & 0o640;
+    while from < flushed.0 {
+        let (name, offset) = (file_name(timeline, Lsn(from), segment_bytes), from % segment_bytes);
+        let bytes = PART_BYTES.min(segment_bytes - offset).min(flushed.0.next_multiple_of(PAGE_BYTES) - from);
+        from += bytes;
+        // The primary has removed the segment, so recovery needs the archive.
+        let Some(part) = primary.read_wal(&name, offset, bytes)? else { continue };
+        let open = |name: &str| {
+            File::options().write(true).create(true).truncate(false).mode(mode).open(wal.join(name))
+        };
+        let write = || {
+            let file = open(&name)?;
+            file.set_len(segment_bytes)?;
+            file.write_all_at(&part, offset)?;
+            // Like a streamed segment, this one must not be archived again after a promotion.
+            if from <= flushed.0 && from.is_multiple_of(segment_bytes) {
+                copy::remove_file(&wal.join(format!("archive_status/{name}.ready")))?;
+                open(&format!("archive_status/{name}.done"))?;
+            }
+            file.sync_all()
+        };
+        write().map_err(at("could not write", &wal.join(&name)))?;
+    }
+    copy::flush_dir(&wal).map_err(at("could not fsync", &wal))
+}
+
+/// Returns whether data that was rewound or copied, and has not been started since, needs WAL that is not in the primary's history.
+pub(super) fn is_past_fork(tools: &Tools, primary: &Primary<'_>, data: &Path) -> Result<bool, RejoinError> {
+    let Some(begin) = begins_at(data) else { return Ok(false) };
+    let control = ControlData::read(tools, data)?;
+    let timeline = control.timeline.max(control.replayed_timeline);
+    // A restored backup gets its history file from the archive.
+    if local_history(data, timeline).is_none() {
+        return Ok(false);
+    }
+    let theirs = primary.history(primary.position()?.0)?;
+    let fork = histories::fork(&history_in(data, timeline)?, &theirs);
+    let Some(fork) = fork.and_then(|fork| fork.at) else { return Ok(false) };
+    if control.replayed > begin {
+        return Ok(control.replayed > fork);
+    }
+    // The control file of a base backup does not show where the backup ended.
+    Ok(end_of_wal(data, begin).map_err(at("could not read the WAL in", data))? > Some(fork))
+}
