@@ -1,6 +1,6 @@
 //! Saves the diverged WAL, and rewinds the data in the work area.
 
-use super::{Done, Run, unused_stamp};
+use super::{Done, Run, require_unused, unused_stamp};
 use crate::rejoin::alias::{self, Alias};
 use crate::rejoin::archive::Archive;
 use crate::rejoin::discard::Diverged;
@@ -46,6 +46,8 @@ impl Run<'_> {
         };
         let alias = Alias::if_needed(&found.own, &found.theirs, diverged.found.fork);
         if alias.is_some() {
+            // A start that was allowed just before this rejoin began may have happened since.
+            require_unused(&job.data_dir)?;
             State { phase: Phase::Aliased, ..state.clone() }.save(&job.state_dir)?;
         }
         let tried = self.try_rewind(&job.data_dir, &found.own, alias.as_ref())?;
