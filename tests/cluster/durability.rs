@@ -19,6 +19,12 @@ fn run(options: &str) -> Value {
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
     let found = serde_json::from_str::<Value>(&text).unwrap()["durability"].take();
     assert!(found["acknowledged"].as_u64() > Some(0) && found["reads"].as_u64() > Some(0), "{found}");
+    found
+}
+
+/// Runs rounds of two faults, which begin with a failover.
+fn run_rounds(options: &str) -> Value {
+    let found = run(options);
     assert_eq!(found["rounds"][0]["faults"][0]["what"], "isolated");
     assert!(found["rounds"][0]["term"].as_u64() > Some(1), "another member took over: {found}");
     found
@@ -26,7 +32,7 @@ fn run(options: &str) -> Value {
 
 #[test]
 fn quorum_commit_loses_nothing_in_two_faults_at_a_time() {
-    let found = run("--layout witness --faults 2 --only isolated,power-cut");
+    let found = run_rounds("--layout witness --faults 2 --only isolated,power-cut");
     assert!(found["faults"] == 2 && found["lost"] == 0 && found["disappeared"] == 0, "{found}");
     assert!(found["unknown"].as_u64() > Some(0), "clients kept writing to the isolated primary: {found}");
     let isolated = &found["rounds"][0];
@@ -38,6 +44,50 @@ fn quorum_commit_loses_nothing_in_two_faults_at_a_time() {
 
 #[test]
 fn the_check_finds_what_asynchronous_replication_loses() {
-    let found = run("--layout witness --faults 1 --replication asynchronous");
+    let found = run_rounds("--layout witness --faults 1 --replication asynchronous");
     assert!(found["lost"].as_u64() > Some(0) && found["disappeared"].as_u64() > Some(0), "{found}");
+}
+
+/// The benchmark fails unless the cluster recovers from every storm without an operator, and quorum commit loses nothing.
+fn run_storms(options: &str) {
+    let found = run(options);
+    let mut faults =
+        found["rounds"].as_array().unwrap().iter().flat_map(|it| it["faults"].as_array().unwrap());
+    assert!(faults.any(|fault| fault["during"] == "promotion"), "no fault hit a promotion: {found}");
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn two_databases_recover_from_storms_under_the_available_policy() {
+    run_storms("--layout wal-witness --storms 7 --seed 1 --with replication.policy=available");
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn two_databases_recover_from_storms_under_the_strict_policy() {
+    run_storms("--layout wal-witness --storms 7 --seed 2 --with replication.policy=strict");
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn two_databases_recover_from_storms_with_asynchronous_replication() {
+    run_storms("--layout witness --storms 6 --seed 3 --replication asynchronous");
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn three_databases_recover_from_storms_under_the_available_policy() {
+    run_storms("--layout three --storms 7 --seed 4 --with replication.policy=available");
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn three_databases_recover_from_storms_under_the_strict_policy() {
+    run_storms("--layout three --storms 7 --seed 5 --with replication.policy=strict");
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn three_databases_recover_from_storms_with_asynchronous_replication() {
+    run_storms("--layout three --storms 6 --seed 6 --replication asynchronous");
 }

@@ -122,6 +122,15 @@ impl Node {
         LogMark(std::fs::metadata(self.daemon_log()).map_or(0, |found| found.len()))
     }
 
+    /// Follows the logs of the daemon and of PostgreSQL from their current ends.
+    pub(crate) fn follow_logs(&self) -> Vec<LogFollower> {
+        let paths =
+            self.postgres().map(|postgres| postgres.log.clone()).into_iter().chain([self.daemon_log()]);
+        paths
+            .map(|path| LogFollower { offset: std::fs::metadata(&path).map_or(0, |it| it.len()), path })
+            .collect()
+    }
+
     /// Returns the last lines of the daemon's log, for an error message.
     pub fn daemon_log_tail(&self) -> String {
         tail(&pgfo_system::limited::read_to_string(self.daemon_log()).unwrap_or_default()).to_owned()

@@ -55,6 +55,7 @@ pub use client::{Client, read_back};
 pub use client_shared::ClientOptions;
 pub use cluster::{Cluster, ReplayOutcome};
 pub use control_group::{ControlGroup, Limit};
+pub(crate) use daemon::LogFollower;
 pub use daemon::LogMark;
 pub use error::{DemoError, Result};
 pub use host::check_hosts;

@@ -122,6 +122,9 @@ pub struct BenchArgs {
     /// Number of faults in the durability benchmark [default: 100].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     faults: Option<u64>,
+    /// Plays this many storms in the durability benchmark: overlapping faults that aim at promotions, rewinds and switchovers.
+    #[arg(long, value_name = "N", conflicts_with_all = ["faults", "only"], value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    storms: Option<u64>,
     /// The members in the durability benchmark [default: three].
     #[arg(long, value_enum)]
     layout: Option<durability::Layout>,
@@ -177,6 +180,10 @@ impl BenchArgs {
             (
                 (self.faults.is_some() || self.layout.is_some()) && what != What::Durability,
                 "--faults and --layout apply only to `pgfo bench durability`",
+            ),
+            (
+                self.storms.is_some() && what != What::Durability,
+                "--storms applies only to `pgfo bench durability`",
             ),
             (
                 !self.only.is_empty() && what != What::Durability,
@@ -357,6 +364,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
         layout: args.layout.unwrap_or_default(),
         replication: bench.replication,
         faults: args.faults.unwrap_or(100),
+        storms: args.storms,
         seed: args.seed,
         only: &args.only,
     };

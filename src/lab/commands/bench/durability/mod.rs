@@ -12,6 +12,7 @@ mod operator;
 mod pressure;
 mod report;
 mod rounds;
+mod storms;
 mod workload;
 mod zones;
 
@@ -68,6 +69,8 @@ pub(super) struct Plan<'a> {
     pub(super) layout: Layout,
     pub(super) replication: Replication,
     pub(super) faults: u64,
+    /// The number of storms that replace the rounds of two faults.
+    pub(super) storms: Option<u64>,
     pub(super) seed: u64,
     /// The kinds of faults to draw, or none for all that are possible.
     pub(super) only: &'a [Kind],
@@ -128,7 +131,8 @@ impl Plan<'_> {
         if let Some((kind, lacking)) = self.only.iter().find_map(|kind| Some((kind, lacks(*kind)?))) {
             bail!("the fault \"{}\" needs {lacking}", kind.name());
         }
-        let selected = if self.only.is_empty() { Kind::value_variants() } else { self.only };
+        let all = if self.storms.is_some() { &storms::KINDS } else { Kind::value_variants() };
+        let selected = if self.only.is_empty() { all } else { self.only };
         Ok(selected.iter().copied().filter(|kind| lacks(*kind).is_none()).collect())
     }
 }
@@ -159,7 +163,7 @@ pub(super) fn measure(bench: &Bench, plan: Plan<'_>) -> anyhow::Result<Measured>
     let findings = arena.lists(0, SETTLED_WITHIN).map(|lists| workload.history().check(&lists));
     let mut failures: Vec<String> = played.err().into_iter().collect();
     match &findings {
-        Ok(findings) => failures.extend(report::failures(findings, is_quorum)),
+        Ok(findings) => failures.extend(report::failures(findings, is_quorum, plan.storms.is_none())),
         Err(_) => {
             failures.push("the commits could not be checked, because there is no single primary".into())
         }
@@ -171,7 +175,8 @@ pub(super) fn measure(bench: &Bench, plan: Plan<'_>) -> anyhow::Result<Measured>
     let (tables, mut json) = report::tables(&rounds, &workload.history(), findings.as_ref().ok());
     let (policy, bound) = (
         is_quorum.then_some(settings.policy),
-        is_quorum.then(|| if has_zones { zones::bound(lease) } else { bound::bound(lease) }),
+        (is_quorum && plan.storms.is_none())
+            .then(|| if has_zones { zones::bound(lease) } else { bound::bound(lease) }),
     );
     let mut text = format!(
         "{faults} faults in {seconds} s: layout {layout}, {mode} replication{}, lease {} ms, seed {seed}\n\n{tables}{warned}",
@@ -180,6 +185,8 @@ pub(super) fn measure(bench: &Bench, plan: Plan<'_>) -> anyhow::Result<Measured>
     );
     let target = match bound {
         Some(bound) => format!("nothing lost, no outage longer than {} s", bound.as_secs()),
+        None if is_quorum => "nothing lost".to_owned(),
+        None if plan.storms.is_some() => "the same data on all members".to_owned(),
         None => "losses found".to_owned(),
     };
     text += &format!("{target}, and recovery after every round: {}\n", word(reached));
@@ -226,8 +233,14 @@ fn build(bench: &Bench, plan: Plan<'_>, means: Means) -> anyhow::Result<Cluster>
     let builder = if means.disks { builder.own_hosts() } else { builder };
     let spreads = plan.layout == Layout::Zones && plan.replication == Replication::Quorum;
     let confirm = if spreads { "replication.confirm=other-location" } else { "" };
-    let builder =
-        builder.toml(&bench.members.toml(&format!("{AUTOMATIC_REJOIN} {confirm}"), plan.replication));
+    let rejoin = match (plan.storms, plan.replication) {
+        (None, _) => AUTOMATIC_REJOIN,
+        (Some(_), Replication::Quorum) => "rejoin.mode=rewind",
+        // A loss beyond the limit would rightly wait for the operator.
+        (Some(_), Replication::Asynchronous) => "rejoin.mode=rewind rejoin.loss_span_max=1h",
+    };
+    let builder = if plan.storms.is_some() { builder.setting(storms::SETTINGS) } else { builder };
+    let builder = builder.toml(&bench.members.toml(&format!("{rejoin} {confirm}"), plan.replication));
     let (cluster, primary) = healthy(builder.pgfo(&bench.pgfo).sandbox(bench.sandbox.clone()))?;
     if plan.replication == Replication::Quorum {
         cluster.wait_quorum(plan.layout.holders() - 1, Deadline::after(SETTLED_WITHIN))?;
@@ -243,19 +256,20 @@ fn build(bench: &Bench, plan: Plan<'_>, means: Means) -> anyhow::Result<Cluster>
 
 /// Plays all rounds. A loss in quorum mode ends the run, so that the logs and the data still show how it came about.
 fn play(bench: &Bench, arena: &Arena<'_>, plan: Plan<'_>, rounds: &mut Vec<Round>) -> anyhow::Result<()> {
-    let progress = bar(plan.faults, "{bar:30} {pos}/{len} faults, {elapsed} elapsed, about {eta} left");
+    let mut left = plan.storms.unwrap_or(plan.faults);
+    let progress = bar(left, "{bar:30} {pos}/{len}, {elapsed} elapsed, about {eta} left");
     arena.recover(arena.begun, Deadline::after(RECOVERED_WITHIN), || Ok(()))?;
-    let mut left = plan.faults;
     while left > 0 {
         let mut round = Round::default();
         let (number, first) = (rounds.len() as u64, arena.workload.history().next_value());
         let played = match plan.layout {
+            _ if plan.storms.is_some() => storms::play(arena, number, &mut round),
             Layout::Zones => zones::play(arena, number, &mut round),
             _ => rounds::play(arena, number, AT_A_TIME.min(left), &mut round),
         };
         let played = played.and_then(|()| arena.lost_since(first)).map(|lost| round.lost = lost);
         progress.suspend(|| bench.say(&report::line(rounds.len() + 1, &round)));
-        let (count, lost) = (round.faults.len() as u64, round.lost);
+        let (count, lost) = (plan.storms.map_or(round.faults.len() as u64, |_| 1), round.lost);
         progress.inc(count);
         left -= count;
         rounds.push(round);

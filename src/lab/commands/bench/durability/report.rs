@@ -10,8 +10,8 @@ use std::time::Duration;
 /// The number of values that a failure names.
 const EXAMPLES_MAX: usize = 5;
 
-/// Returns what the findings show to be wrong.
-pub(super) fn failures(findings: &Findings, is_quorum: bool) -> Vec<String> {
+/// Returns what the findings show to be wrong. `forces_loss` says whether the run had a failover that loses asynchronous commits.
+pub(super) fn failures(findings: &Findings, is_quorum: bool, forces_loss: bool) -> Vec<String> {
     let mut violations = vec![(&findings.never_written, "values were never written, or are in a list twice")];
     violations.push((&findings.reordered, "values changed their place in a list"));
     if is_quorum {
@@ -24,7 +24,7 @@ pub(super) fn failures(findings: &Findings, is_quorum: bool) -> Vec<String> {
     };
     let mut failures: Vec<String> =
         violations.into_iter().filter(|(values, _)| !values.is_empty()).map(describe).collect();
-    if !is_quorum && findings.lost.is_empty() {
+    if !is_quorum && forces_loss && findings.lost.is_empty() {
         failures.push(
             "no loss was found in asynchronous mode, so this run does not show that the check works".into(),
         );
@@ -103,11 +103,11 @@ mod tests {
     fn quorum_mode_must_lose_nothing_and_asynchronous_mode_must_lose_something() {
         let excepted = Findings { excepted: [1].into(), ..Findings::default() };
         let lost = Findings { lost: [1, 2].into(), disappeared: [1].into(), ..Findings::default() };
-        assert_eq!(failures(&excepted, true), [""; 0]);
-        assert_eq!(failures(&lost, true)[0], "2 acknowledged commits were lost, beginning with 1, 2");
-        assert_eq!(failures(&lost, true).len(), 2);
-        assert_eq!(failures(&lost, false), [""; 0]);
-        assert_eq!(failures(&excepted, false).len(), 1);
-        assert_eq!(failures(&Findings { never_written: [3].into(), ..lost }, false).len(), 1);
+        assert_eq!(failures(&excepted, true, true), [""; 0]);
+        assert_eq!(failures(&lost, true, true)[0], "2 acknowledged commits were lost, beginning with 1, 2");
+        assert_eq!(failures(&lost, true, true).len(), 2);
+        assert_eq!(failures(&lost, false, true), [""; 0]);
+        assert_eq!(failures(&excepted, false, true).len(), 1);
+        assert_eq!(failures(&Findings { never_written: [3].into(), ..lost }, false, true).len(), 1);
     }
 }

@@ -48,12 +48,32 @@ pub(super) struct Injected {
     pub(super) succeeded: Option<bool>,
     /// Whether the bound on outages applied once the fault had been injected.
     pub(super) bounded: bool,
+    /// The moment at which a storm aimed the fault.
+    pub(super) during: Option<&'static str>,
+}
+
+impl Injected {
+    pub(super) fn new(fault: Fault, nodes: &[Node], primary: usize, at: String) -> Self {
+        Self {
+            what: fault.kind.name(),
+            member: nodes[fault.member].name().to_owned(),
+            peer: matches!(fault.kind, Kind::LinkCut | Kind::LargePacketsLost)
+                .then(|| nodes[fault.peer].name().to_owned()),
+            to_primary: fault.member == primary,
+            at,
+            healed_at: None,
+            succeeded: None,
+            bounded: false,
+            during: None,
+        }
+    }
 }
 
 impl std::fmt::Display for Injected {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}{} {}", self.member, if self.to_primary { " (primary)" } else { "" }, self.what)?;
-        self.peer.as_ref().map_or(Ok(()), |peer| write!(f, " to {peer}"))
+        self.peer.as_ref().map_or(Ok(()), |peer| write!(f, " to {peer}"))?;
+        self.during.map_or(Ok(()), |moment| write!(f, " during a {moment}"))
     }
 }
 
@@ -193,17 +213,8 @@ impl<'s, 'e> Play<'s, 'e> {
                 self.commands.push((self.injected.len(), running));
             }
             self.injected.push(fault);
-            self.round.faults.push(Injected {
-                what: kind.name(),
-                member: node.name().to_owned(),
-                peer: matches!(kind, Kind::LinkCut | Kind::LargePacketsLost)
-                    .then(|| nodes[fault.peer].name().to_owned()),
-                to_primary: fault.member == roles.primary,
-                at,
-                healed_at: None,
-                succeeded: None,
-                bounded: self.is_bounded(),
-            });
+            let bounded = self.is_bounded();
+            self.round.faults.push(Injected { bounded, ..Injected::new(fault, nodes, roles.primary, at) });
             return Ok(Some(fault));
         }
         Ok(None)

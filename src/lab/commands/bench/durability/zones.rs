@@ -25,6 +25,7 @@ pub(super) fn play(arena: &Arena<'_>, number: u64, round: &mut Round) -> anyhow:
     let (inside, outside): (Vec<usize>, Vec<usize>) = (0..ZONES.len()).partition(|it| ZONES[*it] == zone);
     let loses_power = draw.again().happens(750);
     round.faults.push(Injected {
+        during: None,
         what: if loses_power { "zone without power" } else { "zone cut off" },
         member: zone.to_owned(),
         peer: None,
