@@ -12,6 +12,7 @@ extern crate std;
 pub mod admission;
 mod assertions;
 pub mod choice;
+mod data;
 mod earlier_forwarding;
 mod effects;
 mod escalation_tracker;
@@ -30,6 +31,7 @@ mod watch;
 mod witness;
 
 pub use assertions::{Forbidden, assert_allowed};
+pub use data::{DataState, Origin, Transition, Trust};
 pub use effects::{Effect, RejoinJob, Urgency, WalStoreOrder, effects, is_sweep, urgency};
 pub use escalation_tracker::EscalationTracker;
 #[cfg(feature = "planted-bugs")]

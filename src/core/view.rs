@@ -421,7 +421,7 @@ impl MemberView {
             sealed: self.local.sealed,
             streaming: answer.is_some_and(|a| a.streaming),
             system_id: answer.map(|a| a.system_id),
-            timeline: answer.and_then(|a| a.timeline).or(self.data.lineage.map(|l| l.timeline)),
+            timeline: answer.and_then(|a| a.timeline).or(self.lineage().map(|l| l.timeline)),
             received: answer.and_then(|a| a.received),
             replayed: answer.and_then(|a| a.replayed),
         })

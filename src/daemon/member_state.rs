@@ -97,7 +97,7 @@ fn condition(view: &MemberView) -> Option<Condition> {
 
 fn instance(view: &MemberView, condition: Condition) -> InstanceState {
     let answer = view.answer().filter(|_| !view.is_unidentified());
-    let of_data = view.data.lineage.map(|lineage| lineage.timeline);
+    let of_data = view.lineage().map(|lineage| lineage.timeline);
     InstanceState {
         condition,
         answer: answer.map(|answer| Answer { timeline: answer.timeline.or(of_data), ..*answer }),
@@ -109,12 +109,12 @@ fn instance(view: &MemberView, condition: Condition) -> InstanceState {
 fn is_replica(view: &MemberView, answer: &Answer) -> bool {
     let me = view.me();
     let mut winners = view.winners.history.iter().rev();
-    let was_primary = match view.data.lineage {
+    let was_primary = match view.lineage() {
         Some(own) => winners.find(|winner| winner.lineage == own).is_some_and(|winner| winner.primary == me),
         None => winners.any(|winner| winner.primary == me),
     };
     // Q8: a former primary shows commits that no standby has confirmed, until its data is on the new timeline.
-    let follows = answer.streaming && (view.sync_state().is_none() || view.data.lineage.is_none());
+    let follows = answer.streaming && (view.sync_state().is_none() || view.lineage().is_none());
     answer.in_recovery
         && view.system_id().is_none_or(|id| id == answer.system_id)
         && view.primary() != Some(me)

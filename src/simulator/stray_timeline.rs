@@ -41,7 +41,7 @@ impl World {
         let theirs = primary.and_then(|primary| self.node(primary).postgres.as_ref());
         let differs =
             stray && theirs.is_some_and(|theirs| self.histories.shared(p.branch, theirs.branch).is_none());
-        let check = match view.data.foreign_history {
+        let check = match view.foreign_history() {
             None if differs => {
                 HistoryCheck::Foreign { why: "the standby has replayed a stray timeline".to_owned() }
             }

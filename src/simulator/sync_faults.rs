@@ -88,7 +88,7 @@ impl World {
         let Some((view, p)) = self.node(id).view().zip(self.node(id).postgres.as_ref()) else { return };
         let first = self.histories.get(p.branch).parent.map_or(Lsn(0), |(_, at)| at);
         let (run, branch, had, lsn) = (p.run, p.branch, p.lsn, Lsn(p.lsn.0.saturating_sub(bytes)).max(first));
-        let is_recorded = view.quorum_commit.evidence.high_water.is_some_and(|known| known.lsn > lsn);
+        let is_recorded = view.durable_position().is_some_and(|known| known.lsn > lsn);
         // Q3: a WAL store that is ahead reveals the restore too, unless another fault keeps it out of the election.
         let spares_stores = |timed: &TimedFault| match timed.fault {
             Fault::KillHost { member, .. } => self.node(member).store.is_none(),

@@ -56,9 +56,9 @@ fn bound_by(view: &MemberView) -> String {
     say("roster", &view.membership.roster);
     say("history", &view.winners.history);
     say("tenure", &view.leadership.tenure);
-    say("lineage", &view.data.lineage);
-    say("strayed", &view.data.strayed);
-    say("promotion_ordered", &view.leadership.promotion_ordered);
+    say("lineage", &view.lineage());
+    say("strayed", &view.has_strayed());
+    say("promotion_ordered", &view.promotion_ordered());
     say("promotion_failed_at", &view.leadership.promotion_failed_at);
     say("paused", &view.pauses.paused);
     say("resumed", &view.pauses.resumed);

@@ -120,7 +120,7 @@ fn adopted(model: &ClusterModel) -> State {
             "all members can reach the primary"
         );
         assert!(
-            host.postgres.is_none() || view.data.lineage.is_some(),
+            host.postgres.is_none() || view.lineage().is_some(),
             "all members know their timeline history"
         );
         assert!(

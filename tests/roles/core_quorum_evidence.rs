@@ -5,7 +5,7 @@ use crate::member_support::quorum::{
     ALONE, AVAILABLE, Folds, Host, any, at, healthy, keeper, report, restart, state, store, streaming,
 };
 use crate::member_support::{A, B, C, announcement, answer, frozen_on, lineage, process};
-use pgfo_core::{MemberView, Nanos};
+use pgfo_core::{DataState, MemberView, Nanos, Transition};
 use pgfo_events::SyncRule::Blocked;
 use pgfo_events::{
     Answer, CandidacyKind, Decision, Heartbeat, ListedRoster, Lsn, MemberId, Message, Observation, Position,
@@ -83,8 +83,8 @@ fn a_stopped_former_primary_proves_with_the_end_of_its_wal() {
         |view| view.decides(Decision::FenceOrdered { term: Term(1), why: pgfo_events::FenceReason::NoLease }),
         |view| view.leadership.tenure = Some(Term(1)),
         |view| view.local.runs = None,
-        |view| view.data.strayed = true,
-        |view| view.data.lineage = Some(lineage(0, 1)),
+        |view| view.data.state.apply(Transition::Strayed),
+        |view| view.data.state.apply(Transition::Confirmed(lineage(0, 1))),
         |view| view.instance.unidentified = Some(PostgresIdentity::OutOfSight { why: String::new() }),
         |view| view.decides(Decision::AnnouncementAdopted(announcement(2, B, lineage(1, 1)))),
         |view| {
@@ -160,7 +160,7 @@ fn a_failover_needs_the_unreachable_or_removed_members_if_the_others_cannot_suff
 fn the_primary_has_every_commit_only_with_the_data_that_it_had() {
     let has_all = |happens: fn(&mut MemberView)| {
         let mut view = primary();
-        view.quorum_commit.evidence.high_water = Some(at(0x200));
+        view.data.state.apply(Transition::Durable(at(0x200)));
         happens(&mut view);
         view.has_all_commits_as_primary()
     };
@@ -185,7 +185,7 @@ fn data_may_have_gone_back_with_a_new_log_after_a_rejoin_or_below_a_known_positi
             && !has_gone_back(witness(), |_| {})
     );
     assert!(has_gone_back(standby(), |view| view.membership.forgetful = true));
-    assert!(has_gone_back(standby(), |view| view.data.lineage = None));
+    assert!(has_gone_back(standby(), |view| view.data.state.apply(Transition::Replaced)));
     assert!(has_gone_back(standby(), |view| view.probes(B, streaming(0x1FF))));
     assert!(
         !has_gone_back(standby(), |view| view.probes(B, Answer { waits_for_wal: false, ..streaming(0x1FF) })),
@@ -203,10 +203,10 @@ fn only_replayed_wal_is_known_to_be_on_a_standbys_disk() {
     let mut view = standby();
     view.probes(B, Answer { replayed: Some(Lsn(0x280)), ..streaming(0x300) });
     view.probes(B, Answer { replayed: Some(Lsn(0x100)), ..streaming(0x300) });
-    assert_eq!(view.quorum_commit.evidence.high_water, Some(at(0x280)));
+    assert_eq!(view.durable_position(), Some(at(0x280)));
     view.observes(Observation::PostmasterSeen { pid: 2, sealed: true });
     view.probes(B, Answer { waits_for_wal: false, receiver: false, received: None, ..streaming(0x290) });
-    assert_eq!((view.settled(), view.quorum_commit.evidence.high_water), (false, Some(at(0x290))));
+    assert_eq!((view.settled(), view.durable_position()), (false, Some(at(0x290))));
 }
 
 #[test]
@@ -294,12 +294,14 @@ fn the_data_of_an_announced_primary_has_not_gone_back() {
 fn what_a_standby_has_replayed_is_known_to_be_on_the_primarys_disk() {
     let learns = |happens: fn(&mut MemberView), change: fn(&mut Heartbeat)| {
         let mut view = primary();
-        view.quorum_commit.evidence.high_water = Some(at(0x100));
+        view.data.state = DataState::default();
+        view.data.state.apply(Transition::Confirmed(lineage(1, 1)));
+        view.data.state.apply(Transition::Durable(at(0x100)));
         happens(&mut view);
         let mut heartbeat = Heartbeat { electable: Ok(()), ..view.heartbeat_mut(B).clone() };
         change(&mut heartbeat);
         view.receives(B, Message::Heartbeat(Arc::new(heartbeat)));
-        view.quorum_commit.evidence.high_water.unwrap().lsn.0
+        view.durable_position().unwrap().lsn.0
     };
     assert_eq!(learns(|_| {}, |_| {}), 0x200);
     let unrelated: [fn(&mut Heartbeat); 6] = [

@@ -6,7 +6,7 @@ use crate::member_support::quorum::{
     store, version,
 };
 use crate::member_support::{A, B, C, Member, SECOND, announcement, lineage};
-use pgfo_core::{MemberView, Nanos};
+use pgfo_core::{MemberView, Nanos, Transition};
 use pgfo_events::SyncObstacle::{
     Cascades, Delayed, Diverged, FsyncOff, KeepsNoWal, MayHaveGoneBack, OptedOut, StoreFails,
 };
@@ -131,8 +131,9 @@ fn a_report_from_recovery_says_nothing_about_the_standbys() {
 /// `A` was promoted again at 0x200, with the blocking setting. The others froze there for its election.
 fn just_promoted(policy: SyncPolicy, rule: SyncRule, happens: impl FnOnce(&mut MemberView)) -> MemberView {
     let mut view = primary(policy);
+    view.data.state.apply(Transition::Proven { term: Term(2), at: at(0x200) });
     let evidence = &mut view.quorum_commit.evidence;
-    (evidence.term, evidence.proven) = (Term(2), Some((Term(2), at(0x200))));
+    evidence.term = Term(2);
     evidence.reported = vec![(B, Some(at(0x200))), (C, Some(at(0x200)))];
     happens(&mut view);
     view.adopts(SyncState { policy, reached: 1, ..state(2, 3, A, rule) });
@@ -343,7 +344,7 @@ fn a_member_reports_why_it_cannot_confirm() {
     assert_eq!(of_standby(|view| view.finds(None, SyncReport { fsync: false, ..found() })), Some(FsyncOff));
     assert_eq!(of_standby(|view| view.finds(None, SyncReport { delayed: true, ..found() })), Some(Delayed));
     assert_eq!(of_standby(|view| view.finds(None, SyncReport { delayed: true, ..report(Blocked) })), None);
-    assert_eq!(of_standby(|view| view.data.strayed = true), Some(Diverged));
+    assert_eq!(of_standby(|view| view.data.state.apply(Transition::Strayed)), Some(Diverged));
     assert_eq!(of_standby(|view| view.decides_sync(SyncDecision::DiscardOrdered)), Some(MayHaveGoneBack));
     assert_eq!(of_standby(|view| view.settings.members[1].witness = true), Some(KeepsNoWal));
 

@@ -10,7 +10,7 @@ use member_support::{
     A, B, C, Member, SECOND, SYSTEM, announcement, answer, fence_is_over, freezes, frozen_on, leads, lineage,
     process, roster,
 };
-use pgfo_core::{Freeze, MemberView, Nanos};
+use pgfo_core::{Freeze, MemberView, Nanos, Transition};
 use pgfo_events::{
     Announcement, Answer, Deadline, Decision, GuardReport, Lineage, LogFound, Lsn, Message, Observation,
     PauseId, PostgresIdentity, ProbeReport, SystemId, Term, Timeline,
@@ -182,7 +182,7 @@ fn what_can_not_be_compared_has_no_position() {
         (view.last_position().is_some(), view.past_fork_bytes().is_some())
     };
     assert_eq!(has(|_| {}), (true, true));
-    assert_eq!(has(|view| view.data.strayed = true), (false, false));
+    assert_eq!(has(|view| view.data.state.apply(Transition::Strayed)), (false, false));
     let mut unidentified = attached();
     unidentified.see(elsewhere());
     assert_eq!(unidentified.view.last_position(), None);
@@ -253,7 +253,7 @@ fn who_strayed_is_not_on_the_winners_line_though_it_streams_that_number() {
     let mut view = ordered_to_follow();
     view.local.answer = Some(streaming(2));
     assert!(view.streams_line_of(&winner()));
-    view.data.strayed = true;
+    view.data.state.apply(Transition::Strayed);
     assert!(!view.streams_line_of(&winner()));
 }
 

@@ -4,7 +4,9 @@ use member_support::{
     A, B, C, Member, SECOND, SYSTEM, announcement, answer, ask, fence_is_over, freezes, frozen_on, lineage,
     process, roster, vote_ask, vote_asked, voted,
 };
-use pgfo_core::{BootNanos, CORE_REVISION, Effect, Lease, MemberView, Nanos, Watch, assert_allowed, effects};
+use pgfo_core::{
+    BootNanos, CORE_REVISION, Effect, Lease, MemberView, Nanos, Transition, Watch, assert_allowed, effects,
+};
 use pgfo_events::{
     Actor, Announcement, Answer, CandidacyKind, Deadline, Decision, Event, FenceReason, GuardReport,
     Heartbeat, Incarnation, Lineage, LogFound, Lsn, MemberId, Message, Observation, OperatorRequest, PauseId,
@@ -318,9 +320,9 @@ fn a_promotion_is_of_the_postmaster_that_was_named() {
 fn data_is_off_the_history_unless_its_promotion_was_announced() {
     let diverged = |tenure: Option<u64>, line: Lineage, winner: Option<(u64, MemberId)>| {
         let mut view = folded([]);
-        view.leadership.promotion_ordered = Some(Term(3));
+        view.data.state.apply(Transition::Confirmed(line));
+        view.data.state.apply(Transition::PromotionOrdered { term: Term(3) });
         view.leadership.tenure = tenure.map(Term);
-        view.data.lineage = Some(line);
         // It was a primary before, and went on with its line.
         view.winners.history.extend(winner.map(|(term, primary)| announcement(term, primary, line)));
         view.diverged()
@@ -342,7 +344,7 @@ fn data_is_off_the_history_unless_its_promotion_was_announced() {
 fn a_new_timeline_is_known_only_from_a_later_winner() {
     let known = |attached: Option<u64>| {
         let mut view = folded([]);
-        view.data.lineage = Some(lineage(5, 3));
+        view.data.state.apply(Transition::Confirmed(lineage(5, 3)));
         let lines = [lineage(3, 4), lineage(5, 3), lineage(6, 4)];
         view.winners.history.extend(lines.map(|line| announcement(line.opened.0, C, line)));
         view.data.attached = attached.map(Term);

@@ -196,7 +196,7 @@ fn a_after_c() -> (Member, Term) {
     fenced_and_started(&mut a);
     a.see(Observation::ReceiverSeen { from: Some(C) });
     a.probe_own(Answer { postmaster_started: 9, ..streaming(2) });
-    assert_eq!(a.view.data.lineage, Some(won.lineage));
+    assert_eq!(a.view.lineage(), Some(won.lineage));
     let boot_id = process(C).boot_id;
     a.see(Observation::PeerDisconnected { member: C, refused: false });
     let mut asked = a.hear(C, Message::ConfirmedDown { term: Term(2), boot_id, postmaster_started: 1 });
@@ -250,7 +250,7 @@ fn a_member_that_is_promoted_by_name_from_a_line_that_no_member_knows_forked_off
             b.hear_heartbeat(C, None, 0);
         }
         b.probe_own(answer(true, 5));
-        assert_eq!(b.view.data.lineage, None);
+        assert_eq!(b.view.lineage(), None);
         let said = b.see(named(B));
         let ask = vote_asked(&said);
         let ask = ask.unwrap_or_else(|| panic!("it does not stand: {said:?}"));

@@ -528,7 +528,7 @@ fn meets_unknown_line(why: &NoElection) -> bool {
 /// may stream that WAL.
 fn meets_wal_to_stream(view: &MemberView, why: &NoElection) -> bool {
     let NoElection::TooFewVotes { refused, .. } = why else { return false };
-    let own = view.data.lineage;
+    let own = view.lineage();
     refused.iter().any(|(_, why)| match why {
         Refusal::PositionBehind { own: theirs, electable } => Some(theirs.lineage) == own && !electable,
         _ => false,

@@ -132,7 +132,7 @@ impl Promoter {
             Observation::HistoryChecked(HistoryCheck::Matches { term }) => {
                 let view = &self.view;
                 let winner =
-                    view.announced().filter(|w| w.term == *term && view.data.lineage != Some(w.lineage));
+                    view.announced().filter(|w| w.term == *term && view.lineage() != Some(w.lineage));
                 if let Some(winner) =
                     winner.filter(|_| !view.left_history() && view.leadership.tenure.is_none())
                 {
@@ -150,7 +150,7 @@ impl Promoter {
             } => {
                 // A late completion belongs to an attempt to follow an older winner.
                 if let Some(winner) = self.view.announced().filter(|w| w.term == *term) {
-                    let new = self.view.data.lineage != Some(winner.lineage);
+                    let new = self.view.lineage() != Some(winner.lineage);
                     if winner.lineage.timeline == *timeline && winner.primary != self.view.me() && new {
                         out.push(decided(Decision::LineageConfirmed(winner.lineage)));
                     }
@@ -164,8 +164,7 @@ impl Promoter {
     /// it streamed from, and that evidence is lost when this daemon restarts or catches up from another standby.
     fn confirm_frozen_line(&self, term: Term, out: &mut Vec<Event>) {
         let view = &self.view;
-        let line =
-            view.frozen_position(term).map(|p| p.lineage).filter(|line| view.data.lineage != Some(*line));
+        let line = view.frozen_position(term).map(|p| p.lineage).filter(|line| view.lineage() != Some(*line));
         // A winner's timeline history must stay as it was when the promotion was ordered, even if an operation completes late
         // (E8).
         if let Some(line) = line.filter(|_| view.leadership.tenure.is_none()) {
@@ -191,10 +190,10 @@ impl Promoter {
         }
         // The standby already streams from the winner: a previous process ordered that, or the operator set it up or rebuilt
         // it.
-        let strange = view.data.lineage.is_none() && !view.diverged()
+        let strange = view.lineage().is_none() && !view.diverged()
             || self.cannot_have_made(winner.lineage.timeline)
             || view.former_data_cannot_stream(winner);
-        let there = strange && view.data.foreign_history.is_none() && view.streams_line_of(winner);
+        let there = strange && view.foreign_history().is_none() && view.streams_line_of(winner);
         if there {
             // The timeline history of the data does not depend on whether an election is in progress.
             out.push(decided(Decision::LineageConfirmed(winner.lineage)));
@@ -208,7 +207,7 @@ impl Promoter {
             // E2: this member promised to attach only to a winner of a higher term.
             return;
         }
-        if (there || view.data.lineage == Some(winner.lineage)) && !frozen && !self.is_detached() {
+        if (there || view.lineage() == Some(winner.lineage)) && !frozen && !self.is_detached() {
             return;
         }
         if there {
@@ -218,7 +217,7 @@ impl Promoter {
             return;
         }
         let right_timeline = answer.streaming && answer.timeline == Some(winner.lineage.timeline);
-        let set_up = view.data.lineage.is_none() && right_timeline && !frozen;
+        let set_up = view.lineage().is_none() && right_timeline && !frozen;
         if set_up && view.before_any_fork() {
             // The standby already streams as the operator set it up, so nothing is changed.
             out.push(decided(Decision::LineageConfirmed(winner.lineage)));
@@ -242,7 +241,7 @@ impl Promoter {
         // E3: the WAL receiver may have received more since the last probe, possibly from a member that was promoted and never
         // announced. So the receiver is stopped and the position is checked before the standby attaches to another timeline
         // history.
-        let switches = view.data.lineage != Some(winner.lineage) && !view.diverged();
+        let switches = view.lineage() != Some(winner.lineage) && !view.diverged();
         if switches && view.frozen_at().is_none() {
             // R3: the view has the history of the replaced data until the rejoin has seen the standby stream.
             let is_rejoining = view.applies(Change::RejoiningStandbyIsNotFrozen)
@@ -256,7 +255,7 @@ impl Promoter {
         }
         let notified = self.follower.following.is_some_and(|f| f.refused);
         let past_fork_bytes = view.past_fork_bytes();
-        let unknown = view.data.lineage.is_none() && !view.diverged();
+        let unknown = view.lineage().is_none() && !view.diverged();
         // E3: after a log was lost, the member does not know the timeline history of its data.
         let unknown = unknown && view.before_any_fork();
         if !view.diverged() && (past_fork_bytes == Some(0) || unknown) {
@@ -281,7 +280,7 @@ impl Promoter {
     /// promotion that was not announced. Any higher timeline came from elsewhere.
     fn cannot_have_made(&self, timeline: pgfo_events::Timeline) -> bool {
         let own = u32::from(self.view.diverged());
-        self.view.data.lineage.is_some_and(|mine| mine.timeline.0 + own < timeline.0)
+        self.view.lineage().is_some_and(|mine| mine.timeline.0 + own < timeline.0)
     }
 
     /// A standby that has just started answers queries a moment before it connects to its upstream. The operator may have

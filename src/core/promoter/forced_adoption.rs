@@ -215,7 +215,7 @@ impl Promoter {
         }
         let replaced = view.winners.history.iter().any(Announcement::replaces_history);
         let former_member =
-            self.is_inactive() && replaced && (view.has_former_data() || view.data.lineage.is_none());
+            self.is_inactive() && replaced && (view.has_former_data() || view.lineage().is_none());
         let leads = view.leadership.tenure == Some(view.announced_term()) && !view.adoption.sole_survivor;
         if former_member || leads && view.adoption.changed.is_some() && !view.hands_off() {
             self.fence(view.leadership.tenure.unwrap_or_default(), FenceReason::DataNotElected, out);

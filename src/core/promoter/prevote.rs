@@ -61,7 +61,7 @@ impl Promoter {
 
     /// Returns whether this member may run for election (E5), with the exceptions for a member that the operator named (E10).
     pub(super) fn eligibility(&self) -> Result<(), Unelectable> {
-        let is_superseded = self.view.data.lineage.is_some_and(|own| self.view.history().is_superseded(own));
+        let is_superseded = self.view.lineage().is_some_and(|own| self.view.history().is_superseded(own));
         match self.view.electable() {
             // Q13: it cannot be proven, and each of its attempts would delay the member that can.
             Ok(()) if is_superseded && !self.candidate.tries.accepts_data_loss => Err(Unelectable::Diverged),

@@ -86,7 +86,7 @@ impl Promoter {
     /// E9: returns whether this winner is the running primary that recorded the state in an earlier term.
     fn continues(&self, state: &SyncState, term: Term) -> bool {
         let view = &self.view;
-        let is_running = view.is_writable() && view.leadership.promotion_ordered != Some(term);
+        let is_running = view.is_writable() && view.promotion_ordered() != Some(term);
         is_running && view.primary() == Some(view.me()) && state.primary == view.me()
     }
 
@@ -116,8 +116,7 @@ impl Promoter {
         if view.unreplayed_claim(term).is_some() {
             return None;
         }
-        let floor =
-            view.quorum_commit.evidence.proven.filter(|(proven, _)| *proven == term).map(|(_, own)| own);
+        let floor = view.proven_in(term);
         let is_lossless =
             floor.is_some() || view.has_all_commits_as_primary() && view.binding_sync_state().is_some();
         let rule = if is_blocked && floor.is_some() { SyncRule::Blocked } else { SyncRule::ALONE };

@@ -98,7 +98,7 @@ impl Repoint {
         // E3: the local data must be on the elected primary's timeline history.
         let fits = view.answer().is_some_and(|answer| answer.in_recovery)
             && !view.diverged()
-            && view.data.lineage == Some(winner.lineage);
+            && view.lineage() == Some(winner.lineage);
         let follows = postgres_of(view, configured).is_some_and(|p| {
             p.alive
                 && p.in_recovery == Some(true)

@@ -2,7 +2,7 @@
 //! replaced, and which data belongs to a history that the operator gave up.
 
 use super::MemberView;
-use crate::{BootNanos, Change, Nanos, Plant, planted};
+use crate::{BootNanos, Change, Nanos, Plant, Transition, planted};
 use pgfo_events::{
     Announcement, Answer, CandidacyKind, DataChange, Decision, Lsn, MemberId, MemberList, Message,
     NoAdoption, Observation, ProbeReport, Term, Unelectable, Verdict,
@@ -61,7 +61,9 @@ impl MemberView {
             }
             Observation::RejoinReported(report) if report.has_rejoined() && self.needs_rejoin() => {
                 // The rest of the view must still see that the data needed the rejoin.
-                self.data.strayed |= self.adoption.changed.take().is_some();
+                if self.adoption.changed.take().is_some() {
+                    self.data.state.apply(Transition::Strayed);
+                }
             }
             _ => {}
         }
@@ -149,11 +151,11 @@ impl MemberView {
     /// O2: returns whether the local data was last confirmed on a history that the operator has replaced since.
     pub fn has_former_data(&self) -> bool {
         let replaced = |opened| self.winners.history.iter().any(|a| a.replaces_history() && a.term > opened);
-        self.data.lineage.is_some_and(|line| replaced(line.opened)) && !planted(Plant::FormerDataCounts)
+        self.lineage().is_some_and(|line| replaced(line.opened)) && !planted(Plant::FormerDataCounts)
     }
 
     /// O2, O3: returns whether the local data is known not to be on the cluster's history.
-    pub(super) fn has_other_data(&self) -> bool {
+    pub(crate) fn has_other_data(&self) -> bool {
         self.has_former_data() || self.adoption.changed.is_some()
     }
 
@@ -161,18 +163,17 @@ impl MemberView {
     /// replacement its data lies.
     pub fn keeps_its_data(&self) -> bool {
         let unknown =
-            self.data.lineage.is_none() && self.winners.history.iter().any(Announcement::replaces_history);
+            self.lineage().is_none() && self.winners.history.iter().any(Announcement::replaces_history);
         self.has_left(self.me()) || self.has_other_data() || unknown
     }
 
     /// O2: returns whether the former data could not stream from this winner, so that streaming proves a new base backup. A
     /// former timeline with the same number would stream without an error (E3).
     pub fn former_data_cannot_stream(&self, winner: &Announcement) -> bool {
-        let Some(line) = self.data.lineage.filter(|_| self.has_former_data()) else { return false };
+        let Some(line) = self.lineage().filter(|_| self.has_former_data()) else { return false };
         let other_system =
             self.winners.history.iter().any(|a| a.lineage == line && a.system_id != winner.system_id);
-        let own_promotion =
-            u32::from(self.data.strayed || self.leadership.promotion_ordered > Some(line.opened));
+        let own_promotion = u32::from(self.has_strayed() || self.promotion_ordered() > Some(line.opened));
         other_system || line.timeline.0.saturating_add(own_promotion) < winner.lineage.timeline.0
     }
 
@@ -212,8 +213,7 @@ impl MemberView {
         }
         let answer = self.ready_to_lead()?;
         let other_system = self.system_id().is_some_and(|id| id != answer.system_id);
-        match (other_system || self.has_other_data() || self.data.foreign_history.is_some())
-            && !replace_history
+        match (other_system || self.has_other_data() || self.foreign_history().is_some()) && !replace_history
         {
             true => Err(NoAdoption::DataChanged),
             false => Ok(()),

@@ -2,7 +2,7 @@
 //! votes, how far its replay is known to have come, and damage in its WAL.
 
 use super::MemberView;
-use crate::{Change, Plant, planted};
+use crate::{Change, Plant, Transition, planted};
 use pgfo_events::{
     CandidacyKind, Decision, Event, FollowOutcome, FreezeOutcome, Lsn, Observation, Position, ProbeReport,
     PromotionOutcome, ReplayOutcome, Term,
@@ -46,7 +46,7 @@ impl MemberView {
     /// Returns the position that the winner of this term still has to reach before it may be promoted.
     pub(crate) fn unreplayed_claim(&self, term: Term) -> Option<Lsn> {
         let (claimed, answer) = self.claimed_in(term).zip(self.answer())?;
-        let is_pending = answer.in_recovery && self.leadership.promotion_ordered != Some(term);
+        let is_pending = answer.in_recovery && self.promotion_ordered() != Some(term);
         (is_pending && self.data.claim.replayed.max(answer.replayed) < Some(claimed)).then_some(claimed)
     }
 
@@ -156,9 +156,7 @@ impl MemberView {
                 term,
                 outcome: PromotionOutcome::Promoted { switched_at, .. },
                 ..
-            } => {
-                self.data.strayed |= self.forked_short(*term, *switched_at);
-            }
+            } if self.forked_short(*term, *switched_at) => self.data.state.apply(Transition::Strayed),
             _ => {}
         }
     }

@@ -1,12 +1,12 @@
 //! How the view folds records. The meaning of an old event never changes here.
 
 use super::{Freeze, HISTORY_MAX, Lease, Local, MemberView, Peer, Promise, RoleFailures, Vote};
-use crate::{BootNanos, Change, Plant, Revision, planted};
+use crate::{BootNanos, Change, Plant, Revision, Transition, planted};
 use alloc::sync::Arc;
 use pgfo_events::{
-    Announcement, Answer, Decision, Event, FenceReason, FollowOutcome, GuardReport, ListedRoster, MemberId,
-    Message, Observation, PauseId, ProbeFailure, ProbeReport, Record, Roster, StartOutcome, Term,
-    Unelectable, Verdict,
+    Announcement, Answer, Decision, Event, FenceReason, FollowOutcome, GuardReport, HistoryCheck,
+    ListedRoster, MemberId, Message, Observation, PauseId, ProbeFailure, ProbeReport, Record, Roster,
+    StartOutcome, Term, Unelectable, Verdict,
 };
 use pgfo_replay::Seq;
 
@@ -186,22 +186,18 @@ impl MemberView {
                     }
                     PromotionOutcome::Unknown { .. } if planted(Plant::UnknownIsFailure) => {
                         self.leadership.promotion_failed_at = Some(self.now);
-                        self.leadership.promotion_ordered =
-                            self.leadership.promotion_ordered.filter(|t| t != term);
+                        self.data.state.apply(Transition::PromotionUndone { term: *term });
                     }
                     PromotionOutcome::Failed { .. } | PromotionOutcome::Vetoed { .. } => {
                         self.leadership.promotion_failed_at = Some(self.now);
                         // The promotion certainly did not happen, so the data is unchanged.
-                        if self.leadership.promotion_ordered == Some(*term) {
-                            self.leadership.promotion_ordered = None;
-                        }
+                        self.data.state.apply(Transition::PromotionUndone { term: *term });
                     }
                     PromotionOutcome::Unknown { .. } => self.leadership.promotion_failed_at = Some(self.now),
                     // Nothing was done, and there is no evidence against the current postmaster, so the member may run for
                     // election again.
                     PromotionOutcome::Refused { found, .. } => {
-                        self.leadership.promotion_ordered =
-                            self.leadership.promotion_ordered.filter(|t| t != term);
+                        self.data.state.apply(Transition::PromotionUndone { term: *term });
                         self.local.answer = self.local.answer.filter(|a| a.postmaster_started == *found);
                     }
                 }
@@ -211,11 +207,11 @@ impl MemberView {
                 self.keep_members();
             }
             Observation::FollowCompleted { outcome: FollowOutcome::Diverged { .. }, .. } => {
-                self.data.strayed = true
+                self.data.state.apply(Transition::Strayed)
             }
             // R3: the rejoin has compared the actual histories. The member now learns its timeline history as a new log does.
             Observation::RejoinReported(report) if report.has_rejoined() && self.needs_rejoin() => {
-                self.forget_line();
+                self.data.state.apply(Transition::Replaced);
             }
             Observation::HistoryChecked(check) => self.see_history(check),
             Observation::MembersKept(list) => self.keep_listed(list),
@@ -224,6 +220,16 @@ impl MemberView {
             Observation::LogRecovered => self.health.log_stalled = false,
             _ => {}
         }
+    }
+
+    fn see_history(&mut self, check: &HistoryCheck) {
+        let transition = match check {
+            HistoryCheck::Foreign { why } => Transition::FoundForeign { why: why.clone() },
+            HistoryCheck::Replaced if self.foreign_history().is_some() => Transition::Replaced,
+            HistoryCheck::WalRemoved { replayed } => Transition::WalRemoved { after: *replayed },
+            HistoryCheck::Replaced | HistoryCheck::Matches { .. } => return,
+        };
+        self.data.state.apply(transition);
     }
 
     fn restart(&mut self, start: &pgfo_events::ProcessStart) {
@@ -496,7 +502,9 @@ impl MemberView {
             Decision::RollbackDetected { .. } => {
                 self.membership.forgetful = true;
                 // M7: its data may have been restored with the log, and written to since. Its position does not show that.
-                self.data.strayed |= self.applies(Change::RolledBackPrimaryDiverges) && self.is_writable();
+                if self.applies(Change::RolledBackPrimaryDiverges) && self.is_writable() {
+                    self.data.state.apply(Transition::Strayed);
+                }
             }
             // A member that wins with its own vote alone records an extension of its previous tenure's lease after that win.
             Decision::LeaseExtended { term, until }
@@ -515,8 +523,8 @@ impl MemberView {
                 // PostgreSQL accepted writes, and either this log does not know its timeline history or another member is the
                 // primary. An instance that was promoted by hand has its own timeline history, whose timeline number may equal
                 // the winner's (E3).
-                if *why == FenceReason::NoLease && (self.data.lineage.is_none() || another) {
-                    self.data.strayed = true;
+                if *why == FenceReason::NoLease && (self.lineage().is_none() || another) {
+                    self.data.state.apply(Transition::Strayed);
                 }
             }
             Decision::LeaseReleased { term, last_number } => {
@@ -531,12 +539,10 @@ impl MemberView {
                 self.leadership.lease = Some(Lease { term: *term, until: *until });
             }
             Decision::PromotionOrdered { term } | Decision::PromotionOrderedOf { term, .. } => {
-                self.leadership.promotion_ordered = Some(*term)
+                self.data.state.apply(Transition::PromotionOrdered { term: *term })
             }
             Decision::PrimaryAnnounced(a) => {
-                self.data.lineage = Some(a.lineage);
-                self.data.strayed = false;
-                self.data.foreign_history = None;
+                self.data.state.apply(Transition::Announced(a.lineage));
                 self.voting.freeze = None;
                 self.learn(a);
             }
@@ -549,9 +555,7 @@ impl MemberView {
                 }
             }
             Decision::LineageConfirmed(lineage) => {
-                self.data.lineage = Some(*lineage);
-                self.data.strayed = false;
-                self.leadership.promotion_ordered = None;
+                self.data.state.apply(Transition::Confirmed(*lineage));
                 self.leadership.promotion_failed_at = None;
             }
             Decision::RoleFailed { role, quarantined, .. } => {

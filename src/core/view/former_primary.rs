@@ -94,7 +94,7 @@ impl MemberView {
         let recovers = outage.restarted && self.local.runs == Some(true) && waited < RECOVERY_WAIT.0;
         // Cleanly stopped data is intact until a start fails. systemd does not start a unit that the operator stopped.
         let stopped = outage.stopped_at.is_some() && (self.instance.unit.is_some() || !outage.start_ordered);
-        let intact = self.data.lineage == Some(winner.lineage) && !self.diverged() && !self.is_unidentified();
+        let intact = self.lineage() == Some(winner.lineage) && !self.diverged() && !self.is_unidentified();
         let expected = waited < RESTART_WAIT.0 || recovers || stopped;
         if !expected || !intact || !self.registered() || self.is_writable() {
             return None;
@@ -175,7 +175,7 @@ impl MemberView {
         let (limit, (_, primary)) =
             self.settings.lag_bytes_max.zip(self.primary_status.primary_lsn).filter(|_| may_run)?;
         let timeline =
-            self.data.lineage.filter(|own| self.announced().is_some_and(|a| a.lineage == *own))?.timeline;
+            self.lineage().filter(|own| self.announced().is_some_and(|a| a.lineage == *own))?.timeline;
         self.settings.others().find_map(|member| {
             let never_runs = |h: &&Heartbeat| {
                 matches!(

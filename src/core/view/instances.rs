@@ -75,7 +75,7 @@ pub fn divergence_of(view: &MemberView, member: MemberId) -> Option<Diverged> {
         view.answer().filter(|a| a.in_recovery && !a.streaming && a.system_id == winner.system_id)?;
         match view.past_fork_bytes() {
             // A standby that is frozen and past a fork can no longer learn its timeline history.
-            None if view.data.lineage.is_none()
+            None if view.lineage().is_none()
                 && !view.diverged()
                 && (view.frozen_at().is_none() || view.before_any_fork()) =>
             {

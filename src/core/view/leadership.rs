@@ -8,8 +8,6 @@ use serde::{Deserialize, Serialize};
 /// This member's own time as the primary: promotion, lease and switchover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// The last promotion that was ordered here.
-    pub promotion_ordered: Option<Term>,
     /// When the last promotion failed here.
     pub promotion_failed_at: Option<BootNanos>,
     /// The term in which this member is the primary, from winning the term until releasing it.

@@ -1,11 +1,9 @@
-//! The state of the local data: its timeline history, its positions, and whether it has diverged from the announced history (E2
-//! to E5). A timeline number alone never identifies a timeline history.
+//! The positions of the local data, and the place of its timeline among those of the winners (E2 to E5).
+//! A timeline number alone never identifies a timeline history.
 
 use super::{HISTORY_MAX, MemberView};
 use crate::{BootNanos, Change, Plant, planted};
-use pgfo_events::{
-    Announcement, Answer, Decision, Event, Frozen, HistoryCheck, Lineage, MemberId, Position, Term, Timeline,
-};
+use pgfo_events::{Announcement, Answer, Frozen, Lineage, MemberId, Position, Term, Timeline};
 
 impl MemberView {
     /// Returns the local PostgreSQL's answer, if it is up.
@@ -58,7 +56,7 @@ impl MemberView {
     /// received is on its disk. This excludes an instance that has been down for longer than the other members wait. It also
     /// excludes a primary that died while they could reach it, because they then elect immediately.
     fn written_position(&self) -> Option<Position> {
-        let lineage = self.data.lineage.filter(|_| self.leadership.tenure.is_none())?;
+        let lineage = self.lineage().filter(|_| self.leadership.tenure.is_none())?;
         let was = self.announced().filter(|a| a.primary == self.me());
         // The last reported position is a heartbeat old.
         let said = self.primary_status.primary_lsn.filter(|(term, _)| was.is_some_and(|a| a.term == *term));
@@ -104,7 +102,7 @@ impl MemberView {
     /// timeline before the daemon confirmed it. But a timeline number identifies a history only for data that came from that
     /// winner, because another member may have been promoted to the same number and never announced.
     fn lineage_on(&self, seen: Option<Timeline>) -> Option<Lineage> {
-        let mine = self.data.lineage?;
+        let mine = self.lineage()?;
         let Some(timeline) = seen.filter(|t| *t > mine.timeline) else { return Some(mine) };
         let by_number = planted(Plant::TimelineNumberTrusted) || planted(Plant::DivergedFollows);
         let anybody = by_number.then_some(&self.winners.history).into_iter().flatten();
@@ -192,112 +190,14 @@ impl MemberView {
         seen.zip(self.first_winner()).is_some_and(|(seen, first)| earlier(seen, first))
     }
 
-    /// Returns whether the timeline history of the local data cannot be determined yet, although more information may arrive.
-    /// Either winners are missing, or a winner's WAL arrived before its announcement (E3).
-    pub fn in_doubt(&self) -> bool {
-        !self.left_history()
-            && (self.misses_winners() || self.on_unknown_timeline() || self.has_former_data())
-    }
-
     /// E3: returns whether the standby was seen on a timeline that no winner announced.
-    fn on_unknown_timeline(&self) -> bool {
-        if self.data.lineage.is_none() {
+    pub(crate) fn on_unknown_timeline(&self) -> bool {
+        if self.lineage().is_none() {
             return false;
         }
         let frozen = self.frozen_at().and_then(|f| f.timeline);
         let seen = self.answer().filter(|a| a.in_recovery).and_then(|a| a.timeline).max(frozen);
         self.lineage_on(seen).is_none()
-    }
-
-    /// Returns whether the data has diverged from the announced history, or is on a timeline that no winner announced (E3,
-    /// E13).
-    pub fn diverged(&self) -> bool {
-        if planted(Plant::DivergedFollows) {
-            return false;
-        }
-        self.left_history() || self.on_unknown_timeline() || self.has_other_data()
-    }
-
-    /// R3: returns whether only a rejoin can establish that the data is on the announced history again.
-    pub fn needs_rejoin(&self) -> bool {
-        // The ancestors of the newest timeline have lower numbers.
-        let beside = |(mine, newest): (Lineage, &Announcement)| {
-            mine != newest.lineage && mine.timeline >= newest.lineage.timeline
-        };
-        // An abandoned history may have used the newest timeline's number too.
-        let seen = self.answer().and_then(|answer| answer.timeline);
-        let is_ambiguous = self.applies(Change::AmbiguousTimelineNeedsRejoin)
-            && self.on_unknown_timeline()
-            && seen == self.announced().map(|newest| newest.lineage.timeline);
-        let left = self.left_history()
-            || is_ambiguous
-            || self.has_other_data()
-            || self.data.lineage.zip(self.announced()).is_some_and(beside);
-        // Afterwards, only streaming directly from the winner identifies the timeline history.
-        let direct = self.sender().is_none_or(|sender| self.primary() == Some(sender));
-        left && direct && self.leadership.tenure.is_none() && !planted(Plant::RejoinForgotten)
-    }
-
-    pub(super) fn see_history(&mut self, check: &HistoryCheck) {
-        match check {
-            HistoryCheck::Foreign { why } => self.data.foreign_history = Some(why.clone()),
-            HistoryCheck::Replaced if self.data.foreign_history.is_some() => self.forget_line(),
-            HistoryCheck::WalRemoved { replayed } => self.data.removed_after = Some(*replayed),
-            HistoryCheck::Replaced | HistoryCheck::Matches { .. } => {}
-        }
-    }
-
-    /// Returns whether the standby still waits for WAL that the primary has removed. Its data is old, but has not diverged.
-    pub fn lacks_removed_wal(&self) -> bool {
-        let replayed = self.answer().and_then(|answer| answer.replayed);
-        replayed.is_some() && replayed == self.data.removed_after
-    }
-
-    /// R3: the data was replaced, so its timeline history is learned again, as with a new log.
-    pub(super) fn forget_line(&mut self) {
-        (self.data.lineage, self.data.strayed, self.leadership.promotion_ordered) = (None, false, None);
-        self.data.foreign_history = None;
-    }
-
-    /// Returns whether the data is known to have diverged from the announced history, whatever its timeline number.
-    pub fn left_history(&self) -> bool {
-        // A timeline that the promotion opened also proves that it was announced. That winner may have been dropped from the
-        // history since (E9).
-        let opened = |term| self.data.lineage.is_some_and(|line| line.opened == term);
-        let announced = |term| {
-            opened(term) || self.winners.history.iter().any(|a| a.term == term && a.primary == self.me())
-        };
-        let ordered = self.leadership.promotion_ordered.filter(|term| self.leadership.tenure != Some(*term));
-        self.data.strayed
-            || self.data.foreign_history.is_some()
-            || ordered.is_some_and(|term| !announced(term))
-    }
-
-    /// E16: returns the lineage of the local data if it shows that the last promotion never happened. The fence at the end of the
-    /// tenure has voided the order, and the restarted standby has replayed all of its WAL without reaching a new timeline.
-    pub(crate) fn lineage_after_undone_promotion(&self) -> Option<Lineage> {
-        let (term, lineage) = self.leadership.promotion_ordered.zip(self.data.lineage)?;
-        let answer = self.answer().filter(|a| a.in_recovery && a.waits_for_wal && !a.receiver)?;
-        let is_void = self.leadership.tenure.is_none() && self.voting.released >= term && self.left_history();
-        let is_unchanged = answer.timeline == Some(lineage.timeline)
-            && lineage.opened < term
-            && self.system_id() == Some(answer.system_id)
-            && !self.data.strayed
-            && self.data.foreign_history.is_none()
-            && !self.has_other_data()
-            && !self.is_unidentified();
-        let applies = self.applies(Change::UndonePromotionStaysElectable)
-            && !planted(Plant::InterruptedPromotionDiverges);
-        (applies && is_void && is_unchanged && !self.promotion_failed_lately()).then_some(lineage)
-    }
-
-    /// E16: a role that failed on the outcome of a promotion still takes the data for diverged, although the Promoter does not.
-    /// Such a role confirms the lineage itself, by the same evidence.
-    pub(crate) fn confirm_undone_promotion(&self) -> Option<Event> {
-        let unchanged = self
-            .lineage_after_undone_promotion()
-            .filter(|_| self.applies(Change::FailedRoleConfirmsUndonePromotion))?;
-        Some(Event::Decided(Decision::LineageConfirmed(unchanged)))
     }
 
     /// Returns how many bytes this member is behind the primary's last reported position.

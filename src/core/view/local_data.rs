@@ -2,16 +2,15 @@
 
 use super::claim::Claim;
 use super::replay::Backlog;
-use crate::BootNanos;
-use pgfo_events::prelude::*;
-use pgfo_events::{Lineage, Lsn, Term};
+use crate::{BootNanos, DataState};
+use pgfo_events::{Lsn, Term};
 use pgfo_replay::WallNanos;
 
 /// The timeline history and the WAL of the local data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalData {
-    /// The timeline history of the local data.
-    pub lineage: Option<Lineage>,
+    /// Where the data came from, and whether it can be trusted.
+    pub state: DataState,
     /// The winner to which this member last attached the local PostgreSQL instance. The instance's newer timelines come from
     /// that winner (E3).
     pub attached: Option<Term>,
@@ -20,12 +19,6 @@ pub struct LocalData {
     pub streamed_until_frozen: Option<BootNanos>,
     /// Whether the last record reported a completed freeze.
     pub just_frozen: bool,
-    /// The local data was seen to have diverged from the announced history, whatever its timeline number (E3).
-    pub strayed: bool,
-    /// Why the local data belongs to another history, as a comparison with the primary's WAL found (R3).
-    pub foreign_history: Option<String>,
-    /// The replay position at which the primary no longer had the WAL for this standby.
-    pub removed_after: Option<Lsn>,
     /// The end of the WAL of a killed or crashed PostgreSQL instance, read when it was last found stopped.
     pub left_at: Option<Lsn>,
     /// The latest commit timestamp that an elected primary can have written into the local WAL (R4).

@@ -41,10 +41,10 @@ impl MemberView {
         // Timeline numbers collide (E3), so the timeline must also begin where its winner announced. A winner that could not
         // read its history file announced position 0.
         let begins_elsewhere = |winner: &Announcement| {
-            Some(winner.lineage) == self.data.lineage
+            Some(winner.lineage) == self.lineage()
                 && winner.forked.is_some_and(|(_, at)| at != Lsn(0) && at != found.timeline_begin)
         };
-        if self.data.lineage.map(|line| line.timeline) != Some(found.timeline)
+        if self.lineage().map(|line| line.timeline) != Some(found.timeline)
             || self.winners.history.iter().any(begins_elsewhere)
         {
             return Some(Protection::UnelectedTimeline(found.timeline));
@@ -53,7 +53,7 @@ impl MemberView {
         let (first_commit, last_commit) = found.commit_times?;
         let is_on_waking = self.was_written_on_waking(Interval { from: first_commit, to: last_commit });
         let is_leased = self.data.elected_until.is_some_and(|until| last_commit <= until);
-        let elected = !self.data.strayed && is_on_waking.unwrap_or(is_leased);
+        let elected = !self.has_strayed() && is_on_waking.unwrap_or(is_leased);
         (!elected).then_some(Protection::UnelectedCommits)
     }
 
@@ -150,7 +150,7 @@ impl MemberView {
     fn extend_elected(&mut self, now: WallNanos) {
         let streams = || {
             self.answer().is_some_and(|answer| answer.streaming)
-                && self.data.lineage == self.announced().map(|winner| winner.lineage)
+                && self.lineage() == self.announced().map(|winner| winner.lineage)
         };
         if self.lease_is_valid() || self.hands_off() {
             self.data.elected_until = Some(later(now, self.elected_margin()));

@@ -22,9 +22,7 @@ impl Hash for MemberView {
         (&self.voting.promise, self.voting.released, self.voting.promise_longest, self.voting.silent_until)
             .hash(state);
         (&self.pauses.paused, &self.pauses.pause_confirmed, &self.pauses.resumed).hash(state);
-        (&self.data.lineage, self.data.attached, self.data.strayed || self.data.foreign_history.is_some())
-            .hash(state);
-        (&self.leadership.promotion_ordered, &self.leadership.promotion_failed_at).hash(state);
+        (&self.data.state, self.data.attached, &self.leadership.promotion_failed_at).hash(state);
         (&self.leadership.tenure, &self.leadership.lease).hash(state);
         (&self.local, &self.instance.last_answer, self.data.streamed_until_frozen.is_some()).hash(state);
         self.own_unserved().hash(state);
@@ -114,15 +112,8 @@ impl MemberView {
             "giving_over",
             self.leadership.begun_switchover.as_ref().map(|g| (g.term, g.to, g.given_up.is_some(), g.stop)),
         );
-        s.put(
-            "lineage",
-            (
-                &self.data.lineage,
-                self.data.attached,
-                self.data.strayed || self.data.foreign_history.is_some(),
-            ),
-        );
-        s.put("promotion_ordered", self.leadership.promotion_ordered);
+        s.put("lineage", self.data.attached);
+        self.data.state.project(s);
         let pause = FAILED_PROMOTION_RETRIES * self.settings.retry_interval.0;
         s.maybe("promotion_failed_at", self.leadership.promotion_failed_at.map(|at| at.plus_nanos(pause)));
         s.put("tenure", self.leadership.tenure);

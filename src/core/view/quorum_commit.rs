@@ -8,6 +8,7 @@ mod sources;
 mod spread;
 mod stall;
 mod standbys;
+mod stored;
 
 use super::MemberView;
 use crate::{BootNanos, Change, Quorum};
@@ -22,13 +23,13 @@ use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
 pub use sources::LossRisk;
 use standbys::Standbys;
+pub(super) use stored::StoredQuorumCommit;
 
 /// An order whose report has not arrived after this many freeze timeouts counts as failed.
 const ORDER_TIMEOUTS: u64 = 2;
 
 /// The state of quorum commit on this member.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct QuorumCommit {
     /// The newest synchronous state that this member knows, whether or not it is in force.
     pub state: Option<Arc<SyncState>>,
@@ -46,7 +47,6 @@ pub struct QuorumCommit {
     /// The term of the winner from which this process has ordered the WAL store to receive.
     pub receives_from: Option<Term>,
     /// The terms whose winners were promoted before the position of their proof. The next winner's state replaces that floor.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub short_forks: Vec<Term>,
 }
 
@@ -72,10 +72,6 @@ pub struct Setting {
 }
 
 impl QuorumCommit {
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-
     pub fn version(&self) -> SyncVersion {
         self.state.as_ref().map(|state| state.version).unwrap_or_default()
     }

@@ -162,7 +162,7 @@ impl MemberView {
         if self.system_id().is_some_and(|id| id != answer.system_id) {
             return Err(Unelectable::OtherSystem);
         }
-        if self.data.lineage.is_none() && self.data.foreign_history.is_none() {
+        if self.lineage().is_none() && self.foreign_history().is_none() {
             return Err(Unelectable::LineageUnknown);
         }
         if self.diverged() && self.unannounced_promotion().is_none() {
@@ -212,7 +212,7 @@ impl MemberView {
         self.health.unguarded_since.is_some_and(|since| self.now.nanos_since(since) >= patience)
     }
 
-    pub(super) fn promotion_failed_lately(&self) -> bool {
+    pub(crate) fn promotion_failed_lately(&self) -> bool {
         let pause = FAILED_PROMOTION_RETRIES * self.settings.retry_interval.0;
         self.leadership.promotion_failed_at.is_some_and(|at| self.now.nanos_since(at) < pause)
     }

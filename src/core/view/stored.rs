@@ -6,13 +6,15 @@ use super::disturbances::Disturbances;
 use super::earlier_position::PrimarySamples;
 use super::elections::Elections;
 use super::former_primary::Outage;
+use super::quorum_commit::StoredQuorumCommit;
 use super::reach::LocalReach;
 use super::replay::Backlog;
 use super::{
     Adoption, BegunSwitchover, Freeze, Health, Leadership, Lease, Local, LocalData, LocalInstance,
-    MemberView, Membership, Pauses, Peer, PrimaryStatus, Promise, QuorumCommit, RefusedSwitchover,
-    RoleFailures, Unserved, Vote, Voting, Winners,
+    MemberView, Membership, Pauses, Peer, PrimaryStatus, Promise, RefusedSwitchover, RoleFailures, Unserved,
+    Vote, Voting, Winners,
 };
+use crate::data::StoredData;
 use crate::{BootNanos, Nanos, Revision};
 use alloc::sync::Arc;
 use core::num::NonZeroU32;
@@ -135,8 +137,8 @@ pub(super) struct Stored {
     losses: Vec<LostCommits>,
     #[serde(default, skip_serializing_if = "Adoption::is_default")]
     adoption: Adoption,
-    #[serde(default, skip_serializing_if = "QuorumCommit::is_default")]
-    quorum_commit: QuorumCommit,
+    #[serde(default, skip_serializing_if = "StoredQuorumCommit::is_default")]
+    quorum_commit: StoredQuorumCommit,
     #[serde(default, skip_serializing_if = "LocalReach::is_default")]
     reach: LocalReach,
     #[serde(default, skip_serializing_if = "Elections::is_default")]
@@ -210,7 +212,6 @@ impl From<MemberView> for Stored {
         let Winners { history, winner_at, announced_at, losses } = winners;
         let PrimaryStatus { verdict, evidence, primary_lsn, primary_samples } = primary_status;
         let Leadership {
-            promotion_ordered,
             promotion_failed_at,
             tenure,
             lease,
@@ -230,19 +231,28 @@ impl From<MemberView> for Stored {
             outage,
         } = instance;
         let LocalData {
-            lineage,
+            state,
             attached,
             streamed_until_frozen,
             just_frozen,
-            strayed,
-            foreign_history,
-            removed_after,
             left_at,
             elected_until,
             backlog,
             claim,
             missing_slots,
         } = data;
+        let state = StoredData::from(state);
+        let quorum_commit = StoredQuorumCommit::new(quorum_commit, &state);
+        let StoredData {
+            lineage,
+            strayed,
+            foreign_history,
+            promotion_ordered,
+            removed_after,
+            proven: _,
+            high_water: _,
+            gone_back: _,
+        } = state;
         Self {
             settings,
             process,
@@ -327,6 +337,16 @@ impl From<MemberView> for Stored {
 
 impl From<Stored> for MemberView {
     fn from(s: Stored) -> Self {
+        let state = StoredData {
+            lineage: s.lineage,
+            strayed: s.strayed,
+            foreign_history: s.foreign_history,
+            promotion_ordered: s.promotion_ordered,
+            removed_after: s.removed_after,
+            proven: s.quorum_commit.evidence.proven,
+            high_water: s.quorum_commit.evidence.high_water,
+            gone_back: s.quorum_commit.evidence.gone_back,
+        };
         Self {
             settings: s.settings,
             process: s.process,
@@ -337,7 +357,7 @@ impl From<Stored> for MemberView {
             local: s.local,
             peers: s.peers,
             adoption: s.adoption,
-            quorum_commit: s.quorum_commit,
+            quorum_commit: s.quorum_commit.into(),
             reach: s.reach,
             elections: s.elections,
             disturbances: s.disturbances,
@@ -383,7 +403,6 @@ impl From<Stored> for MemberView {
                 primary_samples: s.primary_samples,
             },
             leadership: Leadership {
-                promotion_ordered: s.promotion_ordered,
                 promotion_failed_at: s.promotion_failed_at,
                 tenure: s.tenure,
                 lease: s.lease,
@@ -410,13 +429,10 @@ impl From<Stored> for MemberView {
                 outage: s.outage,
             },
             data: LocalData {
-                lineage: s.lineage,
+                state: state.into(),
                 attached: s.attached,
                 streamed_until_frozen: s.streamed_until_frozen,
                 just_frozen: s.just_frozen,
-                strayed: s.strayed,
-                foreign_history: s.foreign_history,
-                removed_after: s.removed_after,
                 left_at: s.left_at,
                 elected_until: s.elected_until,
                 backlog: s.backlog,

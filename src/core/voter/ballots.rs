@@ -219,7 +219,7 @@ impl Voter {
                         // E3: the data has diverged from the announced history. No member may stream it, so it does not count.
                         Some(_) if view.diverged() => Ballot::Grant { own: None, loss_bytes: 0 },
                         Some(_)
-                            if view.data.lineage.is_some_and(|own| {
+                            if view.lineage().is_some_and(|own| {
                                 view.history().is_superseded(own) && position.lineage < own
                             }) =>
                         {

@@ -424,7 +424,7 @@ fn not_promoted(view: &MemberView, member: MemberId) -> Option<String> {
 /// Reports that a standby's data belongs to another history, in the cases where [`cannot_follow`] reports nothing or gives no
 /// reason.
 fn other_history(view: &MemberView, member: MemberId, state: State) -> Option<String> {
-    let why = match view.data.foreign_history.as_ref().filter(|_| member == view.me()) {
+    let why = match view.foreign_history().filter(|_| member == view.me()) {
         Some(why) => format!(" ({why})"),
         None if state == State::Streaming && has_diverged(view, member) => String::new(),
         None => return None,

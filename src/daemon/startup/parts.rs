@@ -172,7 +172,7 @@ impl Parts {
             taken: taken_in,
             postmaster: Held::default(),
             unit: view.instance.unit.clone(),
-            promotion_ordered: view.leadership.promotion_ordered,
+            promotion_ordered: view.promotion_ordered(),
         };
         let commits = CommitWatch::default();
         let io_actors = IoActors {

@@ -86,7 +86,7 @@ impl Progress {
     fn is_due(&self, view: &MemberView, answer: &Answer) -> bool {
         let situation = Situation::of(view, answer);
         self.mark.is_due(situation)
-            || view.data.foreign_history.is_some()
+            || view.foreign_history().is_some()
             || answer.in_recovery && (self.archive.is_due(situation) || self.comparison.is_due(situation))
     }
 }
@@ -118,7 +118,7 @@ impl HistoryWatch {
 
     async fn check(&self, view: &MemberView, answer: &Answer, progress: &mut Progress) -> Result<(), String> {
         let situation = Situation::of(view, answer);
-        if progress.mark.is_due(situation) || view.data.foreign_history.is_some() {
+        if progress.mark.is_due(situation) || view.foreign_history().is_some() {
             self.report_mark(view, answer, progress).await?;
             progress.mark.done(situation, ROUND);
         }
@@ -128,7 +128,7 @@ impl HistoryWatch {
             return Ok(());
         };
         let on_its_line =
-            view.data.lineage == Some(winner.lineage) || answer.timeline == Some(winner.lineage.timeline);
+            view.lineage() == Some(winner.lineage) || answer.timeline == Some(winner.lineage.timeline);
         if on_its_line
             && view.voting.freeze.is_none()
             && !view.diverged()
@@ -142,7 +142,7 @@ impl HistoryWatch {
         }
         // During a pause the operator may replace the primary's data, so it may not be the cluster's history.
         let paused = view.pause_known().is_some();
-        if view.data.foreign_history.is_none() && !paused && progress.comparison.is_due(situation) {
+        if view.foreign_history().is_none() && !paused && progress.comparison.is_due(situation) {
             progress.comparison.done(situation, SOON);
             let removed = self.check_removed_wal(view, answer, winner, progress).await;
             self.compare(view, answer, winner, progress).await?;
@@ -207,7 +207,7 @@ impl HistoryWatch {
             in_thread(move || divergence.write(&dir)).await?;
         }
         progress.unwritten = None;
-        let check = match (in_thread(move || DivergenceMark::read(&dir)).await?, &view.data.foreign_history) {
+        let check = match (in_thread(move || DivergenceMark::read(&dir)).await?, view.foreign_history()) {
             (Some(mark), None) => HistoryCheck::Foreign { why: mark.why },
             (None, Some(_)) => HistoryCheck::Replaced,
             (Some(_), Some(_)) | (None, None) => return Ok(()),
@@ -230,7 +230,7 @@ impl HistoryWatch {
             pgfo_host::local_postgres::job(&config, postgres, primary, false)
                 .map_err(|refusal| refusal.why)?
         };
-        let logged = view.data.lineage.map(|lineage| lineage.timeline);
+        let logged = view.lineage().map(|lineage| lineage.timeline);
         let (check, unwritten) = in_thread(move || {
             compare_history(&job, &winner, logged).map(|compared| match compared {
                 Compared::Diverged(divergence) => {
@@ -244,7 +244,7 @@ impl HistoryWatch {
         })
         .await?;
         progress.unwritten = unwritten.map(|divergence| (answer.postmaster_started, divergence));
-        let is_known = view.data.lineage == Some(winner.lineage) || view.left_history();
+        let is_known = view.lineage() == Some(winner.lineage) || view.left_history();
         if let Some(check) =
             check.filter(|check| !(is_known && matches!(check, HistoryCheck::Matches { .. })))
         {

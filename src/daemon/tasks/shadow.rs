@@ -46,7 +46,7 @@ fn made_to_follow(view: &MemberView) -> Option<Observation> {
     let answer = view.answer().filter(|answer| answer.in_recovery && answer.streaming)?;
     let timeline = answer.timeline.filter(|timeline| *timeline == winner.lineage.timeline)?;
     let outcome = FollowOutcome::Streaming { timeline, lsn: answer.received };
-    let news = view.data.lineage != Some(winner.lineage);
+    let news = view.lineage() != Some(winner.lineage);
     news.then_some(Observation::FollowCompleted { term: winner.term, outcome, commands: Vec::new() })
 }
 

@@ -174,7 +174,7 @@ pub(super) fn is_live(world: &World) -> bool {
     let views = || world.nodes.iter().filter_map(|n| Some(n.daemon.as_ref()?.roles.promoter_view()));
     let lineage = views().filter_map(|view| view.announced()).max_by_key(|a| a.term).map(|a| a.lineage);
     let electable = views().any(|view| {
-        view.electable().is_ok() && view.data.lineage >= lineage && needed::can_be_proven(world, view)
+        view.electable().is_ok() && view.lineage() >= lineage && needed::can_be_proven(world, view)
     });
     let someone = electable || !world.writers().is_empty();
     // The first winner registers the logs that count; without that, no member would ever be elected again. The roster is also

@@ -40,9 +40,9 @@ fn knows_its_line(world: &World, view: &MemberView) -> bool {
     let whole = |m: MemberId| {
         view.heartbeat(m).is_some() && world.node(m).view().is_some_and(|p| !p.misses_winners())
     };
-    view.data.lineage.is_some()
-        && !view.data.strayed
-        && view.leadership.promotion_ordered.is_none()
+    view.lineage().is_some()
+        && !view.has_strayed()
+        && view.promotion_ordered().is_none()
         && (!view.misses_winners() || view.settings.others().any(whole))
 }
 
@@ -57,7 +57,7 @@ fn streams(world: &World, member: MemberId, view: &MemberView) -> bool {
     // created that timeline (E3).
     let timeline = world.histories.get(own.branch).timeline;
     let opened = |a: &Announcement| a.lineage.timeline == timeline && view.sender() == Some(a.primary);
-    let newer = view.data.lineage.is_some_and(|mine| mine.timeline < timeline);
+    let newer = view.lineage().is_some_and(|mine| mine.timeline < timeline);
     let reported = !newer || view.winners.history.iter().any(opened);
     // The data of a stopped instance may have been replaced since its daemon last saw it.
     writes

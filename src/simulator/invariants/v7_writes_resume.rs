@@ -102,7 +102,7 @@ fn could_commit(world: &World) -> bool {
 /// Returns a member's standby, unless its daemon has reason not to know where the data came from.
 fn known_standby<'w>(world: &World, node: &'w Node) -> Option<(&'w MemberView, &'w Postgres)> {
     let (view, p) = node.view().zip(node.postgres.as_ref())?;
-    let is_known = view.data.lineage.is_some() && !view.data.strayed && view.data.foreign_history.is_none();
+    let is_known = view.lineage().is_some() && !view.has_strayed() && view.foreign_history().is_none();
     let runs = p.process == Process::Up && p.in_recovery && !p.spoilt && !has_left(world, node.id);
     (runs && is_known && view.registered() && !view.keeps_its_data()).then_some((view, p))
 }
@@ -117,10 +117,10 @@ fn complete_at(world: &World, node: &Node, state: &SyncState) -> Option<(BranchI
     {
         return None;
     }
-    let lineage = view.data.lineage?;
+    let lineage = view.lineage()?;
     let is_own_promotion = state.primary == node.id
         && state.floor.is_some()
-        && view.leadership.promotion_ordered == Some(state.version.term)
+        && view.promotion_ordered() == Some(state.version.term)
         && view.announced_term() < state.version.term
         && !view.may_have_gone_back();
     if is_own_promotion {

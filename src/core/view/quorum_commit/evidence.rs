@@ -1,20 +1,18 @@
 //! The positions that prove a candidate to have every acknowledged commit (Q3), and whether this member's own position may serve
 //! as such evidence (Q5).
 
-use crate::{BootNanos, Change, MemberView, Plant, TAKEOVER_GAP_MAX, planted};
+use crate::{BootNanos, Change, MemberView, Plant, TAKEOVER_GAP_MAX, Transition, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Announcement, Answer, BootId, Decision, Event, FreezeOutcome, Heartbeat, Lsn, MemberId, Message,
     Observation, Position, ProbeReport, SyncDecision, SyncMessage, SyncObservation, SyncProof, Term,
 };
-use serde::{Deserialize, Serialize};
 
 /// A slow link transfers this much WAL in about a second.
 const UNLISTED_GAP_MAX: u64 = 1024 * 1024;
 
 /// The evidence that this member has collected as a candidate, and what it knows about the reliability of its own data.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Evidence {
     /// The term of this member's last candidacy.
     pub term: Term,
@@ -22,33 +20,16 @@ pub struct Evidence {
     pub reported: Vec<(MemberId, Option<Position>)>,
     /// The members from which this member has tried to fetch WAL since it last gave up.
     pub fetched_from: Vec<MemberId>,
-    /// The last term in which this member proved that it has every acknowledged commit, and its position then.
-    pub proven: Option<(Term, Position)>,
-    /// A position that the local data is known to have had on disk.
-    pub high_water: Option<Position>,
-    /// Set while the local data may lack WAL that it has confirmed.
-    pub gone_back: Option<GoneBack>,
     /// The boot in which PostgreSQL last ran with `fsync = off`.
     pub unsynced_in: Option<BootId>,
     /// The end of the stopped former primary's WAL, as read since it last accepted writes.
     pub wal_end: Option<Lsn>,
     /// The source of the fetch in progress, and the end of the local WAL at its beginning.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub fetching: Option<(MemberId, Lsn)>,
     /// The same for the last fetch from each member that has ended since the last announcement (Q12).
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tried: Vec<(MemberId, Lsn)>,
     /// The members that were far behind this one in its last proof (Q7).
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lagging: Vec<MemberId>,
-}
-
-/// The progress of data that may have gone back.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct GoneBack {
-    pub since: BootNanos,
-    /// The primary's position at a later time. The data counts again once it has reached this position.
-    pub until: Option<Position>,
 }
 
 impl Evidence {
@@ -68,8 +49,7 @@ impl MemberView {
             None if planted(Plant::UnfrozenPositionProves) => self.rough_position(),
             None => self.frozen_end(term).or_else(|| self.stopped_primary_position()),
         };
-        let intact = !self.may_have_gone_back() && position >= self.quorum_commit.evidence.high_water;
-        position.filter(|_| intact || planted(Plant::GoneBackCounts))
+        position.filter(|end| self.is_bound(*end) || planted(Plant::GoneBackCounts))
     }
 
     /// E18: returns the end of the frozen WAL, including a part that cannot be replayed.
@@ -84,56 +64,13 @@ impl MemberView {
         Some(Position { lsn: self.frozen_at()?.lsn?, ..intact }).max(self.damaged_until())
     }
 
-    /// Q5: returns whether the local data may lack WAL that it has confirmed.
-    pub const fn may_have_gone_back(&self) -> bool {
-        self.quorum_commit.evidence.gone_back.is_some()
-    }
-
-    /// Returns whether this member has every acknowledged commit because it recorded the newest state.
-    pub fn has_all_commits_as_primary(&self) -> bool {
-        let known = self.quorum_commit.evidence.high_water.map(|position| position.lsn);
-        let is_intact = !self.may_have_gone_back()
-            && self.damaged_until().is_none()
-            && self.answer().and_then(Answer::lsn) >= known;
-        let is_behind = self.applies(Change::CopyAheadDisprovesPrimary)
-            && self.members_ahead().next().is_some()
-            && !planted(Plant::PrimaryNeverBehind);
-        is_intact && !is_behind && self.sync_state().is_some_and(|state| state.primary == self.me())
-    }
-
     /// Q10: returns whether a member froze for this primary's election at a position that the new timeline includes.
     pub(super) fn was_before_fork(&self, member: MemberId) -> bool {
-        let proven = self.quorum_commit.evidence.proven.filter(|(term, _)| *term == self.announced_term());
-        proven.is_some_and(|(term, fork)| {
+        let term = self.announced_term();
+        self.proven_in(term).is_some_and(|fork| {
             self.reported_sync_position(member, term)
                 .is_some_and(|at| at.lineage == fork.lineage && at <= fork)
         })
-    }
-
-    /// E16: returns the position with which this member won a proven election since the last announcement.
-    pub(crate) fn unannounced_proof(&self) -> Option<(Term, Position)> {
-        let state = self.binding_sync_state().filter(|state| {
-            state.primary == self.me() && self.applies(Change::UnannouncedWinnerKeepsProof)
-        })?;
-        self.quorum_commit.evidence.proven.filter(|(term, at)| {
-            *term > self.announced_term().max(state.lossless_since)
-                && *term <= state.version.term
-                && self.data.lineage == Some(at.lineage)
-        })
-    }
-
-    /// E16: returns where this member was promoted, if it crashed before it could announce that promotion. It then has every
-    /// acknowledged commit, and no member can have followed it.
-    pub fn unannounced_promotion(&self) -> Option<Position> {
-        let (term, fork) = self.unannounced_proof()?;
-        let answer = self.answer().filter(|answer| answer.in_recovery && answer.waits_for_wal)?;
-        let is_own = self.leadership.promotion_ordered >= Some(term)
-            && answer.timeline > Some(fork.lineage.timeline)
-            && !self.data.strayed
-            && self.data.foreign_history.is_none()
-            && !self.has_other_data();
-        let is_complete = self.has_all_commits_as_primary() && answer.lsn() >= Some(fork.lsn);
-        (is_own && is_complete && !planted(Plant::InterruptedPromotionDiverges)).then_some(fork)
     }
 
     /// Returns the position that a member reported for this member's candidacy in `term`.
@@ -155,7 +92,7 @@ impl MemberView {
 
     fn stopped_primary_position(&self) -> Option<Position> {
         let lineage = self.announced().filter(|winner| winner.primary == self.me())?.lineage;
-        let intact = self.data.lineage == Some(lineage) && !self.diverged() && !self.is_unidentified();
+        let intact = self.lineage() == Some(lineage) && !self.diverged() && !self.is_unidentified();
         // Q3: a sealed instance acknowledges nothing more, so the end of its WAL stays valid during its crash recovery.
         let recovers = self.applies(Change::WalEndOutlastsSealedRecovery)
             && self.local.runs == Some(true)
@@ -184,7 +121,7 @@ impl MemberView {
             Event::Decided(decision) => self.conclude_evidence(decision),
         }
         // A new or restored log does not know how far the data went. A rejoin forgets the timeline history (R3).
-        if !self.registered() || self.settings.has_postgres() && self.data.lineage.is_none() {
+        if !self.registered() || self.settings.has_postgres() && self.lineage().is_none() {
             self.go_back();
         }
     }
@@ -193,7 +130,7 @@ impl MemberView {
     fn begin_fetch(&mut self, from: MemberId, until: Lsn) {
         self.quorum_commit.evidence.fetching = self.standby_lsn().map(|own| (from, own));
         let wrote =
-            self.announced().is_some_and(|w| w.primary == self.me() && self.data.lineage == Some(w.lineage));
+            self.announced().is_some_and(|w| w.primary == self.me() && self.lineage() == Some(w.lineage));
         let is_repair = self.damaged_until().is_some_and(|end| until <= end.lsn);
         if wrote && !is_repair && !planted(Plant::PrimaryNeverBehind) {
             self.go_back();
@@ -255,13 +192,11 @@ impl MemberView {
                 evidence.fetched_from.clear();
             }
             Decision::QuorumCommit(SyncDecision::Proven(proof)) => {
-                evidence.proven = Some((proof.term, proof.own));
+                self.data.state.apply(Transition::Proven { term: proof.term, at: proof.own });
             }
             Decision::CandidacyYielded { .. } if self.revision.applies(Change::YieldResetsTriedSources) => {
                 evidence.fetched_from.clear()
             }
-            // The data of an announced primary is the cluster's data.
-            Decision::PrimaryAnnounced(_) => evidence.gone_back = None,
             Decision::QuorumCommit(SyncDecision::DiscardOrdered) => self.go_back(),
             _ => {}
         }
@@ -274,9 +209,7 @@ impl MemberView {
             Observation::ProcessStarted(_) => {
                 evidence.wal_end = None;
                 // The clock may be that of another boot, and a power cut loses what was not flushed.
-                if evidence.unsynced_in.take_if(|then| *then != boot).is_some()
-                    || evidence.gone_back.is_some()
-                {
+                if evidence.unsynced_in.take_if(|then| *then != boot).is_some() || self.may_have_gone_back() {
                     self.go_back();
                 }
             }
@@ -308,10 +241,10 @@ impl MemberView {
                         self.see_own_wal(Some(own), replayed);
                     } else if self.applies(Change::UnsettledReplayRaisesKnownPosition)
                         && !planted(Plant::RefusedFreezeHidesCopy)
+                        && let Some(replayed) = replayed
                     {
                         // Q5: the WAL may go on, but what has been replayed was on disk. This would also hide that bug.
-                        let known = &mut self.quorum_commit.evidence.high_water;
-                        *known = replayed.max(*known);
+                        self.data.state.apply(Transition::Durable(replayed));
                     }
                 }
             }
@@ -331,18 +264,12 @@ impl MemberView {
     }
 
     fn go_back(&mut self) {
-        let evidence = &mut self.quorum_commit.evidence;
-        (evidence.gone_back, evidence.high_water) = (Some(GoneBack { since: self.now, until: None }), None);
+        self.data.state.apply(Transition::Doubted { now: self.now });
     }
 
     /// `end` is the end of the local WAL, and `durable` is a position that it still has after any restart.
     fn see_own_wal(&mut self, end: Option<Position>, durable: Option<Position>) {
-        let evidence = &mut self.quorum_commit.evidence;
-        if end < evidence.high_water {
-            return self.go_back();
-        }
-        evidence.high_water = evidence.high_water.max(durable);
-        evidence.gone_back.take_if(|gone| gone.until.is_some() && end >= gone.until);
+        self.data.state.apply(Transition::EndSeen { end, durable, now: self.now });
     }
 
     /// Every commit that the data confirmed before it went back lies before the position that a later probe of the primary finds.
@@ -352,10 +279,11 @@ impl MemberView {
         };
         let writes = !answer.in_recovery
             && (answer.system_id, answer.timeline) == (winner.system_id, Some(winner.lineage.timeline));
-        let awaits = |gone: &&mut GoneBack| writes && gone.until.is_none() && gone.since <= asked_at;
         let stored = self.quorum_commit.store.as_ref().and_then(|store| store.range).map(|(_, end)| end);
-        if let Some(gone) = self.quorum_commit.evidence.gone_back.as_mut().filter(awaits) {
-            gone.until = answer.lsn().map(|lsn| Position { lineage: winner.lineage, lsn });
+        if writes && self.awaits_target(asked_at) {
+            if let Some(lsn) = answer.lsn() {
+                self.data.state.apply(Transition::TargetFound(Position { lineage: winner.lineage, lsn }));
+            }
             // The store of an idle cluster reports no change.
             if stored.is_some() {
                 self.see_own_wal(stored, stored);
@@ -381,7 +309,8 @@ impl MemberView {
         let stored =
             heartbeat.extensions.sync.stored.map(|(_, end)| end).filter(|_| is_counted && is_on_timeline);
         let replayed = standby.and_then(|p| p.replayed).or(stored).filter(|lsn| *lsn <= own.lsn);
-        let evidence = &mut self.quorum_commit.evidence;
-        evidence.high_water = evidence.high_water.max(replayed.map(|lsn| Position { lsn, ..own }));
+        if let Some(lsn) = replayed {
+            self.data.state.apply(Transition::Durable(Position { lsn, ..own }));
+        }
     }
 }

@@ -20,7 +20,7 @@ impl MemberView {
 
     /// R4: returns whether the local WAL after `fork`, which was read from the history files, was part of a proof.
     pub(in crate::view) fn is_short_fork(&self, fork: Lsn) -> bool {
-        let missed = || self.sync_state()?.floor_after((self.data.lineage?, fork));
+        let missed = || self.sync_state()?.floor_after((self.lineage()?, fork));
         self.applies(Change::ShortForkIsLoss) && missed().is_some()
             || self.winners_at(fork).any(|winner| self.quorum_commit.short_forks.contains(&winner.term))
     }

@@ -27,8 +27,7 @@ impl MemberView {
         let has_voted = self.voting.voted.is_some_and(|vote| vote.ask.term >= evidence.term);
         let is_open = !has_voted && self.voting.term_frozen <= evidence.term;
         s.put("sync_evidence", is_open.then_some((evidence.term, &evidence.reported)));
-        s.put("sync_evidence", (evidence.proven, evidence.wal_end));
-        s.put("sync_evidence", (evidence.high_water, evidence.gone_back.map(|gone| gone.until)));
+        s.put("sync_evidence", evidence.wal_end);
         s.put("sync_evidence", &evidence.fetched_from);
         s.put("sync_store", (&own.store, own.receives_from));
         for member in self.settings.others() {

@@ -49,7 +49,7 @@ impl MemberView {
     /// Returns whether a member's standby is on the newest winner's timeline, and the local data can continue on that timeline.
     pub(crate) fn offers_newest_timeline(&self, member: MemberId) -> bool {
         let newest =
-            self.announced().map(|winner| winner.lineage).filter(|line| self.data.lineage != Some(*line));
+            self.announced().map(|winner| winner.lineage).filter(|line| self.lineage() != Some(*line));
         let offered = self.heartbeat(member).and_then(|heartbeat| self.standby_wal(heartbeat));
         self.applies(Change::StandbyOffersNewestTimeline)
             && self.past_fork_bytes() == Some(0)
@@ -89,7 +89,7 @@ impl MemberView {
     /// Returns the timeline of a standby whose log is new and does not know its timeline history. Replay rejects fetched WAL that
     /// does not continue the standby's.
     fn presumed_timeline(&self) -> Option<Timeline> {
-        let is_unknown = self.data.lineage.is_none() && !self.left_history() && !self.is_unidentified();
+        let is_unknown = self.lineage().is_none() && !self.left_history() && !self.is_unidentified();
         let (answer, winner) = self.answer().zip(self.announced()).filter(|_| is_unknown)?;
         (answer.system_id == winner.system_id).then(|| answer.timeline.unwrap_or(winner.lineage.timeline))
     }

@@ -1,0 +1,16 @@
+//! The one owner of what a member knows about its local data: where it came from, and whether it still has the WAL that it had.
+//!
+//! `state` holds that knowledge, and changes it only by a [`Transition`]. `origin` and `trust` assess it together with the last
+//! probe and the known winners. The election, the rejoin and the status read only that assessment.
+
+mod origin;
+mod own_promotions;
+mod state;
+mod stored;
+mod trust;
+
+pub use origin::Origin;
+pub(crate) use state::GoneBack;
+pub use state::{DataState, Transition};
+pub(crate) use stored::StoredData;
+pub use trust::Trust;

@@ -1,0 +1,108 @@
+//! Assesses where the local data came from, and whether it needs a rejoin (E3, R3).
+
+use crate::{Change, MemberView, Plant, planted};
+use pgfo_events::{Announcement, Lineage, Term};
+
+/// Where the local data came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The log is new, or the data was replaced.
+    Unknown,
+    /// The data is on this announced timeline, or has followed a winner from there.
+    Announced(Lineage),
+    /// The data was on this timeline until this member ordered a promotion that was never announced (E16).
+    OwnPromotions { base: Lineage },
+    /// The data has a history that no election explains.
+    Diverged,
+}
+
+impl MemberView {
+    pub fn origin(&self) -> Origin {
+        if self.has_strayed() || self.foreign_history().is_some() || self.has_other_data() {
+            return Origin::Diverged;
+        }
+        match (self.lineage(), self.has_interrupted_promotion()) {
+            (Some(base), true) => Origin::OwnPromotions { base },
+            (Some(lineage), false) if !self.on_unknown_timeline() => Origin::Announced(lineage),
+            (None, false) => Origin::Unknown,
+            _ => Origin::Diverged,
+        }
+    }
+
+    /// Returns the timeline history on which the data was last confirmed. [`Self::origin`] says whether it is still there.
+    pub const fn lineage(&self) -> Option<Lineage> {
+        self.data.state.lineage
+    }
+
+    /// Returns whether the data was seen to leave the announced history in a way that no election explains.
+    pub const fn has_strayed(&self) -> bool {
+        self.data.state.strayed
+    }
+
+    /// R3: returns why the data belongs to another history, if a comparison with the primary found that.
+    pub fn foreign_history(&self) -> Option<&str> {
+        self.data.state.foreign_history.as_deref()
+    }
+
+    /// Returns the term of a promotion that may have taken effect. During a promotion, it is the term of that one.
+    pub const fn promotion_ordered(&self) -> Option<Term> {
+        self.data.state.promotion_ordered
+    }
+
+    /// Returns whether the data has diverged from the announced history, or is on a timeline that no winner announced (E3,
+    /// E13).
+    pub fn diverged(&self) -> bool {
+        matches!(self.origin(), Origin::OwnPromotions { .. } | Origin::Diverged)
+            && !planted(Plant::DivergedFollows)
+    }
+
+    /// Returns whether the data is known to have diverged from the announced history, whatever its timeline number.
+    pub fn left_history(&self) -> bool {
+        self.has_strayed() || self.foreign_history().is_some() || self.has_interrupted_promotion()
+    }
+
+    fn has_interrupted_promotion(&self) -> bool {
+        self.promotion_ordered()
+            .is_some_and(|term| self.leadership.tenure != Some(term) && !self.has_announced(term))
+    }
+
+    /// A timeline that the promotion opened also proves that it was announced. That winner may have been dropped from the
+    /// history since (E9).
+    pub(super) fn has_announced(&self, term: Term) -> bool {
+        self.lineage().is_some_and(|line| line.opened == term)
+            || self.winners.history.iter().any(|a| a.term == term && a.primary == self.me())
+    }
+
+    /// Returns whether the timeline history of the local data cannot be determined yet, although more information may arrive.
+    /// Either winners are missing, or a winner's WAL arrived before its announcement (E3).
+    pub fn in_doubt(&self) -> bool {
+        !self.left_history()
+            && (self.misses_winners() || self.on_unknown_timeline() || self.has_former_data())
+    }
+
+    /// R3: returns whether only a rejoin can establish that the data is on the announced history again.
+    pub fn needs_rejoin(&self) -> bool {
+        // The ancestors of the newest timeline have lower numbers.
+        let beside = |(mine, newest): (Lineage, &Announcement)| {
+            mine != newest.lineage && mine.timeline >= newest.lineage.timeline
+        };
+        // An abandoned history may have used the newest timeline's number too.
+        let seen = self.answer().and_then(|answer| answer.timeline);
+        let is_ambiguous = self.applies(Change::AmbiguousTimelineNeedsRejoin)
+            && self.on_unknown_timeline()
+            && seen == self.announced().map(|newest| newest.lineage.timeline);
+        let left = self.left_history()
+            || is_ambiguous
+            || self.has_other_data()
+            || self.data.state.lineage.zip(self.announced()).is_some_and(beside);
+        // Afterwards, only streaming directly from the winner identifies the timeline history.
+        let direct = self.sender().is_none_or(|sender| self.primary() == Some(sender));
+        left && direct && self.leadership.tenure.is_none() && !planted(Plant::RejoinForgotten)
+    }
+
+    /// Returns whether the standby still waits for WAL that the primary has removed. Its data is old, but has not diverged.
+    pub fn lacks_removed_wal(&self) -> bool {
+        let replayed = self.answer().and_then(|answer| answer.replayed);
+        replayed.is_some() && replayed == self.data.state.removed_after
+    }
+}

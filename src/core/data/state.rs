@@ -1,0 +1,113 @@
+//! What the log says about the local data, and every way in which that changes (E3, E16, Q5, R3).
+
+use crate::{BootNanos, Shape};
+use pgfo_events::prelude::*;
+use pgfo_events::{Lineage, Lsn, Position, Term};
+use serde::{Deserialize, Serialize};
+
+/// What the log says about the local data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct DataState {
+    /// The timeline history on which the data was last confirmed.
+    pub(super) lineage: Option<Lineage>,
+    /// The data was seen to have diverged from the announced history, whatever its timeline number.
+    pub(super) strayed: bool,
+    /// Why the data belongs to another history, as a comparison with the primary's WAL found.
+    pub(super) foreign_history: Option<String>,
+    /// The term of a promotion that may have taken effect. During a promotion, it is the term of that one.
+    pub(super) promotion_ordered: Option<Term>,
+    /// The last term in which this member proved that it has every acknowledged commit, and its position then.
+    pub(super) proven: Option<(Term, Position)>,
+    /// A position that the data is known to have had on disk.
+    pub(super) high_water: Option<Position>,
+    /// Set while the data may lack WAL that it has confirmed.
+    pub(super) gone_back: Option<GoneBack>,
+    /// The replay position at which the primary no longer had the WAL for this standby.
+    pub(super) removed_after: Option<Lsn>,
+}
+
+/// The progress of data that may have gone back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct GoneBack {
+    pub(super) since: BootNanos,
+    /// The primary's position at a later time. The data counts again once it has reached this position.
+    pub(super) until: Option<Position>,
+}
+
+/// A change of what is known about the local data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Transition {
+    /// The standby was seen on this announced history.
+    Confirmed(Lineage),
+    /// This member was announced as the primary, so its data is the cluster's data.
+    Announced(Lineage),
+    /// The data has left the announced history in a way that no election explains.
+    Strayed,
+    /// A comparison with the primary found another history.
+    FoundForeign { why: String },
+    /// A rewind or a base backup has replaced the data. Its history is learned again, as with a new log.
+    Replaced,
+    /// The primary has removed the WAL after this position.
+    WalRemoved { after: Lsn },
+    /// The history up to this position has every acknowledged commit.
+    Proven { term: Term, at: Position },
+    /// PostgreSQL may open a timeline from now on.
+    PromotionOrdered { term: Term },
+    /// The promotion of this term certainly did not happen.
+    PromotionUndone { term: Term },
+    /// The data has this position after any restart.
+    Durable(Position),
+    /// The whole WAL was seen to end here. It is `None` for an empty WAL store.
+    EndSeen { end: Option<Position>, durable: Option<Position>, now: BootNanos },
+    /// The data may have lost WAL that it has confirmed.
+    Doubted { now: BootNanos },
+    /// A probe that began after the doubt found the primary at this position.
+    TargetFound(Position),
+}
+
+impl DataState {
+    pub fn apply(&mut self, transition: Transition) {
+        match transition {
+            Transition::Confirmed(lineage) => {
+                (self.lineage, self.strayed, self.promotion_ordered) = (Some(lineage), false, None);
+            }
+            Transition::Announced(lineage) => {
+                (self.lineage, self.strayed) = (Some(lineage), false);
+                (self.foreign_history, self.gone_back) = (None, None);
+            }
+            Transition::Strayed => self.strayed = true,
+            Transition::FoundForeign { why } => self.foreign_history = Some(why),
+            Transition::Replaced => {
+                (self.lineage, self.strayed, self.promotion_ordered) = (None, false, None);
+                self.foreign_history = None;
+            }
+            Transition::WalRemoved { after } => self.removed_after = Some(after),
+            Transition::Proven { term, at } => self.proven = Some((term, at)),
+            Transition::PromotionOrdered { term } => self.promotion_ordered = Some(term),
+            Transition::PromotionUndone { term } => _ = self.promotion_ordered.take_if(|it| *it == term),
+            Transition::Durable(at) => self.high_water = self.high_water.max(Some(at)),
+            Transition::EndSeen { end, now, .. } if end < self.high_water => {
+                self.apply(Transition::Doubted { now })
+            }
+            Transition::EndSeen { end, durable, .. } => {
+                self.high_water = self.high_water.max(durable);
+                self.gone_back.take_if(|gone| gone.until.is_some() && end >= gone.until);
+            }
+            Transition::Doubted { now } => {
+                (self.gone_back, self.high_water) = (Some(GoneBack { since: now, until: None }), None);
+            }
+            Transition::TargetFound(at) => {
+                if let Some(gone) = &mut self.gone_back {
+                    gone.until = Some(at);
+                }
+            }
+        }
+    }
+
+    /// Adds the state to the model checker's shape.
+    pub(crate) fn project(&self, s: &mut Shape<'_>) {
+        s.put("lineage", (self.lineage, self.strayed || self.foreign_history.is_some()));
+        s.put("promotion_ordered", self.promotion_ordered);
+        s.put("sync_evidence", (self.proven, self.high_water, self.gone_back.map(|gone| gone.until)));
+    }
+}

@@ -1,0 +1,66 @@
+//! The fields of the data's state for a checkpoint, whose layout has them in several places.
+
+use super::state::{DataState, GoneBack};
+use pgfo_events::prelude::*;
+use pgfo_events::{Lineage, Lsn, Position, Term};
+
+pub(crate) struct StoredData {
+    pub(crate) lineage: Option<Lineage>,
+    pub(crate) strayed: bool,
+    pub(crate) foreign_history: Option<String>,
+    pub(crate) promotion_ordered: Option<Term>,
+    pub(crate) proven: Option<(Term, Position)>,
+    pub(crate) high_water: Option<Position>,
+    pub(crate) gone_back: Option<GoneBack>,
+    pub(crate) removed_after: Option<Lsn>,
+}
+
+impl From<DataState> for StoredData {
+    fn from(state: DataState) -> Self {
+        let DataState {
+            lineage,
+            strayed,
+            foreign_history,
+            promotion_ordered,
+            proven,
+            high_water,
+            gone_back,
+            removed_after,
+        } = state;
+        Self {
+            lineage,
+            strayed,
+            foreign_history,
+            promotion_ordered,
+            proven,
+            high_water,
+            gone_back,
+            removed_after,
+        }
+    }
+}
+
+impl From<StoredData> for DataState {
+    fn from(stored: StoredData) -> Self {
+        let StoredData {
+            lineage,
+            strayed,
+            foreign_history,
+            promotion_ordered,
+            proven,
+            high_water,
+            gone_back,
+            removed_after,
+        } = stored;
+        Self {
+            lineage,
+            strayed,
+            foreign_history,
+            promotion_ordered,
+            proven,
+            high_water,
+            gone_back,
+            removed_after,
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Q5: assesses whether the local data still has the WAL that it has confirmed.
+
+use crate::{BootNanos, Change, MemberView, Plant, planted};
+use pgfo_events::{Answer, Position, Term};
+
+/// Whether the local data still has the WAL that it has confirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trust {
+    Intact,
+    /// Replay stops before this position, up to which the member may have confirmed commits (E18).
+    Damaged {
+        until: Position,
+    },
+    /// The data may lack an unknown amount of WAL.
+    MayHaveGoneBack,
+}
+
+impl MemberView {
+    pub fn trust(&self) -> Trust {
+        if self.may_have_gone_back() {
+            return Trust::MayHaveGoneBack;
+        }
+        self.damaged_until().map_or(Trust::Intact, |until| Trust::Damaged { until })
+    }
+
+    /// Returns whether the local data may lack WAL that it has confirmed.
+    pub const fn may_have_gone_back(&self) -> bool {
+        self.data.state.gone_back.is_some()
+    }
+
+    /// Returns a position that the local data is known to have had on disk.
+    pub const fn durable_position(&self) -> Option<Position> {
+        self.data.state.high_water
+    }
+
+    /// Returns whether this member has confirmed no commit after `end`, at which its WAL ends now.
+    pub(crate) fn is_bound(&self, end: Position) -> bool {
+        !self.may_have_gone_back() && self.durable_position().is_none_or(|known| end >= known)
+    }
+
+    /// Returns whether a probe of the primary that began at this time shows how far doubted data has to catch up.
+    pub(crate) fn awaits_target(&self, asked_at: BootNanos) -> bool {
+        self.data.state.gone_back.is_some_and(|gone| gone.until.is_none() && gone.since <= asked_at)
+    }
+
+    /// Q3: returns the position with which this member was proven in a term.
+    pub(crate) fn proven_in(&self, term: Term) -> Option<Position> {
+        let (proven, at) = self.data.state.proven?;
+        (proven == term).then_some(at)
+    }
+
+    /// Returns whether this member has every acknowledged commit because it recorded the newest state.
+    pub fn has_all_commits_as_primary(&self) -> bool {
+        let known = self.data.state.high_water.map(|position| position.lsn);
+        let is_intact = self.trust() == Trust::Intact && self.answer().and_then(Answer::lsn) >= known;
+        let is_behind = self.applies(Change::CopyAheadDisprovesPrimary)
+            && self.members_ahead().next().is_some()
+            && !planted(Plant::PrimaryNeverBehind);
+        is_intact && !is_behind && self.sync_state().is_some_and(|state| state.primary == self.me())
+    }
+}
