@@ -45,6 +45,7 @@ pub use shape::request;
 pub use states::States;
 pub use supervision::{DEADLINE_AGAIN, Remedy, RestartBudget, catch_panics, remedy};
 pub(crate) use supervision::{freeze_overdue, report_overdue};
+pub use view::advice::Adoptable;
 pub use view::instances;
 pub use view::reach::{KeepsRole, LocalReach};
 pub use view::{

@@ -5,6 +5,7 @@
 //! parts (votes, promises, rosters, announcements).
 
 mod adoption;
+pub(crate) mod advice;
 mod claim;
 mod copies;
 mod disturbances;

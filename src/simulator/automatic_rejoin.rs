@@ -100,14 +100,17 @@ impl World {
         let (own, theirs) = (self.node(id).postgres.as_ref()?, self.node(source).postgres.as_ref()?);
         let fork = self.fork_between(own.branch, own.lsn, theirs.branch).min(theirs.lsn);
         let line = self.histories.get(own.branch);
-        (own.lsn > fork).then(|| Divergence {
+        let has_commits = own.lsn > fork;
+        // A promotion writes a record on its new timeline, even if no client does.
+        let has_own_timeline = self.histories.shared(own.branch, theirs.branch).is_none();
+        (has_commits || has_own_timeline).then(|| Divergence {
             system_id: own.system_id(),
             timeline: line.timeline,
             timeline_begin: line.parent.map_or(Lsn(0), |(_, at)| at),
             fork,
             committed_bytes: own.lsn.bytes_since(fork),
-            transactions: 1,
-            commit_times: Some((WallNanos(0), WallNanos(0))),
+            transactions: has_commits.into(),
+            commit_times: has_commits.then_some((WallNanos(0), WallNanos(0))),
             complete: !own.spoilt,
         })
     }

@@ -23,6 +23,8 @@ pub struct Course {
     decisions: BTreeMap<String, u32>,
     /// The digest of all decisions, including the member, the time and the full content of each.
     digest: TraceHash,
+    /// Why the cluster has not healed by itself.
+    pub(super) excuse: Option<crate::Excuse>,
 }
 
 impl Course {
@@ -82,6 +84,7 @@ impl Display for Course {
             write!(f, ", ")?;
         }
         let reasons: Vec<String> = self.reasons.iter().map(|(why, n)| format!("{why} {n}")).collect();
-        write!(f, "{}", reasons.join(", "))
+        write!(f, "{}", reasons.join(", "))?;
+        self.excuse.map_or(Ok(()), |excuse| write!(f, "; not healed: {}", excuse.words().0))
     }
 }

@@ -4,7 +4,7 @@
 use super::delays::GUARD_RECONNECT_INTERVAL;
 use super::draw::Domain;
 use super::fact::{Fact, is_of_interest};
-use super::fault::CrashPoint;
+use super::fault::{CrashPoint, Moment};
 use super::frozen::Frozen;
 use super::marks::is_usual;
 use super::node::{Daemon, Waiting};
@@ -247,6 +247,9 @@ impl World {
                 self.for_daemon(id, Nanos::from_millis(5), Happening::DaemonStops);
                 self.queue.after(Nanos::from_millis(500), Event::StartDaemon(id));
             }
+            Decision::CandidacyOpened { .. } => self.reach_moment(Moment::Election, id),
+            Decision::PromotionOrderedOf { .. } => self.reach_moment(Moment::Promotion, id),
+            Decision::SwitchoverOrdered { .. } => self.reach_moment(Moment::Switchover, id),
             Decision::FollowRefused { .. } => self.plan_rebuild(id),
             _ => {}
         }

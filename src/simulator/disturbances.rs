@@ -82,6 +82,7 @@ impl World {
                 let run =
                     self.node(member).postgres.as_ref().filter(|p| p.process == Process::Up).map(|p| p.run);
                 if let Some(run) = run {
+                    self.fact(Fact::Impaired { member });
                     self.queue.at(self.now(), Event::PostgresPromoted(member, run));
                 }
             }

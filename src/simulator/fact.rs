@@ -117,11 +117,24 @@ pub enum Fact {
         had: Lsn,
         is_noticeable: bool,
     },
+    /// A member's data or WAL store was damaged, restored or changed from outside.
+    Impaired {
+        member: MemberId,
+    },
+    RejoinBegan {
+        member: MemberId,
+    },
+    /// Another event has happened while two instances accept writes.
+    WritersOverlap,
+    /// The cluster has not healed by itself, and an operator begins to follow the advice of the status.
+    OperatorCalled,
+    /// The operator has finished, or has run out of time.
+    OperatorLeft,
     FaultBegan(TimedFault),
     Healed,
     /// All faults ended long enough ago that the cluster must have recovered. This fact is reported every second.
     Settled,
-    /// Another second has passed in a scenario with quorum commit.
+    /// Another second has passed.
     Tick,
     /// The run is over.
     Ended,

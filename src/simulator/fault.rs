@@ -98,6 +98,32 @@ pub enum CrashPoint {
     Done,
 }
 
+/// The step at which an interruption is aimed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Moment {
+    /// A candidate opens a term.
+    Election,
+    /// A winner orders its promotion.
+    Promotion,
+    /// PostgreSQL has reached its new timeline, and the daemon does not know that yet.
+    NewTimeline,
+    /// A primary orders a switchover.
+    Switchover,
+    /// A rejoin stops PostgreSQL.
+    Rejoin,
+}
+
+/// What an interruption does to the member. `Isolate` splits it from all others, and the rest are the faults of the same name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Blow {
+    Isolate,
+    KillHost,
+    FreezeHost,
+    KillDaemon,
+    KillPostgres,
+    KillPrimary,
+}
+
 /// The properties of a kind of fault, apart from its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trait {
@@ -345,6 +371,8 @@ faults! {
     SetPassive { at: MemberId, locations: Vec<String> } = Harmless,
     /// The operator runs `pgfo location takeover` on the member, unless a host of another location runs.
     TakeOver { member: MemberId } = FeltByOthers,
+    /// The next member that reaches `moment` within `for_ms` suffers `blow`, which begins after `after_ms` and lasts `lasts_ms`.
+    Interrupt { moment: Moment, blow: Blow, after_ms: u64, lasts_ms: u64, for_ms: u64 } = Harmless,
 }
 
 /// A fault and its start time.

@@ -69,6 +69,7 @@ impl World {
                     d.thawed_at = d.frozen.until;
                 }
             }
+            Fault::Interrupt { .. } => self.interruptions.push(timed),
             Fault::KillGuard { member } => self.kill_guard(member),
             Fault::KillBoundGuard { member } => self.kill_bound_guard(member),
             Fault::KillHost { member, .. } => self.kill_host(member, until),
@@ -394,6 +395,9 @@ impl World {
 
     pub(super) fn boot_host(&mut self, id: MemberId) {
         let now = self.now();
+        if self.scenario.stays_down == Some(id) && now >= SimNanos::from_millis(self.scenario.heal_at_ms) {
+            return;
+        }
         let boot = BootId(u128::from(self.identity(id)));
         let ppm_draw = self.draws.draw(super::draw::Domain::Clock, &[u64::from(id.0), now.0]);
         let ppm = i64::try_from(ppm_draw.below(19_801)).unwrap_or(0) - 9_900;

@@ -19,6 +19,8 @@ mod faults;
 mod frozen;
 mod guard;
 mod guard_dies;
+mod healing;
+mod interruptions;
 mod invariants;
 mod liveness_bound;
 mod marks;
@@ -54,6 +56,7 @@ mod swarm_copies;
 mod swarm_partial;
 mod swarm_quorum;
 mod swarm_rare;
+mod swarm_storm;
 mod switchover;
 mod sync_faults;
 mod synchronize;
@@ -67,9 +70,11 @@ mod world;
 pub use course::Course;
 pub use fact::Fact;
 pub use fault::{
-    ActorReport, CrashPoint, FailingRole, Fault, PromotionFault, Rejection, TimedFault, Trait, Unserving,
+    ActorReport, Blow, CrashPoint, FailingRole, Fault, Moment, PromotionFault, Rejection, TimedFault, Trait,
+    Unserving,
 };
 pub use guard::Guard;
+pub use healing::Excuse;
 pub use marks::{Mark, Marks};
 pub use membership::voters_request;
 pub use narration::{NarratedLine, named};
@@ -81,7 +86,7 @@ pub use run::{Broken, Outcome, Runner, run, run_narrated, run_with_story};
 pub use scenario::{Replication, Scenario, ScenarioMember, Timings};
 pub use shared_view::Team;
 pub use shrink::shrink_while;
-pub use swarm::{swarm, swarm_asynchronous, swarm_lasting};
+pub use swarm::{swarm, swarm_asynchronous, swarm_lasting, swarm_mixed};
 pub use time::SimNanos;
 pub use transcript::{HostEvent, TranscriptEntry, TranscriptEvent};
 pub use truth::{Condition, Tenure, Truth};

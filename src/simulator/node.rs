@@ -194,6 +194,11 @@ impl Node {
         Some(self.daemon.as_ref()?.roles.view())
     }
 
+    /// Returns whether the roster in `log` lists the event log that this member has now.
+    pub(super) fn is_on_roster(&self, log: &MemberView) -> bool {
+        log.membership.roster.incarnations.get(usize::from(self.id.0)) == Some(&Some(self.log.incarnation))
+    }
+
     /// Returns the number of the daemon's run.
     pub fn daemon_run(&self) -> Option<Run> {
         self.daemon.as_ref().map(|d| d.run)

@@ -3,6 +3,7 @@
 use super::delays::{FENCE_RETRY, GUARD_CHECK_INTERVAL, RECEIVER_RETRY, RECEIVER_TIMEOUT};
 use super::draw::Domain;
 use super::fact::Fact;
+use super::fault::Moment;
 use super::guard::GuardState;
 use super::postgres::{Fit, Postgres, Process, Receiver};
 use super::queue::{Event, Happening, Run};
@@ -304,6 +305,7 @@ impl World {
         (p.upstream, p.slow_replay) = (None, None);
         let (timeline, system_id) = (self.histories.get(p.branch).timeline, p.system_id());
         self.promotions += 1;
+        self.reach_moment(Moment::NewTimeline, id);
         self.fact(Fact::Promoted { member: id, at });
         self.fact(Fact::WritabilityChanged);
         self.open_for_commits(id);

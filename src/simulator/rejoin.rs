@@ -1,6 +1,8 @@
 //! Simulates `pgfo rejoin`: the data is replaced with that of the primary, while the daemon keeps running with its log. This
 //! module makes no decisions.
 
+use super::fact::Fact;
+use super::fault::Moment;
 use super::postgres::{Fit, Postgres};
 use super::world::World;
 use pgfo_core::Nanos;
@@ -69,6 +71,8 @@ impl World {
         let (place, running) =
             (if follows { (own.branch, own.lsn) } else { (theirs.branch, theirs.lsn) }, own.run);
         self.log_line(|_| format!("-- m{} rejoins m{}", id.0, source.0));
+        self.fact(Fact::RejoinBegan { member: id });
+        self.reach_moment(Moment::Rejoin, id);
         let until = self.now().plus(self.takes_us(id, REWINDS_US.0, REWINDS_US.1));
         let report = RejoinReport::new(run, News::Step(if follows { Step::PutBack } else { Step::Rewind }));
         self.deliver_when_running(id, Observation::RejoinReported(Arc::new(report)));

@@ -1,6 +1,7 @@
 //! Simulates damaged WAL, its repair, and the replay that precedes a promotion (E18). This module makes no decisions.
 
 use super::dispatcher::POLL;
+use super::fact::Fact;
 use super::operation_slot::Turn;
 use super::postgres::{BranchId, Histories, Postgres, Process};
 use super::queue::Happening;
@@ -63,6 +64,9 @@ impl World {
                 p.damage.get_or_insert(Damage { at: p.lsn, is_reached: false });
             }
         });
+        if self.node(id).postgres.as_ref().is_some_and(|p| p.damage.is_some()) {
+            self.fact(Fact::Impaired { member: id });
+        }
     }
 
     pub(super) fn reach_damage(&mut self, id: MemberId) {

@@ -3,7 +3,8 @@
 use super::course::Course;
 use super::fact::{Fact, Hearing};
 use super::fault::TimedFault;
-use super::invariants::{Invariant, is_live, registry};
+use super::healing::{Excuse, excuse};
+use super::invariants::{Invariant, registry};
 use super::liveness_bound::settles_at;
 use super::marks::{Marks, of_fact};
 use super::narration::{NarratedLine, Narration};
@@ -18,6 +19,9 @@ use pgfo_events::Record;
 
 /// The interval between two checks of the invariants that must hold from [`settles_at`] on.
 const CHECK_INTERVAL: Nanos = Nanos::from_millis(1_000);
+/// The operator looks at the status this often, and gives up after this many looks.
+const ADVICE_INTERVAL: Nanos = Nanos::from_millis(2_000);
+const ADVICE_STEPS: u32 = 150;
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,8 +45,8 @@ pub struct Outcome {
     /// The number of events until the run ended.
     pub events: u64,
     pub end: SimNanos,
-    /// Whether liveness was guaranteed at the end.
-    pub live: bool,
+    /// Why the cluster had not healed by itself at the end.
+    pub excuse: Option<Excuse>,
     /// The rare states that the run reached.
     pub marks: Marks,
     /// The machine-readable lines for tools and tests, if requested.
@@ -133,51 +137,26 @@ fn play_settling(mut world: World, story: bool, settles_at: SimNanos) -> (Outcom
     world.story = story.then(Vec::new);
     let mut judges = Judges::new();
     let end = SimNanos::from_millis(world.scenario.end_at_ms);
-    let mut broken = None;
-    let mut facts = Vec::new();
-    let mut marks = Marks::default();
-    let mut events = 0;
-    let (mut inspect_process, mut tick_at) = (settles_at, SimNanos(0));
-    while broken.is_none() && world.step(end) {
-        events += 1;
-        if world.now() >= inspect_process {
-            inspect_process = world.now().plus(CHECK_INTERVAL);
-            broken = judges.check_fact(&world, &Fact::Settled);
-        }
-        if world.tracks_commits && world.now() >= tick_at {
-            tick_at = world.now().plus(CHECK_INTERVAL);
-            world.facts.push(Fact::Tick);
-        }
-        if world.facts.is_empty() {
-            continue;
-        }
-        std::mem::swap(&mut facts, &mut world.facts);
-        for fact in facts.drain(..) {
-            if world.course.is_some() && matches!(fact, Fact::WritabilityChanged) {
-                let (now, writers) = (world.now(), world.writers());
-                world.course.iter_mut().for_each(|course| course.writes(now, writers.clone()));
-            }
-            marks.add_all(of_fact(&world, &fact));
-            if broken.is_none() {
-                broken = judges.check_fact(&world, &fact);
-            }
-            if matches!(fact, Fact::EveryLogLost) {
-                judges.reset(&world);
-            }
-        }
-    }
+    let broken = judges.watch(&mut world, end, settles_at);
     let broken = broken.or_else(|| judges.check_fact(&world, &Fact::Settled));
     let broken = broken.or_else(|| judges.check_fact(&world, &Fact::Ended));
-    marks.add_all(world.noted.reached);
+    let excuse = excuse(&world).filter(|_| broken.is_none());
+    // The trace and the summary end here, so they show what the cluster does by itself.
+    let (trace, events, end, mut course) = (world.trace.0, judges.events, world.now(), world.course.take());
+    let is_advised = world.scenario.follows_advice && excuse.is_some_and(|it| it != Excuse::Unchecked);
+    let broken = if is_advised { judges.watch_operator(&mut world) } else { broken };
+    course.iter_mut().for_each(|course| course.excuse = excuse);
+    world.course = course;
+    judges.marks.add_all(world.noted.reached);
     let outcome = Outcome {
         broken,
-        trace: world.trace.0,
+        trace,
         promotions: world.promotions,
         batches: world.batches,
         events,
-        end: world.now(),
-        live: is_live(&world),
-        marks,
+        end,
+        excuse,
+        marks: judges.marks,
         story: world.story.take().unwrap_or_default(),
         transcript: std::mem::take(&mut world.transcript),
         narrated: world.narration.take().map(Narration::into_lines).unwrap_or_default(),
@@ -189,21 +168,76 @@ fn play_settling(mut world: World, story: bool, settles_at: SimNanos) -> (Outcom
 struct Judges {
     all: Vec<Invariant>,
     hearers: Vec<Vec<usize>>,
+    marks: Marks,
+    events: u64,
 }
 
 impl Judges {
     fn new() -> Self {
         let all = registry();
         let hearers = |kind| (0..all.len()).filter(|i| all[*i].hears.contains(kind)).collect();
-        Self { hearers: Hearing::ALL.iter().map(hearers).collect(), all }
+        Self { hearers: Hearing::ALL.iter().map(hearers).collect(), all, marks: Marks::default(), events: 0 }
+    }
+
+    /// Advances the world until `end`, or until an invariant is violated.
+    fn watch(&mut self, world: &mut World, end: SimNanos, mut settled_at: SimNanos) -> Option<Broken> {
+        let (mut broken, mut facts, mut tick_at) = (None, Vec::new(), SimNanos(0));
+        let mut overlaps = world.writers().len() > 1;
+        while broken.is_none() && world.step(end) {
+            self.events += 1;
+            if world.now() >= settled_at {
+                settled_at = world.now().plus(CHECK_INTERVAL);
+                broken = self.check_fact(world, &Fact::Settled);
+            }
+            if world.now() >= tick_at {
+                tick_at = world.now().plus(CHECK_INTERVAL);
+                world.facts.push(Fact::Tick);
+            }
+            // An exception of S2 can end without a change of the writers.
+            if overlaps {
+                world.facts.push(Fact::WritersOverlap);
+            }
+            if world.facts.is_empty() {
+                continue;
+            }
+            std::mem::swap(&mut facts, &mut world.facts);
+            for fact in facts.drain(..) {
+                if matches!(fact, Fact::WritabilityChanged) {
+                    let (now, writers) = (world.now(), world.writers());
+                    overlaps = writers.len() > 1;
+                    world.course.iter_mut().for_each(|course| course.writes(now, writers.clone()));
+                }
+                world.remember(&fact);
+                self.marks.add_all(of_fact(world, &fact));
+                if broken.is_none() {
+                    broken = self.check_fact(world, &fact);
+                }
+                if matches!(fact, Fact::EveryLogLost) {
+                    self.reset(world);
+                }
+            }
+        }
+        broken
+    }
+
+    /// Lets the operator repair the cluster, while the invariants of safety are still checked.
+    fn watch_operator(&mut self, world: &mut World) -> Option<Broken> {
+        let mut broken = self.check_fact(world, &Fact::OperatorCalled);
+        for _ in 0..ADVICE_STEPS {
+            if broken.is_some() || !world.follow_advice() {
+                break;
+            }
+            broken = self.watch(world, world.now().plus(ADVICE_INTERVAL), SimNanos(u64::MAX));
+        }
+        broken.or_else(|| self.check_fact(world, &Fact::OperatorLeft))
     }
 
     /// Resets the invariants after every log was lost. Earlier promises no longer bind any member, but earlier faults still
     /// count as causes.
     fn reset(&mut self, world: &World) {
-        let before = std::mem::replace(self, Self::new());
+        let before = std::mem::replace(&mut self.all, registry());
         // M6: the member list survives.
-        for (now, before) in self.all.iter_mut().zip(before.all).filter(|(now, _)| now.id == "M6") {
+        for (now, before) in self.all.iter_mut().zip(before).filter(|(now, _)| now.id == "M6") {
             *now = before;
         }
         let began = |f: &&TimedFault| SimNanos::from_millis(f.at_ms) <= world.now();
@@ -231,6 +265,22 @@ mod tests {
     use super::*;
     use crate::{Fault, TimedFault};
     use pgfo_events::MemberId;
+
+    /// A host has just resumed with a second primary, and its fence never completes.
+    #[test]
+    fn a_second_primary_breaks_s2_when_its_exception_ends() {
+        let mut world = World::new(Scenario::default(), &mut Vec::new());
+        let node = world.node_mut(MemberId(1));
+        (node.thawed_at, node.guard.fencing, node.daemon_down_until) =
+            (SimNanos(1), true, SimNanos(u64::MAX));
+        world.at_postgres(MemberId(1), |p| p.in_recovery = false);
+        let broken = play(world, false).0.broken.unwrap();
+        assert_eq!(broken.id, "S2");
+        assert!(
+            (SimNanos::from_millis(1_000)..SimNanos::from_millis(1_201)).contains(&broken.at),
+            "{broken:?}"
+        );
+    }
 
     /// The primary dies just before all faults end, and a standby is promoted a few tenths of a second later.
     #[test]

@@ -165,7 +165,7 @@ pub struct Scenario {
     /// Whether all members share one WAL archive. The archive outlives its primaries, including winners that died.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub archive: bool,
-    /// Whether V1 and V2 are guaranteed for this scenario (`docs/protocol.md`, "When liveness is promised").
+    /// Whether the cluster has to heal after `heal_at_ms`, unless it has an [`Excuse`](crate::Excuse).
     pub live: bool,
     /// The bug that is planted in every member. This requires a build with planted bugs.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -198,6 +198,12 @@ pub struct Scenario {
     /// `fencing.suspend_max`. Without it, the guard kills a primary at the end of its lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suspend_ms: Option<u64>,
+    /// The member whose host does not boot again if it is down at `heal_at_ms`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stays_down: Option<MemberId>,
+    /// Whether an operator follows the advice of the status after `end_at_ms`, if the cluster needs one (V8).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub follows_advice: bool,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde requires a reference")]
@@ -235,6 +241,8 @@ impl Default for Scenario {
             slow_is_unreachable: false,
             sweeps_at_once: false,
             suspend_ms: None,
+            stays_down: None,
+            follows_advice: false,
         }
     }
 }

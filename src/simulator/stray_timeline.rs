@@ -1,6 +1,7 @@
 //! Simulates a standby that replays a timeline which another server left in the WAL archive, and the daemon's comparison of
 //! that standby with the primary (E13, R3).
 
+use super::fact::Fact;
 use super::postgres::{Postgres, Process};
 use super::queue::Event;
 use super::world::World;
@@ -23,6 +24,7 @@ impl World {
         let stray = self.histories.fork_stray(from, at);
         self.at_postgres(id, |p| p.damage = None);
         self.at_postgres(id, |p| (p.branch, p.lsn, p.torn, p.receiver) = (stray, Lsn(at.0 + bytes), 0, None));
+        self.fact(Fact::Impaired { member: id });
         self.log_line(|_| format!("m{} replays a stray timeline from the archive", id.0));
         self.deliver_when_running(id, Observation::ReceiverEnded);
         self.queue.after(Nanos::from_millis(5_000), Event::ReceiverStarts(id, run));

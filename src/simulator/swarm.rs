@@ -14,6 +14,7 @@ use super::swarm_rare::{
     serving_faults, stale_standbys, starts_again, strange_standbys, sweeps_at_once, switchovers,
     torn_records, unreported_fault, unseen,
 };
+use super::swarm_storm::storm;
 use pgfo_events::{Fencing, MemberId};
 
 /// The number of fault kinds that a swarm draws from.
@@ -25,20 +26,26 @@ const SERIES: u64 = 32;
 const SWIZZLE: u64 = 32;
 const CRASH_LOOP: u64 = 33;
 /// The time that remains after the faults: the bound of V1 and V2, plus a margin.
-const AFTER_MS: u64 = 180_000;
+pub(super) const AFTER_MS: u64 = 180_000;
 
+/// Returns the scenario of a seed, which is a storm or a mix of all settings and faults.
 pub fn swarm(seed: u64) -> Scenario {
+    storm(seed, None).unwrap_or_else(|| swarm_mixed(seed))
+}
+
+/// Like [`swarm`], but never a storm.
+pub fn swarm_mixed(seed: u64) -> Scenario {
     with_quorum_commit(swarm_of(seed, None))
 }
 
-/// Like [`swarm`], but never with quorum commit.
+/// Like [`swarm_mixed`], but never with quorum commit.
 pub fn swarm_asynchronous(seed: u64) -> Scenario {
     swarm_of(seed, None).0
 }
 
 /// Like [`swarm`], but the scenario ends at `end_ms`. The faults continue for as long as that allows.
 pub fn swarm_lasting(seed: u64, end_ms: u64) -> Scenario {
-    with_quorum_commit(swarm_of(seed, Some(end_ms)))
+    storm(seed, Some(end_ms)).unwrap_or_else(|| with_quorum_commit(swarm_of(seed, Some(end_ms))))
 }
 
 fn swarm_of(seed: u64, end_ms: Option<u64>) -> (Scenario, Stage) {
@@ -53,8 +60,6 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> (Scenario, Stage) {
     let quiet_ms = if s.next().happens(200) { s.next().below(QUIET_MS) } else { QUIET_MS };
     let for_ms = end_ms.map_or(for_ms, |end| end.saturating_sub(AFTER_MS + quiet_ms).max(1_000));
     let heal_at_ms = quiet_ms + for_ms;
-    let voters = members.iter().filter(|m| m.votes).count();
-    let electable = members.iter().filter(|m| !m.witness && m.automatic && m.priority > 0).count();
     let drawn = Stage { seed, all, data, quiet_ms, for_ms };
     let stage = &drawn;
     let mut faults = faults(s, stage);
@@ -88,7 +93,9 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> (Scenario, Stage) {
         write_every_ms: s.pick(&[100, 200, 500]),
         heal_at_ms,
         end_at_ms: heal_at_ms + AFTER_MS,
-        live: voters > 2 && electable > 1 && electable == stage.data.len(),
+        live: true,
+        stays_down: None,
+        follows_advice: true,
         faults,
         members,
         fencing: Fencing::Guard,

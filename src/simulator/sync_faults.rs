@@ -37,6 +37,7 @@ impl World {
             Fault::LoseWalStore { member } if self.node(member).store.is_some() => {
                 self.crash_daemon(member);
                 self.node_mut(member).store.iter_mut().for_each(|store| store.wal = None);
+                self.fact(Fact::Impaired { member });
                 self.daemon_returns(member, self.now().plus(RESTART));
             }
             Fault::WalStoreFull { member, .. } => {
@@ -103,6 +104,7 @@ impl World {
         log.flushed = log.records.len();
         self.postgres_killed(id, run);
         self.at_postgres(id, |p| (p.lsn, p.signal) = (lsn, true));
+        self.fact(Fact::Impaired { member: id });
         self.fact(Fact::BackupRestored { branch, lsn, had, is_noticeable });
         self.queue_start(id, self.now().plus(Nanos::from_millis(1_000)));
     }
@@ -156,6 +158,7 @@ impl World {
         self.postgres_killed(id, run);
         self.at_postgres(id, |p| p.damage = None);
         self.at_postgres(id, |p| (p.lsn, p.torn, p.commits.setting) = (lsn, 0, SyncRule::Unmanaged));
+        self.fact(Fact::Impaired { member: id });
         self.fact(Fact::BackupRestored { branch, lsn, had, is_noticeable: recorded > Some(lsn) });
         self.queue_start(id, self.now().plus(Nanos::from_millis(1_000)));
     }

@@ -49,6 +49,11 @@ impl WalStore {
         *self = Self { wal: self.wal, full_until: self.full_until, ..Self::new(self.size_max) };
     }
 
+    /// Returns whether the store takes WAL, and is not so small that it fills up again at once.
+    pub fn keeps_up(&self, now: SimNanos) -> bool {
+        self.failure(now).is_none() && self.size_max > 1 << 20
+    }
+
     /// Returns why the store takes no more WAL.
     pub fn failure(&self, now: SimNanos) -> Option<&'static str> {
         let size = self.wal.map_or(0, |wal| wal.end.lsn.bytes_since(wal.begin));

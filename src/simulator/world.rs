@@ -5,8 +5,10 @@ use super::clones::ClonedHost;
 use super::course::Course;
 use super::draw::{Domain, Draws};
 use super::fact::Fact;
+use super::fault::TimedFault;
 use super::frozen::Frozen;
 use super::guard::Guard;
+use super::healing::Past;
 use super::marks::Noted;
 use super::narration::Narration;
 use super::network::Network;
@@ -39,6 +41,10 @@ pub struct World {
     pub(super) clones: Vec<ClonedHost>,
     /// Snapshots that are still to be restored.
     pub(super) snapshots: Vec<Snapshot>,
+    /// The interruptions that wait for their moment.
+    pub(super) interruptions: Vec<TimedFault>,
+    /// What the invariants know about earlier faults.
+    pub(super) past: Past,
     pub network: Network,
     pub histories: Histories,
     /// Whether every member's log was lost at once.
@@ -100,6 +106,8 @@ impl World {
             nodes: Vec::new(),
             clones: Vec::new(),
             snapshots: Vec::new(),
+            interruptions: Vec::new(),
+            past: Past::new(members),
             network,
             histories: Histories::default(),
             every_log_lost: false,
@@ -240,6 +248,21 @@ impl World {
     pub fn writers(&self) -> Vec<MemberId> {
         let now = self.now();
         self.nodes.iter().filter(|n| n.writes(now)).map(|n| n.id).collect()
+    }
+
+    /// Returns the faults that have begun and not ended.
+    pub(super) fn active_faults(&self) -> impl Iterator<Item = &TimedFault> {
+        let faults = if self.healed { &[] } else { &self.scenario.faults[..] };
+        faults.iter().filter(|it| {
+            SimNanos::from_millis(it.at_ms) <= self.now() && self.now() < self.scenario.end_of(it)
+        })
+    }
+
+    /// Returns whether WAL flows from the primary to a member, directly or through other standbys.
+    pub(super) fn streams_from(&self, id: MemberId, primary: MemberId) -> bool {
+        let upstream =
+            |at: &MemberId| Some(self.node(*at).postgres.as_ref()?.receiver.filter(|r| !r.loops)?.source);
+        std::iter::successors(Some(id), upstream).take(self.nodes.len()).any(|at| at == primary)
     }
 
     #[inline]

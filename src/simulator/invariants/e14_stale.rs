@@ -1,7 +1,7 @@
 //! E14: a standby that lacks more than 16 MB of a reachable former primary's WAL does not take over while that primary
 //! restarts.
 
-use super::{Fact, Invariant, REST, World, loses_log};
+use super::{Fact, Invariant, REST, World};
 use crate::fault::Fault;
 use crate::time::SimNanos;
 use pgfo_core::{Nanos, RESTART_WAIT, TAKEOVER_GAP_MAX};
@@ -30,7 +30,7 @@ pub(super) fn invariant() -> Invariant {
             } => {
                 // The former primary's clock may run 2 % fast.
                 let awaited = world.now().since(written_at).0 < RESTART_WAIT.0 / 100 * 98;
-                if awaited && world.now() > disturbed_until && !loses_log(world) {
+                if awaited && world.now() > disturbed_until {
                     return judge(world, *member);
                 }
             }
@@ -59,7 +59,7 @@ fn judge(world: &World, winner: MemberId) -> Result<(), String> {
     let node = world.node(winner);
     let Some(old) = node.view().and_then(|view| view.primary()).map(|m| world.node(m)) else { return Ok(()) };
     let Some((won, had)) = node.postgres.as_ref().zip(old.postgres.as_ref()) else { return Ok(()) };
-    let intact = old.view().is_some_and(|view| view.registered() && !view.diverged());
+    let intact = old.daemon.is_some() && world.past.of(old.id).knows_its_data();
     // Q3: with quorum commit, the proof decides which WAL the winner needs.
     let intact = intact && node.view().is_none_or(|view| view.binding_sync_state().is_none());
     let lacks = had.lsn.bytes_since(won.lsn);

@@ -4,6 +4,7 @@
 //! The invariant is checked only in scenarios without other kinds of faults, because those can delay a report or prevent a switchover.
 
 use super::{Fact, Fault, Hearing, Invariant, World};
+use crate::healing::may_be_promoted;
 use crate::node::Node;
 use crate::time::SimNanos;
 use pgfo_core::Nanos;
@@ -56,7 +57,7 @@ fn check_order(world: &World, primary: MemberId, to: MemberId) -> Result<(), Str
 fn is_stranded(world: &World, primary: MemberId) -> bool {
     let can_take_over = |node: &Node| {
         world.client_link_down_for(node.id).is_none()
-            && node.view().is_some_and(|view| view.electable().is_ok())
+            && may_be_promoted(node)
             && node.postgres.as_ref().is_some_and(|postgres| postgres.receiver.is_some())
     };
     world.client_link_down_for(primary).is_some()

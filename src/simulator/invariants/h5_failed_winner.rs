@@ -3,6 +3,7 @@
 //! The invariant counts only the elections during which the blocked port is the only fault.
 
 use super::{Fact, Fault, Invariant, REST, World};
+use crate::healing::{Electorate, may_be_promoted};
 use crate::node::Node;
 use crate::time::SimNanos;
 use pgfo_events::{CandidacyKind, Decision, MemberId};
@@ -40,9 +41,8 @@ pub(super) fn invariant() -> Invariant {
 }
 
 fn could_serve(world: &World, node: &Node, winner: MemberId) -> bool {
-    let is_willing =
-        node.view().is_some_and(|view| view.electable().is_ok() && view.past_fork_bytes() == Some(0));
-    is_willing
+    may_be_promoted(node)
+        && Electorate::of(world).is_some_and(|it| it.complete_at(node).is_some() && !it.lags(node))
         && !world.network.is_port_blocked(world.now(), node.id)
         && world.importable(node.id, winner).is_some()
 }

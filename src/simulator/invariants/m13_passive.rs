@@ -1,6 +1,6 @@
 //! M13: a member in a passive location does not run for election, unless the operator names it.
 
-use super::{Fact, Invariant, REST, is_named};
+use super::{Fact, Invariant, REST};
 use pgfo_events::{CandidacyKind, Decision};
 
 pub(super) fn invariant() -> Invariant {
@@ -12,7 +12,8 @@ pub(super) fn invariant() -> Invariant {
         else {
             return Ok(());
         };
-        let list = world.node(*member).kept.as_ref().filter(|_| !is_named(world));
+        let list =
+            world.node(*member).kept.as_ref().filter(|_| !world.past.of(*member).is_named(world.now()));
         if list.is_some_and(|list| list.is_passive(&list.members[usize::from(member.0)])) {
             return Err(format!("m{} runs for election although its location is passive", member.0));
         }

@@ -36,7 +36,6 @@ mod m7_restored;
 mod m8_pause_deadline;
 mod m9_removed;
 mod memory;
-mod needed;
 mod o1_survivor;
 mod o2_former_data;
 mod o3_changed_data;
@@ -72,13 +71,13 @@ mod v4_refused;
 mod v5_copies;
 mod v6_resumes;
 mod v7_writes_resume;
+mod v8_advice;
 
 use super::fact::{Fact, Hearing};
 use super::fault::Fault;
-use super::node::Node;
+use super::healing::{Excuse, excuse_without_primary};
 use super::world::World;
-use pgfo_core::{Nanos, Quorum};
-use pgfo_events::{Decision, Event, MemberId};
+use pgfo_events::MemberId;
 
 /// Checks a fact right after it has happened. The error describes the violation.
 type FactCheck = Box<dyn FnMut(&World, &Fact) -> Result<(), String>>;
@@ -113,88 +112,22 @@ const COMMITS: &[Hearing] = &[Hearing::Commit, Hearing::Settled, Hearing::Rest];
 const SETTLED: &[Hearing] = &[Hearing::Settled];
 const AT_END: &[Hearing] = &[Hearing::Ended];
 
-/// Returns whether the operator names a primary in this scenario. The operator's choice overrides what the members know (E10).
-fn is_named(world: &World) -> bool {
-    let by_name = |f: &Fault| {
-        matches!(
-            f,
-            Fault::Adopt { .. }
-                | Fault::AdoptVouched { .. }
-                | Fault::AdoptWithLoss { .. }
-                | Fault::SwitchOver { .. }
-                | Fault::OthersAreGone { .. }
-                | Fault::TakeOver { .. }
-                | Fault::ReplaceHistory { .. }
-        )
-    };
-    world.scenario.faults.iter().any(|f| by_name(&f.fault))
-}
-
-/// The time that an election may take once a pause has ended.
-const TAKEOVER: Nanos = Nanos::from_millis(30_000);
-
-/// Returns whether any member loses its log in this scenario, wholly or in part.
-fn loses_log(world: &World) -> bool {
-    let lost = |f: &Fault| {
-        matches!(
-            f,
-            Fault::LoseLog { .. }
-                | Fault::RollBackLog { .. }
-                | Fault::LogRefuses { .. }
-                | Fault::RestoreSnapshot { .. }
-                | Fault::PowerCutLogsLost { .. }
-        )
-    };
-    world.scenario.faults.iter().any(|f| lost(&f.fault))
-}
-
 /// Returns whether a member was removed from the cluster, according to the newest known roster.
 fn has_left(world: &World, member: MemberId) -> bool {
     let newest = world.nodes.iter().filter_map(|n| n.view()).max_by_key(|view| view.membership.roster.number);
     newest.is_some_and(|view| view.has_left(member))
 }
 
-/// Returns whether liveness is guaranteed at the end of this run. Enough voters must be registered, and some member must be the
-/// primary or be electable. If most logs are lost, the operator has to name the voters (M1).
-pub(super) fn is_live(world: &World) -> bool {
-    let Some(first) = world.nodes.first() else { return false };
-    let newest = world.nodes.iter().filter_map(|n| n.view()).max_by_key(|view| view.membership.roster.number);
-    let is_registered = |m: &MemberId| {
-        let known = newest
-            .and_then(|view| view.membership.roster.incarnations.get(usize::from(m.0)).copied().flatten());
-        known == Some(world.node(*m).log.incarnation)
-    };
-    let settings = newest.map_or(&first.settings, |l| &l.settings);
-    let registered = settings.ids().filter(|m| settings.votes(*m)).filter(is_registered).count();
-    // M6: a majority of the previous voters has to agree to the change.
-    let before = newest.map_or(&[][..], |l| l.listed_before());
-    let enough = registered >= Quorum::of(settings).needed()
-        && (before.is_empty() || before.iter().filter(|m| is_registered(m)).count() > before.len() / 2);
-    // The promoter decides whether to run for election, and a promoter that failed on a record knows less than the log.
-    let views = || world.nodes.iter().filter_map(|n| Some(n.daemon.as_ref()?.roles.promoter_view()));
-    let lineage = views().filter_map(|view| view.announced()).max_by_key(|a| a.term).map(|a| a.lineage);
-    let electable = views().any(|view| {
-        view.electable().is_ok() && view.data.lineage >= lineage && needed::can_be_proven(world, view)
-    });
-    let someone = electable || !world.writers().is_empty();
-    // The first winner registers the logs that count; without that, no member would ever be elected again. The roster is also
-    // unknown if every log that contained it is lost.
-    let forgotten = !loses_log(world)
-        && lineage.is_some()
-        && newest.is_some_and(|view| view.membership.roster.number == 0);
-    // After a reboot, a primary whose wall clock was set back ends the operator's pause late, possibly just before the check.
-    let clock_set = world.scenario.faults.iter().any(|f| matches!(f.fault, Fault::WallStep { .. }));
-    let has_just_resumed = |node: &Node| {
-        let now = node.boot(world.now());
-        let mut recent =
-            node.log.records.iter().rev().take_while(|record| now.nanos_since(record.boot) < TAKEOVER.0);
-        recent.any(|record| matches!(record.event, Event::Decided(Decision::PauseOver(_))))
-    };
-    let is_paused = || views().any(|view| view.pauses.planned_pause.is_some());
-    if clock_set && (is_paused() || world.nodes.iter().any(has_just_resumed)) {
-        return false;
+/// Returns whether the cluster must have one primary on which its members agree.
+fn is_live(world: &World) -> bool {
+    match excuse_without_primary(world) {
+        None => true,
+        // These reasons prevent only an election.
+        Some(Excuse::NotPromotable | Excuse::PrimaryAway | Excuse::PrimaryImpaired) => {
+            !world.writers().is_empty()
+        }
+        Some(_) => false,
     }
-    world.scenario.live && (enough && someone || forgotten)
 }
 
 /// Creates all invariants, in the order in which they are checked.
@@ -265,6 +198,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         v5_copies::invariant(),
         v6_resumes::invariant(),
         v7_writes_resume::invariant(),
+        v8_advice::invariant(),
         l13_routing::invariant(),
         l14_resumption::invariant(),
         s11_audit::invariant(),

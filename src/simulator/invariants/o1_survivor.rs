@@ -1,6 +1,6 @@
 //! O1: a member continues alone only while it cannot reach a quorum.
 
-use super::{Fact, Invariant, REST, loses_log};
+use super::{Fact, Invariant, REST};
 use pgfo_core::Quorum;
 use pgfo_events::Decision;
 
@@ -12,11 +12,12 @@ pub(super) fn invariant() -> Invariant {
         let settings = &world.node(*member).settings;
         let reached = world.nodes.iter().filter(|n| {
             let connected = n.id == *member || world.network.both_ways(n.id, *member);
-            settings.votes(n.id) && n.daemon.is_some() && connected
+            // Members with new logs do not form a quorum (M1).
+            let is_registered = |log| world.past.of(n.id).log_lost_at.is_none() || n.is_on_roster(log);
+            settings.votes(n.id) && n.view().is_some_and(is_registered) && connected
         });
         let reached = reached.count();
-        // Members with new logs do not form a quorum (M1).
-        if reached >= Quorum::of(settings).needed() && !loses_log(world) {
+        if reached >= Quorum::of(settings).needed() {
             return Err(format!("m{} continues alone although it can reach {reached} voters", member.0));
         }
         Ok(())

@@ -20,7 +20,7 @@ pub(super) fn invariant() -> Invariant {
                 for (node, registered) in world.nodes.iter().zip(&roster.incarnations) {
                     let is_new = *registered == Some(node.log.incarnation) && lost.remove(&node.id);
                     let flushed = &node.log.records[..node.log.flushed];
-                    let is_override = super::is_named(world) || roster.number == 1;
+                    let is_override = world.past.of(*member).is_named(world.now()) || roster.number == 1;
                     if is_new && is_on(*member) && !is_override && !has_sync_state(flushed) {
                         return Err(format!("m{} registered the log of m{}", member.0, node.id.0));
                     }

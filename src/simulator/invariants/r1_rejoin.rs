@@ -1,6 +1,6 @@
 //! R1: a rejoin stops PostgreSQL, so no rejoin is ordered on the primary.
 
-use super::{Fact, Invariant, REST, loses_log};
+use super::{Fact, Invariant, REST};
 use pgfo_events::Decision;
 
 pub(super) fn invariant() -> Invariant {
@@ -18,9 +18,9 @@ pub(super) fn invariant() -> Invariant {
                 }
                 _ => return Ok(()),
             };
-            let node = world.node(*member);
+            let (node, past) = (world.node(*member), world.past.of(*member));
             // A member with a new log does not know that it has won. The command asks the other members.
-            if node.writes(world.now()) && node.guard.armed().is_some() && !loses_log(world) {
+            if node.writes(world.now()) && node.guard.armed().is_some() && past.log_lost_at <= past.won_at {
                 return Err(format!(
                     "m{} is the primary, but was ordered to rejoin the primary of term {}",
                     member.0, term

@@ -1,7 +1,7 @@
 //! R4: no automatic action discards more than the configured bound, or WAL of a timeline that no elected primary wrote. With quorum
 //! commit, the bound does not apply to WAL that has no acknowledged commit.
 
-use super::{COMMITS, Fact, Invariant, loses_log};
+use super::{COMMITS, Fact, Invariant};
 use crate::postgres::BranchId;
 use pgfo_events::Decision;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,7 +38,8 @@ pub(super) fn invariant() -> Invariant {
                     ));
                 }
                 // After a log was lost, the member assumes that the timeline which its standby streams is the winner's.
-                if !elected.contains(branch) && !loses_log(world) {
+                let past = world.past.of(*member);
+                if !(elected.contains(branch) || past.is_impaired && past.log_lost_at.is_some()) {
                     return Err(format!("m{} discarded WAL that no elected primary wrote", member.0));
                 }
             }

@@ -19,7 +19,9 @@ pub(super) fn invariant() -> Invariant {
         "two PostgreSQL instances never accept writes at the same time (no split brain)",
         |world, fact| {
             // Without fencing there is no lease and no seal, so two primaries are possible.
-            if !matches!(fact, Fact::WritabilityChanged) || world.scenario.fencing == Fencing::Off {
+            if !matches!(fact, Fact::WritabilityChanged | Fact::WritersOverlap)
+                || world.scenario.fencing == Fencing::Off
+            {
                 return Ok(());
             }
             let mut writers = world.writers();

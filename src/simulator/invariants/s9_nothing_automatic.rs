@@ -1,13 +1,17 @@
 //! S9: no automatic action happens while the cluster is paused or the member is in manual mode.
 
-use super::{Fact, Invariant, REST, World, is_named, loses_log};
+use super::{Fact, Invariant, REST, World};
 use pgfo_events::{CandidacyKind, Decision, FenceReason, MemberId, PauseId};
 
 /// Returns whether the primary's log was lost, or rolled back past the confirmation of its pause. Such a primary cannot know
 /// that the other members wait for it, so it has to fence (L9).
 fn has_forgotten(world: &World, primary: MemberId, pause: PauseId) -> bool {
-    loses_log(world)
+    has_lost_log_as_primary(world, primary)
         && world.node(primary).view().is_some_and(|view| view.pauses.pause_confirmed != Some(pause))
+}
+
+fn has_lost_log_as_primary(world: &World, primary: MemberId) -> bool {
+    world.past.of(primary).log_lost_at > world.past.of(primary).won_at
 }
 
 pub(super) fn invariant() -> Invariant {
@@ -33,7 +37,7 @@ pub(super) fn invariant() -> Invariant {
                     planned &= paused.is_some();
                 }
                 Decision::PauseEnded(pause) if pause.primary == *member => {
-                    if planned && paused == Some(*pause) && !is_named(world) && !loses_log(world) {
+                    if planned && paused == Some(*pause) && !has_lost_log_as_primary(world, *member) {
                         return Err(format!(
                             "m{} ended the operator's pause {pause:?} without a request",
                             member.0
@@ -84,10 +88,12 @@ pub(super) fn invariant() -> Invariant {
                     }
                 }
                 // E9: a pause that was agreed in the previous term is over.
-                Decision::ElectionWon { kind: CandidacyKind::Incumbent, .. } => {
+                Decision::ElectionWon { kind, .. } if *kind != CandidacyKind::Failover => {
                     (paused, planned) = (None, false)
                 }
-                Decision::ElectionWon { kind: CandidacyKind::Failover, term, .. } if !is_named(world) => {
+                Decision::ElectionWon { kind: CandidacyKind::Failover, term, .. }
+                    if !world.past.of(*member).is_named(world.now()) =>
+                {
                     let settings = &world.node(*member).settings;
                     if !settings.automatic || settings.priority == 0 {
                         return Err(format!(

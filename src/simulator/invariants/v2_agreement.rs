@@ -19,7 +19,7 @@ pub(super) fn invariant() -> Invariant {
         }
         // A member that the operator rebuilds needs time to learn the winner, whenever the rebuild happens.
         let settled = |n: &&Node| n.rebuilt_at.is_none_or(|at| world.now() > at.plus(REBUILT_MAX));
-        let nodes: Vec<&Node> = world.nodes.iter().filter(settled).collect();
+        let nodes: Vec<&Node> = world.nodes.iter().filter(|n| n.powered).filter(settled).collect();
         let view = |n: &Node| n.view().and_then(|view| view.announced().map(|a| (a.term, a.primary)));
         let views: Vec<_> = nodes.iter().map(|n| view(n)).collect();
         for (node, view) in nodes.iter().zip(&views) {

@@ -2,33 +2,34 @@
 //! forever for an election that no member won would violate neither V1 nor V2.
 
 use super::{AT_END, Invariant, World, has_left, is_live};
+use crate::healing::{excuse_of_standby, may_be_promoted, stranded};
+use crate::node::Node;
 use crate::postgres::Postgres;
-use pgfo_events::MemberId;
 
 pub(super) fn invariant() -> Invariant {
-    Invariant::new(
-        "V3",
-        AT_END,
-        "after all faults have ended, every standby streams from the primary",
-        |world, _| {
-            // Diverged standbys stay diverged unless the operator rebuilds them.
-            let [writer] = world.writers()[..] else { return Ok(()) };
-            if !is_live(world) || world.scenario.rebuild_ms.is_none() {
-                return Ok(());
+    let says = "after all faults have ended, every standby streams from the primary and could take over";
+    Invariant::new("V3", AT_END, says, |world, _| {
+        let [writer] = world.writers()[..] else { return Ok(()) };
+        for node in stranded(world, writer).filter(|node| excuse_of_standby(world, node, writer).is_none()) {
+            if let Some(p) = &node.postgres {
+                return Err(format!("m{} does not stream from m{}: {}", node.id.0, writer.0, instead(p)));
             }
-            for node in &world.nodes {
-                let Some(p) =
-                    node.postgres.as_ref().filter(|_| node.id != writer && !has_left(world, node.id))
-                else {
-                    continue;
-                };
-                if !streams(world, node.id, writer) && !node.rebuild_queued {
-                    return Err(format!("m{} does not stream from m{}: {}", node.id.0, writer.0, instead(p)));
-                }
-            }
-            Ok(())
-        },
-    )
+        }
+        let standbys = world.nodes.iter().filter(|it| it.id != writer && world.streams_from(it.id, writer));
+        standbys.filter(|_| is_live(world)).try_for_each(|node| reports_healthy(world, node))
+    })
+}
+
+/// Checks that a streaming standby does not keep the status unhealthy.
+fn reports_healthy(world: &World, node: &Node) -> Result<(), String> {
+    let is_fit =
+        may_be_promoted(node) && !has_left(world, node.id) && world.past.of(node.id).knows_its_data();
+    match node.view().filter(|_| is_fit).map(pgfo_core::MemberView::electable) {
+        Some(Err(why)) => {
+            Err(format!("m{} streams, but reports that it cannot be elected: {why:?}", node.id.0))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Describes the state of a standby that receives no WAL from the primary.
@@ -40,18 +41,4 @@ fn instead(p: &Postgres) -> String {
         None => format!("it has no WAL receiver, and its upstream is {upstream}"),
         Some(receiver) => format!("it streams from m{}", receiver.source.0),
     }
-}
-
-/// Returns whether WAL flows from the primary to a member, directly or through other standbys.
-fn streams(world: &World, id: MemberId, writer: MemberId) -> bool {
-    let mut at = id;
-    for _ in &world.nodes {
-        if at == writer {
-            return true;
-        }
-        let receiver = world.node(at).postgres.as_ref().and_then(|p| p.receiver).filter(|r| !r.loops);
-        let Some(receiver) = receiver else { return false };
-        at = receiver.source;
-    }
-    at == writer
 }

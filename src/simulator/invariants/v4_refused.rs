@@ -1,48 +1,35 @@
 //! V4: no standby is refused whose data is on the primary's timeline history, as far as its log can know that. Such a standby
 //! would be rebuilt needlessly, and the cluster would have one copy less until then.
 
-use super::{Fact, Invariant, REST, World, is_named};
+use super::{Fact, Invariant, REST, World};
 use crate::postgres::{Fit, Process};
 use pgfo_core::MemberView;
 use pgfo_events::{Announcement, Decision, MemberId};
-use std::collections::BTreeSet;
 
 pub(super) fn invariant() -> Invariant {
-    // The members that lost records, or all members if every log was lost. Such a member does not know where its data came
-    // from.
-    let mut forgot = BTreeSet::new();
-    Invariant::new("V4", REST, "no standby that could follow the primary is refused", move |world, fact| {
-        match fact {
-            Fact::LogLost { member, .. } => {
-                forgot.insert(*member);
-            }
-            Fact::EveryLogLost => forgot.extend(world.nodes.iter().map(|n| n.id)),
-            // A member that the operator names may not know which history it forks from (E10).
-            Fact::Decided { member, decision: Decision::FollowRefused { term, .. } }
-                if !forgot.contains(member) && !is_named(world) =>
-            {
-                // A role that failed on a record knows less than its log.
-                let known = world.node(*member).daemon.as_ref().map(|d| d.roles.promoter_view());
-                if known.is_some_and(|view| knows_its_line(world, view) && streams(world, *member, view)) {
-                    let refuses = format!("m{} refuses to follow the winner of term {}", member.0, term.0);
-                    return Err(format!("{refuses}, although it could follow"));
-                }
-            }
-            _ => {}
+    Invariant::new("V4", REST, "no standby that could follow the primary is refused", |world, fact| {
+        let Fact::Decided { member, decision: Decision::FollowRefused { term, .. } } = fact else {
+            return Ok(());
+        };
+        // A role that failed on a record knows less than its log.
+        let known = world.node(*member).daemon.as_ref().map(|d| d.roles.promoter_view());
+        if known.is_some_and(|view| knows_its_line(world, view) && streams(world, *member, view)) {
+            let refuses = format!("m{} refuses to follow the winner of term {}", member.0, term.0);
+            return Err(format!("{refuses}, although it could follow"));
         }
         Ok(())
     })
 }
 
-/// Returns whether the member knows its timeline history (E3). It does not after a promotion with an unknown outcome, after a
-/// fence while it accepted writes, or while no peer can report the winners that it missed.
+/// Returns whether the member can know its timeline history (E3). It cannot while its own promotion may have taken effect, or
+/// while no peer can report the winners that it missed.
 fn knows_its_line(world: &World, view: &MemberView) -> bool {
     let whole = |m: MemberId| {
         view.heartbeat(m).is_some() && world.node(m).view().is_some_and(|p| !p.misses_winners())
     };
-    view.data.lineage.is_some()
-        && !view.data.strayed
-        && view.leadership.promotion_ordered.is_none()
+    let past = world.past.of(view.me());
+    past.knows_its_data()
+        && !past.was_promoting
         && (!view.misses_winners() || view.settings.others().any(whole))
 }
 

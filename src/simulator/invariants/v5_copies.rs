@@ -56,10 +56,7 @@ pub(super) fn invariant() -> Invariant {
 /// Returns whether a member is a voter that streams from the primary and is configured to confirm commits.
 fn can_confirm(world: &World, node: &Node, primary: MemberId) -> bool {
     let streams = |p: &crate::postgres::Postgres| p.receiver.is_some_and(|r| r.source == primary && !r.loops);
-    let stores = node
-        .store
-        .as_ref()
-        .is_some_and(|store| store.failure(world.now()).is_none() && store.size_max > 1 << 20);
+    let stores = node.powered && node.store.as_ref().is_some_and(|store| store.keeps_up(world.now()));
     let upstream = world.scenario.members[usize::from(node.id.0)].upstream;
     let cascades = world.scenario.repoints && upstream.is_some_and(|upstream| upstream != primary);
     let is_willing = !node.settings.extensions.nosync && !cascades && !has_left(world, node.id);

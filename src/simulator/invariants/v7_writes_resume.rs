@@ -1,16 +1,14 @@
 //! V7: with quorum commit, a primary commits again within a bound if a majority and a complete copy are reachable.
 //!
-//! Unlike V1, this invariant also holds while members are down, and judges the members' data by what it is rather than by what their
-//! daemons conclude. A copy counts as complete if the reachable members can prove that (Q3).
+//! Unlike V1, this invariant also holds before the faults have ended. A copy counts as complete if the reachable members can prove
+//! that (Q3).
 
-use super::needed::reach;
-use super::{Fact, Fault, Hearing, Invariant, World, has_left};
+use super::{Fact, Fault, Hearing, Invariant, World};
+use crate::healing::{Electorate, may_be_promoted};
 use crate::liveness_bound::resumes_within;
 use crate::node::Node;
-use crate::postgres::{BranchId, Fit, Postgres, Process};
 use crate::time::SimNanos;
-use pgfo_core::{MemberView, Nanos, Quorum};
-use pgfo_events::SyncState;
+use pgfo_core::{MemberView, Nanos};
 
 /// The manual promises that a standby whose replay is this late is passed over.
 const LATE_AFTER_MS: u64 = 3_000;
@@ -24,6 +22,7 @@ pub(super) fn invariant() -> Invariant {
     Invariant::new("V7", &[Hearing::Tick, Hearing::Commit, Hearing::Rest], says, move |world, fact| {
         let (now, idle) = (world.now(), world.now().since(since));
         match fact {
+            _ if !world.tracks_commits => {}
             Fact::Acknowledged { .. } => (since, acknowledged_at) = (now, now),
             Fact::Decided { decision: pgfo_events::Decision::ElectionWon { .. }, .. } => {
                 had_choice = could_commit(world)
@@ -56,100 +55,43 @@ fn winner_replays(world: &World, outage_began: SimNanos, had_choice: bool) -> bo
 }
 
 fn could_commit(world: &World) -> bool {
-    let now = world.now();
-    let is_disturbed = world.scenario.faults.iter().any(|timed| {
-        let is_absence = matches!(
+    let is_disturbed = world.active_faults().any(|timed| {
+        !matches!(
             timed.fault,
-            Fault::KillHost { .. } | Fault::StopPostgres { .. } | Fault::SlowReplay { .. }
-        );
-        !is_absence && (SimNanos::from_millis(timed.at_ms)..world.scenario.end_of(timed)).contains(&now)
+            Fault::KillHost { .. }
+                | Fault::StopPostgres { .. }
+                | Fault::SlowReplay { .. }
+                | Fault::Interrupt { .. }
+        )
     });
-    let views = || world.nodes.iter().filter_map(Node::view);
-    let needs_operator = |view: &MemberView| {
-        view.is_pausing()
-            || view.health.quarantined
-            || !view.listed_before().is_empty()
-            || view.is_unidentified()
-    };
-    let newest = views().max_by_key(|view| (view.quorum_commit.version(), view.announced_term()));
-    let Some((view, state)) = newest.and_then(|view| Some((view, view.binding_sync_state()?))) else {
-        return false;
-    };
-    let voters = views().filter(|it| view.votes(it.me()) && it.registered()).count();
-    if is_disturbed || views().any(needs_operator) || voters < Quorum::of(&view.settings).needed() {
+    let needs_operator =
+        |log: &MemberView| log.is_pausing() || log.health.quarantined || !log.listed_before().is_empty();
+    if is_disturbed || world.nodes.iter().filter_map(Node::view).any(needs_operator) {
         return false;
     }
+    let Some(electorate) = Electorate::of(world).filter(|it| it.winner.is_some()) else { return false };
+    let has_quorum =
+        electorate.is_majority(|node| node.daemon.is_some() && !electorate.is_unregistered(node));
+    let Some(state) = electorate.state.filter(|_| has_quorum) else { return false };
     let has_copies = |leader: &Node, place| {
-        let mut copies =
-            world.nodes.iter().filter(|n| n.id != leader.id && can_confirm(world, view, n, place));
-        let required = usize::from(leader.view().map_or(u8::MAX, |view| view.sync_count_min(state)));
+        let mut copies = world.nodes.iter().filter(|n| n.id != leader.id && electorate.can_confirm(n, place));
+        let required = if state.policy.strict { state.reached.min(state.policy.standbys) } else { 0 };
+        let is_remote = |n: &Node| n.settings.location(n.id) != n.settings.location(leader.id);
         required == 0
-            || copies.clone().count() >= required && copies.any(|n| !view.is_second_choice(n.id, leader.id))
+            || copies.clone().count() >= usize::from(required)
+                && (!state.policy.other_location || copies.any(is_remote))
     };
+    let replays = |node: &Node| node.postgres.as_ref().is_some_and(|p| p.slow_replay.is_none());
     match world.writers()[..] {
         [] => world
             .nodes
             .iter()
-            .any(|node| complete_at(world, node, state).is_some_and(|at| has_copies(node, at))),
+            .filter(|node| may_be_promoted(node) && replays(node))
+            .any(|node| electorate.complete_at(node).is_some_and(|at| has_copies(node, at))),
         [writer] => {
             let node = world.node(writer);
             node.postgres.as_ref().is_some_and(|p| has_copies(node, (p.branch, p.lsn)))
         }
         _ => false,
     }
-}
-
-/// Returns a member's standby, unless its daemon has reason not to know where the data came from.
-fn known_standby<'w>(world: &World, node: &'w Node) -> Option<(&'w MemberView, &'w Postgres)> {
-    let (view, p) = node.view().zip(node.postgres.as_ref())?;
-    let is_known = view.data.lineage.is_some() && !view.data.strayed && view.data.foreign_history.is_none();
-    let runs = p.process == Process::Up && p.in_recovery && !p.spoilt && !has_left(world, node.id);
-    (runs && is_known && view.registered() && !view.keeps_its_data()).then_some((view, p))
-}
-
-/// Returns where a member would be promoted, if it may be elected and can be made complete.
-fn complete_at(world: &World, node: &Node, state: &SyncState) -> Option<(BranchId, pgfo_events::Lsn)> {
-    let (view, p) = known_standby(world, node)?;
-    if !node.settings.automatic
-        || node.settings.priority == 0
-        || view.is_passive(node.id)
-        || p.slow_replay.is_some()
-    {
-        return None;
-    }
-    let lineage = view.data.lineage?;
-    let is_own_promotion = state.primary == node.id
-        && state.floor.is_some()
-        && view.leadership.promotion_ordered == Some(state.version.term)
-        && view.announced_term() < state.version.term
-        && !view.may_have_gone_back();
-    if is_own_promotion {
-        return Some((p.branch, p.lsn));
-    }
-    // Q3: a timeline that left the history before the floor does not contain that floor.
-    let openers = view.winners.history.iter().filter(|w| w.lineage == lineage && w.primary != state.primary);
-    if openers.filter_map(|w| w.fork()).any(|fork| state.floor_after(fork).is_some()) {
-        return None;
-    }
-    let is_on_lineage = world.histories.get(p.branch).timeline == lineage.timeline;
-    let own = pgfo_events::Position { lineage, lsn: p.lsn };
-    let end = reach(world, state, node.id, own).filter(|_| is_on_lineage)?;
-    (end.lineage == lineage).then_some((p.branch, end.lsn))
-}
-
-/// Returns whether a member could stream from a primary at `place`, and would count as a copy.
-fn can_confirm(world: &World, view: &MemberView, node: &Node, place: (BranchId, pgfo_events::Lsn)) -> bool {
-    let stores = node
-        .store
-        .as_ref()
-        .is_some_and(|store| store.failure(world.now()).is_none() && store.size_max > 1 << 20);
-    let follows = known_standby(world, node).is_some_and(|(own, p)| {
-        // E3: a member that the operator named may not have known which history it forked from. Its standbys then need a rejoin.
-        let needs_rejoin = super::is_named(world) && own.past_fork_bytes().is_none();
-        world.histories.fit(p.branch, p.lsn, place.0, place.1) == Fit::Streams
-            && !own.diverged()
-            && !needs_rejoin
-    });
-    let is_willing = node.view().is_some_and(MemberView::registered) && !node.settings.extensions.nosync;
-    view.votes(node.id) && is_willing && (stores || follows)
 }

@@ -1,0 +1,161 @@
+//! The only reasons for which a cluster may need an operator after its faults have ended.
+
+use super::{Electorate, may_be_promoted};
+use crate::fault::Fault;
+use crate::node::Node;
+use crate::postgres::{BranchId, Postgres};
+use crate::world::World;
+use pgfo_core::Nanos;
+use pgfo_events::{Decision, Event, Lsn, MemberId};
+
+/// The time that an election may take once a pause has ended.
+const TAKEOVER: Nanos = Nanos::from_millis(30_000);
+
+/// A reason for which a cluster has not healed by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Excuse {
+    Unchecked,
+    NeverAdopted,
+    MajorityAway,
+    LogsLost,
+    Paused,
+    NotPromotable,
+    PrimaryAway,
+    PrimaryImpaired,
+    RejoinIsManual,
+    StandbyImpaired,
+    LossBeyondLimit,
+}
+
+impl Excuse {
+    /// Returns the name under which a campaign counts the reason, and a clause that states it.
+    pub const fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Unchecked => ("unchecked", "the scenario disables the liveness check"),
+            Self::NeverAdopted => ("never-adopted", "no event log knows a first primary"),
+            Self::MajorityAway => ("majority-away", "too many voters stay down"),
+            Self::LogsLost => ("logs-lost", "too many voters have lost their event logs"),
+            Self::Paused => ("paused", "the paused primary cannot end its pause in time"),
+            Self::NotPromotable => {
+                ("not-promotable", "the configuration forbids the promotion of every complete member")
+            }
+            Self::PrimaryAway => {
+                ("primary-away", "the last winner stays down, and no other member is known to be complete")
+            }
+            Self::PrimaryImpaired => (
+                "primary-impaired",
+                "the last winner has lost data or its event log, and no other member is known to be complete",
+            ),
+            Self::RejoinIsManual => {
+                ("rejoin-is-manual", "a diverged standby is not configured to rejoin automatically")
+            }
+            Self::StandbyImpaired => (
+                "standby-impaired",
+                "a standby's data or event log was lost, or the operator overruled its history",
+            ),
+            Self::LossBeyondLimit => (
+                "loss-beyond-limit",
+                "a rejoin would discard more acknowledged commits than its limit allows",
+            ),
+        }
+    }
+}
+
+/// Returns why the cluster may lack a primary or a standby, if it lacks one.
+pub(crate) fn excuse(world: &World) -> Option<Excuse> {
+    match world.writers()[..] {
+        [primary] => stranded(world, primary).find_map(|node| excuse_of_standby(world, node, primary)),
+        _ => excuse_without_primary(world),
+    }
+}
+
+/// Returns why no primary has to be elected.
+pub(crate) fn excuse_without_primary(world: &World) -> Option<Excuse> {
+    if !world.scenario.live {
+        return Some(Excuse::Unchecked);
+    }
+    let electorate = Electorate::of(world)?;
+    if !electorate.is_majority(|node| node.powered) {
+        return Some(Excuse::MajorityAway);
+    }
+    if !electorate.is_majority(|node| node.powered && !electorate.is_unregistered(node)) {
+        return Some(Excuse::LogsLost);
+    }
+    let Some(holder) = electorate.winner.and(electorate.holder()) else {
+        // E10: the members adopt a running primary by themselves.
+        let is_due = world.writers().len() == 1 && world.nodes.iter().all(|it| electorate.is_reliable(it));
+        return (!is_due).then_some(Excuse::NeverAdopted);
+    };
+    if outlasts_its_pause(world, holder) {
+        return Some(Excuse::Paused);
+    }
+    let complete = || world.nodes.iter().filter(|node| electorate.complete_at(node).is_some());
+    if complete().any(|node| may_be_promoted(node) && !electorate.lags(node)) {
+        None
+    } else if complete().next().is_some() {
+        Some(Excuse::NotPromotable)
+    } else if electorate.is_present(holder) {
+        let past = world.past.of(holder.id);
+        (past.is_impaired || past.is_overruled).then_some(Excuse::PrimaryImpaired)
+    } else {
+        Some(Excuse::PrimaryAway)
+    }
+}
+
+/// M3, M8: only its primary ends a pause. After a reboot, a primary whose wall clock was set back does so late.
+fn outlasts_its_pause(world: &World, primary: &Node) -> bool {
+    let logs = || world.nodes.iter().filter_map(Node::view);
+    if !primary.powered {
+        return logs().any(|log| log.pauses.paused.is_some());
+    }
+    let is_set_back =
+        world.scenario.faults.iter().any(
+            |timed| matches!(timed.fault, Fault::WallStep { member, by_s: ..0 } if member == primary.id),
+        );
+    let now = primary.boot(world.now());
+    let mut recent = primary.log.records.iter().rev().take_while(|it| now.nanos_since(it.boot) < TAKEOVER.0);
+    is_set_back
+        && (logs().any(|log| log.pauses.planned_pause.is_some())
+            || recent.any(|record| matches!(record.event, Event::Decided(Decision::PauseOver(_)))))
+}
+
+/// Returns the data members that have power, but do not stream from the primary.
+pub(crate) fn stranded(world: &World, primary: MemberId) -> impl Iterator<Item = &Node> {
+    let has_left = move |id| world.node(primary).view().is_some_and(|log| log.has_left(id));
+    let members =
+        world.nodes.iter().filter(move |it| it.powered && it.postgres.is_some() && !has_left(it.id));
+    members.filter(move |node| !world.streams_from(node.id, primary))
+}
+
+/// Returns why a standby does not have to stream from the primary.
+pub(crate) fn excuse_of_standby(world: &World, node: &Node, primary: MemberId) -> Option<Excuse> {
+    if let Some(excuse @ (Excuse::Unchecked | Excuse::NeverAdopted | Excuse::LogsLost | Excuse::Paused)) =
+        excuse_without_primary(world)
+    {
+        return Some(excuse);
+    }
+    if world.scenario.rebuild_ms.is_some() {
+        return None;
+    }
+    let past = world.past.of(node.id);
+    if past.is_impaired || past.is_overruled {
+        return Some(Excuse::StandbyImpaired);
+    }
+    let (own, theirs) = node.postgres.as_ref().zip(world.node(primary).postgres.as_ref())?;
+    if world.histories.shared(own.branch, theirs.branch).is_some_and(|fork| own.lsn <= fork) {
+        return None;
+    }
+    let Some(settings) = world.scenario.rejoin_settings().filter(|_| node.settings.automatic) else {
+        return Some(Excuse::RejoinIsManual);
+    };
+    let fork = world.fork_between(own.branch, own.lsn, theirs.branch);
+    let is_beyond = own.lsn.bytes_since(fork) > settings.limit.bytes;
+    (is_beyond && has_acknowledged_after(world, own, fork)).then_some(Excuse::LossBeyondLimit)
+}
+
+fn has_acknowledged_after(world: &World, own: &Postgres, fork: Lsn) -> bool {
+    let parent = |(branch, _): &(BranchId, Lsn)| world.histories.get(*branch).parent;
+    !world.tracks_commits
+        || std::iter::successors(Some((own.branch, own.lsn)), parent)
+            .any(|(branch, end)| world.past.acknowledged_on(branch).is_some_and(|at| at.min(end) > fork))
+}

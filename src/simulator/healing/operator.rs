@@ -1,0 +1,65 @@
+//! Simulates an operator who follows the advice of `pgfo status` after a cluster has not healed by itself (V8).
+
+use super::stranded;
+use crate::fact::Fact;
+use crate::fault::{Fault, TimedFault};
+use crate::node::Node;
+use crate::world::World;
+use pgfo_core::Adoptable;
+use pgfo_events::{MemberId, OperatorRequest};
+
+impl World {
+    /// Takes the step that the status advises now. Returns false if the cluster needs no further step.
+    pub(crate) fn follow_advice(&mut self) -> bool {
+        // The operator may look at any member.
+        let views = || self.nodes.iter().filter_map(Node::view).filter(|view| !view.has_left(view.me()));
+        let Some(view) = views().cycle().nth(usize::from(self.scenario.seed.to_le_bytes()[0])) else {
+            return true;
+        };
+        let at = view.me();
+        if view.holds_planned_pause() && view.primary().is_some_and(|it| view.reaches(it)) {
+            self.asked(at, OperatorRequest::Resume { confirmed: false });
+            return true;
+        }
+        if let Some(primary) = view.primary().filter(|it| self.writers() == [*it]) {
+            return self.rejoin_standbys(primary);
+        }
+        let needs_all = !view.hears_quorum() || view.announced().is_none();
+        if let Some(lost) = self.scenario.stays_down.filter(|_| needs_all) {
+            self.scenario.stays_down = None;
+            self.boot_host(lost);
+        } else if let Some(advice) = view.adoptable() {
+            self.adopt(at, advice);
+        }
+        true
+    }
+
+    fn adopt(&mut self, at: MemberId, Adoptable { member, may_lose_commits, ends_pause }: Adoptable) {
+        let (fault, request) = match (may_lose_commits, ends_pause) {
+            (true, confirmed) => {
+                (Fault::AdoptWithLoss { at, member }, OperatorRequest::AdoptWithLoss { member, confirmed })
+            }
+            (false, true) => (Fault::AdoptVouched { at, member }, OperatorRequest::AdoptConfirmed { member }),
+            (false, false) => (Fault::Adopt { at, member }, OperatorRequest::Adopt { member }),
+        };
+        self.log_line(|_| format!("-- the operator follows the advice to adopt m{}", member.0));
+        self.fact(Fact::FaultBegan(TimedFault { at_ms: self.now().0 / 1_000_000, fault }));
+        self.asked(at, request);
+    }
+
+    /// Runs `pgfo rejoin` for each member that the status reports as diverged. Returns whether any member does not stream.
+    fn rejoin_standbys(&mut self, primary: MemberId) -> bool {
+        let members: Vec<MemberId> = stranded(self, primary).map(|node| node.id).collect();
+        (self.scenario.rejoins, self.scenario.rebuild_ms) = (true, Some(0));
+        for id in &members {
+            if self
+                .node(*id)
+                .view()
+                .is_some_and(|view| pgfo_core::instances::divergence_of(view, *id).is_some())
+            {
+                self.plan_rebuild(*id);
+            }
+        }
+        !members.is_empty()
+    }
+}

@@ -1,0 +1,185 @@
+//! Remembers what the faults and the operator have done to each member. An exception of an invariant refers to this record, so
+//! that it covers only one member and one period.
+
+use crate::fact::Fact;
+use crate::fault::{Fault, TimedFault};
+use crate::node::Node;
+use crate::postgres::BranchId;
+use crate::time::SimNanos;
+use crate::world::World;
+use pgfo_core::Nanos;
+use pgfo_events::{Announcement, Decision, Lineage, Lsn, MemberId};
+use std::collections::BTreeMap;
+
+/// A member knows its data again after it has streamed from the primary undisturbed for this many heartbeats.
+const RECOVERS_HEARTBEATS: u64 = 3;
+/// An operator's choice of a primary takes effect within this time, even on a daemon that was suspended.
+const NAMED_FOR: Nanos = Nanos::from_millis(90_000);
+
+/// What has happened in a run.
+#[derive(Default)]
+pub(crate) struct Past {
+    members: Vec<MemberPast>,
+    /// Each announcement, with the branch that its primary really wrote.
+    announced: Vec<(Announcement, BranchId)>,
+    /// The last commit on each branch that was acknowledged under pgfo's setting.
+    acknowledged: BTreeMap<BranchId, Lsn>,
+}
+
+/// What has happened to one member.
+#[derive(Clone, Default)]
+pub(crate) struct MemberPast {
+    /// When the event log last lost flushed records.
+    pub(crate) log_lost_at: Option<SimNanos>,
+    /// When the member last won an election.
+    pub(crate) won_at: Option<SimNanos>,
+    /// Whether the data or the event log was lost, restored or changed from outside since the member last followed a primary.
+    pub(crate) is_impaired: bool,
+    /// Whether a rejoin has begun since the member last followed a primary.
+    is_rejoining: bool,
+    /// Whether the operator has forced another member's history on the cluster since then.
+    pub(crate) is_overruled: bool,
+    /// Whether PostgreSQL was ordered to promote since then.
+    pub(crate) was_promoting: bool,
+    follows_since: Option<SimNanos>,
+    named_until: SimNanos,
+}
+
+impl MemberPast {
+    /// Returns whether the member has no reason to doubt where its data came from, or how far it went.
+    pub(crate) fn knows_its_data(&self) -> bool {
+        !self.is_impaired && !self.is_rejoining && !self.is_overruled
+    }
+
+    /// Returns whether the operator has just named this member as the primary.
+    pub(crate) fn is_named(&self, now: SimNanos) -> bool {
+        now < self.named_until
+    }
+
+    fn impair(&mut self) {
+        (self.is_impaired, self.follows_since) = (true, None);
+    }
+
+    fn recover(&mut self) {
+        (self.is_impaired, self.is_rejoining) = (false, false);
+        (self.is_overruled, self.was_promoting) = (false, false);
+    }
+}
+
+impl Past {
+    pub(crate) fn new(members: usize) -> Self {
+        Self { members: vec![MemberPast::default(); members], ..Self::default() }
+    }
+
+    pub(crate) fn of(&self, member: MemberId) -> &MemberPast {
+        &self.members[usize::from(member.0)]
+    }
+
+    fn of_mut(&mut self, member: MemberId) -> &mut MemberPast {
+        &mut self.members[usize::from(member.0)]
+    }
+
+    /// Returns the branch that the primary of an announcement wrote.
+    pub(crate) fn branch_of(&self, winner: &Announcement) -> Option<BranchId> {
+        let same = |it: &Announcement| (it.term, it.primary) == (winner.term, winner.primary);
+        self.announced.iter().rev().find(|(it, _)| same(it)).map(|(_, branch)| *branch)
+    }
+
+    /// Returns the branch of the last primary that was announced, whether or not any member remembers it.
+    pub(crate) fn last_branch(&self) -> Option<BranchId> {
+        self.announced.last().map(|(_, branch)| *branch)
+    }
+
+    /// Returns the timeline under which a branch was announced.
+    pub(crate) fn lineage_of(&self, branch: BranchId) -> Option<Lineage> {
+        self.announced.iter().rev().find(|(_, it)| *it == branch).map(|(winner, _)| winner.lineage)
+    }
+
+    /// Returns the last commit that was acknowledged on a branch. Only scenarios with quorum commit track commits.
+    pub(crate) fn acknowledged_on(&self, branch: BranchId) -> Option<Lsn> {
+        self.acknowledged.get(&branch).copied()
+    }
+
+    fn note(&mut self, world: &World, fact: &Fact) {
+        let now = world.now();
+        match fact {
+            Fact::LogLost { member, .. } => {
+                self.of_mut(*member).log_lost_at = Some(now);
+                self.of_mut(*member).impair();
+            }
+            Fact::Impaired { member } | Fact::SnapshotRestored { member } => self.of_mut(*member).impair(),
+            Fact::RejoinBegan { member } => {
+                let past = self.of_mut(*member);
+                (past.is_rejoining, past.follows_since) = (true, None);
+            }
+            Fact::PromotionSent { member, .. } => self.of_mut(*member).was_promoting = true,
+            Fact::Acknowledged { commit, .. } => _ = self.acknowledged.insert(commit.branch, commit.lsn),
+            Fact::FaultBegan(timed) => match timed.fault {
+                Fault::Adopt { member, .. }
+                | Fault::AdoptVouched { member, .. }
+                | Fault::AdoptWithLoss { member, .. }
+                | Fault::OthersAreGone { member }
+                | Fault::TakeOver { member }
+                | Fault::ReplaceHistory { member } => self.of_mut(member).named_until = now.plus(NAMED_FOR),
+                _ => {}
+            },
+            Fact::Decided { member, decision } => self.note_decision(world, *member, decision),
+            Fact::Tick => self.note_followers(world),
+            _ => {}
+        }
+    }
+
+    fn note_decision(&mut self, world: &World, member: MemberId, decision: &Decision) {
+        match decision {
+            Decision::SwitchoverOrdered { switchover, .. } => {
+                self.of_mut(switchover.to).named_until = world.now().plus(NAMED_FOR);
+            }
+            Decision::ElectionWon { kind, .. } => {
+                self.of_mut(member).won_at = Some(world.now());
+                self.members.iter_mut().for_each(|past| past.is_overruled |= kind.is_by_name());
+            }
+            Decision::PrimaryAnnounced(winner) => {
+                self.announced.extend(world.node(member).postgres.as_ref().map(|p| (*winner, p.branch)));
+                self.of_mut(member).recover();
+            }
+            _ => {}
+        }
+    }
+
+    fn note_followers(&mut self, world: &World) {
+        for (node, past) in world.nodes.iter().zip(&mut self.members) {
+            let recovers = (!past.knows_its_data() || past.was_promoting) && follows_undisturbed(world, node);
+            past.follows_since = recovers.then(|| past.follows_since.unwrap_or(world.now()));
+            let takes = Nanos(RECOVERS_HEARTBEATS * node.settings.heartbeat_interval.0);
+            if past.follows_since.is_some_and(|since| world.now().since(since) >= takes) {
+                past.recover();
+            }
+        }
+    }
+}
+
+fn follows_undisturbed(world: &World, node: &Node) -> bool {
+    let [primary] = world.writers()[..] else { return false };
+    let concerns = |timed: &TimedFault| timed.fault.member().is_none_or(|it| it == node.id || it == primary);
+    let streams = match (&node.store, &node.postgres) {
+        (Some(store), _) => store.receiver.is_some(),
+        (_, Some(p)) => {
+            let is_current = world.node(primary).postgres.as_ref().is_some_and(|it| it.branch == p.branch);
+            is_current && p.damage.is_none() && world.streams_from(node.id, primary)
+        }
+        _ => true,
+    };
+    streams && node.view().is_some_and(|log| node.is_on_roster(log)) && !world.active_faults().any(concerns)
+}
+
+impl World {
+    /// Adds a fact to the record of the past.
+    pub(crate) fn remember(&mut self, fact: &Fact) {
+        if matches!(fact, Fact::Sent { .. }) {
+            return;
+        }
+        let mut past = std::mem::take(&mut self.past);
+        past.note(self, fact);
+        self.past = past;
+    }
+}

@@ -1,0 +1,47 @@
+//! V8: if a cluster may need an operator, the advice of `pgfo status` heals it. The adopted member keeps as much of the last
+//! primary's history as any data member with power had.
+
+use super::{Fact, Invariant, REST, World};
+use crate::healing::stranded;
+use crate::postgres::{BranchId, Postgres};
+use pgfo_events::{Lsn, MemberId};
+
+pub(super) fn invariant() -> Invariant {
+    let mut best: Option<(Lsn, MemberId, BranchId)> = None;
+    let says =
+        "the advice of the status heals a cluster that needs an operator, and loses no more than necessary";
+    Invariant::new("V8", REST, says, move |world, fact| match fact {
+        Fact::OperatorCalled if world.writers().is_empty() => {
+            let copies = world.nodes.iter().filter(|node| node.powered).filter_map(|node| {
+                let last = world.past.last_branch()?;
+                Some((kept(world, node.postgres.as_ref()?, last), node.id, last))
+            });
+            best = copies.max();
+            Ok(())
+        }
+        Fact::OperatorLeft => {
+            let [primary] = world.writers()[..] else {
+                return Err("the advice has not led to one primary".to_owned());
+            };
+            if let Some(node) = stranded(world, primary).next() {
+                return Err(format!("the advice has not made m{} stream", node.id.0));
+            }
+            let Some(((had, member, last), p)) = best.zip(world.node(primary).postgres.as_ref()) else {
+                return Ok(());
+            };
+            match had.bytes_since(kept(world, p, last)) {
+                0 => Ok(()),
+                bytes => Err(format!("m{} lacks {bytes} bytes of commits that m{} had", primary.0, member.0)),
+            }
+        }
+        _ => Ok(()),
+    })
+}
+
+/// Returns the position up to which an instance has the acknowledged commits in the history of `last`.
+fn kept(world: &World, p: &Postgres, last: BranchId) -> Lsn {
+    let shared = world.fork_between(p.branch, p.intact_until(), last);
+    let history = std::iter::successors(Some(last), |it| Some(world.histories.get(*it).parent?.0));
+    let acknowledged = history.filter_map(|branch| world.past.acknowledged_on(branch)).next();
+    acknowledged.map_or(shared, |end| end.min(shared))
+}
