@@ -8,7 +8,7 @@
 use core::fmt;
 
 /// The revision of the decision code in this build.
-pub const CORE_REVISION: u32 = 17;
+pub const CORE_REVISION: u32 = 18;
 
 /// The core revision whose rules apply to a record. It has no order, so that code has to name the [`Change`] that it depends on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -281,4 +281,9 @@ changes! {
     ResumptionExtendsElectedTime = 17,
     /// R4: a reboot under a lease counts as a fence, and a guard's fence counts only in the boot of the lease.
     RebootCountsAsFence = 17,
+
+    /// E17: a named member also registers all logs if only its own is new.
+    NamedMemberRegistersOwnLog = 18,
+    /// O2: a replacement of the history registers all logs if none has a roster and another member's has lost records.
+    NewHistoryRegistersDamagedLogs = 18,
 }

@@ -127,6 +127,7 @@ ruled! {
     RefusingStaysUp, "I4", "An instance that accepts no new session is never restarted.";
     DeadlineActsEarly, "H4", "A deadline that fires early or twice triggers its action.";
     ArchiveUnasked, "E3", "A promotion does not check which timelines exist in the WAL archive.";
+    AdvisesForeignData, "E13", "The status advises the adoption of the highest timeline, although no winner announced it.";
     TimelineOfReceiverOnly, "E13", "A standby's timeline is read only from its WAL receiver, so a timeline from the archive is not detected.";
     RejoinsWhoLeads, "R1", "A late rejoin request is carried out although its member has won an election since.";
     CloneDisplaces, "I5", "The newest process that connects under a member's name replaces the previous one.";

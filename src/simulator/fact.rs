@@ -121,7 +121,8 @@ pub enum Fact {
     Impaired {
         member: MemberId,
     },
-    RejoinBegan {
+    /// Data has reached a timeline in another way than by streaming from the primary that opened it.
+    MovedToTimeline {
         member: MemberId,
     },
     /// Another event has happened while two instances accept writes.

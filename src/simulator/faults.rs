@@ -507,7 +507,7 @@ impl World {
     /// for some time (M1), and until then the primary's lease depends on the other members that it can reach. A quorum of the
     /// others has to register the new log, so with four voters, two new logs at once would never be registered. With two
     /// voters, the primary alone registers the log.
-    fn can_spare(&self, id: MemberId, primary: MemberId) -> bool {
+    pub(super) fn can_spare(&self, id: MemberId, primary: MemberId) -> bool {
         let now = self.now();
         let answers = |n: &Node| n.daemon_holds_until(now) <= now && self.network.both_ways(primary, n.id);
         let heard = |n: &&Node| n.id == primary || answers(n);
@@ -532,12 +532,13 @@ impl World {
         let powered = self.node(id).powered;
         let in_use = self.is_upstream(id);
         let leads = self.writers().contains(&id) || self.node(id).guard.armed().is_some();
-        let source = source.filter(|s| self.can_spare(id, *s)).filter(|s| {
-            // The source must be the announced primary, so that the operator never copies a stray primary.
-            let term = self.node(*s).view().map(pgfo_core::MemberView::announced_term);
-            self.node(*s).view().is_some_and(|view| view.primary() == Some(*s) && view.lease_is_valid())
-                && self.nodes.iter().all(|n| n.view().map(pgfo_core::MemberView::announced_term) <= term)
-        });
+        let source =
+            source.filter(|s| self.scenario.rejoins && self.healed || self.can_spare(id, *s)).filter(|s| {
+                // The source must be the announced primary, so that the operator never copies a stray primary.
+                let term = self.node(*s).view().map(pgfo_core::MemberView::announced_term);
+                self.node(*s).view().is_some_and(|view| view.primary() == Some(*s) && view.lease_is_valid())
+                    && self.nodes.iter().all(|n| n.view().map(pgfo_core::MemberView::announced_term) <= term)
+            });
         let Some(source) = source.filter(|_| powered && !leads && !in_use) else {
             if leads {
                 self.node_mut(id).rebuild_queued = false;

@@ -87,6 +87,7 @@ pub use scenario::{Replication, Scenario, ScenarioMember, Timings};
 pub use shared_view::Team;
 pub use shrink::shrink_while;
 pub use swarm::{swarm, swarm_asynchronous, swarm_lasting, swarm_mixed};
+pub use swarm_storm::is_storm;
 pub use time::SimNanos;
 pub use transcript::{HostEvent, TranscriptEntry, TranscriptEvent};
 pub use truth::{Condition, Tenure, Truth};

@@ -426,6 +426,10 @@ impl World {
             let again = Nanos::from_millis(100);
             return self.queue.after(again, Event::WalArrives(id, stream));
         }
+        let is_cascaded = self.node(r.source).postgres.as_ref().is_some_and(|source| source.in_recovery);
+        if is_cascaded && r.on_its_way.is_some_and(|(branch, _)| branch != p.branch) {
+            self.fact(Fact::MovedToTimeline { member: id });
+        }
         if let Some(p) = self.node_mut(id).postgres.as_mut() {
             if let Some((branch, lsn)) = r.on_its_way {
                 (p.branch, p.lsn, p.torn) = (branch, lsn, 0);

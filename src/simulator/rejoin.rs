@@ -71,7 +71,7 @@ impl World {
         let (place, running) =
             (if follows { (own.branch, own.lsn) } else { (theirs.branch, theirs.lsn) }, own.run);
         self.log_line(|_| format!("-- m{} rejoins m{}", id.0, source.0));
-        self.fact(Fact::RejoinBegan { member: id });
+        self.fact(Fact::MovedToTimeline { member: id });
         self.reach_moment(Moment::Rejoin, id);
         let until = self.now().plus(self.takes_us(id, REWINDS_US.0, REWINDS_US.1));
         let report = RejoinReport::new(run, News::Step(if follows { Step::PutBack } else { Step::Rewind }));

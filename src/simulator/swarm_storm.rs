@@ -6,15 +6,20 @@ use super::fault::{Blow, Fault, Moment, PromotionFault, TimedFault};
 use super::scenario::{Replication, Scenario, ScenarioMember};
 use pgfo_events::MemberId;
 
-/// Lower seeds are no storms, because the documentation uses them as examples and the golden files record them.
+/// Lower seeds are no storms, because the documentation uses them as examples.
 const FIRST_SEED: u64 = 300;
 const QUIET_MS: u64 = 15_000;
 /// The default of `rejoin.loss_max`.
 const LOSS_MAX: u64 = 16 << 20;
 
-/// Returns the storm of a seed. Three of five seeds have one.
+/// Returns whether a seed generates a storm. Three of five do.
+pub const fn is_storm(seed: u64) -> bool {
+    seed >= FIRST_SEED && seed % 5 < 3
+}
+
+/// Returns the storm of a seed, if it has one.
 pub(super) fn storm(seed: u64, end_ms: Option<u64>) -> Option<Scenario> {
-    if seed < FIRST_SEED || seed % 5 >= 3 {
+    if !is_storm(seed) {
         return None;
     }
     let dice = &mut Dice::new(seed ^ 0x0057_0A11, Domain::Swarm);
@@ -79,7 +84,7 @@ fn blind(dice: &mut Dice, stage: &Stage) -> Fault {
         7 => Fault::KillPostgres { member: data },
         8 => Fault::LagStandby { member: data, for_ms },
         9 => Fault::KillGuard { member: data },
-        10 => Fault::SwitchOver { at: member, to: None, drain_ms: 0 },
+        10 => Fault::SwitchOver { at: member, to: None, drain_ms: 1_000 },
         11 if dice.one_in(3) => Fault::PowerCut { for_ms },
         12 if dice.one_in(3) => Fault::BulkWrite { bytes: 2 * LOSS_MAX },
         _ => Fault::KillPrimary,
@@ -93,7 +98,7 @@ fn aimed(dice: &mut Dice, stage: &Stage) -> Vec<TimedFault> {
     use PromotionFault::{DoneThenCrash, DoneThenUnknown, Failed, HalfDoneThenCrash, Slow, UnknownDoneLater};
     let first = match dice.next().below(3) {
         0 => Fault::KillHost { member: MemberId(0), for_ms: dice.length_ms() },
-        1 => Fault::SwitchOver { at: MemberId(0), to: None, drain_ms: 0 },
+        1 => Fault::SwitchOver { at: MemberId(0), to: None, drain_ms: 1_000 },
         _ => Fault::KillPrimary,
     };
     let mut faults = vec![TimedFault { at_ms: QUIET_MS + 500, fault: first }];

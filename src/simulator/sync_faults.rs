@@ -60,7 +60,7 @@ impl World {
     /// Requests the adoption, and repeats the request while the member fetches WAL, as `pgfo adopt` does.
     pub(super) fn adopt_with_loss(&mut self, at: MemberId, member: MemberId, repeats: u8) {
         self.asked(at, OperatorRequest::AdoptWithLoss { member, confirmed: false });
-        let waits = |view: &MemberView| view.members_ahead().next().is_some() || view.lacks_registered_logs();
+        let waits = |view: &MemberView| view.members_ahead().next().is_some() || view.must_register_logs();
         let is_under_way = repeats < ADOPTION_REPEATS || self.node(member).view().is_some_and(waits);
         if let Some(repeats) =
             repeats.checked_sub(1).filter(|_| is_under_way && !self.healed && self.writers().is_empty())

@@ -12,7 +12,7 @@ use pgfo_events::{
 };
 use pgfo_replay::simulation::{Draws, TraceHash};
 use pgfo_replay::{Batch, Seq};
-use pgfo_simulator::{Scenario, run_with_story, swarm};
+use pgfo_simulator::{Scenario, run_with_story, swarm_mixed};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::hash::Hash;
@@ -177,7 +177,7 @@ fn leaves(value: &Value) -> usize {
 /// The logs that the members of a seed's, or a kept scenario's, cluster leave.
 pub(crate) fn logs(play: &str) -> Vec<Vec<Record>> {
     let scenario: Scenario = match play.parse() {
-        Ok(seed) => swarm(seed),
+        Ok(seed) => swarm_mixed(seed),
         Err(_) => serde_json::from_str(&std::fs::read_to_string(scenario(play)).unwrap()).unwrap(),
     };
     run_with_story(&scenario).1.nodes.into_iter().map(|node| node.log.records).collect()

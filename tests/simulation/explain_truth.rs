@@ -311,7 +311,7 @@ fn first_report(scenario: serde_json::Value, members: &[usize]) -> Page {
 
 /// Returns the scenario of a seed, with at most one minute of faults and half a minute after them.
 fn shortened(seed: u64) -> Scenario {
-    let scenario = swarm(seed);
+    let scenario = pgfo_simulator::swarm_mixed(seed);
     let heal_at_ms = scenario.heal_at_ms.min(75_000);
     Scenario { heal_at_ms, end_at_ms: heal_at_ms + 30_000, ..scenario }
 }

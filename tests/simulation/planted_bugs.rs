@@ -325,6 +325,7 @@ fn cases() -> Vec<Case> {
             let s = scenario(three(), vec![promotion(PromotionFault::ReportLost), dark(20_000)]);
             Scenario { timings, write_every_ms: 3_600_000, ..s }
         }),
+        case(Plant::AdvisesForeignData, 0, &["V8"], kept("920_advice_passes_over_a_stray_timeline")),
         case(Plant::TimelineOfReceiverOnly, 0, &["E13"], kept("280_stray_timeline_in_the_archive")),
         case(Plant::ArchiveUnasked, 0, &["E3"], archived_twice()),
         case(Plant::UnsettledCounts, 2, &["S6"], {

@@ -131,7 +131,7 @@ fn what_is_doubtful_is_reported_and_played() {
     doubted(&timed(|t| t.lease_ms = 2_000), "timings.lease_ms", "would fence a healthy primary");
     let alone = Fault::Cut { from: vec![A], to: vec![A], for_ms: 10 };
     doubted(&with(alone), "faults[0].fault.Cut", "no two members");
-    doubted(&Scenario { members: vec![data(); 2], ..Scenario::default() }, "live", "three or more voters");
+
     let guardless = Scenario { fencing: Fencing::Daemon, ..with(Fault::KillGuard { member: A }) };
     doubted(&guardless, "faults[0].fault.KillGuard", "has no guard process");
 }

@@ -278,11 +278,9 @@ fn a_scenario_that_can_not_be_rehearsed_is_wrong_usage_reported_by_place() {
         assert!(error.contains(says), "{text}: {error}");
     }
     let doubtful =
-        rehearse(r#"{"members": [{}, {}], "faults": [{"at_ms": 15000, "fault": "KillPrimary"}]}"#, &[]);
+        rehearse(r#"{"members": [{}], "faults": [{"at_ms": 15000, "fault": "KillPrimary"}]}"#, &[]);
     assert_eq!(doubtful.status.code(), Some(0), "{doubtful:?}");
-    assert!(
-        String::from_utf8_lossy(&doubtful.stderr).contains("live: liveness is guaranteed only with three")
-    );
+    assert!(String::from_utf8_lossy(&doubtful.stderr).contains("members: only one member has PostgreSQL"));
 }
 
 #[test]

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
-const SEEDS: u64 = 300;
+/// The first storm is seed 300.
+const SEEDS: u64 = 450;
 
 /// Plays them on all cores; each name with what the run came to.
 fn courses(plays: &[(String, Scenario)]) -> BTreeMap<String, Course> {

@@ -5,7 +5,7 @@ use super::MemberView;
 use crate::{BootNanos, Change, Nanos, Plant, planted};
 use pgfo_events::{
     Announcement, Answer, CandidacyKind, DataChange, Decision, Lsn, MemberId, MemberList, Message,
-    NoAdoption, Observation, ProbeReport, Term, Unelectable, Verdict,
+    NoAdoption, Observation, ProbeReport, Refusal, Term, Unelectable, Verdict,
 };
 use serde::{Deserialize, Serialize};
 
@@ -290,14 +290,29 @@ impl MemberView {
 
     /// Returns whether this member cannot be elected because its log, or the logs of too many voters, are not registered (M1).
     pub fn logs_need_registering(&self) -> bool {
-        !self.registered() || !self.hears_registered_quorum()
+        !self.registered()
+            || !self.hears_registered_quorum()
+            || self.applies(Change::NewHistoryRegistersDamagedLogs) && self.has_forgotten_rosters()
+    }
+
+    /// E10: returns whether this member knows no roster, and some log has lost records. No ordinary adoption succeeds then.
+    pub(super) fn has_forgotten_rosters(&self) -> bool {
+        self.before_rosters() && self.no_member_remembers() == Err(Refusal::NotRegistered)
     }
 
     /// E17: returns whether all members are reachable, and too few of their logs are registered for any election.
     pub fn lacks_registered_logs(&self) -> bool {
+        !self.hears_registered_quorum() && self.must_register_logs()
+    }
+
+    /// E17: returns whether all members are reachable, and this member can be adopted only after new logs have been registered.
+    pub fn must_register_logs(&self) -> bool {
         let is_idle =
             |m: MemberId| self.has_left(m) || self.heartbeat(m).is_some_and(|h| h.lease_left.is_none());
-        !self.before_rosters() && !self.hears_registered_quorum() && self.settings.others().all(is_idle)
+        let is_own_new = self.applies(Change::NamedMemberRegistersOwnLog) && !self.registered();
+        !self.before_rosters()
+            && (is_own_new || !self.hears_registered_quorum())
+            && self.settings.others().all(is_idle)
     }
 
     /// E17: returns whether this member may register all logs because the operator has named it. A member that knows a newer
@@ -310,7 +325,7 @@ impl MemberView {
             })
         };
         self.applies(Change::NamedMemberRegistersAllLogs)
-            && self.lacks_registered_logs()
+            && self.must_register_logs()
             && self.may_replace_history().is_ok()
             && self.settings.others().all(agrees)
     }

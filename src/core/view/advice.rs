@@ -2,7 +2,8 @@
 
 use super::MemberView;
 use crate::instances::postgres_of;
-use pgfo_events::{MemberId, SyncRule};
+use crate::{Plant, planted};
+use pgfo_events::{MemberId, SyncObstacle, SyncRule, Unelectable};
 
 /// The arguments of `pgfo adopt` that keep the most commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,21 +13,66 @@ pub struct Adoptable {
     pub may_lose_commits: bool,
     /// Whether the command needs `--paused-primary-is-gone`.
     pub ends_pause: bool,
+    /// Whether the command needs `--replace-history`, because no event log knows the history of the member's data.
+    pub replaces_history: bool,
 }
 
 impl MemberView {
-    /// Returns the adoption to advise, or `None` if no PostgreSQL instance is known to run.
-    pub fn adoptable(&self) -> Option<Adoptable> {
-        let ends_pause = self.pauses.paused.is_some();
-        if let Some(member) = self.intact_winner().filter(|_| !ends_pause && !self.lacks_registered_logs()) {
-            return Some(Adoptable { member, may_lose_commits: false, ends_pause });
+    /// Returns the adoption to advise, or `None` if no PostgreSQL instance is known to run. `is_unproven` says that elections fail
+    /// for lack of a proof (Q3).
+    pub fn adoptable(&self, is_unproven: bool) -> Option<Adoptable> {
+        let (ends_pause, lacks_logs) = (self.pauses.paused.is_some(), self.lacks_registered_logs());
+        if let Some(member) = self.intact_winner().filter(|_| !ends_pause && !lacks_logs) {
+            return Some(Adoptable { member, may_lose_commits: false, ends_pause, replaces_history: false });
         }
         let placed = self.settings.ids().filter(|it| !self.has_left(*it)).filter_map(|member| {
             let postgres = postgres_of(self, member).filter(|it| it.alive)?;
-            Some((postgres.timeline, postgres.received.max(postgres.replayed), member))
+            let obstacle = self.obstacle_of(member);
+            // A timeline from a restore or a manual promotion has a high ID, but lacks the cluster's later commits.
+            let is_foreign = matches!(
+                obstacle,
+                Some(
+                    Unelectable::Diverged
+                        | Unelectable::FormerData
+                        | Unelectable::DataChanged
+                        | Unelectable::OtherSystem
+                )
+            ) || self
+                .sync_standing_of(member)
+                .is_some_and(|it| it.obstacle == Some(SyncObstacle::Diverged));
+            // A primary that has lost its log reports its own timeline as diverged.
+            let is_own = obstacle != Some(Unelectable::DataChanged)
+                && self.announced().is_some_and(|winner| {
+                    (winner.primary, Some(winner.lineage.timeline), Some(winner.system_id))
+                        == (member, postgres.timeline, postgres.system_id)
+                });
+            let is_sound = matches!(obstacle, None | Some(Unelectable::Manual | Unelectable::PriorityZero));
+            let end = postgres.received.max(postgres.replayed);
+            Some((
+                is_own || !is_foreign || planted(Plant::AdvisesForeignData),
+                postgres.timeline,
+                end,
+                postgres.in_recovery == Some(false),
+                is_sound,
+                member,
+            ))
         });
-        let (.., member) = placed.max()?;
-        Some(Adoptable { member, may_lose_commits: self.is_quorum_mode(), ends_pause })
+        let (_, timeline, .., is_sound, member) = placed.max()?;
+        let replaces_history = match self.announced() {
+            Some(winner) => lacks_logs && timeline > Some(winner.lineage.timeline),
+            None => self.has_forgotten_rosters(),
+        };
+        let has_no_proof = is_unproven || ends_pause || lacks_logs || replaces_history || !is_sound;
+        Some(Adoptable {
+            member,
+            may_lose_commits: self.is_quorum_mode() && has_no_proof,
+            ends_pause,
+            replaces_history,
+        })
+    }
+
+    fn obstacle_of(&self, member: MemberId) -> Option<Unelectable> {
+        if member == self.me() { self.electable().err() } else { self.heartbeat(member)?.electable.err() }
     }
 
     /// Q2: returns the winner of an unfinished promotion, which has every acknowledged commit.

@@ -1,6 +1,7 @@
 //! The faults that `pgfo status` reports. Each includes its remedy, because the reader may have just been paged. A cluster
 //! without faults is healthy, so this module must never hide one.
 
+use super::adoption::{advised_command, newest_timeline_awaited};
 use super::ahead;
 use super::exposure::old_primary_awaited;
 use super::instances::{has_diverged, is_unidentified, takes_writes};
@@ -160,13 +161,19 @@ fn repeated_elections(view: &MemberView) -> Option<HealthFault> {
 }
 
 /// Returns the message and remedy for a cluster in which no member knows a primary.
-fn never_adopted(view: &MemberView) -> &'static str {
+fn never_adopted(view: &MemberView) -> String {
+    if view.adoptable(false).is_some_and(|it| it.replaces_history) && !view.settings.is_shadow() {
+        return format!(
+            "no event log knows a primary, and some have lost records: start PostgreSQL on all members, and run {}",
+            advised_command(view, false)
+        );
+    }
     match view.settings.is_shadow() {
         true => {
             "no primary is known yet: all shadow daemons must run, and one PostgreSQL instance must accept writes"
         }
         false => "no primary was ever adopted: all members must be reachable, or use `pgfo adopt`",
-    }
+    }.to_owned()
 }
 
 /// I2: describes why a member cannot verify the identity of its PostgreSQL, and what to change. Such a member neither becomes
@@ -202,15 +209,10 @@ fn member_being_promoted(view: &MemberView) -> Option<MemberId> {
 /// Describes what prevents the automatic election of a new primary, if anything does.
 fn failover_obstacle(view: &MemberView, members: &[Member], inputs: &StatusInputs) -> Option<String> {
     if view.lacks_registered_logs() {
-        let placed = view.settings.ids().filter_map(|member| {
-            let postgres = postgres_of(view, member).filter(|it| it.alive)?;
-            Some((postgres.timeline, postgres.received.max(postgres.replayed), member))
-        });
-        let best = placed.max().map_or("NAME", |(.., member)| view.settings.name(member));
-        let flag = if view.is_quorum_mode() { " --accept-data-loss" } else { "" };
+        let command = advised_command(view, true);
         return Some(format!(
             "no standby can take over: most event logs were lost or restored from snapshots, and their members cannot \
-             vote; start PostgreSQL on all members, and run `pgfo adopt {best}{flag}` for the one with the most WAL"
+             vote; start PostgreSQL on all members, and run {command} for the one with the most WAL"
         ));
     }
     let quorum = view.quorum();
@@ -227,7 +229,7 @@ fn failover_obstacle(view: &MemberView, members: &[Member], inputs: &StatusInput
         return Some(why);
     }
     if members.iter().any(|m| m.electable == Some(true)) {
-        return None;
+        return newest_timeline_awaited(view, members);
     }
     let standbys = view.settings.ids().zip(members).filter(|(_, m)| m.role == Role::Standby);
     let reason = |m: &Member| Some(format!("{}: {}", m.name, m.unelectable_because.as_ref()?));
@@ -239,6 +241,9 @@ fn failover_obstacle(view: &MemberView, members: &[Member], inputs: &StatusInput
             .any(|(id, _)| !inputs.obstacles.get(&id).is_some_and(|o| o.prevents_promotion()))
     {
         said.push("choose a primary with `pgfo adopt NAME`".to_owned());
+        said.extend(
+            view.adoptable(false).map(|_| format!("{} keeps the most WAL", advised_command(view, false))),
+        );
     }
     Some(format!("no standby takes over automatically: {}", said.join("; ")))
 }
@@ -269,8 +274,11 @@ fn paused(view: &MemberView, primary: Option<MemberId>) -> Option<String> {
              primary with `pgfo adopt NAME --paused-primary-is-gone`"
         }
     };
+    let best = view.adoptable(false).filter(|it| primary.is_none() && it.member != pause.primary);
+    let best =
+        best.map_or_else(String::new, |it| format!("; {} has the most WAL", view.settings.name(it.member)));
     Some(format!(
-        "paused: automatic failover is off until the daemon of {whose} runs again: start that daemon{lost}"
+        "paused: automatic failover is off until the daemon of {whose} runs again: start that daemon{lost}{best}"
     ))
 }
 

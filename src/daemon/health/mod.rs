@@ -1,5 +1,6 @@
 //! Evaluates the state of this member and of the cluster.
 
+mod adoption;
 pub(super) mod ahead;
 pub(super) mod command_checks;
 pub(super) mod components;

@@ -33,12 +33,13 @@ pub(crate) fn serve(calls: &Calls, view: watch::Receiver<MemberView>, feed: Requ
 }
 
 fn check_own(view: &MemberView, unproven: Option<&Unproven>) -> Result<(), ControlError> {
-    if view.lacks_registered_logs() {
+    if view.must_register_logs() {
+        let lost = if view.lacks_registered_logs() { "most event logs were" } else { "its event log was" };
         let me = view.settings.name(view.me());
         return Err(ControlError::new(
             CODE,
             format!(
-                "{me} may lack acknowledged commits: most event logs were lost or restored, so no election can prove it complete"
+                "{me} may lack acknowledged commits: {lost} lost or restored, so no election can prove it complete"
             ),
             format!(
                 "run `pgfo adopt {me} --accept-data-loss`, which first fetches the WAL that the other members have"

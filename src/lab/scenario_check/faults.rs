@@ -61,6 +61,7 @@ fn fields(s: &Scenario, fault: &Fault, place: &str, found: &mut Findings) {
         } else if let Some(number) = value.downcast_ref() {
             let bounds = match name {
                 "for_ms" if fault.is(Trait::AtOnce) => 0..=DAY_MS,
+                "after_ms" => 0..=DAY_MS,
                 "permille" => 1..=1_000,
                 "bytes" => 16..=1 << 30,
                 "records" | "times" => 1..=u64::MAX,

@@ -86,12 +86,10 @@ pub fn check(scenario: &Scenario) -> Result<Vec<ScenarioFinding>, Vec<ScenarioFi
 
 fn members(s: &Scenario, found: &mut Findings) {
     let data = s.members.iter().filter(|m| !m.witness).count();
-    let voters = s.members.iter().filter(|m| m.votes).count();
     for (i, _) in s.members.iter().enumerate().filter(|(_, m)| !m.witness && m.wal_store_bytes.is_some()) {
         let remedy = "omit the key, or make the member a witness";
         found.error(&format!("members[{i}].wal_store_bytes"), "only a witness has a WAL store", remedy);
     }
-    let electable = s.members.iter().filter(|m| !m.witness && m.automatic && m.priority > 0).count();
     if s.members.is_empty() {
         return found.error(
             "members",
@@ -112,13 +110,9 @@ fn members(s: &Scenario, found: &mut Findings) {
     } else if data == 1 {
         let problem = "only one member has PostgreSQL, so no standby can take over";
         found.doubt("members", problem, "list a second member with PostgreSQL to see a failover");
-    } else if s.live && !(voters > 2 && electable == data) {
-        let problem = "liveness is guaranteed only with three or more voters, and only if every member with PostgreSQL may be promoted";
-        found.doubt(
-            "live",
-            problem,
-            "set \"live\": false, or list more members that vote and may be promoted",
-        );
+    }
+    if let Some(member) = s.stays_down.filter(|it| usize::from(it.0) >= s.members.len()) {
+        found.error("stays_down", format!("there is no member {}", member.0), "count the members from 0");
     }
     match s.members.get(usize::from(s.primary.0)) {
         None => {

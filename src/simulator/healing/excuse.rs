@@ -134,7 +134,7 @@ pub(crate) fn excuse_of_standby(world: &World, node: &Node, primary: MemberId) -
     {
         return Some(excuse);
     }
-    if world.scenario.rebuild_ms.is_some() {
+    if world.scenario.rebuild_ms.is_some() && (world.scenario.rejoins || world.can_spare(node.id, primary)) {
         return None;
     }
     let past = world.past.of(node.id);

@@ -6,7 +6,7 @@ use crate::fault::{Fault, TimedFault};
 use crate::node::Node;
 use crate::world::World;
 use pgfo_core::Adoptable;
-use pgfo_events::{MemberId, OperatorRequest};
+use pgfo_events::{Decision, Event, MemberId, NoElection, OperatorRequest, Record};
 
 impl World {
     /// Takes the step that the status advises now. Returns false if the cluster needs no further step.
@@ -28,14 +28,37 @@ impl World {
         if let Some(lost) = self.scenario.stays_down.filter(|_| needs_all) {
             self.scenario.stays_down = None;
             self.boot_host(lost);
-        } else if let Some(advice) = view.adoptable() {
+        } else if let Some(advice) =
+            view.adoptable(view.sync_members_needed().is_some() || self.lacks_proof())
+        {
             self.adopt(at, advice);
         }
         true
     }
 
-    fn adopt(&mut self, at: MemberId, Adoptable { member, may_lose_commits, ends_pause }: Adoptable) {
-        let (fault, request) = match (may_lose_commits, ends_pause) {
+    /// Returns whether the last election of some member failed because it could not prove that member complete.
+    fn lacks_proof(&self) -> bool {
+        let outcome = |record: &Record| match &record.event {
+            Event::Decided(Decision::ElectionAbandoned { why, .. }) => {
+                Some(matches!(why, NoElection::MayLackCommits { .. }))
+            }
+            Event::Decided(Decision::PrimaryAnnounced(_) | Decision::AnnouncementAdopted(_)) => Some(false),
+            _ => None,
+        };
+        self.nodes.iter().any(|node| node.log.records.iter().rev().find_map(outcome) == Some(true))
+    }
+
+    fn adopt(&mut self, at: MemberId, advice: Adoptable) {
+        let member = advice.member;
+        let at = if advice.replaces_history { member } else { at };
+        let (fault, request) = match (advice.may_lose_commits, advice.ends_pause) {
+            (true, _) if advice.replaces_history => (
+                Fault::ReplaceHistory { member },
+                OperatorRequest::ForceWithLoss { list: None, replace_history: true },
+            ),
+            _ if advice.replaces_history => {
+                (Fault::ReplaceHistory { member }, OperatorRequest::ReplaceHistory)
+            }
             (true, confirmed) => {
                 (Fault::AdoptWithLoss { at, member }, OperatorRequest::AdoptWithLoss { member, confirmed })
             }

@@ -22,7 +22,7 @@ pub(crate) struct Past {
     members: Vec<MemberPast>,
     /// Each announcement, with the branch that its primary really wrote.
     announced: Vec<(Announcement, BranchId)>,
-    /// The last commit on each branch that was acknowledged under pgfo's setting.
+    /// The last commit on each branch that was acknowledged.
     acknowledged: BTreeMap<BranchId, Lsn>,
 }
 
@@ -35,11 +35,11 @@ pub(crate) struct MemberPast {
     pub(crate) won_at: Option<SimNanos>,
     /// Whether the data or the event log was lost, restored or changed from outside since the member last followed a primary.
     pub(crate) is_impaired: bool,
-    /// Whether a rejoin has begun since the member last followed a primary.
-    is_rejoining: bool,
+    /// Whether a rejoin or another standby has moved the data to a new timeline since then (E3).
+    is_unconfirmed: bool,
     /// Whether the operator has forced another member's history on the cluster since then.
     pub(crate) is_overruled: bool,
-    /// Whether PostgreSQL was ordered to promote since then.
+    /// Whether the member has won an election since then, and has not announced its promotion.
     pub(crate) was_promoting: bool,
     follows_since: Option<SimNanos>,
     named_until: SimNanos,
@@ -48,7 +48,7 @@ pub(crate) struct MemberPast {
 impl MemberPast {
     /// Returns whether the member has no reason to doubt where its data came from, or how far it went.
     pub(crate) fn knows_its_data(&self) -> bool {
-        !self.is_impaired && !self.is_rejoining && !self.is_overruled
+        !self.is_impaired && !self.is_unconfirmed && !self.is_overruled
     }
 
     /// Returns whether the operator has just named this member as the primary.
@@ -61,7 +61,7 @@ impl MemberPast {
     }
 
     fn recover(&mut self) {
-        (self.is_impaired, self.is_rejoining) = (false, false);
+        (self.is_impaired, self.is_unconfirmed) = (false, false);
         (self.is_overruled, self.was_promoting) = (false, false);
     }
 }
@@ -108,11 +108,10 @@ impl Past {
                 self.of_mut(*member).impair();
             }
             Fact::Impaired { member } | Fact::SnapshotRestored { member } => self.of_mut(*member).impair(),
-            Fact::RejoinBegan { member } => {
+            Fact::MovedToTimeline { member } => {
                 let past = self.of_mut(*member);
-                (past.is_rejoining, past.follows_since) = (true, None);
+                (past.is_unconfirmed, past.follows_since) = (true, None);
             }
-            Fact::PromotionSent { member, .. } => self.of_mut(*member).was_promoting = true,
             Fact::Acknowledged { commit, .. } => _ = self.acknowledged.insert(commit.branch, commit.lsn),
             Fact::FaultBegan(timed) => match timed.fault {
                 Fault::Adopt { member, .. }
@@ -135,7 +134,8 @@ impl Past {
                 self.of_mut(switchover.to).named_until = world.now().plus(NAMED_FOR);
             }
             Decision::ElectionWon { kind, .. } => {
-                self.of_mut(member).won_at = Some(world.now());
+                let past = self.of_mut(member);
+                (past.won_at, past.was_promoting) = (Some(world.now()), true);
                 self.members.iter_mut().for_each(|past| past.is_overruled |= kind.is_by_name());
             }
             Decision::PrimaryAnnounced(winner) => {

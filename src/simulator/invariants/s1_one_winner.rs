@@ -1,8 +1,8 @@
 //! S1: at most one member wins the election of a term, as long as any log remembers a term.
 
 use super::memory::Memory;
-use super::{Fact, Invariant, REST};
-use pgfo_events::Decision;
+use super::{Fact, Invariant, REST, World};
+use pgfo_events::{Decision, Event, MemberId, Record, Term};
 use std::collections::BTreeMap;
 
 pub(super) fn invariant() -> Invariant {
@@ -18,7 +18,25 @@ pub(super) fn invariant() -> Invariant {
         };
         match *winners.entry(term).or_insert(member) {
             first if first == member => Ok(()),
+            first if is_forgotten(world, term, first) => {
+                winners.insert(term, member);
+                Ok(())
+            }
             first => Err(format!("term {term} was won by both m{} and m{}", first.0, member.0)),
         }
     })
+}
+
+/// Returns whether a winner and all of its voters have lost their records of its election. Only the operator can then register
+/// enough logs for another election (E17).
+fn is_forgotten(world: &World, term: Term, winner: MemberId) -> bool {
+    let recalls = |record: &Record| match &record.event {
+        Event::Decided(Decision::VoteGranted { candidate, ask, .. }) => {
+            (ask.term, *candidate) == (term, winner)
+        }
+        Event::Decided(Decision::AnnouncementAdopted(known)) => (known.term, known.primary) == (term, winner),
+        _ => false,
+    };
+    world.past.of(winner).log_lost_at.is_some()
+        && !world.nodes.iter().any(|node| node.log.records.iter().any(recalls))
 }

@@ -37,7 +37,13 @@ pub(super) fn invariant() -> Invariant {
                     planned &= paused.is_some();
                 }
                 Decision::PauseEnded(pause) if pause.primary == *member => {
-                    if planned && paused == Some(*pause) && !has_lost_log_as_primary(world, *member) {
+                    // O2: the primary gives way to a member that the operator has just named.
+                    let gives_way = world.scenario.ids().any(|it| world.past.of(it).is_named(world.now()));
+                    if planned
+                        && paused == Some(*pause)
+                        && !gives_way
+                        && !has_lost_log_as_primary(world, *member)
+                    {
                         return Err(format!(
                             "m{} ended the operator's pause {pause:?} without a request",
                             member.0

@@ -5,6 +5,7 @@ use super::{AT_END, Invariant, World, has_left, is_live};
 use crate::healing::{excuse_of_standby, may_be_promoted, stranded};
 use crate::node::Node;
 use crate::postgres::Postgres;
+use pgfo_core::MemberView;
 
 pub(super) fn invariant() -> Invariant {
     let says = "after all faults have ended, every standby streams from the primary and could take over";
@@ -24,7 +25,9 @@ pub(super) fn invariant() -> Invariant {
 fn reports_healthy(world: &World, node: &Node) -> Result<(), String> {
     let is_fit =
         may_be_promoted(node) && !has_left(world, node.id) && world.past.of(node.id).knows_its_data();
-    match node.view().filter(|_| is_fit).map(pgfo_core::MemberView::electable) {
+    let is_held_by_operator =
+        |log: &MemberView| log.pauses.planned_pause.is_some() || log.pending_list().is_some();
+    match node.view().filter(|log| is_fit && !is_held_by_operator(log)).map(MemberView::electable) {
         Some(Err(why)) => {
             Err(format!("m{} streams, but reports that it cannot be elected: {why:?}", node.id.0))
         }

@@ -2,21 +2,32 @@
 //! primary's history as any data member with power had.
 
 use super::{Fact, Invariant, REST, World};
-use crate::healing::stranded;
+use crate::healing::{Electorate, stranded};
+use crate::node::Node;
 use crate::postgres::{BranchId, Postgres};
 use pgfo_events::{Lsn, MemberId};
 
 pub(super) fn invariant() -> Invariant {
     let mut best: Option<(Lsn, MemberId, BranchId)> = None;
+    // These members have later commits of a winner that no log knows, so either choice loses some.
+    let mut newer = Vec::new();
     let says =
         "the advice of the status heals a cluster that needs an operator, and loses no more than necessary";
     Invariant::new("V8", REST, says, move |world, fact| match fact {
         Fact::OperatorCalled if world.writers().is_empty() => {
-            let copies = world.nodes.iter().filter(|node| node.powered).filter_map(|node| {
-                let last = world.past.last_branch()?;
-                Some((kept(world, node.postgres.as_ref()?, last), node.id, last))
-            });
+            let Some(last) = last_known_branch(world) else { return Ok(()) };
+            let copies = world
+                .nodes
+                .iter()
+                .filter(|node| node.powered)
+                .filter_map(|node| Some((kept(world, node.postgres.as_ref()?, last), node.id, last)));
             best = copies.max();
+            newer = world
+                .nodes
+                .iter()
+                .filter(|node| has_later_commits(world, node, last))
+                .map(|node| node.id)
+                .collect();
             Ok(())
         }
         Fact::OperatorLeft => {
@@ -31,6 +42,7 @@ pub(super) fn invariant() -> Invariant {
             };
             match had.bytes_since(kept(world, p, last)) {
                 0 => Ok(()),
+                _ if newer.contains(&primary) => Ok(()),
                 bytes => Err(format!("m{} lacks {bytes} bytes of commits that m{} had", primary.0, member.0)),
             }
         }
@@ -44,4 +56,15 @@ fn kept(world: &World, p: &Postgres, last: BranchId) -> Lsn {
     let history = std::iter::successors(Some(last), |it| Some(world.histories.get(*it).parent?.0));
     let acknowledged = history.filter_map(|branch| world.past.acknowledged_on(branch)).next();
     acknowledged.map_or(shared, |end| end.min(shared))
+}
+
+fn has_later_commits(world: &World, node: &Node, last: BranchId) -> bool {
+    let Some(p) = node.postgres.as_ref().filter(|p| p.branch > last) else { return false };
+    let has_commits = !world.tracks_commits || world.past.acknowledged_on(p.branch).is_some();
+    has_commits && !world.histories.get(p.branch).stray
+}
+
+/// Returns the branch of the last primary that some log knows. If none knows any, the last real one counts.
+fn last_known_branch(world: &World) -> Option<BranchId> {
+    Electorate::of(world)?.winner.map_or(world.past.last_branch(), |winner| world.past.branch_of(winner))
 }

@@ -17,7 +17,7 @@ macro_rules! marks {
         }
 
         impl Mark {
-            /// Returns the rarity of the mark: one in this many seeds of the swarm reaches it, as measured on seeds 0 to 10
+            /// Returns the rarity of the mark: one in this many mixed seeds reaches it, as measured on seeds 0 to 10
             /// 000. `None` means that none of these seeds reaches the mark, and only a dedicated scenario does.
             pub const fn one_in(self) -> Option<u64> {
                 match self {

@@ -288,20 +288,12 @@ pub(crate) fn member_needed(view: &MemberView, refused: Option<&[MemberId]>) -> 
         format!("the election cannot use the position of {}, because {why}", view.settings.name(*member))
     }));
     // Q2: the winner of an unfinished promotion has every acknowledged commit, although it cannot run for election.
-    let winner = view.binding_sync_state().filter(|it| it.rule == SyncRule::Blocked).map(|it| it.primary);
-    // A member reports only one obstacle, so any other one may hide that its data has gone back.
-    let is_intact =
-        |member: &MemberId| view.sync_standing_of(*member).is_some_and(|it| it.obstacle.is_none());
-    if let Some(name) = winner.filter(is_intact).map(|member| view.settings.name(member)) {
+    if let Some(winner) = view.adoptable(true).filter(|it| !it.may_lose_commits) {
+        let name = view.settings.name(winner.member);
         parts.push(format!("{name} won the last election and has every commit: start its PostgreSQL, and run `pgfo adopt {name}`"));
         return Some(HealthFault::new(Heading::MemberNeeded, parts.join("; ")));
     }
-    // The former primary may be running as a standby too.
-    let placed = members(view).filter_map(|member| {
-        let postgres = postgres_of(view, member).filter(|it| it.alive && it.in_recovery == Some(true))?;
-        Some((postgres.timeline, postgres.received.max(postgres.replayed), member))
-    });
-    let best = placed.max().map_or("NAME", |(.., member)| view.settings.name(member));
+    let command = crate::health::adoption::advised_command(view, true);
     let bring = match needed.as_slice() {
         [] => "bring back a member that has that WAL".to_owned(),
         all if all.iter().all(|member| unusable(view, *member).is_none()) => {
@@ -310,9 +302,7 @@ pub(crate) fn member_needed(view: &MemberView, refused: Option<&[MemberId]>) -> 
         [one] => format!("bring {} back with its data", view.settings.name(*one)),
         _ => "bring one of them back with its data".to_owned(),
     };
-    parts.push(format!(
-        "{bring}; if that is not possible, `pgfo adopt {best} --accept-data-loss` promotes a standby without that commit"
-    ));
+    parts.push(format!("{bring}; if that is not possible, {command} promotes a standby without that commit"));
     Some(HealthFault::new(Heading::MemberNeeded, parts.join("; ")))
 }
 

@@ -2,7 +2,7 @@
 //! were reached.
 
 use super::marks::Reached;
-use pgfo_simulator::{Outcome, Scenario};
+use pgfo_simulator::{Excuse, Outcome, Scenario};
 use pgfo_story::grouped;
 use std::collections::BTreeMap;
 
@@ -12,8 +12,10 @@ pub(super) struct Coverage {
     /// The number of runs by cluster size: data members, then witnesses.
     sizes: BTreeMap<(usize, usize), u64>,
     faults: BTreeMap<&'static str, u64>,
-    /// The number of runs in which liveness was guaranteed at the end, and was therefore checked.
+    /// The number of runs that had to heal by themselves.
     live: u64,
+    /// The number of the other runs, by their reason.
+    excused: BTreeMap<&'static str, u64>,
     /// Simulated nanoseconds.
     simulated_ns: u128,
     pub(super) promotions: u64,
@@ -30,7 +32,10 @@ impl Coverage {
         for timed in scenario.faults.iter().filter(|f| f.at_ms * 1_000_000 <= outcome.end.0) {
             *self.faults.entry(timed.fault.kind()).or_default() += 1;
         }
-        self.live += u64::from(outcome.live);
+        match outcome.excuse.map(Excuse::words) {
+            Some((reason, _)) => *self.excused.entry(reason).or_default() += 1,
+            None => self.live += 1,
+        }
         self.simulated_ns += u128::from(outcome.end.0);
         self.promotions += outcome.promotions;
         self.batches += outcome.batches;
@@ -52,6 +57,7 @@ impl Coverage {
         let mut faults: Vec<_> = self.faults.iter().collect();
         faults.sort_by(|a, b| b.1.cmp(a.1).then(a.0.cmp(b.0)));
         let faults = faults.into_iter().map(|(kind, n)| format!("{kind} {n}"));
+        let excused: Vec<String> = self.excused.iter().map(|(reason, n)| format!("{reason} {n}")).collect();
         vec![
             format!("clusters by size (data+witnesses): {}", list(sizes.collect())),
             format!("faults: {}", list(faults.collect())),
@@ -59,6 +65,10 @@ impl Coverage {
                 "observations processed: {}; runs in which liveness was checked: {}",
                 grouped(self.batches),
                 grouped(self.live)
+            ),
+            format!(
+                "runs that needed an operator: {}",
+                if excused.is_empty() { "none".to_owned() } else { list(excused) }
             ),
         ]
     }
@@ -71,6 +81,7 @@ impl Coverage {
             "sizes": sizes,
             "faults": self.faults,
             "live": self.live,
+            "excused": self.excused,
             "simulated_s": self.simulated_s(),
             "promotions": self.promotions,
             "batches": self.batches,

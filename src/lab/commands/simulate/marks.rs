@@ -1,7 +1,7 @@
 //! Tracks the marks that a campaign reached and those that it should have reached. This module runs nothing.
 
 use comfy_table::{Table, presets};
-use pgfo_simulator::{Mark, Marks};
+use pgfo_simulator::{Mark, Marks, is_storm};
 use std::collections::BTreeMap;
 
 /// A mark is required once a campaign is expected to reach it this many times. The probability of missing it anyway is e^-25,
@@ -44,6 +44,7 @@ impl Asked {
 /// For each mark, the number of seeds that reached it and the first such seed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reached {
+    /// The number of seeds other than storms, which lack the faults for most marks.
     seeds: u64,
     counts: BTreeMap<Mark, (u64, u64)>,
 }
@@ -51,7 +52,7 @@ pub(super) struct Reached {
 impl Reached {
     /// Adds a run.
     pub(super) fn add(&mut self, seed: u64, marks: Marks) {
-        self.seeds += 1;
+        self.seeds += u64::from(!is_storm(seed));
         for mark in marks.iter() {
             let (seeds, first) = self.counts.entry(mark).or_insert((0, seed));
             (*seeds, *first) = (*seeds + 1, seed.min(*first));
@@ -125,7 +126,7 @@ mod tests {
 
     fn after(seeds: u64, marks: Marks) -> Reached {
         let mut reached = Reached::default();
-        (0..seeds).rev().for_each(|seed| reached.add(seed, marks));
+        (0..seeds).rev().for_each(|seed| reached.add(seed % 100, marks));
         reached
     }
 

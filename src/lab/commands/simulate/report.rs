@@ -3,7 +3,7 @@
 use anstyle::Style;
 use pgfo_cli::replay::text::{BAD, BOLD, DIM, WARNING};
 use pgfo_events::MemberId;
-use pgfo_simulator::{NarratedLine, Outcome, Scenario, World, named};
+use pgfo_simulator::{Excuse, NarratedLine, Outcome, Scenario, World, named};
 use pgfo_story::{Level, grouped};
 use std::io::{self, Write};
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub(super) fn run(
             out,
             "{}: all invariants held; {}; {} in {end_s:.0} simulated s, {} simulated s per second, trace {:016x}",
             title(scenario),
-            end(world, outcome.live),
+            end(world, outcome.excuse),
             promotions(outcome.promotions),
             grouped((end_s / wall.as_secs_f64()) as u64),
             outcome.trace
@@ -60,17 +60,17 @@ pub(super) fn run(
     }
 }
 
-/// Describes the end of a run in which all invariants held. If there is no primary, it explains why that is not a violation.
-fn end(world: &World, live: bool) -> String {
+/// Describes the end of a run in which all invariants held. If the cluster has not healed, it explains why that is no violation.
+fn end(world: &World, excuse: Option<Excuse>) -> String {
     let leads = leads(world);
-    if live || !world.writers().is_empty() {
-        return format!("{leads} at the end");
+    match excuse.map(Excuse::words) {
+        None => format!("{leads} at the end"),
+        Some((_, why)) if world.writers().is_empty() => {
+            format!("{leads} at the end, and none was required ({why})")
+        }
+        Some(_) if !world.scenario.live => format!("{leads} at the end"),
+        Some((_, why)) => format!("{leads} at the end, but the cluster needed an operator ({why})"),
     }
-    let why = match world.scenario.live {
-        true => "too few registered voters remain, or no member can be promoted",
-        false => "the scenario disables the liveness check",
-    };
-    format!("{leads} at the end, and none was required ({why})")
 }
 
 /// Formats a count such as `1 promotion`.
