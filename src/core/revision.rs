@@ -282,6 +282,12 @@ changes! {
     /// R4: a reboot under a lease counts as a fence, and a guard's fence counts only in the boot of the lease.
     RebootCountsAsFence = 17,
 
+    // Release 0.5.0 has revision 18.
+
+    /// E16, R4: a member remembers its unannounced promotions, and judges their timelines by the history file.
+    OwnPromotionsAreTracked = 18,
+    /// R4: a winner's timeline may begin after its announced fork, if an unannounced timeline can lie in between.
+    TimelineMayBeginAfterFork = 18,
     /// E17: a named member also registers all logs if only its own is new.
     NamedMemberRegistersOwnLog = 18,
     /// O2: a replacement of the history registers all logs if none has a roster and another member's has lost records.

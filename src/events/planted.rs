@@ -167,6 +167,8 @@ ruled! {
     AwaitsFormerPrimary, "E14", "With quorum commit, a candidate that can be proven complete waits for the former primary.";
     BacklogIgnored, "E15", "A standby wins although it has much WAL to replay and another standby has none.";
     InterruptedPromotionDiverges, "E16", "A winner that crashed during its promotion counts as diverged.";
+    FailedPromotionErasesEarlier, "E16", "A promotion that failed erases the memory of an earlier one that was interrupted.";
+    HistoryFileIgnored, "E16", "After an interrupted promotion, any later timeline counts as the winner's own.";
     ReceivedCountsAsReplayed, "E18", "A winner is promoted and announced without having replayed the WAL with which it won.";
     DamageHidesCommits, "E18", "A standby with damaged WAL claims to have confirmed no commit after the damage.";
     FailedWinnerKeepsRank, "E5", "A winner that failed to serve clients is elected again because it has the most WAL.";

@@ -220,8 +220,11 @@ impl World {
         }
         let observed = Observation::ProbeCompleted { target, kind, report, took, stalled };
         self.observe_event(id, Actor::HeartbeatProber, LogEvent::Observed(observed));
-        if id == target && matches!(report, ProbeReport::Answered(_)) && self.histories.has_stray() {
-            self.check_history(id);
+        if id == target && matches!(report, ProbeReport::Answered(_)) {
+            self.read_history_file(id);
+            if self.histories.has_stray() {
+                self.check_history(id);
+            }
         }
         if id == target
             && kind == ProbeKind::Heartbeat

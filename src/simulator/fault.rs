@@ -373,6 +373,9 @@ faults! {
     TakeOver { member: MemberId } = FeltByOthers,
     /// The next member that reaches `moment` within `for_ms` suffers `blow`, which begins after `after_ms` and lasts `lasts_ms`.
     Interrupt { moment: Moment, blow: Blow, after_ms: u64, lasts_ms: u64, for_ms: u64 } = Harmless,
+    /// The data of a stopped instance is replaced by a backup that was recovered to `bytes` before the beginning of its timeline,
+    /// and has grown to the same length on a timeline of its own.
+    RestoreToNewTimeline { member: MemberId, bytes: u64 } = OfPostgres FeltByOthers,
 }
 
 /// A fault and its start time.

@@ -74,6 +74,12 @@ impl Histories {
         branch
     }
 
+    /// Returns each ancestor's timeline with the position at which the branch's history leaves it.
+    pub fn history_file(&self, branch: BranchId) -> Vec<(Timeline, Lsn)> {
+        let forks = std::iter::successors(self.get(branch).parent, |(parent, _)| self.get(*parent).parent);
+        forks.map(|(parent, at)| (self.get(parent).timeline, at)).collect()
+    }
+
     /// Returns whether the archive has a stray timeline.
     pub fn has_stray(&self) -> bool {
         self.0.iter().any(|branch| branch.stray)

@@ -31,6 +31,23 @@ impl World {
         self.plan_rebuild(id);
     }
 
+    /// E16: reports the history file of a timeline that the member's own promotion may have opened.
+    pub(super) fn read_history_file(&mut self, id: MemberId) {
+        let node = self.node(id);
+        let Some((view, p)) = node.view().zip(node.postgres.as_ref()) else { return };
+        let line = self.histories.get(p.branch);
+        if view.unannounced_timeline() != Some(line.timeline) {
+            return;
+        }
+        if let Some(fork) = view.history_fork(&self.histories.history_file(p.branch)) {
+            self.observe(
+                id,
+                Actor::PostgresController,
+                Observation::HistoryChecked(HistoryCheck::Forked(fork)),
+            );
+        }
+    }
+
     /// Reports the result of the comparison with the primary to the roles, once the standby has answered a probe.
     pub(super) fn check_history(&mut self, id: MemberId) {
         let node = self.node(id);

@@ -49,6 +49,7 @@ impl World {
                     p.upstream = p.upstream.or(is_first(p).then_some(member))
                 });
             }
+            Fault::RestoreToNewTimeline { member, bytes } => self.restore_to_new_timeline(member, bytes),
             Fault::RestorePrimary { bytes } => self.restore_primary(bytes),
             Fault::SlowReplay { member, .. } => self.at_postgres(member, |p| {
                 p.slow_replay = (p.process == Process::Up && p.in_recovery).then_some((p.lsn, until));
@@ -76,6 +77,15 @@ impl World {
             let lasts = p.slow_replay.filter(|(_, until)| now < *until);
             p.slow_replay = lasts.map(|(reached, until)| (Lsn(reached.0 + 8).min(p.lsn), until));
         }
+    }
+
+    fn restore_to_new_timeline(&mut self, id: MemberId, bytes: u64) {
+        let stopped = self.node(id).postgres.as_ref().filter(|p| !p.lives());
+        let Some((parent, at)) = stopped.and_then(|p| self.histories.get(p.branch).parent) else { return };
+        let first = self.histories.get(parent).parent.map_or(Lsn(0), |(_, at)| at);
+        let branch = self.histories.fork(parent, Lsn(at.0.saturating_sub(bytes)).max(first));
+        self.at_postgres(id, |p| (p.branch, p.signal) = (branch, true));
+        self.fact(Fact::Impaired { member: id });
     }
 
     /// Kills the primary, and sets its data back by `bytes`. Its event log stays.

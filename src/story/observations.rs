@@ -113,6 +113,10 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
                 HistoryCheck::WalRemoved { replayed } => {
                     (Level::Warning, format!("needs the WAL after {replayed}, which the primary has removed"))
                 }
+                HistoryCheck::Forked(fork) => {
+                    let (timeline, base, at) = (fork.timeline.0, fork.left.lineage.timeline.0, fork.left.lsn);
+                    (Level::Info, format!("is on timeline {timeline}, and left timeline {base} at {at}"))
+                }
                 HistoryCheck::Matches { term } => {
                     (Level::Info, format!("matches the WAL of the primary of term {term}"))
                 }

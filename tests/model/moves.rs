@@ -241,6 +241,10 @@ impl ClusterModel {
             ProbeReport::Failed(ProbeFailure::Refused)
         };
         self.observe(s, id, &Self::probe(id, ProbeKind::Heartbeat, report));
+        if let Some(fork) = s.hosts[usize::from(id.0)].mind.view().history_fork(&s.lines.history_file(p.line))
+        {
+            self.observe(s, id, &Observation::HistoryChecked(pgfo_events::HistoryCheck::Forked(fork)));
+        }
     }
 
     // ---- PostgreSQL, hosts, time ------------------------------------------------------------

@@ -321,7 +321,7 @@ fn data_is_off_the_history_unless_its_promotion_was_announced() {
     let diverged = |tenure: Option<u64>, line: Lineage, winner: Option<(u64, MemberId)>| {
         let mut view = folded([]);
         view.data.state.apply(Transition::Confirmed(line));
-        view.data.state.apply(Transition::PromotionOrdered { term: Term(3) });
+        view.data.state.apply(Transition::PromotionOrdered { term: Term(3), claimed: None, postmaster: 5 });
         view.leadership.tenure = tenure.map(Term);
         // It was a primary before, and went on with its line.
         view.winners.history.extend(winner.map(|(term, primary)| announcement(term, primary, line)));

@@ -97,7 +97,15 @@ impl History<'_> {
     /// that it has flushed, so no other member is ahead of a primary on that primary's own timeline.
     pub(super) fn disproves_primary(&self, state: &SyncState, end: Position, copy: Position) -> bool {
         let wrote = self.winners.iter().any(|w| w.primary == state.primary && w.lineage == end.lineage);
+        // E16: the election that set this floor has already decided about the WAL after it.
+        let is_decided = self.applies(Change::OwnPromotionsAreTracked)
+            && state.floor == Some(end)
+            && self
+                .winners
+                .iter()
+                .all(|winner| winner.term < state.version.term && winner.lineage <= end.lineage);
         self.applies(Change::CopyAheadDisprovesPrimary)
+            && !is_decided
             && wrote
             && copy.lineage == end.lineage
             && copy > end

@@ -14,6 +14,25 @@ impl Evidence<'_> {
         })
     }
 
+    /// E16: adapts the evidence to a candidate that is on its own unannounced timeline. It can neither fetch WAL nor pass any on,
+    /// so it yields only to a member that can win with the WAL that it has.
+    pub fn restrict_to_fork(&mut self, me: MemberId, fork: Position, bound: Option<Position>) {
+        let others = self.clone();
+        let can_win = |at| match others.history.state {
+            Some(_) => others.proves(at),
+            None => others.history.covers(at, fork),
+        };
+        for copy in &mut self.copies {
+            copy.is_source = false;
+            if copy.member == me {
+                copy.bound = bound;
+            } else {
+                copy.is_electable &= copy.position.is_some_and(can_win);
+            }
+        }
+        self.attempt.required = None;
+    }
+
     /// Returns the members that may have an acknowledged commit which `own` lacks.
     pub(super) fn uncovered(&self, state: &SyncState, own: Position) -> Vec<MemberId> {
         state.needed(|member| self.is_covered(state, member, own))

@@ -72,7 +72,8 @@ impl History<'_> {
         Evidence::new(*self, reported.chain([own]).collect()).proves(bid.position)
     }
 
-    /// E16: no other member can be proven, and the voter's additional WAL lies past the needed member's fork.
+    /// E16: no other member can be proven, and the voter's additional WAL lies past the needed member's fork. Up to core
+    /// revision 17, such a candidate sends no proof.
     fn is_past_unannounced_fork(&self, bid: &Bid<'_>, voter: &Stake) -> bool {
         self.state.is_some_and(|state| {
             self.applies(Change::UnannouncedWinnerKeepsProof)

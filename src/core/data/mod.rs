@@ -3,6 +3,7 @@
 //! `state` holds that knowledge, and changes it only by a [`Transition`]. `origin` and `trust` assess it together with the last
 //! probe and the known winners. The election, the rejoin and the status read only that assessment.
 
+mod earlier;
 mod origin;
 mod own_promotions;
 mod state;
@@ -10,7 +11,7 @@ mod stored;
 mod trust;
 
 pub use origin::Origin;
-pub(crate) use state::GoneBack;
 pub use state::{DataState, Transition};
+pub(crate) use state::{GoneBack, Unannounced};
 pub(crate) use stored::StoredData;
 pub use trust::Trust;

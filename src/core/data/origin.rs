@@ -62,8 +62,10 @@ impl MemberView {
     }
 
     fn has_interrupted_promotion(&self) -> bool {
-        self.promotion_ordered()
-            .is_some_and(|term| self.leadership.tenure != Some(term) && !self.has_announced(term))
+        self.unannounced_count() > 1
+            || self
+                .promotion_ordered()
+                .is_some_and(|term| self.leadership.tenure != Some(term) && !self.has_announced(term))
     }
 
     /// A timeline that the promotion opened also proves that it was announced. That winner may have been dropped from the

@@ -1,17 +1,23 @@
 //! E16: assesses data whose member has ordered promotions that were never announced.
 
 use super::origin::Origin;
+use super::state::Transition;
+use crate::choice::{Evidence, WalCopy};
 use crate::{Change, MemberView, Plant, planted};
-use pgfo_events::{Decision, Event, Lineage, Position, Term};
+use pgfo_events::prelude::*;
+use pgfo_events::{Decision, Event, HistoryFork, Lineage, Lsn, Position, Term, Timeline};
 
 impl MemberView {
     /// E16: returns the lineage of the local data if it shows that the last promotion never happened. The fence at the end of the
     /// tenure has voided the order, and the restarted standby has replayed all of its WAL without reaching a new timeline.
-    pub(crate) fn lineage_after_undone_promotion(&self) -> Option<Lineage> {
+    pub fn lineage_after_undone_promotion(&self) -> Option<Lineage> {
         let Origin::OwnPromotions { base: lineage } = self.origin() else { return None };
         let term = self.promotion_ordered()?;
         let answer = self.answer().filter(|a| a.in_recovery && a.waits_for_wal && !a.receiver)?;
-        let is_void = self.leadership.tenure.is_none() && self.voting.released >= term;
+        // A later winner ends the tenure without a release, but the order cannot reach another postmaster (E8).
+        let is_restarted =
+            self.data.state.unannounced.is_some_and(|own| own.postmaster != answer.postmaster_started);
+        let is_void = self.leadership.tenure.is_none() && (self.voting.released >= term || is_restarted);
         let is_unchanged = answer.timeline == Some(lineage.timeline)
             && lineage.opened < term
             && self.system_id() == Some(answer.system_id)
@@ -30,29 +36,120 @@ impl MemberView {
         Some(Event::Decided(Decision::LineageConfirmed(unchanged)))
     }
 
-    /// E16: returns the position with which this member won a proven election since the last announcement.
-    pub(crate) fn unannounced_proof(&self) -> Option<(Term, Position)> {
-        let state = self.binding_sync_state().filter(|state| {
-            state.primary == self.me() && self.applies(Change::UnannouncedWinnerKeepsProof)
-        })?;
-        self.data.state.proven.filter(|(term, at)| {
-            *term > self.announced_term().max(state.lossless_since)
-                && *term <= state.version.term
-                && self.data.state.lineage == Some(at.lineage)
+    /// Folds an order to promote. With quorum commit, the winner's state is in force by then (Q2).
+    pub(crate) fn see_promotion_order(&mut self, term: Term) {
+        if !self.applies(Change::OwnPromotionsAreTracked) {
+            return self.data.state.apply(Transition::LastOrderReplaced { term });
+        }
+        let claimed = self.claimed_in(term);
+        let is_first = self.data.state.unannounced.is_none();
+        self.data.state.apply(Transition::PromotionOrdered {
+            term,
+            claimed,
+            postmaster: self.local.last_started,
+        });
+        if let Some((lineage, lsn)) = self.lineage().zip(claimed)
+            && is_first
+            && self.sync_state().is_some()
+        {
+            self.data.state.apply(Transition::Elected(Position { lineage, lsn }));
+        }
+    }
+
+    /// Returns where the standby has left its confirmed timeline, if a promotion of this member may be the cause. `history`
+    /// has the entries of the history file of the standby's timeline.
+    pub fn history_fork(&self, history: &[(Timeline, Lsn)]) -> Option<HistoryFork> {
+        let (timeline, lineage) = self.unannounced_timeline().zip(self.lineage())?;
+        let &(_, lsn) = history.iter().find(|(ended, _)| *ended == lineage.timeline)?;
+        Some(HistoryFork {
+            postmaster_started: self.answer()?.postmaster_started,
+            timeline,
+            left: Position { lineage, lsn },
         })
     }
 
-    /// E16: returns where this member was promoted, if it crashed before it could announce that promotion. It then has every
-    /// acknowledged commit, and no member can have followed it.
+    /// Returns the timeline of the running instance, if an unannounced promotion of this member may have opened it.
+    pub fn unannounced_timeline(&self) -> Option<Timeline> {
+        self.data.state.unannounced?;
+        let (seen, base) = self.answer()?.timeline.zip(self.lineage())?;
+        (seen > base.timeline).then_some(seen)
+    }
+
+    /// Returns how many timelines the unannounced promotions may have opened.
+    pub(crate) fn unannounced_count(&self) -> u32 {
+        self.data.state.unannounced.map_or(0, |own| own.count)
+    }
+
+    /// Returns where the data left the announced history, if a promotion before the one of `term` may have taken effect.
+    pub(crate) fn fork_before(&self, term: Term) -> Option<Position> {
+        if !self.applies(Change::OwnPromotionsAreTracked) {
+            return self.unannounced_proof().filter(|(proven_in, _)| *proven_in < term).map(|(_, at)| at);
+        }
+        let own = self.data.state.unannounced.filter(|own| own.first < term)?;
+        match own.read {
+            Some(read) => Some(read.left),
+            None => Some(Position { lineage: self.lineage()?, lsn: own.claimed? }),
+        }
+    }
+
+    /// Returns the position with which this member may run for election although its data is on an unannounced timeline. No
+    /// member can have followed it there, and it can fetch no WAL.
     pub fn unannounced_promotion(&self) -> Option<Position> {
-        let (term, fork) = self.unannounced_proof()?;
-        let answer = self.answer().filter(|answer| answer.in_recovery && answer.waits_for_wal)?;
-        let is_own = self.data.state.promotion_ordered >= Some(term)
-            && answer.timeline > Some(fork.lineage.timeline)
-            && !self.data.state.strayed
-            && self.data.state.foreign_history.is_none()
-            && !self.has_other_data();
-        let is_complete = self.has_all_commits_as_primary() && answer.lsn() >= Some(fork.lsn);
-        (is_own && is_complete && !planted(Plant::InterruptedPromotionDiverges)).then_some(fork)
+        if !self.applies(Change::OwnPromotionsAreTracked) {
+            return self.promotion_by_last_proof();
+        }
+        let (first, fork) = self.verified_fork()?;
+        let is_newest = |term: Term| term > self.announced_term();
+        let can_win = match self.binding_sync_state() {
+            Some(state) => {
+                let own = WalCopy { member: self.me(), bound: self.bound_at(fork), ..WalCopy::default() };
+                is_newest(if state.primary == self.me() { state.version.term } else { first })
+                    && Evidence::new(self.history(), vec![own]).proves(fork)
+            }
+            None => {
+                is_newest(first)
+                    && self.announced().is_some_and(|newest| newest.lineage == fork.lineage)
+                    && self.standby_far_ahead(fork.lsn).is_none()
+            }
+        };
+        (can_win && !planted(Plant::InterruptedPromotionDiverges)).then_some(fork)
+    }
+
+    /// Q3: the fork bounds this member's commits in its own candidacy, which keeps all WAL after the fork too.
+    pub(crate) fn bound_at(&self, fork: Position) -> Option<Position> {
+        self.is_bound(fork).then_some(fork)
+    }
+
+    /// Returns the term of the first unannounced promotion and its fork, if the running standby has replayed a history that
+    /// contains the position with which that term was won. A restore opens a timeline too, but at an earlier position.
+    pub(super) fn verified_fork(&self) -> Option<(Term, Position)> {
+        let own = self.data.state.unannounced?;
+        let (mut read, claimed, answer) = (own.read?, own.claimed?, self.answer()?);
+        if planted(Plant::HistoryFileIgnored) {
+            read.left.lsn = claimed;
+        }
+        let is_current =
+            (answer.postmaster_started, answer.timeline) == (read.postmaster_started, Some(read.timeline));
+        let is_replayed = answer.in_recovery && answer.waits_for_wal && answer.replayed? >= read.left.lsn;
+        let is_own = matches!(self.origin(), Origin::OwnPromotions { .. }) && read.left.lsn >= claimed;
+        (is_current && is_replayed && is_own).then_some((own.first, read.left))
+    }
+
+    /// R4: returns whether this member's unannounced promotions explain a timeline that begins at this position.
+    pub(crate) fn may_have_opened(&self, timeline: Timeline, begins: Lsn) -> bool {
+        let Some((own, base)) = self.data.state.unannounced.zip(self.lineage()) else { return false };
+        let fork = own.read.map_or(begins, |read| read.left.lsn.min(begins));
+        timeline > base.timeline && own.claimed.is_some_and(|claimed| fork >= claimed)
+    }
+
+    /// R4, R5: returns whether this member's unannounced promotions forked here, and every election from the first of them on was proven.
+    pub(crate) fn is_abandoned_fork(&self, fork: Lsn) -> bool {
+        let Some((own, state)) = self.data.state.unannounced.zip(self.binding_sync_state()) else {
+            return false;
+        };
+        self.lossless_since(state) < own.first
+            && own.claimed.is_some_and(|claimed| claimed <= fork)
+            && self.fork_before(state.version.term).is_some_and(|left| left.lsn == fork)
+            && !self.has_strayed()
     }
 }

@@ -1,8 +1,8 @@
 //! What the log says about the local data, and every way in which that changes (E3, E16, Q5, R3).
 
-use crate::{BootNanos, Shape};
+use crate::{BootNanos, Plant, Shape, planted};
 use pgfo_events::prelude::*;
-use pgfo_events::{Lineage, Lsn, Position, Term};
+use pgfo_events::{HistoryFork, Lineage, Lsn, Position, Term};
 use serde::{Deserialize, Serialize};
 
 /// What the log says about the local data.
@@ -24,6 +24,20 @@ pub struct DataState {
     pub(super) gone_back: Option<GoneBack>,
     /// The replay position at which the primary no longer had the WAL for this standby.
     pub(super) removed_after: Option<Lsn>,
+    pub(super) unannounced: Option<Unannounced>,
+}
+
+/// The promotions since the data was last on an announced timeline, except those that certainly did not happen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Unannounced {
+    pub(super) first: Term,
+    pub(super) count: u32,
+    /// The start time of the postmaster that the last order named.
+    pub(super) postmaster: i64,
+    /// The position with which the first of them was won, and which replay had reached before it.
+    pub(super) claimed: Option<Lsn>,
+    /// What the history file said when it was last read.
+    pub(super) read: Option<HistoryFork>,
 }
 
 /// The progress of data that may have gone back.
@@ -52,7 +66,13 @@ pub enum Transition {
     /// The history up to this position has every acknowledged commit.
     Proven { term: Term, at: Position },
     /// PostgreSQL may open a timeline from now on.
-    PromotionOrdered { term: Term },
+    PromotionOrdered { term: Term, claimed: Option<Lsn>, postmaster: i64 },
+    /// The same up to core revision 17, which remembers only the last order.
+    LastOrderReplaced { term: Term },
+    /// The history file shows where the data left its confirmed timeline.
+    ForkRead(HistoryFork),
+    /// A synchronous state is in force that makes the data up to this position the cluster's data.
+    Elected(Position),
     /// The promotion of this term certainly did not happen.
     PromotionUndone { term: Term },
     /// The data has this position after any restart.
@@ -70,21 +90,33 @@ impl DataState {
         match transition {
             Transition::Confirmed(lineage) => {
                 (self.lineage, self.strayed, self.promotion_ordered) = (Some(lineage), false, None);
+                self.unannounced = None;
             }
             Transition::Announced(lineage) => {
-                (self.lineage, self.strayed) = (Some(lineage), false);
+                (self.lineage, self.strayed, self.unannounced) = (Some(lineage), false, None);
                 (self.foreign_history, self.gone_back) = (None, None);
             }
             Transition::Strayed => self.strayed = true,
             Transition::FoundForeign { why } => self.foreign_history = Some(why),
             Transition::Replaced => {
                 (self.lineage, self.strayed, self.promotion_ordered) = (None, false, None);
-                self.foreign_history = None;
+                (self.foreign_history, self.unannounced) = (None, None);
             }
             Transition::WalRemoved { after } => self.removed_after = Some(after),
             Transition::Proven { term, at } => self.proven = Some((term, at)),
-            Transition::PromotionOrdered { term } => self.promotion_ordered = Some(term),
-            Transition::PromotionUndone { term } => _ = self.promotion_ordered.take_if(|it| *it == term),
+            Transition::PromotionOrdered { term, claimed, postmaster } => {
+                self.order_promotion(term, claimed, postmaster)
+            }
+            Transition::LastOrderReplaced { term } => self.promotion_ordered = Some(term),
+            Transition::ForkRead(fork) => {
+                if let Some(own) = &mut self.unannounced
+                    && self.lineage == Some(fork.left.lineage)
+                {
+                    own.read = Some(fork);
+                }
+            }
+            Transition::Elected(at) => (self.gone_back, self.high_water) = (None, Some(at)),
+            Transition::PromotionUndone { term } => self.undo_promotion(term),
             Transition::Durable(at) => self.high_water = self.high_water.max(Some(at)),
             Transition::EndSeen { end, now, .. } if end < self.high_water => {
                 self.apply(Transition::Doubted { now })
@@ -104,10 +136,37 @@ impl DataState {
         }
     }
 
+    fn order_promotion(&mut self, term: Term, claimed: Option<Lsn>, postmaster: i64) {
+        let is_new = self.promotion_ordered.replace(term) != Some(term);
+        match &mut self.unannounced {
+            Some(own) => {
+                (own.count, own.postmaster) = (own.count.saturating_add(u32::from(is_new)), postmaster)
+            }
+            None => {
+                self.unannounced =
+                    Some(Unannounced { first: term, count: 1, postmaster, claimed, read: None })
+            }
+        }
+    }
+
+    /// The failure of one promotion says nothing about the earlier ones.
+    fn undo_promotion(&mut self, term: Term) {
+        if self.promotion_ordered != Some(term) {
+            return;
+        }
+        self.unannounced = match self.unannounced {
+            Some(own) if own.count > 1 && !planted(Plant::FailedPromotionErasesEarlier) => {
+                Some(Unannounced { count: own.count - 1, ..own })
+            }
+            _ => None,
+        };
+        self.promotion_ordered = self.unannounced.map(|own| own.first);
+    }
+
     /// Adds the state to the model checker's shape.
     pub(crate) fn project(&self, s: &mut Shape<'_>) {
         s.put("lineage", (self.lineage, self.strayed || self.foreign_history.is_some()));
-        s.put("promotion_ordered", self.promotion_ordered);
+        s.put("promotion_ordered", (self.promotion_ordered, self.unannounced));
         s.put("sync_evidence", (self.proven, self.high_water, self.gone_back.map(|gone| gone.until)));
     }
 }

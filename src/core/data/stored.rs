@@ -1,6 +1,6 @@
 //! The fields of the data's state for a checkpoint, whose layout has them in several places.
 
-use super::state::{DataState, GoneBack};
+use super::state::{DataState, GoneBack, Unannounced};
 use pgfo_events::prelude::*;
 use pgfo_events::{Lineage, Lsn, Position, Term};
 
@@ -13,6 +13,7 @@ pub(crate) struct StoredData {
     pub(crate) high_water: Option<Position>,
     pub(crate) gone_back: Option<GoneBack>,
     pub(crate) removed_after: Option<Lsn>,
+    pub(crate) unannounced: Option<Unannounced>,
 }
 
 impl From<DataState> for StoredData {
@@ -26,6 +27,7 @@ impl From<DataState> for StoredData {
             high_water,
             gone_back,
             removed_after,
+            unannounced,
         } = state;
         Self {
             lineage,
@@ -36,6 +38,7 @@ impl From<DataState> for StoredData {
             high_water,
             gone_back,
             removed_after,
+            unannounced,
         }
     }
 }
@@ -51,6 +54,7 @@ impl From<StoredData> for DataState {
             high_water,
             gone_back,
             removed_after,
+            unannounced,
         } = stored;
         Self {
             lineage,
@@ -61,6 +65,7 @@ impl From<StoredData> for DataState {
             high_water,
             gone_back,
             removed_after,
+            unannounced,
         }
     }
 }

@@ -52,7 +52,12 @@ impl MemberView {
     /// Returns whether this member has every acknowledged commit because it recorded the newest state.
     pub fn has_all_commits_as_primary(&self) -> bool {
         let known = self.data.state.high_water.map(|position| position.lsn);
-        let is_intact = self.trust() == Trust::Intact && self.answer().and_then(Answer::lsn) >= known;
+        // E16: on another timeline, the same position may be that of other WAL.
+        let is_own = !self.applies(Change::OwnPromotionsAreTracked)
+            || !self.diverged()
+            || self.verified_fork().is_some_and(|(_, fork)| self.is_bound(fork));
+        let is_intact =
+            is_own && self.trust() == Trust::Intact && self.answer().and_then(Answer::lsn) >= known;
         let is_behind = self.applies(Change::CopyAheadDisprovesPrimary)
             && self.members_ahead().next().is_some()
             && !planted(Plant::PrimaryNeverBehind);

@@ -68,17 +68,30 @@ impl Promoter {
         if waits && !over {
             return;
         }
-        let evidence = self.evidence(*term, own, answers);
-        // E16: this member has every acknowledged commit, and its own timeline cannot be continued with any other WAL.
+        let mut evidence = self.evidence(*term, own, answers);
         if promoted.is_some() {
-            // Q13: its promotion has skipped any newer timeline already, and its attempts would keep the members there from winning.
-            let has_skipped = self.view.applies(Change::UnannouncedWinnerSkipsTimeline)
-                && self.view.announced().is_some_and(|newest| own.lineage < newest.lineage);
-            let skips_timeline = has_skipped || evidence.skips_timeline(self.view.me(), own);
-            let extensions = VoteExtensions { skips_timeline, ..VoteExtensions::default() };
-            return self.request_votes_with(*term, CandidacyKind::Failover, Some(own), None, extensions, out);
+            return self.run_from_fork(*term, own, &mut evidence, out);
         }
         self.take_step(*term, choice::choose(&evidence, self.view.me(), own), &evidence, out);
+    }
+
+    /// E16: takes the next step of a candidate whose data has left the announced history at `fork`, by its own promotion.
+    fn run_from_fork(&self, term: Term, fork: Position, evidence: &mut Evidence<'_>, out: &mut Vec<Event>) {
+        let view = &self.view;
+        // Q13: its promotion has skipped any newer timeline already, and its attempts would keep the members there from winning.
+        let has_skipped = view.applies(Change::UnannouncedWinnerSkipsTimeline)
+            && view.announced().is_some_and(|newest| fork.lineage < newest.lineage);
+        let skips_timeline = has_skipped || evidence.skips_timeline(view.me(), fork);
+        if !view.applies(Change::OwnPromotionsAreTracked) {
+            let extensions = VoteExtensions { skips_timeline, ..VoteExtensions::default() };
+            return self.request_votes_with(term, CandidacyKind::Failover, Some(fork), None, extensions, out);
+        }
+        evidence.restrict_to_fork(view.me(), fork, view.bound_at(fork));
+        let step = match choice::choose(evidence, view.me(), fork) {
+            Step::RequestVotes { .. } => Step::RequestVotes { skips_timeline },
+            other => other,
+        };
+        self.take_step(term, step, evidence, out);
     }
 
     fn take_step(&self, term: Term, step: Step, evidence: &Evidence<'_>, out: &mut Vec<Event>) {
@@ -130,6 +143,7 @@ impl Promoter {
         let is_proven = self.view.applies(Change::ProvenCandidateAcceptsLoss)
             && self.view.binding_sync_state().is_some()
             && kind == CandidacyKind::Failover;
+        let cannot_fetch = self.view.unannounced_timeline().is_some() && kind == CandidacyKind::Failover;
         let tries = &self.candidate.tries;
         let ask = VoteAsk {
             kind,
@@ -138,7 +152,7 @@ impl Promoter {
             system_id,
             roster,
             // Q3: the WAL that a proven candidate still lacks has no acknowledged commit.
-            accepts_loss: tries.accepts_loss || tries.accepts_unknown || is_proven,
+            accepts_loss: tries.accepts_loss || tries.accepts_unknown || is_proven || cannot_fetch,
             extensions: VoteExtensions {
                 sync_version: self.view.quorum_commit.version(),
                 accepts_data_loss: tries.accepts_data_loss && kind.is_by_name(),

@@ -323,7 +323,8 @@ impl Candidate {
             Decision::CandidacyWithheld { why, .. } => {
                 self.tries.withheld = Some(*why);
                 // A PostgreSQL instance that is starting may be the one that the other members wait for (E5).
-                let starts = matches!(why, Unelectable::PostgresDown | Unelectable::Unsettled);
+                let starts = matches!(why, Unelectable::PostgresDown | Unelectable::Unsettled)
+                    || *why == Unelectable::Diverged && view.unannounced_count() > 0;
                 // Under heavy load, the next probe may show that the lag was only the age of the last one.
                 let lags = matches!(why, Unelectable::Lagging { .. });
                 let retries = if starts || lags { 0 } else { WITHHELD_RETRIES };

@@ -36,7 +36,9 @@ impl Promoter {
         let view = &self.view;
         let theirs = WalCopy {
             is_electable,
-            is_source: view.lineage() == Some(at.lineage) && view.unannounced_promotion().is_none(),
+            is_source: view.lineage() == Some(at.lineage)
+                && view.unannounced_promotion().is_none()
+                && view.unannounced_timeline().is_none(),
             is_tried: self.candidate.tries.accepts_loss,
             ..view.contender(voter, Some(at))
         };

@@ -276,11 +276,11 @@ impl Promoter {
                 .is_some_and(|p| p.in_recovery == Some(false) && p.timeline == Some(winner.lineage.timeline))
     }
 
-    /// E3: timeline numbers can collide. A member's own data is on its lineage's timeline, or on the next one if it ordered a
+    /// E3: timeline numbers can collide. A member's own data is on its lineage's timeline, or one further for each
     /// promotion that was not announced. Any higher timeline came from elsewhere.
     fn cannot_have_made(&self, timeline: pgfo_events::Timeline) -> bool {
-        let own = u32::from(self.view.diverged());
-        self.view.lineage().is_some_and(|mine| mine.timeline.0 + own < timeline.0)
+        let own = u32::from(self.view.diverged()).max(self.view.unannounced_count());
+        self.view.lineage().is_some_and(|mine| mine.timeline.0.saturating_add(own) < timeline.0)
     }
 
     /// A standby that has just started answers queries a moment before it connects to its upstream. The operator may have

@@ -266,8 +266,7 @@ impl Promoter {
             None => {
                 let parent = self.parent_line(term).unwrap_or_else(|| self.unknown_parent(term, *timeline));
                 // E16: the history left its parent at the earlier promotion, which was never announced.
-                let earlier = self.view.unannounced_proof().filter(|(proven_in, _)| *proven_in < term);
-                let fork = earlier.map_or(*switched_at, |(_, at)| at.lsn);
+                let fork = self.view.fork_before(term).map_or(*switched_at, |at| at.lsn);
                 (Lineage { opened: term, timeline: *timeline }, Some((parent, fork)))
             }
         };

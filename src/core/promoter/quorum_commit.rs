@@ -119,12 +119,17 @@ impl Promoter {
         let floor = view.proven_in(term);
         let is_lossless =
             floor.is_some() || view.has_all_commits_as_primary() && view.binding_sync_state().is_some();
-        let rule = if is_blocked && floor.is_some() { SyncRule::Blocked } else { SyncRule::ALONE };
+        // E16: an unannounced timeline may have shown commits, so this member stays needed. Its fork remains the floor.
+        let earlier_fork = view.fork_before(term);
+        let rule = if is_blocked && floor.is_some() && earlier_fork.is_none() {
+            SyncRule::Blocked
+        } else {
+            SyncRule::ALONE
+        };
         // O4: the lost voters may have known a newer state.
         let is_current = state.version.term > view.takeover_term();
         let lossless_since = if is_lossless && is_current { view.lossless_since(state) } else { term };
-        // E16: an unannounced timeline may have shown commits, so this member stays needed. Its fork remains the floor.
-        let floor = floor.or(view.unannounced_proof().map(|(_, fork)| fork));
+        let floor = floor.or(earlier_fork);
         Some(self.propose(term, SyncState { rule, floor, lossless_since, ..(**state).clone() }))
     }
 

@@ -173,7 +173,8 @@ impl MemberView {
         let Some(line) = self.lineage().filter(|_| self.has_former_data()) else { return false };
         let other_system =
             self.winners.history.iter().any(|a| a.lineage == line && a.system_id != winner.system_id);
-        let own_promotion = u32::from(self.has_strayed() || self.promotion_ordered() > Some(line.opened));
+        let own_promotion = u32::from(self.has_strayed() || self.promotion_ordered() > Some(line.opened))
+            .max(self.unannounced_count());
         other_system || line.timeline.0.saturating_add(own_promotion) < winner.lineage.timeline.0
     }
 

@@ -55,7 +55,7 @@ impl MemberView {
         fork > Lsn(0) && self.claimed_in(term).is_some_and(|claimed| fork < claimed)
     }
 
-    fn claimed_in(&self, term: Term) -> Option<Lsn> {
+    pub(crate) fn claimed_in(&self, term: Term) -> Option<Lsn> {
         let (asked_in, lsn) = self.data.claim.asked?;
         // This check would also hide the other two bugs.
         let is_disabled =

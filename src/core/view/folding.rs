@@ -56,7 +56,10 @@ impl MemberView {
         self.identify(observation);
         self.see_switchover(observation);
         match observation {
-            Observation::ProcessStarted(start) => self.restart(start),
+            Observation::ProcessStarted(start) => {
+                self.restart(start);
+                self.inherit_promotion();
+            }
             Observation::HeartbeatDue { flushed } => {
                 self.flushed = *flushed;
                 self.sample_primary();
@@ -227,6 +230,7 @@ impl MemberView {
             HistoryCheck::Foreign { why } => Transition::FoundForeign { why: why.clone() },
             HistoryCheck::Replaced if self.foreign_history().is_some() => Transition::Replaced,
             HistoryCheck::WalRemoved { replayed } => Transition::WalRemoved { after: *replayed },
+            HistoryCheck::Forked(fork) => Transition::ForkRead(*fork),
             HistoryCheck::Replaced | HistoryCheck::Matches { .. } => return,
         };
         self.data.state.apply(transition);
@@ -519,7 +523,10 @@ impl MemberView {
                 if cut_off && self.applies(Change::CutOffPrimaryIsAwaited) {
                     self.leadership.cut_off_at = Some(self.now);
                 }
-                let another = self.announced().is_some_and(|a| a.primary != self.me());
+                // E16: the lease of a winner may end before it has announced its promotion.
+                let is_winner = self.unannounced_timeline().is_some()
+                    && self.leadership.tenure == self.promotion_ordered();
+                let another = !is_winner && self.announced().is_some_and(|a| a.primary != self.me());
                 // PostgreSQL accepted writes, and either this log does not know its timeline history or another member is the
                 // primary. An instance that was promoted by hand has its own timeline history, whose timeline number may equal
                 // the winner's (E3).
@@ -539,7 +546,7 @@ impl MemberView {
                 self.leadership.lease = Some(Lease { term: *term, until: *until });
             }
             Decision::PromotionOrdered { term } | Decision::PromotionOrderedOf { term, .. } => {
-                self.data.state.apply(Transition::PromotionOrdered { term: *term })
+                self.see_promotion_order(*term)
             }
             Decision::PrimaryAnnounced(a) => {
                 self.data.state.apply(Transition::Announced(a.lineage));

@@ -171,7 +171,8 @@ impl MemberView {
 
     /// E7: returns a standby that is not elected automatically, and whose WAL would bring this member within `failover.lag_max`.
     pub fn source_within_lag_max(&self) -> Option<(MemberId, Lsn)> {
-        let may_run = self.settings.automatic && self.needs_naming().is_none();
+        let may_run =
+            self.settings.automatic && self.needs_naming().is_none() && self.unannounced_timeline().is_none();
         let (limit, (_, primary)) =
             self.settings.lag_bytes_max.zip(self.primary_status.primary_lsn).filter(|_| may_run)?;
         let timeline =

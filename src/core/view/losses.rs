@@ -38,15 +38,7 @@ impl MemberView {
         if self.keeps_its_data() {
             return Some(Protection::FormerMember);
         }
-        // Timeline numbers collide (E3), so the timeline must also begin where its winner announced. A winner that could not
-        // read its history file announced position 0.
-        let begins_elsewhere = |winner: &Announcement| {
-            Some(winner.lineage) == self.lineage()
-                && winner.forked.is_some_and(|(_, at)| at != Lsn(0) && at != found.timeline_begin)
-        };
-        if self.lineage().map(|line| line.timeline) != Some(found.timeline)
-            || self.winners.history.iter().any(begins_elsewhere)
-        {
+        if !self.is_confirmed_timeline(found) && !self.may_have_opened(found.timeline, found.timeline_begin) {
             return Some(Protection::UnelectedTimeline(found.timeline));
         }
         // A server that is started without `standby.signal` writes on its old timeline.
@@ -55,6 +47,19 @@ impl MemberView {
         let is_leased = self.data.elected_until.is_some_and(|until| last_commit <= until);
         let elected = !self.has_strayed() && is_on_waking.unwrap_or(is_leased);
         (!elected).then_some(Protection::UnelectedCommits)
+    }
+
+    /// Timeline numbers collide (E3), so the timeline must also begin where its winner announced. A winner that could not read its
+    /// history file announced position 0.
+    fn is_confirmed_timeline(&self, found: &Divergence) -> bool {
+        let Some(own) = self.lineage().filter(|own| own.timeline == found.timeline) else { return false };
+        let mut forks = self.winners.history.iter().filter(|it| it.lineage == own).filter_map(|it| it.forked);
+        forks.all(|(parent, at)| {
+            // E16: an announcement omits the winner's unannounced timelines, each of which took a number.
+            let may_begin_later = self.applies(Change::TimelineMayBeginAfterFork)
+                && own.timeline.0.saturating_sub(parent.timeline.0) > 1;
+            at == Lsn(0) || at == found.timeline_begin || may_begin_later && at < found.timeline_begin
+        })
     }
 
     /// Returns the reason if the WAL is not known to be within the limit.

@@ -14,7 +14,7 @@ use super::{
     MemberView, Membership, Pauses, Peer, PrimaryStatus, Promise, RefusedSwitchover, RoleFailures, Unserved,
     Vote, Voting, Winners,
 };
-use crate::data::StoredData;
+use crate::data::{StoredData, Unannounced};
 use crate::{BootNanos, Nanos, Revision};
 use alloc::sync::Arc;
 use core::num::NonZeroU32;
@@ -151,6 +151,8 @@ pub(super) struct Stored {
     missing_slots: Option<NonZeroU32>,
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     is_paused_for_restart: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unannounced: Option<Unannounced>,
 }
 
 impl From<MemberView> for Stored {
@@ -249,6 +251,7 @@ impl From<MemberView> for Stored {
             foreign_history,
             promotion_ordered,
             removed_after,
+            unannounced,
             proven: _,
             high_water: _,
             gone_back: _,
@@ -313,6 +316,7 @@ impl From<MemberView> for Stored {
             start_trouble,
             cut_off_at,
             removed_after,
+            unannounced,
             left_at,
             outage,
             primary_samples,
@@ -343,6 +347,7 @@ impl From<Stored> for MemberView {
             foreign_history: s.foreign_history,
             promotion_ordered: s.promotion_ordered,
             removed_after: s.removed_after,
+            unannounced: s.unannounced,
             proven: s.quorum_commit.evidence.proven,
             high_water: s.quorum_commit.evidence.high_water,
             gone_back: s.quorum_commit.evidence.gone_back,

@@ -9,7 +9,7 @@ use pgfo_core::MemberView;
 use pgfo_core::instances::divergence_of;
 use pgfo_events::{Announcement, Answer, HistoryCheck, Lsn, Observation, Term, Timeline, Verdict};
 use pgfo_postgres::rejoin::{Compared, DivergenceMark, compare_history};
-use pgfo_postgres::removed_wal;
+use pgfo_postgres::{local_history, removed_wal};
 use pgfo_system::finding::{Check, Finding, Findings};
 use slog::{Logger, warn};
 use std::path::PathBuf;
@@ -120,6 +120,9 @@ impl HistoryWatch {
         let situation = Situation::of(view, answer);
         if progress.mark.is_due(situation) || view.foreign_history().is_some() {
             self.report_mark(view, answer, progress).await?;
+            if progress.mark.is_due(situation) {
+                self.report_fork(view).await?;
+            }
             progress.mark.done(situation, ROUND);
         }
         let Some(winner) =
@@ -183,6 +186,18 @@ impl HistoryWatch {
             Finding::new(Check::WalRemoved, what, remedy)
         });
         self.findings.set(REMOVED_WAL, finding.into_iter().collect());
+        Ok(())
+    }
+
+    /// E16: reports where the history file leaves the confirmed timeline, after a promotion that was never announced.
+    async fn report_fork(&self, view: &MemberView) -> Result<(), String> {
+        let Some(timeline) = view.unannounced_timeline() else { return Ok(()) };
+        let dir = self.data_dir.clone();
+        let unread = format!("could not read the history file of timeline {}", timeline.0);
+        let history = in_thread(move || local_history(&dir, timeline).ok_or(unread)).await?;
+        if let Some(fork) = view.history_fork(&history) {
+            self.observer.report(Observation::HistoryChecked(HistoryCheck::Forked(fork))).await;
+        }
         Ok(())
     }
 

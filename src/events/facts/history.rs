@@ -49,6 +49,19 @@ pub enum HistoryCheck {
     Matches { term: Term },
     /// The standby could not follow, because the primary has removed the WAL that it needs next.
     WalRemoved { replayed: Lsn },
+    /// The data has left its last confirmed timeline, and the history file says where.
+    Forked(HistoryFork),
+}
+
+/// The entry of a standby's history file for an earlier timeline (E16).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct HistoryFork {
+    /// The start time of the postmaster whose data was read.
+    pub postmaster_started: i64,
+    /// The timeline that the data is on.
+    pub timeline: Timeline,
+    /// The earlier timeline, and the position at which the history leaves it.
+    pub left: Position,
 }
 
 impl Announcement {

@@ -26,14 +26,7 @@ pub(super) fn invariant() -> Invariant {
                     let counts = votes.get(&(*voter, *term)).copied().unwrap_or(false);
                     let Some(p) = world.node(*voter).postgres.as_ref().filter(|_| counts) else { continue };
                     // E16: the winner's own promotion that was never announced counts as the timeline that it left.
-                    let left = |b| {
-                        world
-                            .histories
-                            .get(b)
-                            .parent
-                            .map(|(parent, _)| parent)
-                            .filter(|_| world.tracks_commits)
-                    };
+                    let left = |b| world.histories.get(b).parent.map(|(parent, _)| parent);
                     let lines = |b| std::iter::successors(Some(b), |b| left(*b));
                     let opened = |b| lines(b).find_map(|b| announced.get(&b).copied()).unwrap_or_default();
                     // Q13: a proven winner may skip a timeline. Q3 and Q8 check that it had no commit.

@@ -15,13 +15,14 @@ impl MemberView {
     pub fn is_lossless_fork(&self, fork: Lsn) -> bool {
         let Some(state) = self.sync_state() else { return false };
         let is_proven = |term: Term| self.lossless_since(state) < term && term <= state.version.term;
-        self.winners_at(fork).next().is_some() && self.winners_at(fork).all(|winner| is_proven(winner.term))
+        (self.winners_at(fork).next().is_some() || self.is_abandoned_fork(fork))
+            && self.winners_at(fork).all(|winner| is_proven(winner.term))
     }
 
     /// R4: returns whether the local WAL after `fork`, which was read from the history files, was part of a proof.
     pub(in crate::view) fn is_short_fork(&self, fork: Lsn) -> bool {
         let missed = || self.sync_state()?.floor_after((self.lineage()?, fork));
-        self.applies(Change::ShortForkIsLoss) && missed().is_some()
+        self.applies(Change::ShortForkIsLoss) && missed().is_some() && !self.is_abandoned_fork(fork)
             || self.winners_at(fork).any(|winner| self.quorum_commit.short_forks.contains(&winner.term))
     }
 

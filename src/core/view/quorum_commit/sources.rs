@@ -66,6 +66,13 @@ impl MemberView {
             );
         let postgres =
             heartbeat.postgres.filter(|p| p.in_recovery == Some(true) && p.system_id == self.system_id())?;
+        // E16: without quorum commit, only the timeline reveals a member that is electable after its own promotion.
+        if self.applies(Change::OwnPromotionsAreTracked)
+            && self.sync_state().is_none()
+            && postgres.timeline? > heartbeat.announced?.lineage.timeline
+        {
+            return None;
+        }
         // E3: a heartbeat has only the timeline ID, which two winners may have used.
         let mut lineages =
             self.winners.history.iter().map(|w| w.lineage).filter(|l| Some(l.timeline) == postgres.timeline);
