@@ -292,4 +292,8 @@ changes! {
     NamedMemberRegistersOwnLog = 18,
     /// O2: a replacement of the history registers all logs if none has a roster and another member's has lost records.
     NewHistoryRegistersDamagedLogs = 18,
+    /// R4: the WAL that a rewind, a fetch or a follow has brought counts as elected before the standby is seen streaming.
+    ReceivedWalIsElected = 18,
+    /// R6: the first repetition of a failed rejoin follows after seconds instead of a minute.
+    RejoinIsRepeatedSooner = 18,
 }

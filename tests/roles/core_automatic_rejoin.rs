@@ -132,7 +132,7 @@ fn a_stopped_instance_rejoins_only_if_a_rejoin_was_interrupted() {
 #[test]
 fn the_backoff_doubles_until_the_settings_change() {
     let mut b = diverged(Some(REWIND));
-    for wait in [3, 60, 120] {
+    for wait in [3, 5, 10, 20] {
         assert_eq!(checks_after(&mut b, 200), Some(wait));
         assert!(starts(&mut b, UNDELAYED));
         b.see(Observation::AutomaticRejoinCompleted { term: Term(1), succeeded: false });

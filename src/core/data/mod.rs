@@ -6,12 +6,13 @@
 mod earlier;
 mod origin;
 mod own_promotions;
+mod received;
 mod state;
 mod stored;
 mod trust;
 
 pub use origin::Origin;
 pub use state::{DataState, Transition};
-pub(crate) use state::{GoneBack, Unannounced};
+pub(crate) use state::{GoneBack, Rewind, Stream, Unannounced};
 pub(crate) use stored::StoredData;
 pub use trust::Trust;

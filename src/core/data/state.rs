@@ -2,7 +2,7 @@
 
 use crate::{BootNanos, Plant, Shape, planted};
 use pgfo_events::prelude::*;
-use pgfo_events::{HistoryFork, Lineage, Lsn, Position, Term};
+use pgfo_events::{HistoryFork, Lineage, Lsn, Position, Term, Timeline};
 use serde::{Deserialize, Serialize};
 
 /// What the log says about the local data.
@@ -25,6 +25,8 @@ pub struct DataState {
     /// The replay position at which the primary no longer had the WAL for this standby.
     pub(super) removed_after: Option<Lsn>,
     pub(super) unannounced: Option<Unannounced>,
+    pub(super) stream: Option<Stream>,
+    pub(super) rewind: Option<Rewind>,
 }
 
 /// The promotions since the data was last on an announced timeline, except those that certainly did not happen.
@@ -38,6 +40,22 @@ pub(crate) struct Unannounced {
     pub(super) claimed: Option<Lsn>,
     /// What the history file said when it was last read.
     pub(super) read: Option<HistoryFork>,
+}
+
+/// An automatic rewind after which the data was not yet seen on an announced timeline (R4).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Rewind {
+    /// The timeline of its first source. It may have continued with any later primary.
+    pub(super) onto: Lineage,
+    pub(super) is_running: bool,
+}
+
+/// The last standby that was seen streaming a winner's WAL. While it stays in recovery, it writes no WAL of its own (R4).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Stream {
+    /// The start time of its postmaster.
+    pub(super) postmaster: i64,
+    pub(super) timeline: Timeline,
 }
 
 /// The progress of data that may have gone back.
@@ -61,6 +79,12 @@ pub enum Transition {
     FoundForeign { why: String },
     /// A rewind or a base backup has replaced the data. Its history is learned again, as with a new log.
     Replaced,
+    /// A standby with the cluster's data streams this timeline from a winner, which may not have announced it yet.
+    Streamed { postmaster: i64, timeline: Timeline },
+    /// A rewind may copy the WAL of this timeline from now on.
+    RewindBegun { onto: Lineage },
+    /// That rewind has completed, failed or lost its daemon.
+    RewindEnded,
     /// The primary has removed the WAL after this position.
     WalRemoved { after: Lsn },
     /// The history up to this position has every acknowledged commit.
@@ -90,11 +114,11 @@ impl DataState {
         match transition {
             Transition::Confirmed(lineage) => {
                 (self.lineage, self.strayed, self.promotion_ordered) = (Some(lineage), false, None);
-                self.unannounced = None;
+                (self.unannounced, self.rewind) = (None, None);
             }
             Transition::Announced(lineage) => {
                 (self.lineage, self.strayed, self.unannounced) = (Some(lineage), false, None);
-                (self.foreign_history, self.gone_back) = (None, None);
+                (self.foreign_history, self.gone_back, self.rewind) = (None, None, None);
             }
             Transition::Strayed => self.strayed = true,
             Transition::FoundForeign { why } => self.foreign_history = Some(why),
@@ -102,6 +126,13 @@ impl DataState {
                 (self.lineage, self.strayed, self.promotion_ordered) = (None, false, None);
                 (self.foreign_history, self.unannounced) = (None, None);
             }
+            Transition::RewindBegun { onto } => {
+                self.rewind.get_or_insert(Rewind { onto, is_running: true }).is_running = true
+            }
+            Transition::Streamed { postmaster, timeline } => {
+                self.stream = Some(Stream { postmaster, timeline })
+            }
+            Transition::RewindEnded => self.rewind = self.rewind.map(|it| Rewind { is_running: false, ..it }),
             Transition::WalRemoved { after } => self.removed_after = Some(after),
             Transition::Proven { term, at } => self.proven = Some((term, at)),
             Transition::PromotionOrdered { term, claimed, postmaster } => {

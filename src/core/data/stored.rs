@@ -1,6 +1,6 @@
 //! The fields of the data's state for a checkpoint, whose layout has them in several places.
 
-use super::state::{DataState, GoneBack, Unannounced};
+use super::state::{DataState, GoneBack, Rewind, Stream, Unannounced};
 use pgfo_events::prelude::*;
 use pgfo_events::{Lineage, Lsn, Position, Term};
 
@@ -14,6 +14,8 @@ pub(crate) struct StoredData {
     pub(crate) gone_back: Option<GoneBack>,
     pub(crate) removed_after: Option<Lsn>,
     pub(crate) unannounced: Option<Unannounced>,
+    pub(crate) stream: Option<Stream>,
+    pub(crate) rewind: Option<Rewind>,
 }
 
 impl From<DataState> for StoredData {
@@ -28,6 +30,8 @@ impl From<DataState> for StoredData {
             gone_back,
             removed_after,
             unannounced,
+            stream,
+            rewind,
         } = state;
         Self {
             lineage,
@@ -39,6 +43,8 @@ impl From<DataState> for StoredData {
             gone_back,
             removed_after,
             unannounced,
+            stream,
+            rewind,
         }
     }
 }
@@ -55,6 +61,8 @@ impl From<StoredData> for DataState {
             gone_back,
             removed_after,
             unannounced,
+            stream,
+            rewind,
         } = stored;
         Self {
             lineage,
@@ -66,6 +74,8 @@ impl From<StoredData> for DataState {
             gone_back,
             removed_after,
             unannounced,
+            stream,
+            rewind,
         }
     }
 }

@@ -14,8 +14,10 @@ const SETTLES: Nanos = Nanos::from_millis(2_000);
 /// Each diverged member that precedes this one gets this much time to report that its rejoin has started (R2).
 const HEAD_START: Nanos = Nanos::from_millis(4_000);
 const CHECK_INTERVAL: Nanos = Nanos::from_millis(4_000);
-/// The delay after a failed rejoin or count. Each further failure of a rejoin doubles it, up to `BACKOFF_MAX`.
-const BACKOFF_MIN: Nanos = Nanos::from_millis(60_000);
+/// The delay after a failed count, and after a failed rejoin up to core revision 17.
+const COUNT_BACKOFF: Nanos = Nanos::from_millis(60_000);
+/// The delay after a failed rejoin. Each further failure doubles it, up to `BACKOFF_MAX`.
+const BACKOFF_MIN: Nanos = Nanos::from_millis(5_000);
 const BACKOFF_MAX: Nanos = Nanos::from_millis(3_600_000);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -111,13 +113,15 @@ impl AutomaticRejoin {
             }
             Observation::AutomaticRejoinCompleted { term, succeeded } => {
                 let before = self.failed.filter(|failed| failed.term == *term);
-                let backoff = before.map_or(BACKOFF_MIN, |f| Nanos(2 * f.backoff.0)).min(BACKOFF_MAX);
+                let first =
+                    if view.applies(Change::RejoinIsRepeatedSooner) { BACKOFF_MIN } else { COUNT_BACKOFF };
+                let backoff = before.map_or(first, |f| Nanos(2 * f.backoff.0)).min(BACKOFF_MAX);
                 let failed = Failed { term: *term, backoff, retry_at: view.after(backoff) };
                 self.failed = (!succeeded && !self.reconfigured).then_some(failed);
                 (self.pending_at, self.need) = (None, None);
             }
             Observation::LossCountCompleted { term, succeeded } => {
-                let retry_at = (!succeeded).then(|| view.after(BACKOFF_MIN));
+                let retry_at = (!succeeded).then(|| view.after(COUNT_BACKOFF));
                 (self.pending_at, self.counted) = (None, Some(Counted { term: *term, retry_at }));
             }
             _ => {}

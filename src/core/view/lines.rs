@@ -101,7 +101,7 @@ impl MemberView {
     /// E3: returns the timeline history of local data that was seen on a timeline. PostgreSQL may have switched to a winner's
     /// timeline before the daemon confirmed it. But a timeline number identifies a history only for data that came from that
     /// winner, because another member may have been promoted to the same number and never announced.
-    fn lineage_on(&self, seen: Option<Timeline>) -> Option<Lineage> {
+    pub(crate) fn lineage_on(&self, seen: Option<Timeline>) -> Option<Lineage> {
         let mine = self.lineage()?;
         let Some(timeline) = seen.filter(|t| *t > mine.timeline) else { return Some(mine) };
         let by_number = planted(Plant::TimelineNumberTrusted) || planted(Plant::DivergedFollows);

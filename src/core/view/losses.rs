@@ -7,7 +7,9 @@ use crate::{BootNanos, Change, Plant, Revision, planted};
 use pgfo_events::loss::{
     Count, DiscardVerdict, Divergence, Interval, LOSSES_MAX, Limit, LostCommits, Protection, UNKNOWN_FORK,
 };
-use pgfo_events::{Announcement, Decision, Event, Lsn, Message, Observation, OperatorRequest, Record};
+use pgfo_events::{
+    Announcement, Decision, Event, Lineage, Lsn, Message, Observation, OperatorRequest, Record,
+};
 use pgfo_replay::{Nanos, WallNanos};
 
 /// A standby that was seen streaming may receive WAL for this many heartbeats before the next probe shows that it stopped.
@@ -38,7 +40,12 @@ impl MemberView {
         if self.keeps_its_data() {
             return Some(Protection::FormerMember);
         }
-        if !self.is_confirmed_timeline(found) && !self.may_have_opened(found.timeline, found.timeline_begin) {
+        let mut lines = self.winners.history.iter().map(|winner| winner.lineage).chain(self.lineage());
+        let is_announced = lines.any(|line| self.may_be_on(line) && self.is_timeline_of(line, found));
+        if !is_announced
+            && !self.has_streamed(found.timeline)
+            && !self.may_have_opened(found.timeline, found.timeline_begin)
+        {
             return Some(Protection::UnelectedTimeline(found.timeline));
         }
         // A server that is started without `standby.signal` writes on its old timeline.
@@ -51,8 +58,10 @@ impl MemberView {
 
     /// Timeline numbers collide (E3), so the timeline must also begin where its winner announced. A winner that could not read its
     /// history file announced position 0.
-    fn is_confirmed_timeline(&self, found: &Divergence) -> bool {
-        let Some(own) = self.lineage().filter(|own| own.timeline == found.timeline) else { return false };
+    fn is_timeline_of(&self, own: Lineage, found: &Divergence) -> bool {
+        if own.timeline != found.timeline {
+            return false;
+        }
         let mut forks = self.winners.history.iter().filter(|it| it.lineage == own).filter_map(|it| it.forked);
         forks.all(|(parent, at)| {
             // E16: an announcement omits the winner's unannounced timelines, each of which took a number.
@@ -86,6 +95,10 @@ impl MemberView {
     pub(super) fn fold_losses(&mut self, record: &Record) {
         if !self.applies(Change::LossesAreTracked) {
             return;
+        }
+        if self.applies(Change::ReceivedWalIsElected) && self.fold_received_wal(&record.event) {
+            self.data.elected_until =
+                self.data.elected_until.max(Some(later(record.wall, self.unflushed_max())));
         }
         match &record.event {
             Event::Observed(Observation::HeartbeatDue { .. }) => self.extend_elected(record.wall),

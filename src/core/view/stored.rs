@@ -14,7 +14,7 @@ use super::{
     MemberView, Membership, Pauses, Peer, PrimaryStatus, Promise, RefusedSwitchover, RoleFailures, Unserved,
     Vote, Voting, Winners,
 };
-use crate::data::{StoredData, Unannounced};
+use crate::data::{Rewind, StoredData, Stream, Unannounced};
 use crate::{BootNanos, Nanos, Revision};
 use alloc::sync::Arc;
 use core::num::NonZeroU32;
@@ -153,6 +153,10 @@ pub(super) struct Stored {
     is_paused_for_restart: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unannounced: Option<Unannounced>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    stream: Option<Stream>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rewind: Option<Rewind>,
 }
 
 impl From<MemberView> for Stored {
@@ -252,6 +256,8 @@ impl From<MemberView> for Stored {
             promotion_ordered,
             removed_after,
             unannounced,
+            stream,
+            rewind,
             proven: _,
             high_water: _,
             gone_back: _,
@@ -317,6 +323,8 @@ impl From<MemberView> for Stored {
             cut_off_at,
             removed_after,
             unannounced,
+            stream,
+            rewind,
             left_at,
             outage,
             primary_samples,
@@ -348,6 +356,8 @@ impl From<Stored> for MemberView {
             promotion_ordered: s.promotion_ordered,
             removed_after: s.removed_after,
             unannounced: s.unannounced,
+            stream: s.stream,
+            rewind: s.rewind,
             proven: s.quorum_commit.evidence.proven,
             high_water: s.quorum_commit.evidence.high_water,
             gone_back: s.quorum_commit.evidence.gone_back,

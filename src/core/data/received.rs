@@ -1,0 +1,87 @@
+//! R4: tracks the WAL that the data has received from winners since its timeline was last confirmed.
+
+use super::state::Transition;
+use crate::{Change, MemberView};
+use pgfo_events::loss::DiscardVerdict;
+use pgfo_events::{Answer, Decision, Event, FollowOutcome, Lineage, Observation, ProbeReport, Timeline};
+
+impl MemberView {
+    /// Returns whether the data was confirmed on a winner's timeline, or may have got there without writing any WAL itself.
+    pub(crate) fn may_be_on(&self, line: Lineage) -> bool {
+        let is_followed = self.applies(Change::ReceivedWalIsElected)
+            && !self.left_history()
+            && self.lineage_on(Some(line.timeline)) == Some(line);
+        self.lineage() == Some(line)
+            || is_followed
+            || self.was_streaming(self.local.last_started) && !self.has_strayed() && !self.is_writable()
+            || self.data.state.rewind.is_some_and(|rewind| rewind.onto <= line)
+    }
+
+    /// Returns whether the standby has followed its upstream onto this timeline, which that winner may never have announced.
+    pub(crate) fn has_streamed(&self, timeline: Timeline) -> bool {
+        self.data.state.stream.is_some_and(|stream| stream.timeline == timeline)
+            && self.lineage().is_none_or(|own| own.timeline < timeline)
+    }
+
+    /// Folds a record before the rest of the view does, and returns whether all commits up to now came from winners.
+    pub(crate) fn fold_received_wal(&mut self, event: &Event) -> bool {
+        use Observation::{CatchUpCompleted, FollowCompleted};
+        match event {
+            Event::Decided(Decision::DiscardJudged { verdict: DiscardVerdict::Allowed, .. }) => {
+                self.begin_rewind()
+            }
+            // Data that is partly rewound cannot have been started since.
+            Event::Decided(Decision::AutomaticRejoinOrdered { .. })
+                if self.local.runs == Some(false) && self.data.state.rewind.is_some() =>
+            {
+                self.begin_rewind()
+            }
+            Event::Observed(
+                Observation::AutomaticRejoinCompleted { .. } | Observation::ProcessStarted(_),
+            ) => {
+                self.data.state.apply(Transition::RewindEnded);
+            }
+            Event::Observed(CatchUpCompleted { outcome, .. } | FollowCompleted { outcome, .. }) => {
+                return matches!(outcome, FollowOutcome::Streaming { .. });
+            }
+            Event::Observed(Observation::ProbeCompleted {
+                target,
+                report: ProbeReport::Answered(answer),
+                ..
+            }) if *target == self.me() && answer.in_recovery => {
+                self.see_stream(answer);
+                return self.was_streaming(answer.postmaster_started);
+            }
+            _ => {}
+        }
+        self.is_rewinding()
+    }
+
+    fn see_stream(&mut self, answer: &Answer) {
+        let Some(timeline) = answer.timeline.filter(|_| answer.streaming) else { return };
+        let postmaster = answer.postmaster_started;
+        let is_confirmed = !self.left_history() && self.lineage().is_some_and(|own| own.timeline == timeline);
+        // E3: data that was promoted by hand can stream under the same timeline ID, but only after a restart.
+        let has_followed = || {
+            (self.was_streaming(postmaster) || self.is_rewinding())
+                && self.winners.history.iter().any(|winner| Some(winner.primary) == self.local.sender)
+        };
+        if is_confirmed || has_followed() {
+            self.data.state.apply(Transition::Streamed { postmaster, timeline });
+        }
+    }
+
+    fn was_streaming(&self, postmaster: i64) -> bool {
+        self.data.state.stream.is_some_and(|stream| stream.postmaster == postmaster)
+    }
+
+    fn is_rewinding(&self) -> bool {
+        self.data.state.rewind.is_some_and(|rewind| rewind.is_running)
+    }
+
+    fn begin_rewind(&mut self) {
+        if let Some(onto) = self.announced().map(|winner| winner.lineage) {
+            self.data.state.apply(Transition::RewindBegun { onto });
+        }
+    }
+}
