@@ -296,4 +296,6 @@ changes! {
     ReceivedWalIsElected = 18,
     /// R6: the first repetition of a failed rejoin follows after seconds instead of a minute.
     RejoinIsRepeatedSooner = 18,
+    /// Q5: a hole that a power cut left in a primary's unflushed WAL is the end of that WAL.
+    TornEndIsNoDamage = 18,
 }

@@ -169,6 +169,7 @@ ruled! {
     InterruptedPromotionDiverges, "E16", "A winner that crashed during its promotion counts as diverged.";
     FailedPromotionErasesEarlier, "E16", "A promotion that failed erases the memory of an earlier one that was interrupted.";
     HistoryFileIgnored, "E16", "After an interrupted promotion, any later timeline counts as the winner's own.";
+    FlushedDamageIsEnd, "Q5", "After a power cut, damage in a primary's flushed WAL counts as the end of that WAL.";
     ReceivedCountsAsReplayed, "E18", "A winner is promoted and announced without having replayed the WAL with which it won.";
     DamageHidesCommits, "E18", "A standby with damaged WAL claims to have confirmed no commit after the damage.";
     FailedWinnerKeepsRank, "E5", "A winner that failed to serve clients is elected again because it has the most WAL.";

@@ -376,6 +376,9 @@ faults! {
     /// The data of a stopped instance is replaced by a backup that was recovered to `bytes` before the beginning of its timeline,
     /// and has grown to the same length on a timeline of its own.
     RestoreToNewTimeline { member: MemberId, bytes: u64 } = OfPostgres FeltByOthers,
+    /// The primary's host loses power, and its WAL has a hole before its last page. The hole begins `flushed_bytes` before the end
+    /// of the flushed WAL, which is 0 for an intact disk.
+    TearWal { flushed_bytes: u64, for_ms: u64 } = AtOnce,
 }
 
 /// A fault and its start time.

@@ -5,9 +5,13 @@ use super::fact::Fact;
 use super::operation_slot::Turn;
 use super::postgres::{BranchId, Histories, Postgres, Process};
 use super::queue::Happening;
+use super::time::SimNanos;
 use super::world::World;
 use pgfo_core::Nanos;
 use pgfo_events::{Actor, FreezeOutcome, Lsn, MemberId, Observation, ReplayOutcome, Term};
+
+/// The unflushed WAL of which a part survives a power cut.
+const UNFLUSHED_BYTES: u64 = 16_384;
 
 /// A damaged record in a standby's WAL.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +69,18 @@ impl World {
             }
         });
         if self.node(id).postgres.as_ref().is_some_and(|p| p.damage.is_some()) {
+            self.fact(Fact::Impaired { member: id });
+        }
+    }
+
+    pub(super) fn tear_wal(&mut self, flushed_bytes: u64, until: SimNanos) {
+        let [id] = self.writers()[..] else { return };
+        self.kill_host(id, until);
+        self.at_postgres(id, |p| {
+            p.damage = Some(Damage { at: Lsn(p.lsn.0.saturating_sub(flushed_bytes)), is_reached: true });
+            p.lsn.0 += UNFLUSHED_BYTES;
+        });
+        if flushed_bytes > 0 {
             self.fact(Fact::Impaired { member: id });
         }
     }

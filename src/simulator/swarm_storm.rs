@@ -87,6 +87,7 @@ fn blind(dice: &mut Dice, stage: &Stage) -> Fault {
         10 => Fault::SwitchOver { at: member, to: None, drain_ms: 1_000 },
         11 if dice.one_in(3) => Fault::PowerCut { for_ms },
         12 if dice.one_in(3) => Fault::BulkWrite { bytes: 2 * LOSS_MAX },
+        13 if dice.one_in(2) => Fault::TearWal { flushed_bytes: 0, for_ms },
         _ => Fault::KillPrimary,
     }
 }

@@ -50,6 +50,7 @@ impl World {
                 });
             }
             Fault::RestoreToNewTimeline { member, bytes } => self.restore_to_new_timeline(member, bytes),
+            Fault::TearWal { flushed_bytes, .. } => self.tear_wal(flushed_bytes, until),
             Fault::RestorePrimary { bytes } => self.restore_primary(bytes),
             Fault::SlowReplay { member, .. } => self.at_postgres(member, |p| {
                 p.slow_replay = (p.process == Process::Up && p.in_recovery).then_some((p.lsn, until));

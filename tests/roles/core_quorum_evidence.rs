@@ -8,9 +8,9 @@ use crate::member_support::{A, B, C, announcement, answer, frozen_on, lineage, p
 use pgfo_core::{DataState, MemberView, Nanos, Transition};
 use pgfo_events::SyncRule::Blocked;
 use pgfo_events::{
-    Answer, CandidacyKind, Decision, Heartbeat, ListedRoster, Lsn, MemberId, Message, Observation, Position,
-    PostgresIdentity, ProbeKind, ProbeReport, SyncDecision, SyncMessage, SyncReport, SyncState, SystemId,
-    Term, Timeline,
+    Answer, CandidacyKind, Decision, FreezeOutcome, Heartbeat, ListedRoster, Lsn, MemberId, Message,
+    Observation, Position, PostgresIdentity, ProbeKind, ProbeReport, SyncDecision, SyncMessage, SyncReport,
+    SyncState, SystemId, Term, Timeline,
 };
 use std::sync::Arc;
 
@@ -319,4 +319,50 @@ fn what_a_standby_has_replayed_is_known_to_be_on_the_primarys_disk() {
         "without a lease, that WAL may be another primary's"
     );
     assert_eq!(learns(|view| view.local.answer = Some(streaming(0x200)), |_| {}), 0x100);
+}
+
+/// Returns the position that a former primary reports, which had flushed 0x280 and whose replay stops at `hole`.
+fn bound_with_hole(
+    hole: u64,
+    end: u64,
+    reboots: bool,
+    happens: impl FnOnce(&mut MemberView, Heartbeat),
+) -> u64 {
+    let mut view = primary();
+    let heard = Heartbeat { electable: Ok(()), ..view.heartbeat_mut(B).clone() };
+    view.adopts(state(1, 50, A, ALONE));
+    view.finds(None, SyncReport { wal_end: Lsn(0x280), ..report(ALONE) });
+    view.observes(restart(&view, reboots));
+    view.decides(Decision::LeaseReleased { term: Term(1), last_number: 99 });
+    view.probes(A, streaming(hole));
+    promises(&mut view);
+    let (replayed, end, system_id) = (Lsn(hole), Lsn(end), view.system_id().unwrap());
+    let outcome = FreezeOutcome::Damaged { replayed, end, system_id, timeline: Timeline(1) };
+    view.observes(Observation::FreezeCompleted { term: TERM, outcome });
+    happens(&mut view, heard);
+    view.sync_position(TERM).unwrap().lsn.0
+}
+
+#[test]
+fn a_hole_is_the_end_of_the_wal_only_if_a_power_cut_explains_it() {
+    assert_eq!(bound_with_hole(0x280, 0x900, true, |_, _| {}), 0x280);
+    assert_eq!(bound_with_hole(0x278, 0x900, true, |_, _| {}), 0x900, "that WAL was flushed");
+    assert_eq!(bound_with_hole(0x280, 0x900, false, |_, _| {}), 0x900, "the host kept running");
+    assert_eq!(bound_with_hole(0x280, 0x200_0000, true, |_, _| {}), 0x200_0000, "a later segment was begun");
+}
+
+#[test]
+fn a_hole_is_damage_while_a_standby_may_have_the_wal() {
+    let beside = |rule, copy: Option<u64>| {
+        bound_with_hole(0x280, 0x900, true, |view, mut heard| {
+            view.adopts(state(1, 51, A, rule));
+            if let Some(lsn) = copy {
+                heard.postgres.as_mut().unwrap().received = Some(Lsn(lsn));
+                view.receives(B, Message::Heartbeat(Arc::new(heard)));
+            }
+        })
+    };
+    assert_eq!(beside(any(1, &[B]), None), 0x900);
+    assert_eq!(beside(any(1, &[B]), Some(0x280)), 0x280);
+    assert_eq!(beside(ALONE, Some(0x288)), 0x900);
 }

@@ -13,6 +13,6 @@ mod trust;
 
 pub use origin::Origin;
 pub use state::{DataState, Transition};
-pub(crate) use state::{GoneBack, Rewind, Stream, Unannounced};
+pub(crate) use state::{GoneBack, Rewind, Stream, Unannounced, Written};
 pub(crate) use stored::StoredData;
 pub use trust::Trust;

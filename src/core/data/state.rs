@@ -25,6 +25,7 @@ pub struct DataState {
     /// The replay position at which the primary no longer had the WAL for this standby.
     pub(super) removed_after: Option<Lsn>,
     pub(super) unannounced: Option<Unannounced>,
+    pub(super) written: Option<Written>,
     pub(super) stream: Option<Stream>,
     pub(super) rewind: Option<Rewind>,
 }
@@ -56,6 +57,15 @@ pub(crate) struct Stream {
     /// The start time of its postmaster.
     pub(super) postmaster: i64,
     pub(super) timeline: Timeline,
+}
+
+/// The WAL that this member wrote as the primary, with quorum commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Written {
+    /// The last position that was seen to be flushed. It may lie within a record.
+    pub(super) flushed: Position,
+    /// Whether the host has rebooted since, so that only some of the later pages may have reached the disk.
+    pub(super) may_be_torn: bool,
 }
 
 /// The progress of data that may have gone back.
@@ -99,6 +109,10 @@ pub enum Transition {
     Elected(Position),
     /// The promotion of this term certainly did not happen.
     PromotionUndone { term: Term },
+    /// This primary has flushed its WAL up to here.
+    Flushed(Position),
+    /// The host has lost whatever was not flushed.
+    Rebooted,
     /// The data has this position after any restart.
     Durable(Position),
     /// The whole WAL was seen to end here. It is `None` for an empty WAL store.
@@ -148,6 +162,8 @@ impl DataState {
             }
             Transition::Elected(at) => (self.gone_back, self.high_water) = (None, Some(at)),
             Transition::PromotionUndone { term } => self.undo_promotion(term),
+            Transition::Flushed(flushed) => self.written = Some(Written { flushed, may_be_torn: false }),
+            Transition::Rebooted => self.written = self.written.map(|it| Written { may_be_torn: true, ..it }),
             Transition::Durable(at) => self.high_water = self.high_water.max(Some(at)),
             Transition::EndSeen { end, now, .. } if end < self.high_water => {
                 self.apply(Transition::Doubted { now })

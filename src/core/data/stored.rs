@@ -1,6 +1,6 @@
 //! The fields of the data's state for a checkpoint, whose layout has them in several places.
 
-use super::state::{DataState, GoneBack, Rewind, Stream, Unannounced};
+use super::state::{DataState, GoneBack, Rewind, Stream, Unannounced, Written};
 use pgfo_events::prelude::*;
 use pgfo_events::{Lineage, Lsn, Position, Term};
 
@@ -14,6 +14,7 @@ pub(crate) struct StoredData {
     pub(crate) gone_back: Option<GoneBack>,
     pub(crate) removed_after: Option<Lsn>,
     pub(crate) unannounced: Option<Unannounced>,
+    pub(crate) written: Option<Written>,
     pub(crate) stream: Option<Stream>,
     pub(crate) rewind: Option<Rewind>,
 }
@@ -30,6 +31,7 @@ impl From<DataState> for StoredData {
             gone_back,
             removed_after,
             unannounced,
+            written,
             stream,
             rewind,
         } = state;
@@ -43,6 +45,7 @@ impl From<DataState> for StoredData {
             gone_back,
             removed_after,
             unannounced,
+            written,
             stream,
             rewind,
         }
@@ -61,6 +64,7 @@ impl From<StoredData> for DataState {
             gone_back,
             removed_after,
             unannounced,
+            written,
             stream,
             rewind,
         } = stored;
@@ -74,6 +78,7 @@ impl From<StoredData> for DataState {
             gone_back,
             removed_after,
             unannounced,
+            written,
             stream,
             rewind,
         }

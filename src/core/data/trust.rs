@@ -1,7 +1,11 @@
 //! Q5: assesses whether the local data still has the WAL that it has confirmed.
 
+use super::state::Transition;
 use crate::{BootNanos, Change, MemberView, Plant, planted};
-use pgfo_events::{Answer, Position, Term};
+use pgfo_events::{Answer, Lsn, Position, Term};
+
+/// PostgreSQL flushes each segment before it begins the next one, so at most one segment of the default size counts as unflushed.
+const UNFLUSHED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Whether the local data still has the WAL that it has confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +45,35 @@ impl MemberView {
     /// Returns whether a probe of the primary that began at this time shows how far doubted data has to catch up.
     pub(crate) fn awaits_target(&self, asked_at: BootNanos) -> bool {
         self.data.state.gone_back.is_some_and(|gone| gone.until.is_none() && gone.since <= asked_at)
+    }
+
+    /// Folds the flush position of the local instance, which accepts writes.
+    pub(crate) fn see_flushed(&mut self, lsn: Lsn) {
+        if let Some(lineage) = self.lineage()
+            && self.applies(Change::TornEndIsNoDamage)
+            && self.leadership.tenure == Some(self.announced_term())
+        {
+            self.data.state.apply(Transition::Flushed(Position { lineage, lsn }));
+        }
+    }
+
+    /// Returns whether the WAL from `hole` to `end` is what a power cut left of this former primary's unflushed writes. Those have
+    /// no acknowledged commit. A primary sends only flushed WAL, so a copy that goes further shows damage instead.
+    pub(crate) fn is_torn_end(&self, hole: Lsn, end: Position) -> bool {
+        let Some((written, state)) = self.data.state.written.zip(self.binding_sync_state()) else {
+            return false;
+        };
+        let was_unflushed = written.flushed.lineage == end.lineage
+            && (written.flushed.lsn <= hole || planted(Plant::FlushedDamageIsEnd))
+            && end.lsn.bytes_since(hole) <= UNFLUSHED_BYTES_MAX;
+        let has_no_more = |member| match self.heard_position(member, end.lineage) {
+            Some(copy) => copy.lsn <= hole,
+            None => !state.rule.standbys().contains(&member),
+        };
+        written.may_be_torn
+            && was_unflushed
+            && state.primary == self.me()
+            && self.settings.others().all(has_no_more)
     }
 
     /// Q3: returns the position with which this member was proven in a term.

@@ -81,7 +81,8 @@ impl MemberView {
 
     /// Returns the end of the local WAL, if replay has stopped before it. The standby may have confirmed commits up to there.
     pub fn damaged_until(&self) -> Option<Position> {
-        self.data.claim.damaged_until
+        let Claim { damaged_at, damaged_until, .. } = self.data.claim;
+        damaged_until.filter(|end| !damaged_at.is_some_and(|at| self.is_torn_end(at, *end)))
     }
 
     /// Folds a record that the rest of the view has folded already.
@@ -140,7 +141,7 @@ impl MemberView {
                 if let FreezeOutcome::Damaged { replayed, end, .. } = *outcome {
                     claim.damaged_at = Some(replayed);
                     let end = self.frozen_position(*term).map(|at| Position { lsn: end, ..at });
-                    self.data.claim.damaged_until = self.damaged_until().max(end);
+                    self.data.claim.damaged_until = self.data.claim.damaged_until.max(end);
                 }
             }
             Observation::ReplayCompleted { term, outcome } => {

@@ -289,6 +289,7 @@ impl MemberView {
             f.outcome = None;
         }
         if !same_boot {
+            self.data.state.apply(Transition::Rebooted);
             self.leadership.lease = self.leadership.lease.map(|l| Lease { until: BootNanos(0), ..l });
             self.leadership.promotion_failed_at = None;
             self.instance.unidentified = None;

@@ -14,7 +14,7 @@ use super::{
     MemberView, Membership, Pauses, Peer, PrimaryStatus, Promise, RefusedSwitchover, RoleFailures, Unserved,
     Vote, Voting, Winners,
 };
-use crate::data::{Rewind, StoredData, Stream, Unannounced};
+use crate::data::{Rewind, StoredData, Stream, Unannounced, Written};
 use crate::{BootNanos, Nanos, Revision};
 use alloc::sync::Arc;
 use core::num::NonZeroU32;
@@ -154,6 +154,8 @@ pub(super) struct Stored {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unannounced: Option<Unannounced>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    written: Option<Written>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     stream: Option<Stream>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rewind: Option<Rewind>,
@@ -256,6 +258,7 @@ impl From<MemberView> for Stored {
             promotion_ordered,
             removed_after,
             unannounced,
+            written,
             stream,
             rewind,
             proven: _,
@@ -323,6 +326,7 @@ impl From<MemberView> for Stored {
             cut_off_at,
             removed_after,
             unannounced,
+            written,
             stream,
             rewind,
             left_at,
@@ -356,6 +360,7 @@ impl From<Stored> for MemberView {
             promotion_ordered: s.promotion_ordered,
             removed_after: s.removed_after,
             unannounced: s.unannounced,
+            written: s.written,
             stream: s.stream,
             rewind: s.rewind,
             proven: s.quorum_commit.evidence.proven,
