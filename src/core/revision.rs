@@ -8,7 +8,7 @@
 use core::fmt;
 
 /// The revision of the decision code in this build.
-pub const CORE_REVISION: u32 = 17;
+pub const CORE_REVISION: u32 = 18;
 
 /// The core revision whose rules apply to a record. It has no order, so that code has to name the [`Change`] that it depends on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -281,4 +281,21 @@ changes! {
     ResumptionExtendsElectedTime = 17,
     /// R4: a reboot under a lease counts as a fence, and a guard's fence counts only in the boot of the lease.
     RebootCountsAsFence = 17,
+
+    // Release 0.5.0 has revision 18.
+
+    /// E16, R4: a member remembers its unannounced promotions, and judges their timelines by the history file.
+    OwnPromotionsAreTracked = 18,
+    /// R4: a winner's timeline may begin after its announced fork, if an unannounced timeline can lie in between.
+    TimelineMayBeginAfterFork = 18,
+    /// E17: a named member also registers all logs if only its own is new.
+    NamedMemberRegistersOwnLog = 18,
+    /// O2: a replacement of the history registers all logs if none has a roster and another member's has lost records.
+    NewHistoryRegistersDamagedLogs = 18,
+    /// R4: the WAL that a rewind, a fetch or a follow has brought counts as elected before the standby is seen streaming.
+    ReceivedWalIsElected = 18,
+    /// R6: the first repetition of a failed rejoin follows after seconds instead of a minute.
+    RejoinIsRepeatedSooner = 18,
+    /// Q5: a hole that a power cut left in a primary's unflushed WAL is the end of that WAL.
+    TornEndIsNoDamage = 18,
 }

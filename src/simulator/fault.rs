@@ -98,6 +98,32 @@ pub enum CrashPoint {
     Done,
 }
 
+/// The step at which an interruption is aimed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Moment {
+    /// A candidate opens a term.
+    Election,
+    /// A winner orders its promotion.
+    Promotion,
+    /// PostgreSQL has reached its new timeline, and the daemon does not know that yet.
+    NewTimeline,
+    /// A primary orders a switchover.
+    Switchover,
+    /// A rejoin stops PostgreSQL.
+    Rejoin,
+}
+
+/// What an interruption does to the member. `Isolate` splits it from all others, and the rest are the faults of the same name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Blow {
+    Isolate,
+    KillHost,
+    FreezeHost,
+    KillDaemon,
+    KillPostgres,
+    KillPrimary,
+}
+
 /// The properties of a kind of fault, apart from its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trait {
@@ -345,6 +371,14 @@ faults! {
     SetPassive { at: MemberId, locations: Vec<String> } = Harmless,
     /// The operator runs `pgfo location takeover` on the member, unless a host of another location runs.
     TakeOver { member: MemberId } = FeltByOthers,
+    /// The next member that reaches `moment` within `for_ms` suffers `blow`, which begins after `after_ms` and lasts `lasts_ms`.
+    Interrupt { moment: Moment, blow: Blow, after_ms: u64, lasts_ms: u64, for_ms: u64 } = Harmless,
+    /// The data of a stopped instance is replaced by a backup that was recovered to `bytes` before the beginning of its timeline,
+    /// and has grown to the same length on a timeline of its own.
+    RestoreToNewTimeline { member: MemberId, bytes: u64 } = OfPostgres FeltByOthers,
+    /// The primary's host loses power, and its WAL has a hole before its last page. The hole begins `flushed_bytes` before the end
+    /// of the flushed WAL, which is 0 for an intact disk.
+    TearWal { flushed_bytes: u64, for_ms: u64 } = AtOnce,
 }
 
 /// A fault and its start time.

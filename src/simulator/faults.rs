@@ -69,6 +69,7 @@ impl World {
                     d.thawed_at = d.frozen.until;
                 }
             }
+            Fault::Interrupt { .. } => self.interruptions.push(timed),
             Fault::KillGuard { member } => self.kill_guard(member),
             Fault::KillBoundGuard { member } => self.kill_bound_guard(member),
             Fault::KillHost { member, .. } => self.kill_host(member, until),
@@ -394,6 +395,9 @@ impl World {
 
     pub(super) fn boot_host(&mut self, id: MemberId) {
         let now = self.now();
+        if self.scenario.stays_down == Some(id) && now >= SimNanos::from_millis(self.scenario.heal_at_ms) {
+            return;
+        }
         let boot = BootId(u128::from(self.identity(id)));
         let ppm_draw = self.draws.draw(super::draw::Domain::Clock, &[u64::from(id.0), now.0]);
         let ppm = i64::try_from(ppm_draw.below(19_801)).unwrap_or(0) - 9_900;
@@ -503,7 +507,7 @@ impl World {
     /// for some time (M1), and until then the primary's lease depends on the other members that it can reach. A quorum of the
     /// others has to register the new log, so with four voters, two new logs at once would never be registered. With two
     /// voters, the primary alone registers the log.
-    fn can_spare(&self, id: MemberId, primary: MemberId) -> bool {
+    pub(super) fn can_spare(&self, id: MemberId, primary: MemberId) -> bool {
         let now = self.now();
         let answers = |n: &Node| n.daemon_holds_until(now) <= now && self.network.both_ways(primary, n.id);
         let heard = |n: &&Node| n.id == primary || answers(n);
@@ -528,12 +532,13 @@ impl World {
         let powered = self.node(id).powered;
         let in_use = self.is_upstream(id);
         let leads = self.writers().contains(&id) || self.node(id).guard.armed().is_some();
-        let source = source.filter(|s| self.can_spare(id, *s)).filter(|s| {
-            // The source must be the announced primary, so that the operator never copies a stray primary.
-            let term = self.node(*s).view().map(pgfo_core::MemberView::announced_term);
-            self.node(*s).view().is_some_and(|view| view.primary() == Some(*s) && view.lease_is_valid())
-                && self.nodes.iter().all(|n| n.view().map(pgfo_core::MemberView::announced_term) <= term)
-        });
+        let source =
+            source.filter(|s| self.scenario.rejoins && self.healed || self.can_spare(id, *s)).filter(|s| {
+                // The source must be the announced primary, so that the operator never copies a stray primary.
+                let term = self.node(*s).view().map(pgfo_core::MemberView::announced_term);
+                self.node(*s).view().is_some_and(|view| view.primary() == Some(*s) && view.lease_is_valid())
+                    && self.nodes.iter().all(|n| n.view().map(pgfo_core::MemberView::announced_term) <= term)
+            });
         let Some(source) = source.filter(|_| powered && !leads && !in_use) else {
             if leads {
                 self.node_mut(id).rebuild_queued = false;

@@ -1,6 +1,7 @@
 //! Simulates a standby that replays a timeline which another server left in the WAL archive, and the daemon's comparison of
 //! that standby with the primary (E13, R3).
 
+use super::fact::Fact;
 use super::postgres::{Postgres, Process};
 use super::queue::Event;
 use super::world::World;
@@ -23,10 +24,28 @@ impl World {
         let stray = self.histories.fork_stray(from, at);
         self.at_postgres(id, |p| p.damage = None);
         self.at_postgres(id, |p| (p.branch, p.lsn, p.torn, p.receiver) = (stray, Lsn(at.0 + bytes), 0, None));
+        self.fact(Fact::Impaired { member: id });
         self.log_line(|_| format!("m{} replays a stray timeline from the archive", id.0));
         self.deliver_when_running(id, Observation::ReceiverEnded);
         self.queue.after(Nanos::from_millis(5_000), Event::ReceiverStarts(id, run));
         self.plan_rebuild(id);
+    }
+
+    /// E16: reports the history file of a timeline that the member's own promotion may have opened.
+    pub(super) fn read_history_file(&mut self, id: MemberId) {
+        let node = self.node(id);
+        let Some((view, p)) = node.view().zip(node.postgres.as_ref()) else { return };
+        let line = self.histories.get(p.branch);
+        if view.unannounced_timeline() != Some(line.timeline) {
+            return;
+        }
+        if let Some(fork) = view.history_fork(&self.histories.history_file(p.branch)) {
+            self.observe(
+                id,
+                Actor::PostgresController,
+                Observation::HistoryChecked(HistoryCheck::Forked(fork)),
+            );
+        }
     }
 
     /// Reports the result of the comparison with the primary to the roles, once the standby has answered a probe.
@@ -41,7 +60,7 @@ impl World {
         let theirs = primary.and_then(|primary| self.node(primary).postgres.as_ref());
         let differs =
             stray && theirs.is_some_and(|theirs| self.histories.shared(p.branch, theirs.branch).is_none());
-        let check = match view.data.foreign_history {
+        let check = match view.foreign_history() {
             None if differs => {
                 HistoryCheck::Foreign { why: "the standby has replayed a stray timeline".to_owned() }
             }

@@ -37,6 +37,7 @@ impl World {
             Fault::LoseWalStore { member } if self.node(member).store.is_some() => {
                 self.crash_daemon(member);
                 self.node_mut(member).store.iter_mut().for_each(|store| store.wal = None);
+                self.fact(Fact::Impaired { member });
                 self.daemon_returns(member, self.now().plus(RESTART));
             }
             Fault::WalStoreFull { member, .. } => {
@@ -48,6 +49,8 @@ impl World {
                     p.upstream = p.upstream.or(is_first(p).then_some(member))
                 });
             }
+            Fault::RestoreToNewTimeline { member, bytes } => self.restore_to_new_timeline(member, bytes),
+            Fault::TearWal { flushed_bytes, .. } => self.tear_wal(flushed_bytes, until),
             Fault::RestorePrimary { bytes } => self.restore_primary(bytes),
             Fault::SlowReplay { member, .. } => self.at_postgres(member, |p| {
                 p.slow_replay = (p.process == Process::Up && p.in_recovery).then_some((p.lsn, until));
@@ -59,7 +62,7 @@ impl World {
     /// Requests the adoption, and repeats the request while the member fetches WAL, as `pgfo adopt` does.
     pub(super) fn adopt_with_loss(&mut self, at: MemberId, member: MemberId, repeats: u8) {
         self.asked(at, OperatorRequest::AdoptWithLoss { member, confirmed: false });
-        let waits = |view: &MemberView| view.members_ahead().next().is_some() || view.lacks_registered_logs();
+        let waits = |view: &MemberView| view.members_ahead().next().is_some() || view.must_register_logs();
         let is_under_way = repeats < ADOPTION_REPEATS || self.node(member).view().is_some_and(waits);
         if let Some(repeats) =
             repeats.checked_sub(1).filter(|_| is_under_way && !self.healed && self.writers().is_empty())
@@ -77,6 +80,15 @@ impl World {
         }
     }
 
+    fn restore_to_new_timeline(&mut self, id: MemberId, bytes: u64) {
+        let stopped = self.node(id).postgres.as_ref().filter(|p| !p.lives());
+        let Some((parent, at)) = stopped.and_then(|p| self.histories.get(p.branch).parent) else { return };
+        let first = self.histories.get(parent).parent.map_or(Lsn(0), |(_, at)| at);
+        let branch = self.histories.fork(parent, Lsn(at.0.saturating_sub(bytes)).max(first));
+        self.at_postgres(id, |p| (p.branch, p.signal) = (branch, true));
+        self.fact(Fact::Impaired { member: id });
+    }
+
     /// Kills the primary, and sets its data back by `bytes`. Its event log stays.
     fn restore_primary(&mut self, bytes: u64) {
         let leads = |id: &MemberId| {
@@ -88,7 +100,7 @@ impl World {
         let Some((view, p)) = self.node(id).view().zip(self.node(id).postgres.as_ref()) else { return };
         let first = self.histories.get(p.branch).parent.map_or(Lsn(0), |(_, at)| at);
         let (run, branch, had, lsn) = (p.run, p.branch, p.lsn, Lsn(p.lsn.0.saturating_sub(bytes)).max(first));
-        let is_recorded = view.quorum_commit.evidence.high_water.is_some_and(|known| known.lsn > lsn);
+        let is_recorded = view.durable_position().is_some_and(|known| known.lsn > lsn);
         // Q3: a WAL store that is ahead reveals the restore too, unless another fault keeps it out of the election.
         let spares_stores = |timed: &TimedFault| match timed.fault {
             Fault::KillHost { member, .. } => self.node(member).store.is_none(),
@@ -103,6 +115,7 @@ impl World {
         log.flushed = log.records.len();
         self.postgres_killed(id, run);
         self.at_postgres(id, |p| (p.lsn, p.signal) = (lsn, true));
+        self.fact(Fact::Impaired { member: id });
         self.fact(Fact::BackupRestored { branch, lsn, had, is_noticeable });
         self.queue_start(id, self.now().plus(Nanos::from_millis(1_000)));
     }
@@ -156,6 +169,7 @@ impl World {
         self.postgres_killed(id, run);
         self.at_postgres(id, |p| p.damage = None);
         self.at_postgres(id, |p| (p.lsn, p.torn, p.commits.setting) = (lsn, 0, SyncRule::Unmanaged));
+        self.fact(Fact::Impaired { member: id });
         self.fact(Fact::BackupRestored { branch, lsn, had, is_noticeable: recorded > Some(lsn) });
         self.queue_start(id, self.now().plus(Nanos::from_millis(1_000)));
     }

@@ -2,10 +2,10 @@
 //! replaced, and which data belongs to a history that the operator gave up.
 
 use super::MemberView;
-use crate::{BootNanos, Change, Nanos, Plant, planted};
+use crate::{BootNanos, Change, Nanos, Plant, Transition, planted};
 use pgfo_events::{
     Announcement, Answer, CandidacyKind, DataChange, Decision, Lsn, MemberId, MemberList, Message,
-    NoAdoption, Observation, ProbeReport, Term, Unelectable, Verdict,
+    NoAdoption, Observation, ProbeReport, Refusal, Term, Unelectable, Verdict,
 };
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +61,9 @@ impl MemberView {
             }
             Observation::RejoinReported(report) if report.has_rejoined() && self.needs_rejoin() => {
                 // The rest of the view must still see that the data needed the rejoin.
-                self.data.strayed |= self.adoption.changed.take().is_some();
+                if self.adoption.changed.take().is_some() {
+                    self.data.state.apply(Transition::Strayed);
+                }
             }
             _ => {}
         }
@@ -149,11 +151,11 @@ impl MemberView {
     /// O2: returns whether the local data was last confirmed on a history that the operator has replaced since.
     pub fn has_former_data(&self) -> bool {
         let replaced = |opened| self.winners.history.iter().any(|a| a.replaces_history() && a.term > opened);
-        self.data.lineage.is_some_and(|line| replaced(line.opened)) && !planted(Plant::FormerDataCounts)
+        self.lineage().is_some_and(|line| replaced(line.opened)) && !planted(Plant::FormerDataCounts)
     }
 
     /// O2, O3: returns whether the local data is known not to be on the cluster's history.
-    pub(super) fn has_other_data(&self) -> bool {
+    pub(crate) fn has_other_data(&self) -> bool {
         self.has_former_data() || self.adoption.changed.is_some()
     }
 
@@ -161,18 +163,18 @@ impl MemberView {
     /// replacement its data lies.
     pub fn keeps_its_data(&self) -> bool {
         let unknown =
-            self.data.lineage.is_none() && self.winners.history.iter().any(Announcement::replaces_history);
+            self.lineage().is_none() && self.winners.history.iter().any(Announcement::replaces_history);
         self.has_left(self.me()) || self.has_other_data() || unknown
     }
 
     /// O2: returns whether the former data could not stream from this winner, so that streaming proves a new base backup. A
     /// former timeline with the same number would stream without an error (E3).
     pub fn former_data_cannot_stream(&self, winner: &Announcement) -> bool {
-        let Some(line) = self.data.lineage.filter(|_| self.has_former_data()) else { return false };
+        let Some(line) = self.lineage().filter(|_| self.has_former_data()) else { return false };
         let other_system =
             self.winners.history.iter().any(|a| a.lineage == line && a.system_id != winner.system_id);
-        let own_promotion =
-            u32::from(self.data.strayed || self.leadership.promotion_ordered > Some(line.opened));
+        let own_promotion = u32::from(self.has_strayed() || self.promotion_ordered() > Some(line.opened))
+            .max(self.unannounced_count());
         other_system || line.timeline.0.saturating_add(own_promotion) < winner.lineage.timeline.0
     }
 
@@ -212,8 +214,7 @@ impl MemberView {
         }
         let answer = self.ready_to_lead()?;
         let other_system = self.system_id().is_some_and(|id| id != answer.system_id);
-        match (other_system || self.has_other_data() || self.data.foreign_history.is_some())
-            && !replace_history
+        match (other_system || self.has_other_data() || self.foreign_history().is_some()) && !replace_history
         {
             true => Err(NoAdoption::DataChanged),
             false => Ok(()),
@@ -290,14 +291,29 @@ impl MemberView {
 
     /// Returns whether this member cannot be elected because its log, or the logs of too many voters, are not registered (M1).
     pub fn logs_need_registering(&self) -> bool {
-        !self.registered() || !self.hears_registered_quorum()
+        !self.registered()
+            || !self.hears_registered_quorum()
+            || self.applies(Change::NewHistoryRegistersDamagedLogs) && self.has_forgotten_rosters()
+    }
+
+    /// E10: returns whether this member knows no roster, and some log has lost records. No ordinary adoption succeeds then.
+    pub(super) fn has_forgotten_rosters(&self) -> bool {
+        self.before_rosters() && self.no_member_remembers() == Err(Refusal::NotRegistered)
     }
 
     /// E17: returns whether all members are reachable, and too few of their logs are registered for any election.
     pub fn lacks_registered_logs(&self) -> bool {
+        !self.hears_registered_quorum() && self.must_register_logs()
+    }
+
+    /// E17: returns whether all members are reachable, and this member can be adopted only after new logs have been registered.
+    pub fn must_register_logs(&self) -> bool {
         let is_idle =
             |m: MemberId| self.has_left(m) || self.heartbeat(m).is_some_and(|h| h.lease_left.is_none());
-        !self.before_rosters() && !self.hears_registered_quorum() && self.settings.others().all(is_idle)
+        let is_own_new = self.applies(Change::NamedMemberRegistersOwnLog) && !self.registered();
+        !self.before_rosters()
+            && (is_own_new || !self.hears_registered_quorum())
+            && self.settings.others().all(is_idle)
     }
 
     /// E17: returns whether this member may register all logs because the operator has named it. A member that knows a newer
@@ -310,7 +326,7 @@ impl MemberView {
             })
         };
         self.applies(Change::NamedMemberRegistersAllLogs)
-            && self.lacks_registered_logs()
+            && self.must_register_logs()
             && self.may_replace_history().is_ok()
             && self.settings.others().all(agrees)
     }
