@@ -8,7 +8,9 @@ use crate::support;
 use pgfo_lab::testbed::{Builder, Cluster, Node, StopMode};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use support::rejoin::{ACCOUNTS, ACCOUNTS_DIGEST, assert_rewound, assert_same_accounts, assign};
+use support::rejoin::{
+    ACCOUNTS, ACCOUNTS_DIGEST, assert_rewound, assert_same_accounts, assign, rejoin, said,
+};
 use support::{finish, healthy, within};
 
 fn with_accounts(builder: Builder) -> Cluster {
@@ -39,6 +41,23 @@ fn fork_twice(cluster: &Cluster) -> &Node {
     primary
 }
 
+/// Promotes node3 manually and kills it. node2 then replaces node1 at a later position. Returns node2 and node3.
+fn fork_before_the_failover(cluster: &Cluster) -> (&Node, &Node) {
+    let [first, primary, loser] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+    // Both timelines begin in the same segment.
+    first.query("SELECT pg_switch_wal(); CREATE TABLE common ()").unwrap();
+    support::wait_received(cluster, first, loser);
+    loser.stop_daemon().unwrap();
+    loser.query("SELECT pg_promote()").unwrap();
+    loser.query(&assign(1, "loser")).unwrap();
+    loser.kill_node().unwrap();
+    first.query(&assign(2, "first")).unwrap();
+    support::wait_received(cluster, first, primary);
+    first.kill_postmaster().unwrap();
+    cluster.wait_primary(Some("node1"), within(30)).unwrap();
+    (primary, loser)
+}
+
 /// Recovery prefers the archive, which has the discarded WAL under the name of the primary's current segment.
 #[test]
 fn a_timeline_with_the_same_id_and_start_is_rewound_although_it_is_archived() {
@@ -47,7 +66,7 @@ fn a_timeline_with_the_same_id_and_start_is_rewound_although_it_is_archived() {
     let archive = dir.path().display();
     let cluster = with_accounts(support::quick_cluster().data(2).witness(1).setting(format!(
         "archive_mode = on\narchive_command = 'cp %p {archive}/$$ && mv {archive}/$$ {archive}/%f'\n\
-         restore_command = 'test ! -e no_archive && cp {archive}/%f %p'"
+         restore_command = 'test ! -e no_archive && test %p = pg_wal/RECOVERYXLOG -o ! -e no_probe && cp {archive}/%f %p'"
     )));
     let archive_all = |node: &Node| {
         let last = node.query_one("SELECT pg_walfile_name(pg_switch_wal())").unwrap();
@@ -61,7 +80,11 @@ fn a_timeline_with_the_same_id_and_start_is_rewound_although_it_is_archived() {
     old.stop_postgres(StopMode::Fast).unwrap();
     old.start_daemon().unwrap();
     await_notified_of(&cluster, old, primary);
+    // The archive fails while the rejoin examines it, and works again for the recovery.
+    let no_probe = old.data_directory().unwrap().join("no_probe");
+    fs::write(&no_probe, "").unwrap();
     assert_eq!(assert_rewound(&cluster, primary, old)["loss"]["tables"][0]["updated"], 1000);
+    fs::remove_file(no_probe).unwrap();
 
     // A restore to the latest timeline passes the shared ID, and reaches what the rewound member wrote as the next primary.
     support::expect(primary, "acknowledge", 0);
@@ -100,15 +123,7 @@ fn a_timeline_whose_id_the_primary_has_already_left_is_rewound() {
 #[test]
 fn a_timeline_with_the_same_id_and_an_earlier_start_is_rewound_after_an_interruption() {
     let cluster = with_accounts(support::quick_cluster().data(3));
-    let [first, primary, loser] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
-    loser.stop_daemon().unwrap();
-    loser.query("SELECT pg_promote()").unwrap();
-    loser.query(&assign(1, "loser")).unwrap();
-    loser.kill_node().unwrap();
-    first.query(&assign(2, "first")).unwrap();
-    support::wait_received(&cluster, first, primary);
-    first.kill_postmaster().unwrap();
-    cluster.wait_primary(Some("node1"), within(30)).unwrap();
+    let (primary, loser) = fork_before_the_failover(&cluster);
     loser.start_daemon().unwrap();
 
     let (holder, mut child) = begin_dry_run(&cluster, primary, loser);
@@ -123,4 +138,21 @@ fn a_timeline_with_the_same_id_and_an_earlier_start_is_rewound_after_an_interrup
     await_notified_of(&cluster, loser, primary);
     assert_rewound(&cluster, primary, loser);
     finish(&cluster);
+}
+
+/// The WAL no longer shows which blocks the member has changed.
+#[test]
+fn a_timeline_that_the_primarys_wal_has_overwritten_is_not_rewound() {
+    let cluster = with_accounts(support::quick_cluster().data(3));
+    let (primary, loser) = fork_before_the_failover(&cluster);
+    // A WAL receiver writes a segment from its start.
+    let wal = |node: &Node| node.data_directory().unwrap().join("pg_wal");
+    let names =
+        fs::read_dir(wal(loser)).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let name = names.filter(|name| name.starts_with("000000020")).min().unwrap();
+    fs::write(wal(loser).join(&name), fs::read(wal(primary).join(&name)).unwrap()).unwrap();
+    loser.start_daemon().unwrap();
+    await_notified_of(&cluster, loser, primary);
+    let (code, lines) = rejoin(loser, &["--dry-run"]);
+    assert!(code == 5 && said(&lines, "result")["why"].to_string().contains("overwritten"), "{lines:?}");
 }

@@ -4,10 +4,11 @@
 use super::controldata::ControlData;
 use super::copy;
 use super::error::{RejoinError, at};
-use super::histories::{self, file_name};
+use super::histories::{self, Stretch, file_name};
 use super::own::history_in;
 use super::plan::begins_at;
 use super::primary::{PART_BYTES, Primary};
+use super::timeline_identity::begins_alike;
 use super::tools::Tools;
 use crate::format::wal::PAGE_BYTES;
 use crate::{end_of_wal, local_history};
@@ -65,11 +66,17 @@ pub(super) fn is_past_fork(tools: &Tools, primary: &Primary<'_>, data: &Path) ->
         return Ok(false);
     }
     let theirs = primary.history(primary.position()?.0)?;
-    let fork = histories::fork(&history_in(data, timeline)?, &theirs);
-    let Some(fork) = fork.and_then(|fork| fork.at) else { return Ok(false) };
-    if control.replayed > begin {
-        return Ok(control.replayed > fork);
-    }
+    let Some(fork) = histories::fork(&history_in(data, timeline)?, &theirs) else { return Ok(false) };
     // The control file of a base backup does not show where the backup ended.
-    Ok(end_of_wal(data, begin).map_err(at("could not read the WAL in", data))? > Some(fork))
+    let end = match control.replayed > begin {
+        true => control.replayed,
+        false => end_of_wal(data, begin).map_err(at("could not read the WAL in", data))?.unwrap_or(begin),
+    };
+    if fork.at.is_some_and(|fork| end > fork) {
+        return Ok(true);
+    }
+    // The primary may have chosen the same timeline ID as the source, at the same position.
+    let last = Stretch { timeline: fork.line.timeline, from: fork.line.begin.max(begin), to: end };
+    let file = data.join("pg_wal").join(file_name(last.timeline, last.from, control.segment_bytes));
+    Ok(file.exists() && begins_alike(primary, &file, last, control.segment_bytes)? == Some(false))
 }

@@ -10,7 +10,7 @@ use super::histories::{self, History, file_name};
 use super::own::Own;
 use super::primary::Primary;
 use super::tools::Tools;
-use crate::format::wal::{LONG_HEADER_BYTES, PAGE_BYTES, PageHeader};
+use crate::format::wal::{LONG_HEADER_BYTES, PAGE_BYTES, PageHeader, SHORT_HEADER_BYTES};
 use crate::last_whole_record;
 use pgfo_events::{Announcement, Lsn, Timeline};
 use pgfo_system::control_file::ControlFile;
@@ -27,6 +27,9 @@ const MARK_FILE: &str = "pg_logical/pgfo.diverged";
 const INFO_AT: usize = 16;
 const RESOURCE_MANAGER_AT: usize = 17;
 const REDO_AT: usize = 26;
+/// The `xl_info` of the records with which a promotion can begin its timeline: `XLOG_CHECKPOINT_SHUTDOWN`, `XLOG_FPW_CHANGE`,
+/// `XLOG_END_OF_RECOVERY` and `XLOG_OVERWRITE_CONTRECORD`.
+const FIRST_RECORDS: [u8; 4] = [0x00, 0x80, 0x90, 0xD0];
 const SAME_NUMBER: &str = "another server wrote different WAL under the same timeline ID";
 
 /// The stored finding that the data has a diverged history.
@@ -214,6 +217,12 @@ fn contradiction(
     if shared(control.checkpoint()) && pages.lack_checkpoint(&control)? {
         return found(format!("its checkpoint at {} is not in the primary's WAL", control.checkpoint()));
     }
+    // A rewind would take the other server's WAL for this member's, and leave the member's own changes in place.
+    for line in own.history.iter().filter(|line| !shared(line.begin) && line.begin < end) {
+        if pages.lack_promotion(line.begin)? {
+            return found(format!("the WAL of its timeline {} was overwritten", line.timeline));
+        }
+    }
     let until = fork.map_or(end, |fork| fork.min(end));
     if pages.equal_before(until)? == Some(false) {
         return found(format!("its WAL before {until} differs from the primary's"));
@@ -284,6 +293,22 @@ impl Pages<'_> {
             }
         }
         Ok(self.equal_before(until)? == Some(true))
+    }
+
+    /// Returns whether the local record at `begin` is not that of a promotion which the primary never had.
+    fn lack_promotion(&self, Lsn(begin): Lsn) -> Result<bool, RejoinError> {
+        // The eight bytes from `xl_info` through the record's checksum are never split across pages.
+        let at = begin + INFO_AT as u64;
+        let start = at / PAGE_BYTES * PAGE_BYTES;
+        let header =
+            if start.is_multiple_of(self.segment_bytes) { LONG_HEADER_BYTES } else { SHORT_HEADER_BYTES };
+        let offset =
+            usize::try_from(at - start + if start >= begin { header } else { 0 }).unwrap_or_default();
+        let fields = |page: Vec<u8>| page.get(offset..)?.first_chunk::<8>().copied();
+        let Some(ours) = self.local(start)?.and_then(fields) else { return Ok(false) };
+        let [info, resource_manager, ..] = ours;
+        let is_promotion = resource_manager == 0 && FIRST_RECORDS.contains(&(info & 0xF0));
+        Ok(!is_promotion || self.of_primary(start)?.and_then(fields) == Some(ours))
     }
 
     /// Returns whether the WAL contains a different record at the control file's checkpoint location. If the primary has

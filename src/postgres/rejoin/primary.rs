@@ -3,7 +3,7 @@
 
 use super::error::{RejoinError, at};
 use super::histories::{self, History};
-use super::tools::Tools;
+use super::tools::{ANSWER_MAX, Tools};
 use super::{Job, names::Names};
 use crate::Link;
 use pgfo_events::{Lsn, SystemId, Timeline};
@@ -42,7 +42,12 @@ impl<'t> Primary<'t> {
     }
 
     pub(super) fn rows(&self, sql: &str) -> Result<Vec<Vec<Option<String>>>, RejoinError> {
-        self.tools.query(&self.link, sql).map_err(|why| {
+        self.rows_within(sql, ANSWER_MAX)
+    }
+
+    fn rows_within(&self, sql: &str, time: Duration) -> Result<Vec<Vec<Option<String>>>, RejoinError> {
+        let rows = self.tools.wait(async { self.link.rows(sql, tokio::time::Instant::now() + time).await });
+        rows.map_err(|why| {
             let remedy = if why.is_denied() {
                 "; see /usr/share/doc/pgfo/privileges.md for the required privileges"
             } else {
@@ -170,7 +175,7 @@ impl<'t> Primary<'t> {
     /// Runs a checkpoint. After a promotion, the control file shows the previous timeline until the next checkpoint.
     pub(super) fn checkpoint(&self) -> Result<(), RejoinError> {
         if self.value(MAY_CHECKPOINT)? == "t" {
-            return self.rows("CHECKPOINT").map(drop);
+            return self.rows_within("CHECKPOINT", CHECKPOINT_WAIT_MAX).map(drop);
         }
         // PostgreSQL 14 has no such privilege. The primary's daemon runs a checkpoint after the promotion.
         let until = Instant::now() + CHECKPOINT_WAIT_MAX;

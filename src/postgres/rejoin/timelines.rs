@@ -6,7 +6,7 @@ use super::archive::{Archive, PROBE};
 use super::controldata::ControlData;
 use super::error::{RejoinError, at};
 use super::histories::{self, Stretch};
-use super::plan::{FRESH, begins_at};
+use super::plan::{FRESH, begins_at, missing};
 use super::primary::Primary;
 use super::timeline_identity::begins_alike;
 use super::tools::Tools;
@@ -29,7 +29,7 @@ pub(super) fn adopt_those_of_primary(
     job: &Job,
     primary: &Primary<'_>,
 ) -> Result<(), RejoinError> {
-    let (data, (newest, now)) = (&job.data_dir, primary.position()?);
+    let (data, (newest, _)) = (&job.data_dir, primary.position()?);
     let archive = Archive::find(tools, data, &job.state_dir)?;
     let first = first_timeline(tools, data)?;
     // PostgreSQL counts upward from the data's timeline, and stops at the first ID without a history file.
@@ -51,14 +51,31 @@ pub(super) fn adopt_those_of_primary(
         }
         copy::remove_file(&path).map_err(at("could not remove", &path))?;
     }
-    let Some(archive) = archive else { return Ok(()) };
+    limit_archive(tools, job, primary)
+}
+
+/// Limits the archive to the primary's timelines. Another server may have archived WAL under one of their IDs, and recovery prefers
+/// the archive to `pg_wal`, so rewound data could replay the WAL that was just undone.
+pub(super) fn limit_archive(tools: &Tools, job: &Job, primary: &Primary<'_>) -> Result<(), RejoinError> {
+    let data = &job.data_dir;
+    let Some(archive) = Archive::find(tools, data, &job.state_dir)? else { return Ok(()) };
+    let ((newest, now), first) = (primary.position()?, first_timeline(tools, data)?);
+    let segment_bytes = ControlData::read(tools, data)?.segment_bytes;
     let history = primary.history(newest)?;
     let mut lines: Vec<_> = history.iter().map(|line| line.timeline).collect();
-    // Recovery prefers the archive to `pg_wal`, so it would replay the WAL that a rewind has just undone.
     let begin = begins_at(data).unwrap_or(now);
     for stretch in histories::past(&history, Lsn(0), now) {
         let is_replayed = stretch.timeline >= first || stretch.to > begin;
-        if stretch.timeline.0 > 1 && is_replayed && is_foreign(tools, job, primary, &archive, stretch)? {
+        // The archive may be unreachable now, so a timeline that was copied from its start is excluded without a comparison.
+        let is_copied = stretch.from > begin
+            && data
+                .join("pg_wal")
+                .join(histories::file_name(stretch.timeline, stretch.from, segment_bytes))
+                .exists()
+            && missing(primary, &history, stretch.from, now, segment_bytes)?.is_none();
+        if is_copied
+            || stretch.timeline.0 > 1 && is_replayed && is_foreign(tools, job, primary, &archive, stretch)?
+        {
             lines.retain(|timeline| *timeline != stretch.timeline);
         }
     }

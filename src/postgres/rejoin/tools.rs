@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// How long a program may make no progress. A base backup first waits for a checkpoint on its source.
 pub(super) const STALL_MAX: Duration = Duration::from_nanos(pgfo_events::rejoin::STUCK_AFTER.0);
 /// Timeout for one connection attempt or query.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// Whether so few ordinary connections are left that clients may take them before a program has started.
 const NEARLY_FULL: &str = "SELECT count(*) + 5 + current_setting('superuser_reserved_connections')::int \
  + coalesce(current_setting('reserved_connections', true)::int, 0) > current_setting('max_connections')::int \

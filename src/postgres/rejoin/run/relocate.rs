@@ -8,7 +8,7 @@ use crate::rejoin::error::{RejoinError, at};
 use crate::rejoin::plan::{self, begins_at};
 use crate::rejoin::room::Room;
 use crate::rejoin::state::State;
-use crate::rejoin::{copy, logs};
+use crate::rejoin::{copy, logs, timelines};
 use pgfo_events::rejoin::{Method, Step};
 use std::path::Path;
 
@@ -68,6 +68,10 @@ impl Run<'_> {
         room.take_over_missing(&from)?;
         Room::relocate(&from, data)?;
         logs::put_back(room)?;
+        if method == Method::Rewind {
+            // PostgreSQL may start as soon as the state is gone.
+            timelines::limit_archive(self.tools, self.job, &self.primary)?;
+        }
         State::forget(&self.job.state_dir)?;
         for left in [room.new_data(), room.work(), room.before()] {
             copy::remove(&left).map_err(at("could not remove", &left))?;
