@@ -3,7 +3,7 @@
 use crate::core_view::decided;
 use crate::member_support;
 
-use member_support::quorum::{at, state};
+use member_support::quorum::{Folds, at, state};
 use member_support::{A, B, C, Member, announcement, answer, leads, lineage, process};
 use pgfo_core::{MemberView, Nanos, Urgency, urgency};
 use pgfo_events::loss::{
@@ -374,4 +374,64 @@ fn a_fork_before_the_proven_position_is_a_loss_also_after_the_next_election() {
         assert_eq!(b.view.is_lossless_fork(Lsn(500)), !is_short);
         assert_eq!(protection(&mut b, found), is_short.then_some(Protection::ShortFork));
     }
+}
+
+/// Returns a commit of this moment on a timeline that begins at `begin`.
+fn on_timeline(member: &Member, timeline: u32, begin: u64) -> Divergence {
+    Divergence { timeline: Timeline(timeline), timeline_begin: Lsn(begin), ..small(member) }
+}
+
+fn learns_fork(member: &mut Member, timeline: u32) {
+    let forked = Some((lineage(1, 1), Lsn(400)));
+    member.view.decides(Decision::AnnouncementAdopted(Announcement {
+        forked,
+        ..announcement(2, C, lineage(2, timeline))
+    }));
+}
+
+fn allows(member: &Member, found: Divergence) -> bool {
+    member.view.discard_verdict(&found, LIMIT) == DiscardVerdict::Allowed
+}
+
+#[test]
+fn a_timeline_may_begin_after_its_announced_fork_only_if_another_can_lie_in_between() {
+    let is_elected = |timeline, begin| {
+        let mut b = standby();
+        learns_fork(&mut b, timeline);
+        b.view.decides(Decision::LineageConfirmed(lineage(2, timeline)));
+        allows(&b, Divergence { commit_times: None, ..on_timeline(&b, timeline, begin) })
+    };
+    assert!(is_elected(2, 400) && is_elected(3, 448));
+    assert!(!is_elected(2, 448) && !is_elected(3, 392));
+}
+
+#[test]
+fn a_stream_counts_until_its_postmaster_exits() {
+    for (started, is_elected) in [(5, true), (6, false)] {
+        let mut b = standby();
+        b.probe_own(Answer { streaming: true, receiver: true, ..answer(true, 5) });
+        b.now = b.now.plus_nanos(60 * member_support::SECOND);
+        b.start(LogFound::Intact);
+        b.probe_own(Answer { streaming: false, receiver: false, ..answer(true, started) });
+        assert_eq!(allows(&b, small(&b)), is_elected);
+    }
+}
+
+#[test]
+fn the_wal_that_a_rewind_has_copied_may_be_discarded_but_no_later_commit() {
+    let mut a = leads();
+    learns_fork(&mut a, 2);
+    let at = |seconds| WallNanos(seconds * SECOND);
+    let copied = on_timeline(&a, 2, 400);
+    let commit = |seconds| Divergence { commit_times: Some((at(seconds), at(seconds))), ..copied };
+    assert!(!allows(&a, copied));
+    a.view.decides(Decision::DiscardJudged { run: RunId(7), verdict: DiscardVerdict::Allowed });
+    fold_at(&mut a.view, at(9_000), Observation::LogRecovered);
+    fold_at(
+        &mut a.view,
+        at(9_001),
+        Observation::AutomaticRejoinCompleted { term: Term(2), succeeded: false },
+    );
+    fold_at(&mut a.view, at(9_100), Observation::LogRecovered);
+    assert!(allows(&a, commit(9_000)) && !allows(&a, commit(9_050)));
 }
