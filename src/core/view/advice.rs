@@ -65,10 +65,16 @@ impl MemberView {
         let has_no_proof = is_unproven || ends_pause || lacks_logs || replaces_history || !is_sound;
         Some(Adoptable {
             member,
-            may_lose_commits: self.is_quorum_mode() && has_no_proof,
+            may_lose_commits: self.is_quorum_mode_on(member) && has_no_proof,
             ends_pause,
             replaces_history,
         })
+    }
+
+    /// Returns whether this member or `member` expects quorum commit. Without a synchronous state, each goes by its own configuration.
+    pub fn is_quorum_mode_on(&self, member: MemberId) -> bool {
+        let is_configured = self.sync_standing_of(member).is_some_and(|it| it.policy.is_quorum());
+        self.is_quorum_mode() || self.quorum_commit.state.is_none() && is_configured
     }
 
     fn obstacle_of(&self, member: MemberId) -> Option<Unelectable> {

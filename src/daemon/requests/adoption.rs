@@ -83,7 +83,8 @@ pub(super) async fn adopt(
             format!("run `pgfo status` on {name} for the cause and the remedy"),
         ));
     }
-    let is_quorum_mode = view.sync_state().is_some() || view.is_quorum_mode() && view.lacks_registered_logs();
+    let registers = view.lacks_registered_logs() || !view.before_rosters() && !view.has_joined(member);
+    let is_quorum_mode = view.sync_state().is_some() || view.is_quorum_mode_on(member) && registers;
     let overrides = is_quorum_mode && asked.accepts_data_loss;
     if is_quorum_mode && !overrides {
         adoption_loss::require_lossless(member, calls).await?;

@@ -14,6 +14,8 @@ pub(super) fn invariant() -> Invariant {
             Decision::CandidacyOpened { term, kind: CandidacyKind::Failover, .. } => {
                 candidacies.insert((*member, *term));
             }
+            // A member that has lost its log may use a term again.
+            Decision::CandidacyOpened { term, .. } => _ = candidacies.remove(&(*member, *term)),
             Decision::VoteGranted { candidate, ask, verdict, .. } => {
                 // The same vote may be repeated after the winner is known.
                 let repeated = votes.insert(*member, (*candidate, **ask)) == Some((*candidate, **ask));
