@@ -323,7 +323,8 @@ impl Candidate {
             Decision::CandidacyWithheld { why, .. } => {
                 self.tries.withheld = Some(*why);
                 // A PostgreSQL instance that is starting may be the one that the other members wait for (E5).
-                let starts = matches!(why, Unelectable::PostgresDown | Unelectable::Unsettled);
+                let starts = matches!(why, Unelectable::PostgresDown | Unelectable::Unsettled)
+                    || *why == Unelectable::Diverged && view.unannounced_count() > 0;
                 // Under heavy load, the next probe may show that the lag was only the age of the last one.
                 let lags = matches!(why, Unelectable::Lagging { .. });
                 let retries = if starts || lags { 0 } else { WITHHELD_RETRIES };
@@ -528,7 +529,7 @@ fn meets_unknown_line(why: &NoElection) -> bool {
 /// may stream that WAL.
 fn meets_wal_to_stream(view: &MemberView, why: &NoElection) -> bool {
     let NoElection::TooFewVotes { refused, .. } = why else { return false };
-    let own = view.data.lineage;
+    let own = view.lineage();
     refused.iter().any(|(_, why)| match why {
         Refusal::PositionBehind { own: theirs, electable } => Some(theirs.lineage) == own && !electable,
         _ => false,

@@ -86,7 +86,7 @@ impl Promoter {
     /// E9: returns whether this winner is the running primary that recorded the state in an earlier term.
     fn continues(&self, state: &SyncState, term: Term) -> bool {
         let view = &self.view;
-        let is_running = view.is_writable() && view.leadership.promotion_ordered != Some(term);
+        let is_running = view.is_writable() && view.promotion_ordered() != Some(term);
         is_running && view.primary() == Some(view.me()) && state.primary == view.me()
     }
 
@@ -116,16 +116,20 @@ impl Promoter {
         if view.unreplayed_claim(term).is_some() {
             return None;
         }
-        let floor =
-            view.quorum_commit.evidence.proven.filter(|(proven, _)| *proven == term).map(|(_, own)| own);
+        let floor = view.proven_in(term);
         let is_lossless =
             floor.is_some() || view.has_all_commits_as_primary() && view.binding_sync_state().is_some();
-        let rule = if is_blocked && floor.is_some() { SyncRule::Blocked } else { SyncRule::ALONE };
+        // E16: an unannounced timeline may have shown commits, so this member stays needed. Its fork remains the floor.
+        let earlier_fork = view.fork_before(term);
+        let rule = if is_blocked && floor.is_some() && earlier_fork.is_none() {
+            SyncRule::Blocked
+        } else {
+            SyncRule::ALONE
+        };
         // O4: the lost voters may have known a newer state.
         let is_current = state.version.term > view.takeover_term();
         let lossless_since = if is_lossless && is_current { view.lossless_since(state) } else { term };
-        // E16: an unannounced timeline may have shown commits, so this member stays needed. Its fork remains the floor.
-        let floor = floor.or(view.unannounced_proof().map(|(_, fork)| fork));
+        let floor = floor.or(earlier_fork);
         Some(self.propose(term, SyncState { rule, floor, lossless_since, ..(**state).clone() }))
     }
 

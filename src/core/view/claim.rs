@@ -2,7 +2,7 @@
 //! votes, how far its replay is known to have come, and damage in its WAL.
 
 use super::MemberView;
-use crate::{Change, Plant, planted};
+use crate::{Change, Plant, Transition, planted};
 use pgfo_events::{
     CandidacyKind, Decision, Event, FollowOutcome, FreezeOutcome, Lsn, Observation, Position, ProbeReport,
     PromotionOutcome, ReplayOutcome, Term,
@@ -46,7 +46,7 @@ impl MemberView {
     /// Returns the position that the winner of this term still has to reach before it may be promoted.
     pub(crate) fn unreplayed_claim(&self, term: Term) -> Option<Lsn> {
         let (claimed, answer) = self.claimed_in(term).zip(self.answer())?;
-        let is_pending = answer.in_recovery && self.leadership.promotion_ordered != Some(term);
+        let is_pending = answer.in_recovery && self.promotion_ordered() != Some(term);
         (is_pending && self.data.claim.replayed.max(answer.replayed) < Some(claimed)).then_some(claimed)
     }
 
@@ -55,7 +55,7 @@ impl MemberView {
         fork > Lsn(0) && self.claimed_in(term).is_some_and(|claimed| fork < claimed)
     }
 
-    fn claimed_in(&self, term: Term) -> Option<Lsn> {
+    pub(crate) fn claimed_in(&self, term: Term) -> Option<Lsn> {
         let (asked_in, lsn) = self.data.claim.asked?;
         // This check would also hide the other two bugs.
         let is_disabled =
@@ -81,7 +81,8 @@ impl MemberView {
 
     /// Returns the end of the local WAL, if replay has stopped before it. The standby may have confirmed commits up to there.
     pub fn damaged_until(&self) -> Option<Position> {
-        self.data.claim.damaged_until
+        let Claim { damaged_at, damaged_until, .. } = self.data.claim;
+        damaged_until.filter(|end| !damaged_at.is_some_and(|at| self.is_torn_end(at, *end)))
     }
 
     /// Folds a record that the rest of the view has folded already.
@@ -140,7 +141,7 @@ impl MemberView {
                 if let FreezeOutcome::Damaged { replayed, end, .. } = *outcome {
                     claim.damaged_at = Some(replayed);
                     let end = self.frozen_position(*term).map(|at| Position { lsn: end, ..at });
-                    self.data.claim.damaged_until = self.damaged_until().max(end);
+                    self.data.claim.damaged_until = self.data.claim.damaged_until.max(end);
                 }
             }
             Observation::ReplayCompleted { term, outcome } => {
@@ -156,9 +157,7 @@ impl MemberView {
                 term,
                 outcome: PromotionOutcome::Promoted { switched_at, .. },
                 ..
-            } => {
-                self.data.strayed |= self.forked_short(*term, *switched_at);
-            }
+            } if self.forked_short(*term, *switched_at) => self.data.state.apply(Transition::Strayed),
             _ => {}
         }
     }

@@ -7,7 +7,9 @@ use crate::{BootNanos, Change, Plant, Revision, planted};
 use pgfo_events::loss::{
     Count, DiscardVerdict, Divergence, Interval, LOSSES_MAX, Limit, LostCommits, Protection, UNKNOWN_FORK,
 };
-use pgfo_events::{Announcement, Decision, Event, Lsn, Message, Observation, OperatorRequest, Record};
+use pgfo_events::{
+    Announcement, Decision, Event, Lineage, Lsn, Message, Observation, OperatorRequest, Record,
+};
 use pgfo_replay::{Nanos, WallNanos};
 
 /// A standby that was seen streaming may receive WAL for this many heartbeats before the next probe shows that it stopped.
@@ -38,14 +40,11 @@ impl MemberView {
         if self.keeps_its_data() {
             return Some(Protection::FormerMember);
         }
-        // Timeline numbers collide (E3), so the timeline must also begin where its winner announced. A winner that could not
-        // read its history file announced position 0.
-        let begins_elsewhere = |winner: &Announcement| {
-            Some(winner.lineage) == self.data.lineage
-                && winner.forked.is_some_and(|(_, at)| at != Lsn(0) && at != found.timeline_begin)
-        };
-        if self.data.lineage.map(|line| line.timeline) != Some(found.timeline)
-            || self.winners.history.iter().any(begins_elsewhere)
+        let mut lines = self.winners.history.iter().map(|winner| winner.lineage).chain(self.lineage());
+        let is_announced = lines.any(|line| self.may_be_on(line) && self.is_timeline_of(line, found));
+        if !is_announced
+            && !self.has_streamed(found.timeline)
+            && !self.may_have_opened(found.timeline, found.timeline_begin)
         {
             return Some(Protection::UnelectedTimeline(found.timeline));
         }
@@ -53,8 +52,23 @@ impl MemberView {
         let (first_commit, last_commit) = found.commit_times?;
         let is_on_waking = self.was_written_on_waking(Interval { from: first_commit, to: last_commit });
         let is_leased = self.data.elected_until.is_some_and(|until| last_commit <= until);
-        let elected = !self.data.strayed && is_on_waking.unwrap_or(is_leased);
+        let elected = !self.has_strayed() && is_on_waking.unwrap_or(is_leased);
         (!elected).then_some(Protection::UnelectedCommits)
+    }
+
+    /// Timeline numbers collide (E3), so the timeline must also begin where its winner announced. A winner that could not read its
+    /// history file announced position 0.
+    fn is_timeline_of(&self, own: Lineage, found: &Divergence) -> bool {
+        if own.timeline != found.timeline {
+            return false;
+        }
+        let mut forks = self.winners.history.iter().filter(|it| it.lineage == own).filter_map(|it| it.forked);
+        forks.all(|(parent, at)| {
+            // E16: an announcement omits the winner's unannounced timelines, each of which took a number.
+            let may_begin_later = self.applies(Change::TimelineMayBeginAfterFork)
+                && own.timeline.0.saturating_sub(parent.timeline.0) > 1;
+            at == Lsn(0) || at == found.timeline_begin || may_begin_later && at < found.timeline_begin
+        })
     }
 
     /// Returns the reason if the WAL is not known to be within the limit.
@@ -81,6 +95,10 @@ impl MemberView {
     pub(super) fn fold_losses(&mut self, record: &Record) {
         if !self.applies(Change::LossesAreTracked) {
             return;
+        }
+        if self.applies(Change::ReceivedWalIsElected) && self.fold_received_wal(&record.event) {
+            self.data.elected_until =
+                self.data.elected_until.max(Some(later(record.wall, self.unflushed_max())));
         }
         match &record.event {
             Event::Observed(Observation::HeartbeatDue { .. }) => self.extend_elected(record.wall),
@@ -150,7 +168,7 @@ impl MemberView {
     fn extend_elected(&mut self, now: WallNanos) {
         let streams = || {
             self.answer().is_some_and(|answer| answer.streaming)
-                && self.data.lineage == self.announced().map(|winner| winner.lineage)
+                && self.lineage() == self.announced().map(|winner| winner.lineage)
         };
         if self.lease_is_valid() || self.hands_off() {
             self.data.elected_until = Some(later(now, self.elected_margin()));

@@ -44,7 +44,7 @@ fn streams(world: &World, member: MemberId, view: &MemberView) -> bool {
     // created that timeline (E3).
     let timeline = world.histories.get(own.branch).timeline;
     let opened = |a: &Announcement| a.lineage.timeline == timeline && view.sender() == Some(a.primary);
-    let newer = view.data.lineage.is_some_and(|mine| mine.timeline < timeline);
+    let newer = view.lineage().is_some_and(|mine| mine.timeline < timeline);
     let reported = !newer || view.winners.history.iter().any(opened);
     // The data of a stopped instance may have been replaced since its daemon last saw it.
     writes
