@@ -3,6 +3,7 @@
 
 use super::fact::Fact;
 use super::fault::Moment;
+use super::node::Node;
 use super::postgres::{Fit, Postgres};
 use super::world::World;
 use pgfo_core::Nanos;
@@ -42,7 +43,9 @@ impl World {
     /// Returns whether another standby has this member as its upstream. PostgreSQL would let that standby continue from its
     /// current data, whichever branch it is on (E3).
     pub(super) fn is_upstream(&self, id: MemberId) -> bool {
-        let mut others = self.nodes.iter().filter(|n| n.id != id).filter_map(|n| n.postgres.as_ref());
+        let returns = |n: &&Node| n.powered || self.scenario.stays_down != Some(n.id);
+        let mut others =
+            self.nodes.iter().filter(|n| n.id != id).filter(returns).filter_map(|n| n.postgres.as_ref());
         others.any(|p| !p.held && p.in_recovery && p.upstream == Some(id))
     }
 
