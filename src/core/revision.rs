@@ -298,4 +298,6 @@ changes! {
     RejoinIsRepeatedSooner = 18,
     /// Q5: a hole that a power cut left in a primary's unflushed WAL is the end of that WAL.
     TornEndIsNoDamage = 18,
+    /// Q13: a member that can confirm commits after its rejoin counts when a candidate skips the newest timeline.
+    RejoiningMemberAllowsSkip = 18,
 }

@@ -12,6 +12,8 @@ use pgfo_events::{Actor, FreezeOutcome, Lsn, MemberId, Observation, ReplayOutcom
 
 /// The unflushed WAL of which a part survives a power cut.
 const UNFLUSHED_BYTES: u64 = 16_384;
+/// A real daemon flushes every record within this time. Only a flushed record can reveal a faulty disk.
+const LOG_UNFLUSHED_MAX: Nanos = Nanos::from_millis(2_000);
 
 /// A damaged record in a standby's WAL.
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +77,16 @@ impl World {
 
     pub(super) fn tear_wal(&mut self, flushed_bytes: u64, until: SimNanos) {
         let [id] = self.writers()[..] else { return };
+        let now = self.node(id).boot(self.now());
+        let log = &mut self.node_mut(id).log;
+        let recent = log
+            .records
+            .iter()
+            .skip(log.flushed)
+            .position(|it| it.cause.is_none() && now.nanos_since(it.boot) < LOG_UNFLUSHED_MAX.0);
+        if flushed_bytes > 0 {
+            log.flushed += recent.unwrap_or(0);
+        }
         self.kill_host(id, until);
         self.at_postgres(id, |p| {
             p.damage = Some(Damage { at: Lsn(p.lsn.0.saturating_sub(flushed_bytes)), is_reached: true });

@@ -4,8 +4,8 @@ use crate::replay_support::{Cluster, NODE2, args, promoted, replay_json, write_a
 use bincode::Options as _;
 use pgfo_core::Nanos;
 use pgfo_events::{
-    Actor, ArchiveAction, ClientAccess, HeartbeatExtensions, HookEnd, HookRun, Lsn, MemberId, Observation,
-    Reach, ReachCheck, Timeline,
+    Actor, ArchiveAction, ClientAccess, HeartbeatExtensions, HistoryCheck, HistoryFork, HookEnd, HookRun,
+    Lineage, Lsn, MemberId, Observation, Position, Reach, ReachCheck, Term, Timeline,
 };
 use pgfo_host::exit::Exit;
 use pgfo_postgres::ArchiveGap;
@@ -109,4 +109,13 @@ fn archive_actions_keep_their_stored_form() {
         assert_eq!(bincode::options().serialize(&observation).unwrap(), stored);
         assert_eq!(bincode::options().deserialize::<Observation>(stored).unwrap(), observation);
     }
+}
+
+#[test]
+fn the_fork_from_a_history_file_keeps_its_stored_form() {
+    let left = Position { lineage: Lineage { opened: Term(7), timeline: Timeline(2) }, lsn: Lsn(96) };
+    let check = HistoryCheck::Forked(HistoryFork { postmaster_started: 5, timeline: Timeline(3), left });
+    let stored = [4, 10, 3, 7, 2, 96];
+    assert_eq!(bincode::options().serialize(&check).unwrap(), stored);
+    assert_eq!(bincode::options().deserialize::<HistoryCheck>(&stored).unwrap(), check);
 }

@@ -409,6 +409,7 @@ fn a_timeline_may_begin_after_its_announced_fork_only_if_another_can_lie_in_betw
 fn a_stream_counts_until_its_postmaster_exits() {
     for (started, is_elected) in [(5, true), (6, false)] {
         let mut b = standby();
+        b.view.decides(Decision::LineageConfirmed(lineage(1, 1)));
         b.probe_own(Answer { streaming: true, receiver: true, ..answer(true, 5) });
         b.now = b.now.plus_nanos(60 * member_support::SECOND);
         b.start(LogFound::Intact);

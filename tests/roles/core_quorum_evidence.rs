@@ -364,5 +364,5 @@ fn a_hole_is_damage_while_a_standby_may_have_the_wal() {
     };
     assert_eq!(beside(any(1, &[B]), None), 0x900);
     assert_eq!(beside(any(1, &[B]), Some(0x280)), 0x280);
-    assert_eq!(beside(ALONE, Some(0x288)), 0x900);
+    assert_eq!(beside(any(1, &[B]), Some(0x288)), 0x900);
 }

@@ -61,7 +61,7 @@ impl Evidence<'_> {
     }
 
     /// Q13: returns whether a proven candidate asks to be elected without the newest timeline. The members on that timeline need
-    /// a rebuild afterwards, so the candidate does that only if none of them could serve instead.
+    /// a rewind afterwards, so the candidate does that only if none of them could serve instead.
     pub fn skips_timeline(&self, me: MemberId, own: Position) -> bool {
         let failed_in = self.copy(me).merit.failed_in;
         let runs_on_newer = self.placed(me).any(|(copy, at)| {

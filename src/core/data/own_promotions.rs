@@ -14,10 +14,12 @@ impl MemberView {
         let Origin::OwnPromotions { base: lineage } = self.origin() else { return None };
         let term = self.promotion_ordered()?;
         let answer = self.answer().filter(|a| a.in_recovery && a.waits_for_wal && !a.receiver)?;
-        // A later winner ends the tenure without a release, but the order cannot reach another postmaster (E8).
-        let is_restarted =
-            self.data.state.unannounced.is_some_and(|own| own.postmaster != answer.postmaster_started);
-        let is_void = self.leadership.tenure.is_none() && (self.voting.released >= term || is_restarted);
+        // A later winner ends the tenure before any fence, but the order cannot reach another postmaster (E8).
+        let is_fenced = match self.data.state.unannounced {
+            Some(own) => self.voting.released == term || own.postmaster != answer.postmaster_started,
+            None => self.voting.released >= term,
+        };
+        let is_void = self.leadership.tenure.is_none() && is_fenced;
         let is_unchanged = answer.timeline == Some(lineage.timeline)
             && lineage.opened < term
             && self.system_id() == Some(answer.system_id)
@@ -73,6 +75,17 @@ impl MemberView {
         self.data.state.unannounced?;
         let (seen, base) = self.answer()?.timeline.zip(self.lineage())?;
         (seen > base.timeline).then_some(seen)
+    }
+
+    /// Returns whether an instance without a lease is that of a winner, and shows no sign of a promotion or a start by hand.
+    pub(crate) fn is_interrupted_winner(&self) -> bool {
+        if !self.is_writable() {
+            return self.applies(Change::OwnPromotionsAreTracked) && self.leadership.tenure.is_some();
+        }
+        let is_ordered =
+            self.data.state.unannounced.is_some_and(|own| own.postmaster == self.local.last_started);
+        self.unannounced_timeline().is_some()
+            && (is_ordered || self.leadership.tenure == self.promotion_ordered())
     }
 
     /// Returns how many timelines the unannounced promotions may have opened.

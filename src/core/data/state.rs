@@ -59,7 +59,7 @@ pub(crate) struct Stream {
     pub(super) timeline: Timeline,
 }
 
-/// The WAL that this member wrote as the primary, with quorum commit.
+/// The WAL that this member wrote as the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Written {
     /// The last position that was seen to be flushed. It may lie within a record.

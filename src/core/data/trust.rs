@@ -2,7 +2,7 @@
 
 use super::state::Transition;
 use crate::{BootNanos, Change, MemberView, Plant, planted};
-use pgfo_events::{Answer, Lsn, Position, Term};
+use pgfo_events::{Announcement, Answer, Lsn, Position, Term};
 
 /// PostgreSQL flushes each segment before it begins the next one, so at most one segment of the default size counts as unflushed.
 const UNFLUSHED_BYTES_MAX: u64 = 16 * 1024 * 1024;
@@ -57,8 +57,18 @@ impl MemberView {
         }
     }
 
+    /// Folds this member's announcement. A promotion flushes the WAL before its fork.
+    pub(crate) fn see_own_announcement(&mut self, winner: &Announcement) {
+        self.data.state.apply(Transition::Announced(winner.lineage));
+        if self.applies(Change::TornEndIsNoDamage) && winner.lineage.opened == winner.term {
+            let lsn = winner.fork().map_or(Lsn(0), |(_, at)| at);
+            self.data.state.apply(Transition::Flushed(Position { lineage: winner.lineage, lsn }));
+        }
+    }
+
     /// Returns whether the WAL from `hole` to `end` is what a power cut left of this former primary's unflushed writes. Those have
-    /// no acknowledged commit. A primary sends only flushed WAL, so a copy that goes further shows damage instead.
+    /// no acknowledged commit. A primary sends only flushed WAL, so a copy that goes further shows damage instead. The election
+    /// compares the members that are not listed (Q3).
     pub(crate) fn is_torn_end(&self, hole: Lsn, end: Position) -> bool {
         let Some((written, state)) = self.data.state.written.zip(self.binding_sync_state()) else {
             return false;
@@ -66,14 +76,12 @@ impl MemberView {
         let was_unflushed = written.flushed.lineage == end.lineage
             && (written.flushed.lsn <= hole || planted(Plant::FlushedDamageIsEnd))
             && end.lsn.bytes_since(hole) <= UNFLUSHED_BYTES_MAX;
-        let has_no_more = |member| match self.heard_position(member, end.lineage) {
-            Some(copy) => copy.lsn <= hole,
-            None => !state.rule.standbys().contains(&member),
-        };
+        let has_no_more =
+            |member| self.heard_position(member, end.lineage).is_some_and(|copy| copy.lsn <= hole);
         written.may_be_torn
             && was_unflushed
             && state.primary == self.me()
-            && self.settings.others().all(has_no_more)
+            && state.rule.standbys().iter().copied().all(has_no_more)
     }
 
     /// Q3: returns the position with which this member was proven in a term.

@@ -6,7 +6,7 @@ use crate::choice::{Attempt, Evidence, History, WalCopy};
 use crate::{Change, Plant, planted};
 use alloc::collections::BTreeMap;
 use pgfo_events::prelude::*;
-use pgfo_events::{MemberId, Position, SyncState, Term, Unelectable};
+use pgfo_events::{MemberId, Position, SyncObstacle, SyncState, Term, Unelectable};
 
 type Answers = BTreeMap<MemberId, FreezeAnswer>;
 
@@ -108,7 +108,14 @@ impl Promoter {
             view.reaches(member) && may_respond && !view.disregards(member) && !self.has_reported(member)
         };
         let can_confirm = |member: &MemberId| {
-            let has_wal = view.sync_standing_of(*member).is_some_and(|it| it.obstacle.is_none());
+            let has_wal = view.sync_standing_of(*member).is_some_and(|it| match it.obstacle {
+                None => true,
+                // Only a primary can end these obstacles.
+                Some(SyncObstacle::Diverged | SyncObstacle::MayHaveGoneBack) => {
+                    view.applies(Change::RejoiningMemberAllowsSkip)
+                }
+                Some(_) => false,
+            });
             view.votes(*member) && view.primary() != Some(*member) && has_wal
         };
         Attempt {

@@ -85,6 +85,11 @@ impl MemberView {
         damaged_until.filter(|end| !damaged_at.is_some_and(|at| self.is_torn_end(at, *end)))
     }
 
+    /// Returns whether a fetch up to this position only replaces local WAL that cannot be replayed.
+    pub(super) fn is_repair(&self, until: Lsn) -> bool {
+        self.data.claim.damaged_until.is_some_and(|end| until <= end.lsn)
+    }
+
     /// Folds a record that the rest of the view has folded already.
     pub(super) fn fold_claim(&mut self, event: &Event) {
         if !self.applies(Change::WinnerReplaysItsClaim) {

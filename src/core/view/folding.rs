@@ -525,9 +525,8 @@ impl MemberView {
                     self.leadership.cut_off_at = Some(self.now);
                 }
                 // E16: the lease of a winner may end before it has announced its promotion.
-                let is_winner = self.unannounced_timeline().is_some()
-                    && self.leadership.tenure == self.promotion_ordered();
-                let another = !is_winner && self.announced().is_some_and(|a| a.primary != self.me());
+                let another =
+                    !self.is_interrupted_winner() && self.announced().is_some_and(|a| a.primary != self.me());
                 // PostgreSQL accepted writes, and either this log does not know its timeline history or another member is the
                 // primary. An instance that was promoted by hand has its own timeline history, whose timeline number may equal
                 // the winner's (E3).
@@ -550,7 +549,7 @@ impl MemberView {
                 self.see_promotion_order(*term)
             }
             Decision::PrimaryAnnounced(a) => {
-                self.data.state.apply(Transition::Announced(a.lineage));
+                self.see_own_announcement(a);
                 self.voting.freeze = None;
                 self.learn(a);
             }

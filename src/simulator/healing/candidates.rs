@@ -58,13 +58,25 @@ impl<'w> Electorate<'w> {
 
     /// Returns whether a member is present, and its position is evidence.
     pub(crate) fn is_reliable(&self, node: &Node) -> bool {
-        self.is_present(node) && self.world.past.of(node.id).knows_its_data() && !self.is_unregistered(node)
+        self.is_present(node)
+            && self.world.past.of(node.id).knows_its_data()
+            && !self.is_unregistered(node)
+            && !self.awaits_copy(node)
     }
 
     /// Returns the member that has every acknowledged commit, unless its disks were impaired.
     pub(crate) fn holder(&self) -> Option<&'w Node> {
         let primary = self.state.map(|it| it.primary).or(self.winner.map(|it| it.primary))?;
         Some(self.world.node(primary))
+    }
+
+    /// Q5: returns whether the holder's WAL has a hole, and a listed standby that may have the missing WAL is away.
+    pub(crate) fn awaits_copy(&self, node: &Node) -> bool {
+        let is_away = |member: &MemberId| !self.is_present(self.world.node(*member));
+        node.postgres.as_ref().is_some_and(|p| p.damage.is_some())
+            && self
+                .state
+                .is_some_and(|state| state.primary == node.id && state.rule.standbys().iter().any(is_away))
     }
 
     /// Returns where a member would be promoted, if its data allows its election. The configuration may still forbid it.

@@ -96,7 +96,8 @@ pub(crate) fn excuse_without_primary(world: &World) -> Option<Excuse> {
         Some(Excuse::NotPromotable)
     } else if electorate.is_present(holder) {
         let past = world.past.of(holder.id);
-        (past.is_impaired || past.is_overruled).then_some(Excuse::PrimaryImpaired)
+        (past.is_impaired || past.is_overruled || electorate.awaits_copy(holder))
+            .then_some(Excuse::PrimaryImpaired)
     } else {
         Some(Excuse::PrimaryAway)
     }

@@ -19,7 +19,10 @@ pub(super) fn invariant() -> Invariant {
                     world.scenario.end_of(timed).since(world.now()) < primary.settings.lease_duration;
                 is_checked = faults == 1 && is_short && has_copies && isolates && needs_grants;
             }
-            Fact::FenceBegan { .. } => is_checked = false,
+            // The lease may have been renewed a heartbeat before the fault, and then ends before the fault does.
+            Fact::FenceBegan { .. } | Fact::Decided { decision: Decision::ElectionWon { .. }, .. } => {
+                is_checked = false
+            }
             Fact::Decided {
                 member,
                 decision: Decision::QuorumCommit(SyncDecision::Proposed { state, .. }),

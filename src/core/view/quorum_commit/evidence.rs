@@ -131,8 +131,7 @@ impl MemberView {
         self.quorum_commit.evidence.fetching = self.standby_lsn().map(|own| (from, own));
         let wrote =
             self.announced().is_some_and(|w| w.primary == self.me() && self.lineage() == Some(w.lineage));
-        let is_repair = self.damaged_until().is_some_and(|end| until <= end.lsn);
-        if wrote && !is_repair && !planted(Plant::PrimaryNeverBehind) {
+        if wrote && !self.is_repair(until) && !planted(Plant::PrimaryNeverBehind) {
             self.go_back();
         }
     }
