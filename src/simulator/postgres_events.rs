@@ -271,7 +271,7 @@ impl World {
             self.queue.after(replay, Event::PostgresReplayed(id, run));
             self.queue.after(Nanos(replay.0 + 20_000_000), Event::ReceiverStarts(id, run));
         } else {
-            p.replayed = true;
+            (p.replayed, p.lsn, p.damage) = (true, p.intact_until(), None);
             self.fact(Fact::WritabilityChanged);
         }
         self.open_for_commits(id);
@@ -398,7 +398,8 @@ impl World {
         if self.tracks_commits && !s.lives() {
             return;
         }
-        let there = (s.branch, s.lsn);
+        // A standby sends only WAL that it has received since its start, or has replayed.
+        let there = (s.branch, if s.received { s.lsn } else { s.intact_until() });
         if there == (p.branch, p.lsn) || (there.0 == p.branch && there.1 < p.lsn) {
             return;
         }
@@ -427,7 +428,9 @@ impl World {
             return self.queue.after(again, Event::WalArrives(id, stream));
         }
         let is_cascaded = self.node(r.source).postgres.as_ref().is_some_and(|source| source.in_recovery);
-        if is_cascaded && r.on_its_way.is_some_and(|(branch, _)| branch != p.branch) {
+        if (is_cascaded || self.node(id).daemon.is_none())
+            && r.on_its_way.is_some_and(|(branch, _)| branch != p.branch)
+        {
             self.fact(Fact::MovedToTimeline { member: id });
         }
         if let Some(p) = self.node_mut(id).postgres.as_mut() {

@@ -322,15 +322,9 @@ fn what_a_standby_has_replayed_is_known_to_be_on_the_primarys_disk() {
 }
 
 /// Returns the position that a former primary reports, which had flushed 0x280 and whose replay stops at `hole`.
-fn bound_with_hole(
-    hole: u64,
-    end: u64,
-    reboots: bool,
-    happens: impl FnOnce(&mut MemberView, Heartbeat),
-) -> u64 {
+fn bound_with_hole(hole: u64, end: u64, reboots: bool, rule: pgfo_events::SyncRule) -> u64 {
     let mut view = primary();
-    let heard = Heartbeat { electable: Ok(()), ..view.heartbeat_mut(B).clone() };
-    view.adopts(state(1, 50, A, ALONE));
+    view.adopts(state(1, 50, A, rule));
     view.finds(None, SyncReport { wal_end: Lsn(0x280), ..report(ALONE) });
     view.observes(restart(&view, reboots));
     view.decides(Decision::LeaseReleased { term: Term(1), last_number: 99 });
@@ -339,30 +333,14 @@ fn bound_with_hole(
     let (replayed, end, system_id) = (Lsn(hole), Lsn(end), view.system_id().unwrap());
     let outcome = FreezeOutcome::Damaged { replayed, end, system_id, timeline: Timeline(1) };
     view.observes(Observation::FreezeCompleted { term: TERM, outcome });
-    happens(&mut view, heard);
     view.sync_position(TERM).unwrap().lsn.0
 }
 
 #[test]
 fn a_hole_is_the_end_of_the_wal_only_if_a_power_cut_explains_it() {
-    assert_eq!(bound_with_hole(0x280, 0x900, true, |_, _| {}), 0x280);
-    assert_eq!(bound_with_hole(0x278, 0x900, true, |_, _| {}), 0x900, "that WAL was flushed");
-    assert_eq!(bound_with_hole(0x280, 0x900, false, |_, _| {}), 0x900, "the host kept running");
-    assert_eq!(bound_with_hole(0x280, 0x200_0000, true, |_, _| {}), 0x200_0000, "a later segment was begun");
-}
-
-#[test]
-fn a_hole_is_damage_while_a_standby_may_have_the_wal() {
-    let beside = |rule, copy: Option<u64>| {
-        bound_with_hole(0x280, 0x900, true, |view, mut heard| {
-            view.adopts(state(1, 51, A, rule));
-            if let Some(lsn) = copy {
-                heard.postgres.as_mut().unwrap().received = Some(Lsn(lsn));
-                view.receives(B, Message::Heartbeat(Arc::new(heard)));
-            }
-        })
-    };
-    assert_eq!(beside(any(1, &[B]), None), 0x900);
-    assert_eq!(beside(any(1, &[B]), Some(0x280)), 0x280);
-    assert_eq!(beside(any(1, &[B]), Some(0x288)), 0x900);
+    assert_eq!(bound_with_hole(0x280, 0x900, true, ALONE), 0x280);
+    assert_eq!(bound_with_hole(0x278, 0x900, true, ALONE), 0x900, "that WAL was flushed");
+    assert_eq!(bound_with_hole(0x280, 0x900, false, ALONE), 0x900, "the host kept running");
+    assert_eq!(bound_with_hole(0x280, 0x900, true, any(1, &[B])), 0x900, "a standby may have that WAL");
+    assert_eq!(bound_with_hole(0x280, 0x200_0000, true, ALONE), 0x200_0000, "a later segment was begun");
 }

@@ -1,6 +1,7 @@
 //! R4: tracks the WAL that the data has received from winners since its timeline was last confirmed.
 
 use super::state::Transition;
+use crate::instances::postgres_of;
 use crate::{Change, MemberView};
 use pgfo_events::loss::DiscardVerdict;
 use pgfo_events::{Answer, Decision, Event, FollowOutcome, Lineage, Observation, ProbeReport, Timeline};
@@ -60,19 +61,32 @@ impl MemberView {
     fn see_stream(&mut self, answer: &Answer) {
         let Some(timeline) = answer.timeline.filter(|_| answer.streaming) else { return };
         let postmaster = answer.postmaster_started;
-        let is_confirmed = !self.left_history() && self.lineage().is_some_and(|own| own.timeline == timeline);
-        // E3: data that was promoted by hand can stream under the same timeline ID, but only after a restart.
-        let has_followed = || {
-            (self.was_streaming(postmaster) || self.is_rewinding())
-                && self.winners.history.iter().any(|winner| Some(winner.primary) == self.local.sender)
-        };
-        if is_confirmed || has_followed() {
-            self.data.state.apply(Transition::Streamed { postmaster, timeline });
+        let is_confirmed = !self.left_history()
+            && self.lineage().is_some_and(|own| {
+                own.timeline == timeline && self.announced().is_some_and(|it| it.lineage == own)
+            });
+        if !is_confirmed && !self.receives_from_winner(answer) {
+            return;
         }
+        // E3: data that was promoted by hand can stream under the same timeline ID, but only after a restart.
+        let is_received = is_confirmed || self.was_streaming(postmaster) || self.is_rewinding();
+        self.data
+            .state
+            .apply(Transition::Streamed { postmaster: is_received.then_some(postmaster), timeline });
+    }
+
+    /// A WAL receiver also shows "streaming" for a moment if its sender does not have the standby's timeline (E13).
+    fn receives_from_winner(&self, answer: &Answer) -> bool {
+        let Some(sender) = self.local.sender else { return false };
+        let is_shared = postgres_of(self, sender).is_some_and(|theirs| theirs.timeline == answer.timeline);
+        let has_advanced = self.answer().is_some_and(|before| {
+            before.streaming && before.timeline == answer.timeline && before.lsn() < answer.lsn()
+        });
+        (is_shared || has_advanced) && self.winners.history.iter().any(|winner| winner.primary == sender)
     }
 
     fn was_streaming(&self, postmaster: i64) -> bool {
-        self.data.state.stream.is_some_and(|stream| stream.postmaster == postmaster)
+        self.data.state.stream.is_some_and(|stream| stream.postmaster == Some(postmaster))
     }
 
     fn is_rewinding(&self) -> bool {

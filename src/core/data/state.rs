@@ -54,8 +54,8 @@ pub(crate) struct Rewind {
 /// The last standby that was seen streaming a winner's WAL. While it stays in recovery, it writes no WAL of its own (R4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Stream {
-    /// The start time of its postmaster.
-    pub(super) postmaster: i64,
+    /// The start time of its postmaster, unless that may have been started on data that was promoted by hand.
+    pub(super) postmaster: Option<i64>,
     pub(super) timeline: Timeline,
 }
 
@@ -89,8 +89,8 @@ pub enum Transition {
     FoundForeign { why: String },
     /// A rewind or a base backup has replaced the data. Its history is learned again, as with a new log.
     Replaced,
-    /// A standby with the cluster's data streams this timeline from a winner, which may not have announced it yet.
-    Streamed { postmaster: i64, timeline: Timeline },
+    /// The standby streams this timeline from a winner, which may not have announced it yet.
+    Streamed { postmaster: Option<i64>, timeline: Timeline },
     /// A rewind may copy the WAL of this timeline from now on.
     RewindBegun { onto: Lineage },
     /// That rewind has completed, failed or lost its daemon.

@@ -2,7 +2,7 @@
 
 use super::state::Transition;
 use crate::{BootNanos, Change, MemberView, Plant, planted};
-use pgfo_events::{Announcement, Answer, Lsn, Position, Term};
+use pgfo_events::{Announcement, Answer, Lsn, Position, SyncRule, Term};
 
 /// PostgreSQL flushes each segment before it begins the next one, so at most one segment of the default size counts as unflushed.
 const UNFLUSHED_BYTES_MAX: u64 = 16 * 1024 * 1024;
@@ -67,8 +67,8 @@ impl MemberView {
     }
 
     /// Returns whether the WAL from `hole` to `end` is what a power cut left of this former primary's unflushed writes. Those have
-    /// no acknowledged commit. A primary sends only flushed WAL, so a copy that goes further shows damage instead. The election
-    /// compares the members that are not listed (Q3).
+    /// no acknowledged commit. A faulty disk can leave the same hole, so if any standby is listed, the positions of the standbys
+    /// decide instead (Q3).
     pub(crate) fn is_torn_end(&self, hole: Lsn, end: Position) -> bool {
         let Some((written, state)) = self.data.state.written.zip(self.binding_sync_state()) else {
             return false;
@@ -76,12 +76,7 @@ impl MemberView {
         let was_unflushed = written.flushed.lineage == end.lineage
             && (written.flushed.lsn <= hole || planted(Plant::FlushedDamageIsEnd))
             && end.lsn.bytes_since(hole) <= UNFLUSHED_BYTES_MAX;
-        let has_no_more =
-            |member| self.heard_position(member, end.lineage).is_some_and(|copy| copy.lsn <= hole);
-        written.may_be_torn
-            && was_unflushed
-            && state.primary == self.me()
-            && state.rule.standbys().iter().copied().all(has_no_more)
+        written.may_be_torn && was_unflushed && state.primary == self.me() && state.rule == SyncRule::ALONE
     }
 
     /// Q3: returns the position with which this member was proven in a term.

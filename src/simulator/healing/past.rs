@@ -35,7 +35,8 @@ pub(crate) struct MemberPast {
     pub(crate) won_at: Option<SimNanos>,
     /// Whether the data or the event log was lost, restored or changed from outside since the member last followed a primary.
     pub(crate) is_impaired: bool,
-    /// Whether a rejoin or another standby has moved the data to a new timeline since then (E3).
+    /// Whether a rejoin or another standby has moved the data to a new timeline since then, or it moved while the daemon was
+    /// down (E3).
     is_unconfirmed: bool,
     /// Whether the operator has forced another member's history on the cluster since then.
     pub(crate) is_overruled: bool,
