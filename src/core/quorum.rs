@@ -21,7 +21,7 @@ impl Quorum {
         self.voters / 2 + 1
     }
 
-    /// Returns `K`, the number of grants that keeps a lease valid (L2).
+    /// Returns `K`, the number of grants that keeps a lease valid (L1).
     pub const fn blocking(self) -> usize {
         self.voters + 1 - self.needed()
     }

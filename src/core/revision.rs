@@ -101,7 +101,7 @@ changes! {
     LagUsesFrozenPosition = 6,
     /// R4, R5: the view tracks lost commits, and until when the local WAL came from an elected primary.
     LossesAreTracked = 6,
-    /// M10: a member keeps a settled member list from its file that is newer than its log.
+    /// M6: a member keeps a settled member list from its file that is newer than its log.
     NewerMemberListIsKept = 6,
     /// M7: a log was rolled back if a peer remembers a position that it passed in isolation.
     RollbackInIsolationIsDetected = 6,
@@ -190,7 +190,7 @@ changes! {
     NeededStandbyLeavesCascade = 10,
     /// Q10: the primary lists only members that are proven to be on its timeline history.
     OnlyProvenStandbysAreListed = 10,
-    /// E15: the view tracks the WAL that the local standby has received but not replayed.
+    /// E5: the view tracks the WAL that the local standby has received but not replayed.
     ReplayBacklogIsTracked = 10,
     /// E7: a candidate that ranks lower does not interrupt a fetch from a WAL store.
     FetchFromStoreIsProtected = 10,
@@ -237,7 +237,7 @@ changes! {
     VoterAnnouncesStop = 12,
     /// Q13: a winner whose unannounced promotion skipped a timeline asks to skip it again.
     UnannouncedWinnerSkipsTimeline = 12,
-    /// M4: a standby that waits for WAL is pointed at the primary sooner if commits need it.
+    /// M11: a standby that waits for WAL is pointed at the primary sooner if commits need it.
     NeededStandbyFollowsSooner = 12,
     /// E18: a winner that has not replayed its WAL when the promotion times out is fenced.
     HungReplayIsFenced = 12,

@@ -20,7 +20,7 @@ pub(crate) fn known(membership: &Membership) -> KnownMembers {
 /// list yet, and uses the list of the file.
 pub(crate) fn corrected(config: &Config, view: &MemberView) -> anyhow::Result<Option<Config>> {
     let in_force = in_log(view);
-    // M10: an old copy of the log may have been restored. Without the file, this member could not reach the members that have
+    // M6: an old copy of the log may have been restored. Without the file, this member could not reach the members that have
     // the newer list.
     if config.membership.list().map_or(view.membership.roster.number == 0, |list| view.is_older_than(list))
         || config.membership.is_by(in_force)

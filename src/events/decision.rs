@@ -191,7 +191,7 @@ pub enum Decision {
     // Promoter: holder of the lease
     /// Ask every voter for a lease.
     LeaseRequested(LeaseAsk),
-    /// The lease is valid until `until` (L2). The guard receives the new deadline.
+    /// The lease is valid until `until` (L1). The guard receives the new deadline.
     LeaseExtended {
         term: Term,
         until: BootNanos,

@@ -75,7 +75,7 @@ crate::extensions! {
         2 => sync: SyncStanding,
         /// Whether clients and the other members can reach the sender (E5, G6).
         3 => reach: Reach,
-        /// Whether the sender's standby has not replayed WAL that it received several seconds ago (E15).
+        /// Whether the sender's standby has not replayed WAL that it received several seconds ago (E5).
         4 => replays_late: bool,
         /// The last term in which the sender won and then failed to serve clients, until a primary has served for a while (E5).
         5 => failed_in: Term,

@@ -258,7 +258,7 @@ pub enum Observation {
     /// The state of a connection pooler. Recorded when it changes. No decision depends on it.
     PoolerReported(PoolerReport),
     /// The members in the membership file, which were in force when the file was written. The log is new, or older than the
-    /// file (M6, M10).
+    /// file (M6).
     MembersKept(Arc<MemberList>),
     /// A report from a rejoin of the local data, whether the daemon or the operator started the rejoin.
     RejoinReported(Arc<rejoin::RejoinReport>),

@@ -120,7 +120,7 @@ ruled! {
     OperatorsPauseEnds, "M5", "An operator's pause ends like any other pause, once its primary's daemon holds its lease.";
     RestartProlongsPause, "M8", "A pause outlives its deadline while a restarted primary does not come back.";
     RemovedIsElected, "M9", "A member is elected although its voters have accepted its removal.";
-    OlderListAdopted, "M10", "A member with a new log drops its list of members for the older one of a rolled-back log.";
+    OlderListAdopted, "M6", "A member with a new log drops its list of members for the older one of a rolled-back log.";
     NamedWhilePaused, "M3", "Naming a member ends a pause, even if processes of the paused primary may be left.";
     NotAskedIsDown, "I3", "A probe that could not be made, for example because the address could not be resolved, counts as failed.";
     AliveIsServing, "I4", "A primary that is alive counts as serving.";
@@ -165,7 +165,7 @@ ruled! {
     AdoptsWithoutFetching, "Q12", "An adoption that accepts a loss fetches no WAL from the reachable members.";
     StallEndsWaiting, "Q11", "The primary gives up the second copy at once when all of its synchronous standbys stall.";
     AwaitsFormerPrimary, "E14", "With quorum commit, a candidate that can be proven complete waits for the former primary.";
-    BacklogIgnored, "E15", "A standby wins although it has much WAL to replay and another standby has none.";
+    BacklogIgnored, "E5", "A standby wins although it has much WAL to replay and another standby has none.";
     InterruptedPromotionDiverges, "E16", "A winner that crashed during its promotion counts as diverged.";
     FailedPromotionErasesEarlier, "E16", "A promotion that failed erases the memory of an earlier one that was interrupted.";
     HistoryFileIgnored, "E16", "After an interrupted promotion, any later timeline counts as the winner's own.";

@@ -175,7 +175,7 @@ impl KeyList {
         self.members.get(name).is_none_or(is_own)
     }
 
-    /// K2: adopts a key that [`Self::judge`] has admitted.
+    /// K1: adopts a key that [`Self::judge`] has admitted.
     pub fn adopt(&mut self, name: &str, seen: Presented, now: i64) {
         let is_known = |entry: &Entry| {
             entry.key == seen.key && entry.log == Some(seen.log) && entry.expires.is_none() && !entry.vacant

@@ -135,7 +135,7 @@ struct Owner {
 }
 
 impl Owner {
-    /// K2: lists this member's own key, if the other members would admit it. A certificate that they refuse must not retire the
+    /// K1: lists this member's own key, if the other members would admit it. A certificate that they refuse must not retire the
     /// previous one.
     fn adopt_own_key(&self) {
         let Some(material) = self.shared.tls().filter(TlsMaterial::is_trusted) else { return };

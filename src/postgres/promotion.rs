@@ -149,7 +149,7 @@ impl Session {
         })
     }
 
-    /// E15: the deadline moves while replay advances, because a fence would only make that replay begin again.
+    /// E5: the deadline moves while replay advances, because a fence would only make that replay begin again.
     async fn await_promotion(&mut self, limit: &mut Instant) -> Outcome<Helped> {
         let (ordered, mut deadline) = (Instant::now(), *limit);
         let (timeout, mut replayed) = (deadline.saturating_duration_since(ordered), None);

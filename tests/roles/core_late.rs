@@ -113,7 +113,7 @@ fn who_streams_on_another_timeline_is_not_on_the_winners_line() {
     assert!(!confirms(1));
 }
 
-/// M4: since when a standby has no stream is what this process saw.
+/// M11: since when a standby has no stream is what this process saw.
 #[test]
 fn who_was_just_restarted_gives_its_standby_time_to_attach() {
     let detached = |restarts: bool| {

@@ -114,7 +114,7 @@ fn a_grant_is_flushed_if_it_is_the_first_or_the_longest() {
     assert_eq!(first(&mut c, 7), Err(Refusal::LogStalled));
 }
 
-/// L1, L2: what was granted for another term, or to another process, keeps nobody writing.
+/// L1: what was granted for another term, or to another process, keeps nobody writing.
 #[test]
 fn only_grants_of_the_tenure_extend_its_lease() {
     type Change = fn(&mut LeaseAsk);

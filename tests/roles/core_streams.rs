@@ -1,4 +1,4 @@
-//! Whom a standby is attached to, and where its data stands: one condition at a time (E2 to E4, M4).
+//! Whom a standby is attached to, and where its data stands: one condition at a time (E2 to E4, M11).
 
 use crate::member_support;
 
@@ -29,7 +29,7 @@ fn is_notified(said: &[Decision]) -> bool {
     freezes(said) || follows(said).is_some()
 }
 
-// ---- following (E2, E3, M4) -----------------------------------------------------------------
+// ---- following (E2, E3, M11) -----------------------------------------------------------------
 
 /// It is on its way to the newest, and would stand still once more.
 #[test]
@@ -124,7 +124,7 @@ fn a_standby_in_doubt_is_left_alone_for_ten_seconds_at_least() {
     assert!(reported_after.is_some_and(|tenths| tenths >= 95), "{reported_after:?}");
 }
 
-/// M4: whoever does not see the primary, or was asked to pause, changes nothing of a standby that has lost its stream.
+/// M11: whoever does not see the primary, or was asked to pause, changes nothing of a standby that has lost its stream.
 #[test]
 fn a_standby_without_a_stream_is_attached_to_a_primary_that_it_sees() {
     let attaches = |sees: bool, pauses: bool| {

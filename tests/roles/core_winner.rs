@@ -335,7 +335,7 @@ fn a_standby_that_streamed_an_older_winner_is_not_on_the_newest_ones_line() {
     assert!(!confirms(2));
 }
 
-/// M4: a log that is new was told for which terms the one before may have frozen.
+/// M11: a log that is new was told for which terms the one before may have frozen.
 #[test]
 fn who_may_have_frozen_for_a_later_term_is_not_attached_to_an_older_primary() {
     let attaches = |floor: u64| {

@@ -1,4 +1,4 @@
-//! Membership changes that are accepted and not committed (M9), and lists that are newer than the log (M10).
+//! Membership changes that are accepted and not committed (M9), and lists that are newer than the log (M6).
 
 use crate::core_membership::{proposed, requested_list};
 use crate::member_support::{A, B, C, Member, announcement, leads, lineage, roster, vote_ask};

@@ -308,7 +308,7 @@ fn a_cascaded_standby_whose_upstream_alone_dies_follows_the_primary() {
     let s = scenario(cascaded(), vec![dark(B, 20_000, 90_000)]);
     let s = Scenario { heal_at_ms: 120_000, end_at_ms: 200_000, ..s };
     play(&s, |o, w| {
-        // M4: `follow_timeout` after its WAL receiver was gone; the upstream is still dark then.
+        // M11: `follow_timeout` after its WAL receiver was gone; the upstream is still dark then.
         once_within(o, &when!(o, C, Decision::FollowOrdered { .. }), 80_000.0, 25_000.0);
         never!(o, Decision::CandidacyOpened { term: Term(2), .. });
         never!(o, HostEvent::Promoted);

@@ -244,7 +244,7 @@ fn a_strict_primary_is_fenced_only_if_several_healthy_standbys_stall() {
     });
 }
 
-/// E15: the only standby needs longer for its backlog than `failover.promote_timeout`.
+/// E5: the only standby needs longer for its backlog than `failover.promote_timeout`.
 #[test]
 fn a_promotion_whose_replay_advances_is_not_fenced() {
     let faults = vec![(15_000, Fault::SlowReplay { member: B, for_ms: 30_000 }), lost(A, 20_000)];

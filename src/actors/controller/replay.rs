@@ -49,7 +49,7 @@ impl Tools {
             {
                 return Ok(Replayed::Vetoed(why));
             }
-            // E15: a timeout would only make this replay begin again.
+            // E5: a timeout would only make this replay begin again.
             if last.replace(at) != Some(at) {
                 deadline = self.until(self.config.promote_timeout);
             }

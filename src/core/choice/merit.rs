@@ -19,7 +19,7 @@ pub struct Merit {
     pub replay: Option<ReplayState>,
 }
 
-/// How far a standby has replayed the WAL that it has received (E15).
+/// How far a standby has replayed the WAL that it has received (E5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplayState {
     pub timeline: Option<Timeline>,
@@ -30,7 +30,7 @@ pub struct ReplayState {
 }
 
 impl Merit {
-    /// E15: returns whether this member would finish its replay noticeably sooner than the other one.
+    /// E5: returns whether this member would finish its replay noticeably sooner than the other one.
     pub(super) fn replays_sooner(&self, other: &Self) -> bool {
         let Some((own, theirs)) = self.replay.zip(other.replay) else { return false };
         // Heartbeats differ in age, so the backlogs are compared, and the positions only have to agree with the result.

@@ -14,7 +14,7 @@ pub enum Criterion {
     Reachable,
     Location,
     LogicalSlots,
-    /// The member is writable sooner, because it has less WAL to replay (E15).
+    /// The member is writable sooner, because it has less WAL to replay (E5).
     Replay,
     /// The member is writable sooner, because it has to fetch less WAL that may have been acknowledged.
     NeededWal,

@@ -191,7 +191,7 @@ impl Candidate {
     fn see_progress(&mut self, view: &MemberView) {
         let positions = view.answer().map(|answer| (answer.received, answer.replayed));
         match &mut self.phase {
-            // E15: after a fence, the replay of the backlog would only begin again.
+            // E5: after a fence, the replay of the backlog would only begin again.
             Phase::Promoting { ordered, ends_at, .. }
                 if (*ordered || view.has_ordered_replay()) && view.has_just_replayed() =>
             {

@@ -298,7 +298,7 @@ impl Promoter {
             && self.follower.doubt_since.is_none_or(|since| self.now().nanos_since(since) < patience)
     }
 
-    /// M4: returns whether the standby has not streamed for the follow timeout, although this log knows no reason for that. A
+    /// M11: returns whether the standby has not streamed for the follow timeout, although this log knows no reason for that. A
     /// freeze may have been lost with the end of a log, may have taken effect after the order to follow, or may have been the
     /// last action of the previous process. Or the standby's own upstream is gone (cascading replication).
     ///

@@ -32,7 +32,7 @@ impl LeaseHolder {
         }
     }
 
-    /// L2: returns the instant until which at least `K` grants are valid, including this member's own. The instant is long past
+    /// L1: returns the instant until which at least `K` grants are valid, including this member's own. The instant is long past
     /// if there never were that many.
     pub(super) fn granted_until(&self, view: &MemberView) -> BootNanos {
         let now = self.granted_by(view, view.quorum(), |m| view.settings.votes(m));

@@ -1,4 +1,4 @@
-//! The Promoter holds the lease (L1, L2, L8, L9), runs for election (E1, E5, E7 to E10), orders the promotion, and follows the
+//! The Promoter holds the lease (L1, L8, L9), runs for election (E1, E5, E7 to E10), orders the promotion, and follows the
 //! winner. It never votes and performs no effects.
 //!
 //! It has one state machine for each of these jobs, each in its own file. A machine changes on observations (`observe`) and

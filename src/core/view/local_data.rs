@@ -23,7 +23,7 @@ pub struct LocalData {
     pub left_at: Option<Lsn>,
     /// The latest commit timestamp that an elected primary can have written into the local WAL (R4).
     pub elected_until: Option<WallNanos>,
-    /// The replay of the local standby, while it has received WAL that it has not replayed (E15).
+    /// The replay of the local standby, while it has received WAL that it has not replayed (E5).
     pub backlog: Option<Backlog>,
     pub claim: Claim,
     /// The number of the primary's failover slots of which the local instance has no usable copy (E5).

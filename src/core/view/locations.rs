@@ -48,7 +48,7 @@ impl MemberView {
         (self.settings.priority == 0).then_some(Unelectable::PriorityZero)
     }
 
-    /// Applies the rules of the lease (L2), the election (Q3, E5) and the commits (Q7, Q15) to the members outside a location.
+    /// Applies the rules of the lease (L1), the election (Q3, E5) and the commits (Q7, Q15) to the members outside a location.
     /// The caller may know more than the heartbeats: whether a member's promotion would work, and whether its WAL could be used.
     pub fn loss_of_location(
         &self,

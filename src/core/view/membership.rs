@@ -19,7 +19,7 @@ pub struct Membership {
     pub listed: Option<Arc<ListedRoster>>,
     /// The members that came with the last roster that was accepted.
     pub listed_agreed: Option<Arc<ListedRoster>>,
-    /// The edition of the settled list in this member's file, while that is newer than what the log has in force (M10).
+    /// The edition of the settled list in this member's file, while that is newer than what the log has in force (M6).
     pub kept_edition: Option<u32>,
     /// How long a newly registered log must stay silent, because it may have forgotten a promise of this length (M1).
     pub silence_owed: Nanos,
@@ -128,13 +128,13 @@ impl MemberView {
             && !self.has_left(member)
     }
 
-    /// Returns whether the list in this member's file is newer than its log: the log was lost or rolled back (M10).
+    /// Returns whether the list in this member's file is newer than its log: the log was lost or rolled back (M6).
     pub fn is_older_than(&self, file: &MemberList) -> bool {
         self.membership.roster.number == 0
             || file.voters_before.is_empty() && file.edition >= self.next_edition()
     }
 
-    /// M10: returns whether a roster from `sender` may replace the list in this member's file. An older list may come from a log that
+    /// M6: returns whether a roster from `sender` may replace the list in this member's file. An older list may come from a log that
     /// was rolled back. Only a primary that holds a lease or a pause shows that a quorum still works with that list.
     pub(crate) fn may_replace_kept(&self, sender: MemberId, edition: u32) -> bool {
         let leads = self.heartbeat(sender).is_some_and(|h| {

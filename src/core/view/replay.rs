@@ -1,4 +1,4 @@
-//! E15: received WAL is not replayed WAL. This module tracks the local standby's replay.
+//! E5: received WAL is not replayed WAL. This module tracks the local standby's replay.
 
 use super::MemberView;
 use crate::{BootNanos, Change, Nanos};

@@ -147,7 +147,7 @@ impl Prospects<'_> {
         }
     }
 
-    /// Returns the standby that the election ranks first (E5, E15), among those whose promotion would succeed.
+    /// Returns the standby that the election ranks first (E5), among those whose promotion would succeed.
     fn successor(&self) -> Option<MemberId> {
         let is_candidate = |(id, m): &(MemberId, &Member)| {
             (m.electable == Some(true) || self.can_catch_up(*id, m)) && !self.view.is_being_removed(*id)

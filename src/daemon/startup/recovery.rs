@@ -40,7 +40,7 @@ pub(super) fn recover(config: &mut Config, logger: &Logger) -> anyhow::Result<Co
             return Ok(ControlFlow::Break(Exit::Unreadable));
         }
     };
-    // M6, M10: if the member list file is newer than the event log, the roles are informed.
+    // M6: if the member list file is newer than the event log, the roles are informed.
     let newer_list =
         config.membership.list().filter(|list| recovered.states.view.is_older_than(list)).cloned();
     let corrected = member_list::corrected(config, &recovered.states.view)?;

@@ -1,6 +1,6 @@
 //! M6: once a membership change is settled, the cluster remembers it, whichever logs are lost. Otherwise the members would
 //! disagree about the set of voters. While there is no primary, a rolled-back log may be the newest remaining one; the members'
-//! files then preserve the list (M10).
+//! files then preserve the list (M6).
 
 use super::{Fact, Hearing, Invariant};
 use pgfo_events::{Decision, MemberId};

@@ -1,4 +1,4 @@
-//! V3: at the end, every standby streams from the primary, directly or through other standbys (M4). A standby that stays frozen
+//! V3: at the end, every standby streams from the primary, directly or through other standbys (M11). A standby that stays frozen
 //! forever for an election that no member won would violate neither V1 nor V2.
 
 use super::{AT_END, Invariant, World, has_left, is_live};

@@ -42,7 +42,7 @@ pub(super) fn invariant() -> Invariant {
 }
 
 /// Returns whether a winner is replaying its WAL, and was the only choice or became slow too shortly before the outage for the
-/// members to know (E15).
+/// members to know (E5).
 fn winner_replays(world: &World, outage_began: SimNanos, had_choice: bool) -> bool {
     let noticed_ms = LATE_AFTER_MS + 2 * world.scenario.timings.heartbeat_ms;
     world.scenario.faults.iter().any(|timed| {
