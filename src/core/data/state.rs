@@ -64,6 +64,8 @@ pub(crate) struct Stream {
 pub(crate) struct Written {
     /// The last position that was seen to be flushed. It may lie within a record.
     pub(super) flushed: Position,
+    /// Whether commits waited for a standby then. During a pause, the synchronous state does not show that.
+    pub(super) is_replicated: bool,
     /// Whether the host has rebooted since, so that only some of the later pages may have reached the disk.
     pub(super) may_be_torn: bool,
 }
@@ -110,7 +112,7 @@ pub enum Transition {
     /// The promotion of this term certainly did not happen.
     PromotionUndone { term: Term },
     /// This primary has flushed its WAL up to here.
-    Flushed(Position),
+    Flushed { at: Position, is_replicated: bool },
     /// The host has lost whatever was not flushed.
     Rebooted,
     /// The data has this position after any restart.
@@ -162,7 +164,9 @@ impl DataState {
             }
             Transition::Elected(at) => (self.gone_back, self.high_water) = (None, Some(at)),
             Transition::PromotionUndone { term } => self.undo_promotion(term),
-            Transition::Flushed(flushed) => self.written = Some(Written { flushed, may_be_torn: false }),
+            Transition::Flushed { at, is_replicated } => {
+                self.written = Some(Written { flushed: at, is_replicated, may_be_torn: false })
+            }
             Transition::Rebooted => self.written = self.written.map(|it| Written { may_be_torn: true, ..it }),
             Transition::Durable(at) => self.high_water = self.high_water.max(Some(at)),
             Transition::EndSeen { end, now, .. } if end < self.high_water => {

@@ -2,7 +2,7 @@
 
 use super::state::Transition;
 use crate::{BootNanos, Change, MemberView, Plant, planted};
-use pgfo_events::{Announcement, Answer, Lsn, Position, SyncRule, Term};
+use pgfo_events::{Announcement, Answer, Lsn, MemberId, Position, SyncReport, SyncRule, Term, Unelectable};
 
 /// PostgreSQL flushes each segment before it begins the next one, so at most one segment of the default size counts as unflushed.
 const UNFLUSHED_BYTES_MAX: u64 = 16 * 1024 * 1024;
@@ -48,12 +48,13 @@ impl MemberView {
     }
 
     /// Folds the flush position of the local instance, which accepts writes.
-    pub(crate) fn see_flushed(&mut self, lsn: Lsn) {
+    pub(crate) fn see_flushed(&mut self, report: &SyncReport) {
         if let Some(lineage) = self.lineage()
             && self.applies(Change::TornEndIsNoDamage)
             && self.leadership.tenure == Some(self.announced_term())
         {
-            self.data.state.apply(Transition::Flushed(Position { lineage, lsn }));
+            let at = Position { lineage, lsn: report.wal_end };
+            self.data.state.apply(Transition::Flushed { at, is_replicated: report.setting.count() > 0 });
         }
     }
 
@@ -62,7 +63,8 @@ impl MemberView {
         self.data.state.apply(Transition::Announced(winner.lineage));
         if self.applies(Change::TornEndIsNoDamage) && winner.lineage.opened == winner.term {
             let lsn = winner.fork().map_or(Lsn(0), |(_, at)| at);
-            self.data.state.apply(Transition::Flushed(Position { lineage: winner.lineage, lsn }));
+            let at = Position { lineage: winner.lineage, lsn };
+            self.data.state.apply(Transition::Flushed { at, is_replicated: false });
         }
     }
 
@@ -76,7 +78,19 @@ impl MemberView {
         let was_unflushed = written.flushed.lineage == end.lineage
             && (written.flushed.lsn <= hole || planted(Plant::FlushedDamageIsEnd))
             && end.lsn.bytes_since(hole) <= UNFLUSHED_BYTES_MAX;
-        written.may_be_torn && was_unflushed && state.primary == self.me() && state.rule == SyncRule::ALONE
+        written.may_be_torn
+            && was_unflushed
+            && state.primary == self.me()
+            && state.rule == SyncRule::ALONE
+            && (!written.is_replicated
+                || self.settings.others().all(|it| !self.votes(it) || self.shows_its_wal(it)))
+    }
+
+    /// Returns whether an election sees the end of a member's WAL, and would notice a copy that is ahead of the primary.
+    fn shows_its_wal(&self, member: MemberId) -> bool {
+        self.heartbeat(member).is_some_and(|heard| {
+            !matches!(heard.electable, Err(Unelectable::PostgresDown | Unelectable::Unsettled))
+        })
     }
 
     /// Q3: returns the position with which this member was proven in a term.

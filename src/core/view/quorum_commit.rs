@@ -280,7 +280,7 @@ impl MemberView {
         (setting.postmaster, setting.report) = (report.postmaster_started, Some(Arc::clone(report)));
         if !report.in_recovery {
             self.track_standbys(report);
-            self.see_flushed(report.wal_end);
+            self.see_flushed(report);
         }
     }
 }

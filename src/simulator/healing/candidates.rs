@@ -70,13 +70,20 @@ impl<'w> Electorate<'w> {
         Some(self.world.node(primary))
     }
 
-    /// Q5: returns whether the holder's WAL has a hole, and a listed standby that may have the missing WAL is away.
+    /// Q5: returns whether the holder's WAL has a hole, and a voter that may have the missing WAL is away.
     pub(crate) fn awaits_copy(&self, node: &Node) -> bool {
         let is_away = |member: &MemberId| !self.is_present(self.world.node(*member));
         node.postgres.as_ref().is_some_and(|p| p.damage.is_some())
-            && self
-                .state
-                .is_some_and(|state| state.primary == node.id && state.rule.standbys().iter().any(is_away))
+            && self.state.is_some_and(|state| {
+                state.primary == node.id
+                    && (state.rule.standbys().iter().any(is_away)
+                        || state.rule == pgfo_events::SyncRule::ALONE
+                            && self
+                                .world
+                                .scenario
+                                .ids()
+                                .any(|it| self.log.settings.votes(it) && is_away(&it)))
+            })
     }
 
     /// Returns where a member would be promoted, if its data allows its election. The configuration may still forbid it.
