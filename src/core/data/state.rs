@@ -54,16 +54,18 @@ pub(crate) struct Rewind {
 /// The last standby that was seen streaming a winner's WAL. While it stays in recovery, it writes no WAL of its own (R4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Stream {
-    /// The start time of its postmaster.
-    pub(super) postmaster: i64,
+    /// The start time of its postmaster, unless that may have been started on data that was promoted by hand.
+    pub(super) postmaster: Option<i64>,
     pub(super) timeline: Timeline,
 }
 
-/// The WAL that this member wrote as the primary, with quorum commit.
+/// The WAL that this member wrote as the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Written {
     /// The last position that was seen to be flushed. It may lie within a record.
     pub(super) flushed: Position,
+    /// Whether commits waited for a standby then. During a pause, the synchronous state does not show that.
+    pub(super) is_replicated: bool,
     /// Whether the host has rebooted since, so that only some of the later pages may have reached the disk.
     pub(super) may_be_torn: bool,
 }
@@ -89,8 +91,8 @@ pub enum Transition {
     FoundForeign { why: String },
     /// A rewind or a base backup has replaced the data. Its history is learned again, as with a new log.
     Replaced,
-    /// A standby with the cluster's data streams this timeline from a winner, which may not have announced it yet.
-    Streamed { postmaster: i64, timeline: Timeline },
+    /// The standby streams this timeline from a winner, which may not have announced it yet.
+    Streamed { postmaster: Option<i64>, timeline: Timeline },
     /// A rewind may copy the WAL of this timeline from now on.
     RewindBegun { onto: Lineage },
     /// That rewind has completed, failed or lost its daemon.
@@ -110,7 +112,7 @@ pub enum Transition {
     /// The promotion of this term certainly did not happen.
     PromotionUndone { term: Term },
     /// This primary has flushed its WAL up to here.
-    Flushed(Position),
+    Flushed { at: Position, is_replicated: bool },
     /// The host has lost whatever was not flushed.
     Rebooted,
     /// The data has this position after any restart.
@@ -162,7 +164,9 @@ impl DataState {
             }
             Transition::Elected(at) => (self.gone_back, self.high_water) = (None, Some(at)),
             Transition::PromotionUndone { term } => self.undo_promotion(term),
-            Transition::Flushed(flushed) => self.written = Some(Written { flushed, may_be_torn: false }),
+            Transition::Flushed { at, is_replicated } => {
+                self.written = Some(Written { flushed: at, is_replicated, may_be_torn: false })
+            }
             Transition::Rebooted => self.written = self.written.map(|it| Written { may_be_torn: true, ..it }),
             Transition::Durable(at) => self.high_water = self.high_water.max(Some(at)),
             Transition::EndSeen { end, now, .. } if end < self.high_water => {

@@ -2,7 +2,7 @@
 
 use super::state::Transition;
 use crate::{BootNanos, Change, MemberView, Plant, planted};
-use pgfo_events::{Answer, Lsn, Position, Term};
+use pgfo_events::{Announcement, Answer, Lsn, MemberId, Position, SyncReport, SyncRule, Term, Unelectable};
 
 /// PostgreSQL flushes each segment before it begins the next one, so at most one segment of the default size counts as unflushed.
 const UNFLUSHED_BYTES_MAX: u64 = 16 * 1024 * 1024;
@@ -48,17 +48,29 @@ impl MemberView {
     }
 
     /// Folds the flush position of the local instance, which accepts writes.
-    pub(crate) fn see_flushed(&mut self, lsn: Lsn) {
+    pub(crate) fn see_flushed(&mut self, report: &SyncReport) {
         if let Some(lineage) = self.lineage()
             && self.applies(Change::TornEndIsNoDamage)
             && self.leadership.tenure == Some(self.announced_term())
         {
-            self.data.state.apply(Transition::Flushed(Position { lineage, lsn }));
+            let at = Position { lineage, lsn: report.wal_end };
+            self.data.state.apply(Transition::Flushed { at, is_replicated: report.setting.count() > 0 });
+        }
+    }
+
+    /// Folds this member's announcement. A promotion flushes the WAL before its fork.
+    pub(crate) fn see_own_announcement(&mut self, winner: &Announcement) {
+        self.data.state.apply(Transition::Announced(winner.lineage));
+        if self.applies(Change::TornEndIsNoDamage) && winner.lineage.opened == winner.term {
+            let lsn = winner.fork().map_or(Lsn(0), |(_, at)| at);
+            let at = Position { lineage: winner.lineage, lsn };
+            self.data.state.apply(Transition::Flushed { at, is_replicated: false });
         }
     }
 
     /// Returns whether the WAL from `hole` to `end` is what a power cut left of this former primary's unflushed writes. Those have
-    /// no acknowledged commit. A primary sends only flushed WAL, so a copy that goes further shows damage instead.
+    /// no acknowledged commit. A faulty disk can leave the same hole, so if any standby is listed, the positions of the standbys
+    /// decide instead (Q3).
     pub(crate) fn is_torn_end(&self, hole: Lsn, end: Position) -> bool {
         let Some((written, state)) = self.data.state.written.zip(self.binding_sync_state()) else {
             return false;
@@ -66,14 +78,19 @@ impl MemberView {
         let was_unflushed = written.flushed.lineage == end.lineage
             && (written.flushed.lsn <= hole || planted(Plant::FlushedDamageIsEnd))
             && end.lsn.bytes_since(hole) <= UNFLUSHED_BYTES_MAX;
-        let has_no_more = |member| match self.heard_position(member, end.lineage) {
-            Some(copy) => copy.lsn <= hole,
-            None => !state.rule.standbys().contains(&member),
-        };
         written.may_be_torn
             && was_unflushed
             && state.primary == self.me()
-            && self.settings.others().all(has_no_more)
+            && state.rule == SyncRule::ALONE
+            && (!written.is_replicated
+                || self.settings.others().all(|it| !self.votes(it) || self.shows_its_wal(it)))
+    }
+
+    /// Returns whether an election sees the end of a member's WAL, and would notice a copy that is ahead of the primary.
+    fn shows_its_wal(&self, member: MemberId) -> bool {
+        self.heartbeat(member).is_some_and(|heard| {
+            !matches!(heard.electable, Err(Unelectable::PostgresDown | Unelectable::Unsettled))
+        })
     }
 
     /// Q3: returns the position with which this member was proven in a term.
