@@ -3,6 +3,7 @@
 use super::MemberView;
 use crate::instances::postgres_of;
 use crate::{Plant, planted};
+use pgfo_events::prelude::*;
 use pgfo_events::{MemberId, SyncObstacle, SyncRule, Unelectable};
 
 /// The arguments of `pgfo adopt` that keep the most commits.
@@ -21,7 +22,10 @@ impl MemberView {
     /// Returns the adoption to advise, or `None` if no PostgreSQL instance is known to run. `is_unproven` says that elections fail
     /// for lack of a proof (Q3).
     pub fn adoptable(&self, is_unproven: bool) -> Option<Adoptable> {
-        let (ends_pause, lacks_logs) = (self.pauses.paused.is_some(), self.lacks_registered_logs());
+        // This member may have missed the pause, or another voter its end.
+        let is_paused = |member| self.heartbeat(member).is_some_and(|it| it.paused.is_some());
+        let ends_pause = self.pauses.paused.is_some() || self.settings.others().any(is_paused);
+        let lacks_logs = self.lacks_registered_logs();
         if let Some(member) = self.intact_winner().filter(|_| !ends_pause && !lacks_logs) {
             return Some(Adoptable { member, may_lose_commits: false, ends_pause, replaces_history: false });
         }
@@ -57,12 +61,22 @@ impl MemberView {
                 member,
             ))
         });
-        let (_, timeline, .., is_sound, member) = placed.max()?;
+        let placed: Vec<_> = placed.collect();
+        let &(_, timeline, end, _, is_sound, member) = placed.iter().max()?;
+        // Once the logs are registered, an asynchronous failover would pass over a member that does not know its history.
+        let is_passed_over = !is_sound
+            && !self.is_quorum_mode_on(member)
+            && placed.iter().any(|&(_, on, until, _, is_sound, _)| is_sound && on == timeline && until < end);
         let replaces_history = match self.announced() {
-            Some(winner) => lacks_logs && timeline > Some(winner.lineage.timeline),
+            Some(winner) => lacks_logs && (is_passed_over || timeline > Some(winner.lineage.timeline)),
             None => self.has_forgotten_rosters(),
         };
-        let has_no_proof = is_unproven || ends_pause || lacks_logs || replaces_history || !is_sound;
+        let has_no_proof = is_unproven
+            || self.lacks_positions()
+            || ends_pause
+            || lacks_logs
+            || replaces_history
+            || !is_sound;
         Some(Adoptable {
             member,
             may_lose_commits: self.is_quorum_mode_on(member) && has_no_proof,
@@ -75,6 +89,16 @@ impl MemberView {
     pub fn is_quorum_mode_on(&self, member: MemberId) -> bool {
         let is_configured = self.sync_standing_of(member).is_some_and(|it| it.policy.is_quorum());
         self.is_quorum_mode() || self.quorum_commit.state.is_none() && is_configured
+    }
+
+    /// Q3, Q5: returns whether too few members have a position that a proof could use.
+    fn lacks_positions(&self) -> bool {
+        let counts = |member| {
+            self.sync_standing_of(member).is_some_and(|it| {
+                !matches!(it.obstacle, Some(SyncObstacle::MayHaveGoneBack | SyncObstacle::Diverged))
+            })
+        };
+        self.binding_sync_state().is_some_and(|state| !state.is_satisfied(state.floor, counts))
     }
 
     fn obstacle_of(&self, member: MemberId) -> Option<Unelectable> {

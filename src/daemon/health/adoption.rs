@@ -15,6 +15,9 @@ pub(super) fn advised_command(view: &MemberView, is_unproven: bool) -> String {
     };
     match advice.is_some_and(|it| it.replaces_history) {
         true => format!("`pgfo adopt {name} --replace-history{loss}` on {name}"),
+        false if advice.is_some_and(|it| it.ends_pause) => format!(
+            "`pgfo adopt {name} --paused-primary-is-gone{loss}` (once no process of the paused primary remains)"
+        ),
         false => format!("`pgfo adopt {name}{loss}`"),
     }
 }
