@@ -65,7 +65,9 @@ impl MemberView {
             && self.lineage().is_some_and(|own| {
                 own.timeline == timeline && self.announced().is_some_and(|it| it.lineage == own)
             });
-        if !is_confirmed && !self.receives_from_winner(answer) {
+        // R3: a winner may have taken the ID of a timeline that is already known to be foreign.
+        let is_foreign = self.foreign_history().is_some() && !self.is_rewinding();
+        if is_foreign || !is_confirmed && !self.receives_from_winner(answer) {
             return;
         }
         // E3: data that was promoted by hand can stream under the same timeline ID, but only after a restart.
