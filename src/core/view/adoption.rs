@@ -59,11 +59,12 @@ impl MemberView {
             {
                 self.adoption.requested_at = Some(self.now);
             }
-            Observation::RejoinReported(report) if report.has_rejoined() && self.needs_rejoin() => {
+            Observation::RejoinReported(report)
+                if report.has_rejoined() && self.needs_rejoin() && self.adoption.changed.is_some() =>
+            {
+                self.adoption.changed = None;
                 // The rest of the view must still see that the data needed the rejoin.
-                if self.adoption.changed.take().is_some() {
-                    self.data.state.apply(Transition::Strayed);
-                }
+                self.data.state.apply(Transition::Strayed);
             }
             _ => {}
         }

@@ -32,28 +32,23 @@ impl MemberView {
         let placed = self.settings.ids().filter(|it| !self.has_left(*it)).filter_map(|member| {
             let postgres = postgres_of(self, member).filter(|it| it.alive)?;
             let obstacle = self.obstacle_of(member);
+            let has_diverged = obstacle == Some(Unelectable::Diverged)
+                || self
+                    .sync_standing_of(member)
+                    .is_some_and(|it| it.obstacle == Some(SyncObstacle::Diverged));
+            // A primary that has lost its log, and a rewound standby that has not streamed yet, report a winner's timeline as diverged.
+            let is_announced =
+                self.winners.history.iter().any(|it| Some(it.lineage.timeline) == postgres.timeline);
             // A timeline from a restore or a manual promotion has a high ID, but lacks the cluster's later commits.
-            let is_foreign = matches!(
-                obstacle,
-                Some(
-                    Unelectable::Diverged
-                        | Unelectable::FormerData
-                        | Unelectable::DataChanged
-                        | Unelectable::OtherSystem
-                )
-            ) || self
-                .sync_standing_of(member)
-                .is_some_and(|it| it.obstacle == Some(SyncObstacle::Diverged));
-            // A primary that has lost its log reports its own timeline as diverged.
-            let is_own = obstacle != Some(Unelectable::DataChanged)
-                && self.announced().is_some_and(|winner| {
-                    (winner.primary, Some(winner.lineage.timeline), Some(winner.system_id))
-                        == (member, postgres.timeline, postgres.system_id)
-                });
+            let is_foreign = has_diverged && !is_announced
+                || matches!(
+                    obstacle,
+                    Some(Unelectable::FormerData | Unelectable::DataChanged | Unelectable::OtherSystem)
+                );
             let is_sound = matches!(obstacle, None | Some(Unelectable::Manual | Unelectable::PriorityZero));
             let end = postgres.received.max(postgres.replayed);
             Some((
-                is_own || !is_foreign || planted(Plant::AdvisesForeignData),
+                !is_foreign || planted(Plant::AdvisesForeignData),
                 postgres.timeline,
                 end,
                 postgres.in_recovery == Some(false),
