@@ -6,6 +6,7 @@ use crate::fault::{Fault, TimedFault};
 use crate::node::Node;
 use crate::world::World;
 use pgfo_core::Adoptable;
+use pgfo_core::instances::{divergence_of, has_diverged};
 use pgfo_events::{Decision, Event, MemberId, NoElection, OperatorRequest, Record};
 
 impl World {
@@ -78,7 +79,7 @@ impl World {
             if self
                 .node(*id)
                 .view()
-                .is_some_and(|view| pgfo_core::instances::divergence_of(view, *id).is_some())
+                .is_some_and(|view| divergence_of(view, *id).is_some() || has_diverged(view, *id))
             {
                 self.plan_rebuild(*id);
             }
