@@ -498,7 +498,7 @@ fn cases() -> Vec<Case> {
         case(Plant::FlushedDamageIsEnd, 0, &["Q3"], kept("606_disk_loses_flushed_wal_of_the_only_copy")),
         case(Plant::ReceivedCountsAsReplayed, 0, &["Q3"], kept("413_damaged_wal_beside_an_intact_store")),
         case(Plant::DamageHidesCommits, 0, &["Q3"], kept("414_only_reachable_copy_is_damaged")),
-        case(Plant::FailedWinnerKeepsRank, 5, &["H5"], kept("415_port_of_the_primary_is_blocked")),
+        case(Plant::FailedWinnerKeepsRank, 0, &["H5"], kept("415_port_of_the_primary_is_blocked")),
         case(Plant::BlipBlamesStandbys, 0, &["Q14"], kept("420_blip_before_a_lost_host")),
         case(Plant::ExpiryKills, 0, &["H6"], kept("425_all_links_fail")),
         case(Plant::ResumesUnproven, 0, &["L14"], kept("426_suspended_primary_is_replaced")),

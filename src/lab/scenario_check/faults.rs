@@ -62,6 +62,7 @@ fn fields(s: &Scenario, fault: &Fault, place: &str, found: &mut Findings) {
             let bounds = match name {
                 "for_ms" if fault.is(Trait::AtOnce) => 0..=DAY_MS,
                 "after_ms" => 0..=DAY_MS,
+                "flushed_bytes" => 0..=1 << 30,
                 "permille" => 1..=1_000,
                 "bytes" => 16..=1 << 30,
                 "records" | "times" => 1..=u64::MAX,

@@ -143,7 +143,10 @@ pub(crate) fn excuse_of_standby(world: &World, node: &Node, primary: MemberId) -
         return Some(Excuse::StandbyImpaired);
     }
     let (own, theirs) = node.postgres.as_ref().zip(world.node(primary).postgres.as_ref())?;
-    if world.histories.shared(own.branch, theirs.branch).is_some_and(|fork| own.lsn <= fork) {
+    // E3: only a rejoin confirms a timeline that did not come directly from its winner.
+    if past.knows_its_data()
+        && world.histories.shared(own.branch, theirs.branch).is_some_and(|fork| own.lsn <= fork)
+    {
         return None;
     }
     let Some(settings) = world.scenario.rejoin_settings().filter(|_| node.settings.automatic) else {

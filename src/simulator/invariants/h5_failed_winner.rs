@@ -42,7 +42,7 @@ pub(super) fn invariant() -> Invariant {
 
 fn could_serve(world: &World, node: &Node, winner: MemberId) -> bool {
     may_be_promoted(node)
-        && Electorate::of(world).is_some_and(|it| it.complete_at(node).is_some() && !it.lags(node))
+        && Electorate::of(world).is_some_and(|it| it.is_reliable(node) && !it.lags(node))
         && !world.network.is_port_blocked(world.now(), node.id)
         && world.importable(node.id, winner).is_some()
 }

@@ -7,17 +7,22 @@ use crate::node::Node;
 use crate::postgres::Postgres;
 use pgfo_core::MemberView;
 
+/// A rejoin or a rebuild may still be under way for this long after the faults have ended.
+const REJOINS_MS: u64 = 60_000;
+
 pub(super) fn invariant() -> Invariant {
     let says = "after all faults have ended, every standby streams from the primary and could take over";
     Invariant::new("V3", AT_END, says, |world, _| {
         let [writer] = world.writers()[..] else { return Ok(()) };
+        let is_early = world.scenario.end_at_ms < world.scenario.heal_at_ms + REJOINS_MS;
         for node in stranded(world, writer).filter(|node| excuse_of_standby(world, node, writer).is_none()) {
-            if let Some(p) = &node.postgres {
+            let may_rejoin = is_early && (node.rebuild_queued || world.scenario.rebuild_ms.is_none());
+            if let Some(p) = node.postgres.as_ref().filter(|_| !may_rejoin) {
                 return Err(format!("m{} does not stream from m{}: {}", node.id.0, writer.0, instead(p)));
             }
         }
         let standbys = world.nodes.iter().filter(|it| it.id != writer && world.streams_from(it.id, writer));
-        standbys.filter(|_| is_live(world)).try_for_each(|node| reports_healthy(world, node))
+        standbys.filter(|_| !is_early && is_live(world)).try_for_each(|node| reports_healthy(world, node))
     })
 }
 
