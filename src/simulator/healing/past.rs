@@ -149,7 +149,8 @@ impl Past {
 
     fn note_followers(&mut self, world: &World) {
         for (node, past) in world.nodes.iter().zip(&mut self.members) {
-            let recovers = (!past.knows_its_data() || past.was_promoting) && follows_undisturbed(world, node);
+            let recovers = (!past.knows_its_data() || past.was_promoting)
+                && follows_undisturbed(world, node, past.is_unconfirmed);
             past.follows_since = recovers.then(|| past.follows_since.unwrap_or(world.now()));
             let takes = Nanos(RECOVERS_HEARTBEATS * node.settings.heartbeat_interval.0);
             if past.follows_since.is_some_and(|since| world.now().since(since) >= takes) {
@@ -159,14 +160,19 @@ impl Past {
     }
 }
 
-fn follows_undisturbed(world: &World, node: &Node) -> bool {
+/// With `directly`, the stream of another standby does not count, because it confirms no timeline (E3).
+fn follows_undisturbed(world: &World, node: &Node, directly: bool) -> bool {
     let [primary] = world.writers()[..] else { return false };
     let concerns = |timed: &TimedFault| timed.fault.member().is_none_or(|it| it == node.id || it == primary);
     let streams = match (&node.store, &node.postgres) {
         (Some(store), _) => store.receiver.is_some(),
         (_, Some(p)) => {
             let is_current = world.node(primary).postgres.as_ref().is_some_and(|it| it.branch == p.branch);
-            is_current && p.damage.is_none() && world.streams_from(node.id, primary)
+            let is_direct = p.receiver.is_some_and(|receiver| receiver.source == primary);
+            is_current
+                && (is_direct || !directly)
+                && p.damage.is_none()
+                && world.streams_from(node.id, primary)
         }
         _ => true,
     };
