@@ -14,7 +14,10 @@ impl MemberView {
             && self.lineage_on(Some(line.timeline)) == Some(line);
         self.lineage() == Some(line)
             || is_followed
-            || self.was_streaming(self.local.last_started) && !self.has_strayed() && !self.is_writable()
+            || self.was_streaming(self.local.last_started)
+                && !self.has_strayed()
+                && self.foreign_history().is_none()
+                && !self.is_writable()
             || self.data.state.rewind.is_some_and(|rewind| rewind.onto <= line)
     }
 
