@@ -170,7 +170,8 @@ table! {
     /// `[rejoin]`: how a former primary rejoins the cluster. Each host keeps as much old data as its disk allows.
     [rejoin] Rejoin {
         /// Controls whether the daemon [rejoins](maintenance.md#rejoin-a-former-primary-or-rebuild-a-standby) a diverged member
-        /// automatically. With `"manual"`, the member waits for `pgfo rejoin`. With `"rewind"`, the daemon runs `pg_rewind`. With
+        /// automatically. With `"manual"`, the member waits for `pgfo rejoin`. With `"rewind"`, the daemon runs `pg_rewind`, and
+        /// takes a base backup only if an interrupted rewind cannot continue. With
         /// `"rebuild"`, the daemon also takes a new base backup if a rewind is not possible. In quorum mode, the default is
         /// `"rewind"`.
         mode: RejoinMode = default("manual"), values::word, Live, DataMembers, Settable, Plain, NotToWitness;
