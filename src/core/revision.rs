@@ -300,4 +300,24 @@ changes! {
     TornEndIsNoDamage = 18,
     /// Q13: a member that can confirm commits after its rejoin counts when a candidate skips the newest timeline.
     RejoiningMemberAllowsSkip = 18,
+    /// L8: a member that learns of a later winner fences unless its instance is known to stay read-only.
+    SupersededTenureEndsInFence = 18,
+    /// E10: the operator's choice of a member lapses once the command no longer repeats it.
+    NamingLapses = 18,
+    /// E17: after a named member has registered the logs, it waits for its own vote, and the others wait for it.
+    RegistrationHoldsElections = 18,
+    /// O3: a log that has lost records does not take a later timeline for replaced data.
+    RolledBackLogJudgesNoTimeline = 18,
+    /// E17, O2: a member whose file has a newer member list than its log registers the logs with that list.
+    RegistrationKeepsNewerList = 18,
+    /// R4, V8: a heartbeat names the sender's abandoned timelines, and how far its data has the announced history.
+    HeartbeatDescribesData = 18,
+    /// R4: a fork before the floor protects no WAL if it is the local data that left the floor's timeline there.
+    OwnForkIsNotShort = 18,
+    /// Q13: a member on a timeline that forked before the floor reports that it cannot be elected.
+    SupersededMemberReportsDivergence = 18,
+    /// R3: a member confirms its timeline as soon as its rejoin has succeeded.
+    RejoinConfirmsLineage = 18,
+    /// E3: a standby whose log is new is refused if it is past the fork of the first primary's timeline.
+    NewLogChecksFirstFork = 18,
 }

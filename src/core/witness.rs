@@ -75,6 +75,9 @@ impl Witness {
                 keeps_role: view.keeps_role(),
                 is_suspended: view.suspended().is_some(),
                 can_resume: view.can_resume(),
+                holds_elections: view.holds_elections(),
+                known_end: view.known_end(),
+                abandoned: view.abandoned_timelines().to_vec(),
                 ..HeartbeatExtensions::default()
             },
         })))
@@ -265,6 +268,12 @@ impl Machine for Witness {
                 self.share_losses(None, out);
             }
             Event::Observed(Observation::DivergenceMeasured { .. }) => self.share_losses(None, out),
+            // E17: the other members must not use the new roster for an election of their own.
+            Event::Decided(Decision::RosterCommitted(_) | Decision::MembersCommitted(_))
+                if self.view.holds_elections() =>
+            {
+                out.push(self.heartbeat())
+            }
             // Other members wait for this information to reach a quorum.
             Event::Decided(Decision::VerdictChanged { .. } | Decision::PrimaryAnnounced(_)) => {
                 out.push(self.heartbeat());

@@ -81,6 +81,16 @@ macro_rules! number_fields {
 
 number_fields!(u8, u32, u64);
 
+impl Field for i64 {
+    fn put(&self, out: &mut Vec<u64>) {
+        out.push(self.cast_unsigned());
+    }
+
+    fn take(numbers: &mut impl Iterator<Item = u64>) -> Option<Self> {
+        numbers.next().map(u64::cast_signed)
+    }
+}
+
 impl Field for bool {
     fn put(&self, out: &mut Vec<u64>) {
         out.push(u64::from(*self));

@@ -18,7 +18,7 @@ mod switchover;
 
 pub use adoption::{DataChange, NoAdoption};
 pub use fence::{FenceDate, FenceOutcome, FenceReason, NoResumption};
-pub use history::{Announcement, HistoryCheck, HistoryFork, Lineage, Position};
+pub use history::{AbandonedTimeline, Announcement, HistoryCheck, HistoryFork, Lineage, Position};
 pub use instances::{
     Answer, PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport, Service, SignOfLife, Verdict,
 };

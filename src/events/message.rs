@@ -2,8 +2,8 @@
 
 use super::extension::{FirstField, extensible, next};
 use super::facts::{
-    Ability, Announcement, FlushedMark, LeaseAsk, ListedRoster, MemberList, NoSwitchover, PauseId,
-    PauseRequest, PlannedPause, Position, Refusal, Roster, Switchover, Unelectable, Verdict, WentOn,
+    AbandonedTimeline, Ability, Announcement, FlushedMark, LeaseAsk, ListedRoster, MemberList, NoSwitchover,
+    PauseId, PauseRequest, PlannedPause, Position, Refusal, Roster, Switchover, Unelectable, Verdict, WentOn,
 };
 use super::loss::LostCommits;
 use super::quorum_commit::{SyncMessage, SyncStanding, SyncVersion};
@@ -97,6 +97,12 @@ crate::extensions! {
         13 => is_suspended: bool,
         /// Whether that primary hears enough voters again to get its lease back.
         14 => can_resume: bool,
+        /// Whether the sender has registered all logs for its adoption, so that no other member may run for election (E17).
+        15 => holds_elections: bool,
+        /// While the primary is down: how far the sender's data is known to have an announced history (V8).
+        16 => known_end: Option<Position>,
+        /// While another member has diverged: the sender's last promotions that were never announced (R4).
+        17 => abandoned: Vec<AbandonedTimeline>,
     }
 }
 

@@ -127,6 +127,9 @@ ruled! {
     RefusingStaysUp, "I4", "An instance that accepts no new session is never restarted.";
     DeadlineActsEarly, "H4", "A deadline that fires early or twice triggers its action.";
     ArchiveUnasked, "E3", "A promotion does not check which timelines exist in the WAL archive.";
+    SupersededPromotionRuns, "L8", "A winner that learns of a later one ends its tenure without a fence, although its promotion is running.";
+    AnyTimelineIsAbandoned, "R4", "An interrupted promotion on one member explains every unknown timeline on another.";
+    NamingNeverLapses, "E10", "A member that the operator once named may take over at any later time of the outage.";
     AdvisesForeignData, "E13", "The status advises the adoption of the highest timeline, although no winner announced it.";
     TimelineOfReceiverOnly, "E13", "A standby's timeline is read only from its WAL receiver, so a timeline from the archive is not detected.";
     RejoinsWhoLeads, "R1", "A late rejoin request is carried out although its member has won an election since.";

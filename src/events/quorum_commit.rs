@@ -1,13 +1,13 @@
 //! The events of quorum commit (Q1 to Q9). These types are part of the log's format, so new variants must be added at the end.
 
 use super::extension::Field;
-use super::facts::{Announcement, Lineage, Position};
+use super::facts::{AbandonedTimeline, Announcement, Lineage, Position};
 use super::ids::{Lsn, MemberId, Term, Timeline};
 use super::sync_policy::SyncPolicy;
 use crate::planted::{Plant, planted};
 use crate::prelude::*;
 use alloc::sync::Arc;
-use pgfo_replay::Nanos;
+use pgfo_replay::{Nanos, WallNanos};
 use serde::{Deserialize, Serialize};
 
 /// The confirmations that a commit waits for. Each variant corresponds to a value of `synchronous_standby_names`.
@@ -327,6 +327,8 @@ struct_field!(Nanos { 0 });
 struct_field!(Timeline { 0 });
 struct_field!(Lineage { opened, timeline });
 struct_field!(Position { lineage, lsn });
+struct_field!(WallNanos { 0 });
+struct_field!(AbandonedTimeline { timeline, fork, is_chained, elected_until });
 struct_field!(SyncVersion { term, number });
 struct_field!(SyncStanding { version, policy, obstacle, applied, confirming, waiting, stored });
 

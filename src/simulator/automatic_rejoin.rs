@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// An automatic rejoin fails unless the standby streams within this time.
 pub(super) const REJOIN_MAX: Nanos = Nanos::from_millis(12_000);
-const POLL: Nanos = Nanos::from_millis(500);
+pub(super) const POLL: Nanos = Nanos::from_millis(500);
 
 /// A measured divergence that waits for the core's verdict.
 #[derive(Clone, Copy, Debug)]

@@ -523,21 +523,33 @@ impl World {
     /// the operator instead requests a rejoin until the standby streams and its daemon knows that no rejoin is needed.
     pub(super) fn rebuild(&mut self, id: MemberId) {
         let knows = self.node(id).view().is_some_and(|view| !view.needs_rejoin());
-        if self.scenario.rejoins && self.has_rejoined(id) && knows {
+        let is_confirmed = self
+            .node(id)
+            .view()
+            .is_some_and(|view| view.past_fork_bytes() == Some(0) && view.sender() != view.primary());
+        let cascades = is_confirmed
+            && self.writers().iter().any(|primary| *primary != id && self.streams_from(id, *primary));
+        if self.scenario.rejoins && (self.has_rejoined(id) || cascades) && knows {
             return self.node_mut(id).rebuild_queued = false;
         }
         let (run, now) = (self.fresh(), self.now());
         let again = Nanos::from_millis(5_000);
         let source = self.writers().into_iter().find(|w| *w != id && self.network.both_ways(*w, id));
         let powered = self.node(id).powered;
-        let in_use = self.is_upstream(id);
+        // The rejoin of a standby that streams changes no data.
+        let is_harmless = self.scenario.rejoins && self.has_rejoined(id);
+        let in_use = self.is_upstream(id) && !is_harmless;
         let leads = self.writers().contains(&id) || self.node(id).guard.armed().is_some();
-        let source =
-            source.filter(|s| self.scenario.rejoins && self.healed || self.can_spare(id, *s)).filter(|s| {
+        let source = source
+            .filter(|s| is_harmless || self.scenario.rejoins && self.healed || self.can_spare(id, *s))
+            .filter(|s| {
                 // The source must be the announced primary, so that the operator never copies a stray primary.
                 let term = self.node(*s).view().map(pgfo_core::MemberView::announced_term);
-                self.node(*s).view().is_some_and(|view| view.primary() == Some(*s) && view.lease_is_valid())
-                    && self.nodes.iter().all(|n| n.view().map(pgfo_core::MemberView::announced_term) <= term)
+                self.node(*s).view().is_some_and(|view| {
+                    view.primary() == Some(*s)
+                        && (view.lease_is_valid()
+                            || self.healed && self.scenario.rejoins && view.pause_protects())
+                }) && self.nodes.iter().all(|n| n.view().map(pgfo_core::MemberView::announced_term) <= term)
             });
         let Some(source) = source.filter(|_| powered && !leads && !in_use) else {
             if leads {

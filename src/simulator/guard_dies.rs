@@ -44,7 +44,10 @@ impl World {
         let (boot, reserve) = (node.boot(now), node.settings.fence_reserve);
         node.guard.come_back(boot, reserve);
         self.log_line(|w| format!("m{} guard restarted with deadline {:?}", id.0, w.node(id).guard.armed()));
-        self.await_deadline(id);
+        match self.node(id).guard.armed().filter(|(_, until)| until.0.saturating_sub(reserve.0) <= boot.0) {
+            Some((_, until)) => self.guard_deadline(id, run, until),
+            None => self.await_deadline(id),
+        }
         let found = self.takes_us(id, GUARD_FOUND.0, GUARD_FOUND.1);
         self.for_daemon(id, found, Happening::GuardFound);
     }

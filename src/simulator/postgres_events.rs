@@ -492,8 +492,9 @@ impl World {
                 continue;
             }
             let bytes = self.draws.draw(Domain::Write, &[u64::from(id.0), number]).between(64, 16_384);
-            if let Some(p) = self.node_mut(id).postgres.as_mut() {
+            if let Some(p) = self.nodes[usize::from(id.0)].postgres.as_mut() {
                 p.lsn = Lsn(p.lsn.0 + bytes);
+                self.past.note_write(p.branch, p.lsn);
             }
             self.commit(id);
             self.stream_from(id);

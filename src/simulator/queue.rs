@@ -204,6 +204,8 @@ pub enum Event {
     Rebuild(MemberId),
     /// A rejoin starts PostgreSQL on the replaced data.
     RejoinStarts(MemberId, pgfo_events::rejoin::RunId),
+    /// That rejoin waits until this time for the standby to stream.
+    RejoinAwaits(MemberId, pgfo_events::rejoin::RunId, SimNanos),
     Write,
     /// The operator's command at the first member asks again for the adoption of the second one, at most this many more times.
     AdoptAgain(MemberId, MemberId, u8),

@@ -1,10 +1,12 @@
 //! Simulates `pgfo rejoin`: the data is replaced with that of the primary, while the daemon keeps running with its log. This
 //! module makes no decisions.
 
+use super::automatic_rejoin::{POLL, REJOIN_MAX};
 use super::fact::Fact;
 use super::fault::Moment;
 use super::node::Node;
 use super::postgres::{Fit, Postgres};
+use super::time::SimNanos;
 use super::world::World;
 use pgfo_core::Nanos;
 use pgfo_events::rejoin::{News, Outcome, RejoinReport, RejoinRequest, RunId, Step};
@@ -62,9 +64,7 @@ impl World {
         let of = |m: MemberId| self.node(m).postgres.as_ref();
         let Some((own, theirs)) = of(id).zip(of(source)) else { return };
         if self.has_rejoined(id) {
-            let report =
-                RejoinReport::new(run, News::Result(Outcome { streams: true, ..Outcome::default() }));
-            return self.deliver_when_running(id, Observation::RejoinReported(Arc::new(report)));
+            return self.report_stream(id, run);
         }
         if self.is_upstream(id) {
             return;
@@ -92,7 +92,7 @@ impl World {
         self.queue.at(until, super::queue::Event::StartPostgres(id));
     }
 
-    /// Runs the rejoin that the operator has requested. Its result is reported only when the operator repeats the request.
+    /// Runs the rejoin that the operator has requested.
     pub(super) fn rejoin_on_request(&mut self, id: MemberId, run: RunId) {
         let before = self.node(id).rebuilt_at;
         self.rejoin(id, run);
@@ -103,6 +103,21 @@ impl World {
 
     pub(super) fn report_start(&mut self, id: MemberId, run: RunId) {
         let report = RejoinReport::new(run, News::Step(Step::Start));
+        self.deliver_when_running(id, Observation::RejoinReported(Arc::new(report)));
+        self.await_stream(id, run, self.now().plus(REJOIN_MAX));
+    }
+
+    /// Reports the result of a requested rejoin once the standby streams. After `until`, the operator has to repeat the request.
+    pub(super) fn await_stream(&mut self, id: MemberId, run: RunId, until: SimNanos) {
+        if self.has_rejoined(id) {
+            self.report_stream(id, run);
+        } else if self.now() < until {
+            self.queue.after(POLL, super::queue::Event::RejoinAwaits(id, run, until));
+        }
+    }
+
+    fn report_stream(&mut self, id: MemberId, run: RunId) {
+        let report = RejoinReport::new(run, News::Result(Outcome { streams: true, ..Outcome::default() }));
         self.deliver_when_running(id, Observation::RejoinReported(Arc::new(report)));
     }
 }

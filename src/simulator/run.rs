@@ -19,9 +19,9 @@ use pgfo_events::Record;
 
 /// The interval between two checks of the invariants that must hold from [`settles_at`] on.
 const CHECK_INTERVAL: Nanos = Nanos::from_millis(1_000);
-/// The operator looks at the status this often, and gives up after this many looks.
-const ADVICE_INTERVAL: Nanos = Nanos::from_millis(2_000);
-const ADVICE_STEPS: u32 = 150;
+/// The operator looks at the status this often, and gives up after this many looks. The interval is no multiple of a heartbeat.
+const ADVICE_INTERVAL: Nanos = Nanos::from_millis(1_070);
+const ADVICE_STEPS: u32 = 280;
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -223,8 +223,9 @@ impl Judges {
     /// Lets the operator repair the cluster, while the invariants of safety are still checked.
     fn watch_operator(&mut self, world: &mut World) -> Option<Broken> {
         let mut broken = self.check_fact(world, &Fact::OperatorCalled);
+        let mut running = None;
         for _ in 0..ADVICE_STEPS {
-            if broken.is_some() || !world.follow_advice() {
+            if broken.is_some() || !world.follow_advice(&mut running) {
                 break;
             }
             broken = self.watch(world, world.now().plus(ADVICE_INTERVAL), SimNanos(u64::MAX));

@@ -347,6 +347,7 @@ impl World {
             Event::StartDaemon(id) => self.start_daemon(id),
             Event::BootHost(id) => self.boot_host(id),
             Event::Rebuild(id) => self.rebuild(id),
+            Event::RejoinAwaits(id, run, until) => self.await_stream(id, run, until),
             Event::RejoinStarts(id, run) => self.report_start(id, run),
             Event::AdoptAgain(at, member, repeats) => self.adopt_with_loss(at, member, repeats),
             Event::Write => self.write(),

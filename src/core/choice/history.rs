@@ -48,6 +48,13 @@ impl History<'_> {
         }
     }
 
+    /// Returns the last position that the history up to `end` has in common with the newest winner's.
+    pub fn shared_with_newest(&self, end: Position) -> Option<Position> {
+        let newest = Position { lineage: self.winners.last()?.lineage, lsn: Lsn(u64::MAX) };
+        self.path(end)
+            .find_map(|mine| Some(self.path(newest).find(|it| it.lineage == mine.lineage)?.min(mine)))
+    }
+
     /// Returns `end`, followed by the position at which its history leaves each earlier timeline.
     fn path(&self, end: Position) -> impl Iterator<Item = Position> {
         core::iter::successors(Some(end), |at| {

@@ -1,7 +1,7 @@
 //! Assesses where the local data came from, and whether it needs a rejoin (E3, R3).
 
 use crate::{Change, MemberView, Plant, planted};
-use pgfo_events::{Announcement, Lineage, Term};
+use pgfo_events::{Announcement, Answer, Lineage, Lsn, Position, Term};
 
 /// Where the local data came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +27,36 @@ impl MemberView {
             (None, false) => Origin::Unknown,
             _ => Origin::Diverged,
         }
+    }
+
+    /// V8: returns how far the data is known to have an announced history, while an operator may have to choose a primary. Data of a
+    /// foreign history has the lowest position.
+    pub(crate) fn known_end(&self) -> Option<Position> {
+        if !self.applies(Change::HeartbeatDescribesData)
+            || !self.primary_status.verdict.is_down()
+            || self.data.state.rewind.is_some()
+        {
+            return None;
+        }
+        match self.origin() {
+            Origin::Announced(_) => self.rough_position().filter(|end| self.is_whole_at(*end)),
+            Origin::OwnPromotions { .. } => self.verified_fork().map(|(_, fork)| fork),
+            Origin::Diverged | Origin::Unknown => {
+                self.foreign_history().map(|_| Position { lineage: Lineage::UNKNOWN, lsn: Lsn(0) })
+            }
+        }
+    }
+
+    /// Returns whether replay is complete, and nothing suggests that a backup was restored.
+    fn is_whole_at(&self, end: Position) -> bool {
+        let wrote = self
+            .primary_status
+            .primary_lsn
+            .filter(|(term, _)| self.primary() == Some(self.me()) && *term == self.announced_term());
+        let is_short = wrote.is_some_and(|(_, lsn)| self.answer().and_then(Answer::lsn) < Some(lsn));
+        self.settled()
+            && !is_short
+            && self.answer().is_some_and(|it| it.timeline.is_none_or(|seen| seen == end.lineage.timeline))
     }
 
     /// Returns the timeline history on which the data was last confirmed. [`Self::origin`] says whether it is still there.

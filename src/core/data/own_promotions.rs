@@ -88,6 +88,24 @@ impl MemberView {
             && (is_ordered || self.leadership.tenure == self.promotion_ordered())
     }
 
+    /// L8: returns whether the instance may accept writes although no probe has shown that. It has not answered yet, or its promotion
+    /// may still take effect.
+    pub(crate) fn may_write_unseen(&self) -> bool {
+        let is_unknown = self.answer().is_none() && self.local.runs != Some(false);
+        let is_promoting =
+            self.data.state.unannounced.is_some() && self.promotion_ordered() == self.leadership.tenure;
+        self.applies(Change::SupersededTenureEndsInFence)
+            && (is_unknown || is_promoting && !planted(Plant::SupersededPromotionRuns))
+    }
+
+    /// E11: returns whether the promotion of this term has opened a timeline, and the instance was restarted as a standby since.
+    pub(crate) fn was_demoted_in(&self, term: Term) -> bool {
+        self.promotion_ordered() == Some(term)
+            && self.unannounced_timeline().is_some()
+            && !self.is_writable()
+            && self.data.state.unannounced.is_some_and(|own| own.postmaster != self.local.last_started)
+    }
+
     /// Returns how many timelines the unannounced promotions may have opened.
     pub(crate) fn unannounced_count(&self) -> u32 {
         self.data.state.unannounced.map_or(0, |own| own.count)

@@ -2,8 +2,11 @@
 
 use crate::{BootNanos, Plant, Shape, planted};
 use pgfo_events::prelude::*;
-use pgfo_events::{HistoryFork, Lineage, Lsn, Position, Term, Timeline};
+use pgfo_events::{AbandonedTimeline, HistoryFork, Lineage, Lsn, Position, Term, Timeline};
 use serde::{Deserialize, Serialize};
+
+/// A member remembers this many of its unannounced timelines.
+const ABANDONED_MAX: usize = 16;
 
 /// What the log says about the local data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -28,6 +31,8 @@ pub struct DataState {
     pub(super) written: Option<Written>,
     pub(super) stream: Option<Stream>,
     pub(super) rewind: Option<Rewind>,
+    /// A standby may have followed these promotions, so they are remembered after the local data was replaced.
+    pub(super) abandoned: Vec<AbandonedTimeline>,
 }
 
 /// The promotions since the data was last on an announced timeline, except those that certainly did not happen.
@@ -107,6 +112,8 @@ pub enum Transition {
     LastOrderReplaced { term: Term },
     /// The history file shows where the data left its confirmed timeline.
     ForkRead(HistoryFork),
+    /// A promotion of this member has opened this timeline, and its tenure has ended without an announcement.
+    Abandoned(AbandonedTimeline),
     /// A synchronous state is in force that makes the data up to this position the cluster's data.
     Elected(Position),
     /// The promotion of this term certainly did not happen.
@@ -161,6 +168,16 @@ impl DataState {
                 {
                     own.read = Some(fork);
                 }
+            }
+            // A later election does not extend the lease on that timeline.
+            Transition::Abandoned(opened)
+                if self
+                    .abandoned
+                    .iter()
+                    .any(|it| (it.timeline, it.fork) == (opened.timeline, opened.fork)) => {}
+            Transition::Abandoned(opened) => {
+                self.abandoned.insert(0, opened);
+                self.abandoned.truncate(ABANDONED_MAX);
             }
             Transition::Elected(at) => (self.gone_back, self.high_water) = (None, Some(at)),
             Transition::PromotionUndone { term } => self.undo_promotion(term),

@@ -2,7 +2,7 @@
 
 use super::state::{DataState, GoneBack, Rewind, Stream, Unannounced, Written};
 use pgfo_events::prelude::*;
-use pgfo_events::{Lineage, Lsn, Position, Term};
+use pgfo_events::{AbandonedTimeline, Lineage, Lsn, Position, Term};
 
 pub(crate) struct StoredData {
     pub(crate) lineage: Option<Lineage>,
@@ -17,6 +17,7 @@ pub(crate) struct StoredData {
     pub(crate) written: Option<Written>,
     pub(crate) stream: Option<Stream>,
     pub(crate) rewind: Option<Rewind>,
+    pub(crate) abandoned: Vec<AbandonedTimeline>,
 }
 
 impl From<DataState> for StoredData {
@@ -34,6 +35,7 @@ impl From<DataState> for StoredData {
             written,
             stream,
             rewind,
+            abandoned,
         } = state;
         Self {
             lineage,
@@ -48,6 +50,7 @@ impl From<DataState> for StoredData {
             written,
             stream,
             rewind,
+            abandoned,
         }
     }
 }
@@ -67,6 +70,7 @@ impl From<StoredData> for DataState {
             written,
             stream,
             rewind,
+            abandoned,
         } = stored;
         Self {
             lineage,
@@ -81,6 +85,7 @@ impl From<StoredData> for DataState {
             written,
             stream,
             rewind,
+            abandoned,
         }
     }
 }

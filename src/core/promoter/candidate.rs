@@ -140,6 +140,9 @@ impl Candidate {
         if let Some((from, message)) = heard(observation) {
             self.hear_answer(view, from, message);
         }
+        if view.has_naming_lapsed() {
+            (self.tries.named, self.tries.accepts_data_loss) = (false, false);
+        }
         match view.request_in(observation).map(|request| request.command) {
             Some(OperatorRequest::Adopt { member }) if member == view.me() => {
                 self.name_it(view, false, false)

@@ -109,14 +109,14 @@ impl Promoter {
         };
         let can_confirm = |member: &MemberId| {
             let has_wal = view.sync_standing_of(*member).is_some_and(|it| match it.obstacle {
-                None => true,
+                None => view.primary() != Some(*member),
                 // Only a primary can end these obstacles.
                 Some(SyncObstacle::Diverged | SyncObstacle::MayHaveGoneBack) => {
                     view.applies(Change::RejoiningMemberAllowsSkip)
                 }
                 Some(_) => false,
             });
-            view.votes(*member) && view.primary() != Some(*member) && has_wal
+            view.votes(*member) && has_wal
         };
         Attempt {
             // A witness that has refused the freeze will report no position.

@@ -2,6 +2,8 @@
 
 use super::candidate::Phase;
 use super::{Promoter, decided};
+use crate::data::Origin;
+use crate::instances::past_first_fork;
 use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
@@ -124,6 +126,16 @@ impl Promoter {
                 }
             }
             Observation::DeadlinePassed(Deadline::FollowDue) => self.follow(out),
+            // R3: the stream is the only evidence for the new history, and may end before the next probe.
+            Observation::RejoinReported(report)
+                if report.has_rejoined() && self.view.applies(Change::RejoinConfirmsLineage) =>
+            {
+                let view = &self.view;
+                let winner = view
+                    .announced()
+                    .filter(|it| view.origin() == Origin::Unknown && view.streams_line_of(it));
+                out.extend(winner.map(|it| decided(Decision::LineageConfirmed(it.lineage))));
+            }
             Observation::FreezeCompleted { term, .. } => {
                 self.confirm_frozen_line(*term, out);
                 self.follow(out);
@@ -254,10 +266,10 @@ impl Promoter {
             return;
         }
         let notified = self.follower.following.is_some_and(|f| f.refused);
-        let past_fork_bytes = view.past_fork_bytes();
+        let past_fork_bytes = view.past_fork_bytes().or_else(|| past_first_fork(view));
         let unknown = view.lineage().is_none() && !view.diverged();
         // E3: after a log was lost, the member does not know the timeline history of its data.
-        let unknown = unknown && view.before_any_fork();
+        let unknown = unknown && view.before_any_fork() && past_fork_bytes.is_none();
         if !view.diverged() && (past_fork_bytes == Some(0) || unknown) {
             out.push(decided(Decision::FollowOrdered { term: winner.term, primary: winner.primary }));
         } else if !notified {

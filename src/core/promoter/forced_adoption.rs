@@ -160,8 +160,9 @@ impl Promoter {
     pub(super) fn register_all_logs(&self, out: &mut Vec<Event>) {
         let view = &self.view;
         let vote_floor = vec![view.term_heard(); view.settings.members.len()];
-        let number = self.highest_roster().saturating_add(1);
-        let list = view.membership.listed.as_ref().map(|listed| listed.list.clone());
+        let kept = view.membership.kept.as_deref();
+        let number = self.highest_roster().max(kept.map_or(0, |list| list.edition)).saturating_add(1);
+        let list = kept.or(view.membership.listed.as_ref().map(|listed| &listed.list)).cloned();
         commit(Roster { number, vote_floor, ..self.first_roster() }, list, out);
     }
 

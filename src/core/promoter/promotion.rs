@@ -90,6 +90,10 @@ impl Promoter {
         if accepts_loss && self.fetch_before_loss(out) {
             return Err(RequestRefusal::Busy);
         }
+        // M1: a new log grants no lease at first, so the tenure could end before the promotion.
+        if view.holds_elections() && view.silence_left().0 > 0 {
+            return Err(RequestRefusal::Busy);
+        }
         // Q3: a member that may lack an acknowledged commit needs an ordinary election, which compares the positions.
         let needs_proof =
             view.binding_sync_state().is_some() && !view.has_all_commits_as_primary() && !accepts_loss;
@@ -191,7 +195,7 @@ impl Promoter {
     /// A running primary announces itself. Any other winner is promoted first.
     pub(super) fn act_on_win(&self, term: Term, out: &mut Vec<Event>) {
         self.commit_first_roster(out);
-        if self.runs_another_postmaster() {
+        if self.runs_another_postmaster() || self.view.was_demoted_in(term) {
             return self.release_or_fence(term, FenceReason::PostmasterGone, out);
         }
         // E18: PostgreSQL takes a damaged record for the end of the WAL, and would be promoted there.

@@ -5,12 +5,16 @@ use super::MemberView;
 use crate::{BootNanos, Change, Nanos, Plant, Transition, planted};
 use pgfo_events::{
     Announcement, Answer, CandidacyKind, DataChange, Decision, Lsn, MemberId, MemberList, Message,
-    NoAdoption, Observation, ProbeReport, Refusal, Term, Unelectable, Verdict,
+    NoAdoption, Observation, OperatorRequest, ProbeReport, Refusal, Term, Unelectable, Verdict,
 };
 use serde::{Deserialize, Serialize};
 
 /// After a request to replace the history, no member runs for an ordinary election for this many leases.
 const HOLD_LEASES: u64 = 2;
+/// `pgfo adopt` repeats its request every second, so it has ended if none arrives for this long.
+const REQUEST_GAP_MAX: Nanos = Nanos::from_millis(5_000);
+/// The operator's choice of a member applies for this long after the last request.
+const NAMING_LASTS: Nanos = Nanos::from_millis(60_000);
 
 /// The state of a forced adoption.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -27,12 +31,22 @@ pub struct Adoption {
     /// The furthest position at which the changed data was seen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changed_lsn: Option<Lsn>,
+    /// When the operator last named this member in this outage (E10).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub named_at: Option<BootNanos>,
+    /// Whether this member has registered all logs for that adoption (E17).
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub has_registered: bool,
 }
 
 impl Adoption {
     /// The survivors continue at the next multiple of this number, in terms and in rosters. The lost members may have elected
     /// primaries and changed their list without them, and must find the survivors' numbers higher when they return.
     pub(crate) const STEP: u32 = 1_000_000;
+
+    fn forget_requests(&mut self) {
+        (self.requested_at, self.named_at, self.has_registered) = (None, None, false);
+    }
 
     pub(super) fn is_default(&self) -> bool {
         *self == Self::default()
@@ -43,8 +57,11 @@ impl MemberView {
     // ---- folding: called before the rest of the view folds the same record ----------------
 
     pub(super) fn observe_adoption(&mut self, observation: &Observation) {
+        if self.applies(Change::NamingLapses) && self.is_named_in(observation) {
+            self.adoption.named_at = Some(self.now);
+        }
         match observation {
-            Observation::ProcessStarted(_) => self.adoption.requested_at = None,
+            Observation::ProcessStarted(_) => self.adoption.forget_requests(),
             Observation::ProbeCompleted { target, report: ProbeReport::Answered(answer), .. }
                 if *target == self.me()
                     && self.applies(Change::ReplacedDataIsDetected)
@@ -94,14 +111,40 @@ impl MemberView {
             }
             Decision::PrimaryAnnounced(_) => self.adoption = Adoption::default(),
             Decision::AnnouncementAdopted(winner) if winner.term > self.announced_term() => {
-                self.adoption.requested_at = None;
+                self.adoption.forget_requests();
                 if winner.replaces_history() {
                     self.pauses.planned_pause = None;
                 }
             }
             Decision::LineageConfirmed(_) => self.adoption.changed = None,
+            Decision::RosterCommitted(_) | Decision::MembersCommitted(_)
+                if self.leadership.tenure.is_none() =>
+            {
+                self.adoption.has_registered = self.adoption.named_at.is_some();
+            }
             _ => {}
         }
+    }
+
+    fn is_named_in(&self, observation: &Observation) -> bool {
+        use OperatorRequest::{Adopt, AdoptConfirmed, AdoptWithLoss};
+        self.request_in(observation).is_some_and(|request| {
+            request.target == self.me()
+                && matches!(request.command, Adopt { .. } | AdoptConfirmed { .. } | AdoptWithLoss { .. })
+        })
+    }
+
+    /// E10: returns whether the operator's choice of this member is too old to act on. The operator may have chosen another one since.
+    pub(crate) fn has_naming_lapsed(&self) -> bool {
+        self.adoption.named_at.is_some_and(|at| self.now.nanos_since(at) >= NAMING_LASTS.0)
+            && !planted(Plant::NamingNeverLapses)
+    }
+
+    /// E17: returns whether this member has made elections possible again for its own adoption, which the operator still requests.
+    pub(crate) fn holds_elections(&self) -> bool {
+        self.applies(Change::RegistrationHoldsElections)
+            && self.adoption.has_registered
+            && self.adoption.named_at.is_some_and(|at| self.now.nanos_since(at) < REQUEST_GAP_MAX.0)
     }
 
     /// O3: returns how the data that gave this answer differs from the data that was elected.
@@ -123,7 +166,10 @@ impl MemberView {
             return known;
         }
         if answer.timeline.is_some_and(|timeline| timeline != elected.lineage.timeline) {
-            return Some(DataChange::Timeline);
+            // The log may have lost the election of that timeline, which is then unknown to it (E3). M7 fences the instance.
+            let may_be_elected =
+                self.applies(Change::RolledBackLogJudgesNoTimeline) && self.membership.forgetful;
+            return if may_be_elected { known } else { Some(DataChange::Timeline) };
         }
         let restarted = answer.postmaster_started > self.local.last_started;
         (restarted && self.ends_before_tenure(answer)).then_some(DataChange::Position)
@@ -187,7 +233,11 @@ impl MemberView {
             return Some(Unelectable::DataChanged);
         }
         let hold = HOLD_LEASES * self.settings.lease_duration.0;
-        let requested = self.adoption.requested_at.is_some_and(|at| self.now.nanos_since(at) < hold);
+        let is_held = |member| self.heartbeat(member).is_some_and(|it| it.extensions.holds_elections);
+        let requested = self.adoption.requested_at.is_some_and(|at| self.now.nanos_since(at) < hold)
+            || self.applies(Change::RegistrationHoldsElections)
+                && self.primary_status.verdict.is_down()
+                && self.settings.others().any(is_held);
         match self.leadership.tenure {
             Some(_) => None,
             None if self.has_former_data() => Some(Unelectable::FormerData),
@@ -322,7 +372,10 @@ impl MemberView {
     pub(crate) fn may_register_all_logs(&self) -> bool {
         let agrees = |m: MemberId| {
             self.heartbeat(m).filter(|_| !self.has_left(m)).is_none_or(|h| {
-                h.roster_number == self.membership.roster.number
+                // M6: members that keep a newer list do not accept each other's older rosters.
+                let is_outdated =
+                    self.membership.kept.as_ref().is_some_and(|kept| h.roster_number < kept.edition);
+                (h.roster_number == self.membership.roster.number || is_outdated)
                     && h.extensions.sync.version == self.quorum_commit.version()
             })
         };

@@ -75,7 +75,7 @@ impl MemberView {
     }
 
     /// Returns how much of the local WAL up to `end` is not known to be damaged.
-    pub(super) fn intact_until(&self, end: Lsn) -> Lsn {
+    pub(crate) fn intact_until(&self, end: Lsn) -> Lsn {
         self.data.claim.damaged_at.map_or(end, |at| at.min(end))
     }
 

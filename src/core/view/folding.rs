@@ -230,7 +230,7 @@ impl MemberView {
             HistoryCheck::Foreign { why } => Transition::FoundForeign { why: why.clone() },
             HistoryCheck::Replaced if self.foreign_history().is_some() => Transition::Replaced,
             HistoryCheck::WalRemoved { replayed } => Transition::WalRemoved { after: *replayed },
-            HistoryCheck::Forked(fork) => Transition::ForkRead(*fork),
+            HistoryCheck::Forked(fork) => return self.see_fork(*fork),
             HistoryCheck::Replaced | HistoryCheck::Matches { .. } => return,
         };
         self.data.state.apply(transition);
@@ -241,7 +241,7 @@ impl MemberView {
         self.settings = start.settings.clone();
         // Until a roster exists, each process is given the list of members again.
         self.membership.listed = self.membership.listed.take().filter(|_| self.membership.roster.number > 0);
-        self.membership.kept_edition = None;
+        (self.membership.kept_edition, self.membership.kept) = (None, None);
         self.keep_members();
         self.peers.resize(self.settings.members.len(), Peer::default());
         for p in &mut self.peers {
@@ -592,7 +592,7 @@ impl MemberView {
             && roster.number > 1
             && self.membership.roster.incarnations.get(me) != roster.incarnations.get(me);
         self.membership.roster = roster.clone();
-        self.membership.kept_edition = None;
+        (self.membership.kept_edition, self.membership.kept) = (None, None);
         self.adopt_members(listed);
         if newly_mine {
             self.membership.forgetful = false;
@@ -638,6 +638,7 @@ impl MemberView {
                 && self.leadership.tenure.is_some_and(|t| t < winner.term)
                 && !self.is_writable()
                 && !self.is_lease_overruled(winner.term)
+                && !self.may_write_unseen()
             {
                 self.leadership.tenure = None;
                 self.leadership.lease = None;

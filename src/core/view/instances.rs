@@ -2,8 +2,9 @@
 //! roles and the status use the same functions.
 
 use super::MemberView;
+use crate::Change;
 use pgfo_events::prelude::*;
-use pgfo_events::{MemberId, PostgresState, Unelectable, Verdict};
+use pgfo_events::{Lsn, MemberId, PostgresState, Timeline, Unelectable, Verdict};
 
 /// Returns the last known state of a member's PostgreSQL instance.
 pub fn postgres_of(view: &MemberView, member: MemberId) -> Option<PostgresState> {
@@ -48,15 +49,29 @@ pub fn past_fork_of(view: &MemberView, member: MemberId) -> Option<u64> {
         return Some(bytes);
     }
     let postgres = postgres_of(view, member)?;
+    Some(postgres.received.max(postgres.replayed)?.bytes_since(fork_from(view, postgres.timeline?)?))
+}
+
+/// Returns where the primary's history leaves an earlier timeline.
+fn fork_from(view: &MemberView, timeline: Timeline) -> Option<Lsn> {
     let mut line = view.announced()?.lineage;
     for winner in view.winners.history.iter().rev() {
         let Some((parent, at)) = winner.forked.filter(|_| winner.lineage == line) else { continue };
-        if postgres.timeline == Some(parent.timeline) {
-            return Some(postgres.received.max(postgres.replayed)?.bytes_since(at));
+        if timeline == parent.timeline {
+            return Some(at);
         }
         line = parent;
     }
     None
+}
+
+/// E3: returns how far the frozen local standby is past the fork, if its log is new, and its timeline ID is unambiguous.
+pub(crate) fn past_first_fork(view: &MemberView) -> Option<u64> {
+    let is_known =
+        view.applies(Change::NewLogChecksFirstFork) && view.lineage().is_none() && view.before_any_fork();
+    let frozen = view.frozen_at().filter(|_| is_known)?;
+    let fork = fork_from(view, frozen.timeline?).filter(|at| *at > Lsn(0))?;
+    Some(view.intact_until(frozen.lsn?).bytes_since(fork)).filter(|bytes| *bytes > 0)
 }
 
 /// Why a standby's data cannot follow the primary.
@@ -73,7 +88,7 @@ pub fn divergence_of(view: &MemberView, member: MemberId) -> Option<Diverged> {
     let winner = view.announced().filter(|a| a.primary != member)?;
     let past = if member == view.me() {
         view.answer().filter(|a| a.in_recovery && !a.streaming && a.system_id == winner.system_id)?;
-        match view.past_fork_bytes() {
+        match view.past_fork_bytes().or_else(|| past_first_fork(view)) {
             // A standby that is frozen and past a fork can no longer learn its timeline history.
             None if view.lineage().is_none()
                 && !view.diverged()

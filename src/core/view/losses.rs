@@ -24,7 +24,7 @@ impl MemberView {
         let is_unacknowledged =
             self.applies(Change::LosslessForkLiftsSizeLimit) && self.is_lossless_fork(found.fork);
         let limit = if is_unacknowledged { Limit { bytes: u64::MAX, ..limit } } else { limit };
-        let is_short = found.committed_bytes > 0 && self.is_short_fork(found.fork);
+        let is_short = found.committed_bytes > 0 && self.is_short_fork(found);
         let protection = self
             .unelected(found)
             .or(is_short.then_some(Protection::ShortFork))
@@ -39,6 +39,9 @@ impl MemberView {
         }
         if self.keeps_its_data() {
             return Some(Protection::FormerMember);
+        }
+        if self.followed_promotion(found).is_some() {
+            return None;
         }
         let mut lines = self.winners.history.iter().map(|winner| winner.lineage).chain(self.lineage());
         let is_announced = lines.any(|line| self.may_be_on(line) && self.is_timeline_of(line, found));

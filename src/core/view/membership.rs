@@ -21,6 +21,8 @@ pub struct Membership {
     pub listed_agreed: Option<Arc<ListedRoster>>,
     /// The edition of the settled list in this member's file, while that is newer than what the log has in force (M6).
     pub kept_edition: Option<u32>,
+    /// That list, if it has no further members.
+    pub kept: Option<Arc<MemberList>>,
     /// How long a newly registered log must stay silent, because it may have forgotten a promise of this length (M1).
     pub silence_owed: Nanos,
 }
@@ -151,6 +153,10 @@ impl MemberView {
     pub(super) fn keep_listed(&mut self, list: &MemberList) {
         self.membership.kept_edition = Some(list.edition)
             .filter(|_| self.applies(Change::NewerMemberListIsKept) && list.voters_before.is_empty());
+        let is_usable = self.applies(Change::RegistrationKeepsNewerList)
+            && list.members.len() == self.settings.members.len();
+        self.membership.kept =
+            self.membership.kept_edition.filter(|_| is_usable).map(|_| Arc::new(list.clone()));
         if self.membership.roster.number == 0 && !planted(Plant::MembersLostWithLogs) {
             self.adopt_members(Some(&Arc::new(ListedRoster {
                 roster: self.membership.roster.clone(),

@@ -2,7 +2,7 @@
 //! a name, and no reason hides another.
 
 use super::{FAILED_PROMOTION_RETRIES, HEARTBEAT_FRESH_INTERVALS, MemberView, Promise};
-use crate::{Nanos, Plant, Quorum, planted};
+use crate::{Change, Nanos, Plant, Quorum, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Ability, MemberId, ProcessIdentity, Refusal, Unelectable};
 
@@ -165,7 +165,10 @@ impl MemberView {
         if self.lineage().is_none() && self.foreign_history().is_none() {
             return Err(Unelectable::LineageUnknown);
         }
-        if self.diverged() && self.unannounced_promotion().is_none() {
+        // Q13: the other members may not know the winner of that timeline, and would yield to this one.
+        let is_superseded = self.applies(Change::SupersededMemberReportsDivergence)
+            && self.lineage_on(answer.timeline).is_some_and(|own| self.history().is_superseded(own));
+        if is_superseded || self.diverged() && self.unannounced_promotion().is_none() {
             return Err(Unelectable::Diverged);
         }
         if self.promotion_failed_lately() {

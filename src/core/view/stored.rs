@@ -65,6 +65,8 @@ pub(super) struct Stored {
     listed_agreed: Option<Arc<ListedRoster>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     kept_edition: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    kept: Option<Arc<pgfo_events::MemberList>>,
     silence_owed: Nanos,
     released: Term,
     promise_longest: Nanos,
@@ -159,6 +161,8 @@ pub(super) struct Stored {
     stream: Option<Stream>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rewind: Option<Rewind>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    abandoned: Vec<pgfo_events::AbandonedTimeline>,
 }
 
 impl From<MemberView> for Stored {
@@ -204,6 +208,7 @@ impl From<MemberView> for Stored {
             listed,
             listed_agreed,
             kept_edition,
+            kept,
             silence_owed,
         } = membership;
         let Voting {
@@ -261,6 +266,7 @@ impl From<MemberView> for Stored {
             written,
             stream,
             rewind,
+            abandoned,
             proven: _,
             high_water: _,
             gone_back: _,
@@ -294,6 +300,7 @@ impl From<MemberView> for Stored {
             listed,
             listed_agreed,
             kept_edition,
+            kept,
             silence_owed,
             released,
             promise_longest,
@@ -329,6 +336,7 @@ impl From<MemberView> for Stored {
             written,
             stream,
             rewind,
+            abandoned,
             left_at,
             outage,
             primary_samples,
@@ -363,6 +371,7 @@ impl From<Stored> for MemberView {
             written: s.written,
             stream: s.stream,
             rewind: s.rewind,
+            abandoned: s.abandoned,
             proven: s.quorum_commit.evidence.proven,
             high_water: s.quorum_commit.evidence.high_water,
             gone_back: s.quorum_commit.evidence.gone_back,
@@ -397,6 +406,7 @@ impl From<Stored> for MemberView {
                 listed: s.listed,
                 listed_agreed: s.listed_agreed,
                 kept_edition: s.kept_edition,
+                kept: s.kept,
                 silence_owed: s.silence_owed,
             },
             voting: Voting {

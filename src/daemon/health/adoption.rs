@@ -13,12 +13,18 @@ pub(super) fn advised_command(view: &MemberView, is_unproven: bool) -> String {
     } else {
         ""
     };
-    match advice.is_some_and(|it| it.replaces_history) {
+    let command = match advice.is_some_and(|it| it.replaces_history) {
         true => format!("`pgfo adopt {name} --replace-history{loss}` on {name}"),
         false if advice.is_some_and(|it| it.ends_pause) => format!(
             "`pgfo adopt {name} --paused-primary-is-gone{loss}` (once no process of the paused primary remains)"
         ),
         false => format!("`pgfo adopt {name}{loss}`"),
+    };
+    match advice.is_some_and(|it| it.is_unverified) {
+        true => format!(
+            "{command} (once you have checked that {name} has the latest commits, because the event logs do not explain every timeline)"
+        ),
+        false => command,
     }
 }
 

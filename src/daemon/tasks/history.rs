@@ -31,6 +31,7 @@ struct Situation {
     timeline: Option<Timeline>,
     streams: bool,
     term: Term,
+    tenure: Option<Term>,
 }
 
 impl Situation {
@@ -40,6 +41,7 @@ impl Situation {
             timeline: answer.timeline,
             streams: answer.streaming,
             term: view.announced_term(),
+            tenure: view.leadership.tenure,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::prelude::*;
 use crate::{Lsn, MemberId, SystemId, Term, Timeline};
+use pgfo_replay::WallNanos;
 use serde::{Deserialize, Serialize};
 
 /// A timeline, with the term that created it. Two promotions can produce the same timeline ID, but never the same term (E3).
@@ -62,6 +63,18 @@ pub struct HistoryFork {
     pub timeline: Timeline,
     /// The earlier timeline, and the position at which the history leaves it.
     pub left: Position,
+}
+
+/// A timeline that a winner has opened, and has never announced (R4).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct AbandonedTimeline {
+    pub timeline: Timeline,
+    /// Where its history leaves the announced one.
+    pub fork: Lsn,
+    /// Whether it may continue an earlier unannounced timeline, and so begin after that fork.
+    pub is_chained: bool,
+    /// The end of the winner's lease, by the clock that dated its commits.
+    pub elected_until: WallNanos,
 }
 
 impl Announcement {

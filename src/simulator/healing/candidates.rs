@@ -101,7 +101,9 @@ impl<'w> Electorate<'w> {
     /// Returns whether a member is further behind the last primary than `failover.lag_max` allows.
     pub(crate) fn lags(&self, node: &Node) -> bool {
         let ends = self.holder().and_then(|it| it.postgres.as_ref()).zip(node.postgres.as_ref());
-        let behind = ends.map_or(0, |(theirs, own)| theirs.lsn.bytes_since(own.lsn));
+        // A restore does not take back the commits that the primary has acknowledged.
+        let reached = |p: &Postgres| p.lsn.max(self.world.past.written_on(p.branch).unwrap_or_default());
+        let behind = ends.map_or(0, |(theirs, own)| reached(theirs).bytes_since(own.lsn));
         self.state.is_none() && node.settings.lag_bytes_max.is_some_and(|max| behind > max)
     }
 

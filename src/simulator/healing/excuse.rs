@@ -24,6 +24,7 @@ pub enum Excuse {
     PrimaryImpaired,
     RejoinIsManual,
     StandbyImpaired,
+    WinnerAway,
     LossBeyondLimit,
 }
 
@@ -52,6 +53,10 @@ impl Excuse {
             Self::StandbyImpaired => (
                 "standby-impaired",
                 "a standby's data or event log was lost, or the operator overruled its history",
+            ),
+            Self::WinnerAway => (
+                "winner-away",
+                "a standby has followed an unannounced winner that stays down or has lost its event log",
             ),
             Self::LossBeyondLimit => (
                 "loss-beyond-limit",
@@ -152,6 +157,12 @@ pub(crate) fn excuse_of_standby(world: &World, node: &Node, primary: MemberId) -
     let Some(settings) = world.scenario.rejoin_settings().filter(|_| node.settings.automatic) else {
         return Some(Excuse::RejoinIsManual);
     };
+    // R4: only the log of an interrupted winner can tell its timeline from a restore.
+    let is_mute =
+        |(it, at)| it != node.id && (!world.node(it).powered || world.past.of(it).log_lost_at >= Some(at));
+    if world.past.silent_opener_of(own.branch).is_some_and(is_mute) {
+        return Some(Excuse::WinnerAway);
+    }
     let fork = world.fork_between(own.branch, own.lsn, theirs.branch);
     let is_beyond = own.lsn.bytes_since(fork) > settings.limit.bytes;
     (is_beyond && has_acknowledged_after(world, own, fork)).then_some(Excuse::LossBeyondLimit)

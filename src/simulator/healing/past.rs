@@ -24,6 +24,12 @@ pub(crate) struct Past {
     announced: Vec<(Announcement, BranchId)>,
     /// The last commit on each branch that was acknowledged.
     acknowledged: BTreeMap<BranchId, Lsn>,
+    /// The furthest position that was written on each branch, whether or not any member still has it.
+    written: BTreeMap<BranchId, Lsn>,
+    /// The member whose promotion opened each branch, and the time of that.
+    openers: BTreeMap<BranchId, (MemberId, SimNanos)>,
+    /// Whether the status has told the operator to compare the members' data before an adoption.
+    pub(crate) was_warned: bool,
 }
 
 /// What has happened to one member.
@@ -101,6 +107,20 @@ impl Past {
         self.acknowledged.get(&branch).copied()
     }
 
+    pub(crate) fn note_write(&mut self, branch: BranchId, end: Lsn) {
+        let written = self.written.entry(branch).or_default();
+        *written = end.max(*written);
+    }
+
+    pub(crate) fn written_on(&self, branch: BranchId) -> Option<Lsn> {
+        self.written.get(&branch).copied()
+    }
+
+    /// Returns the member that opened a branch without announcing it, and when it did.
+    pub(crate) fn silent_opener_of(&self, branch: BranchId) -> Option<(MemberId, SimNanos)> {
+        self.openers.get(&branch).copied().filter(|_| self.lineage_of(branch).is_none())
+    }
+
     fn note(&mut self, world: &World, fact: &Fact) {
         let now = world.now();
         match fact {
@@ -124,6 +144,9 @@ impl Past {
                 _ => {}
             },
             Fact::Decided { member, decision } => self.note_decision(world, *member, decision),
+            Fact::Promoted { member, .. } => {
+                self.openers.extend(world.node(*member).postgres.as_ref().map(|p| (p.branch, (*member, now))))
+            }
             Fact::Tick => self.note_followers(world),
             _ => {}
         }
@@ -167,7 +190,11 @@ fn follows_undisturbed(world: &World, node: &Node, directly: bool) -> bool {
     let streams = match (&node.store, &node.postgres) {
         (Some(store), _) => store.receiver.is_some(),
         (_, Some(p)) => {
-            let is_current = world.node(primary).postgres.as_ref().is_some_and(|it| it.branch == p.branch);
+            let is_current = world.node(primary).postgres.as_ref().is_some_and(|it| it.branch == p.branch)
+                && world
+                    .node(primary)
+                    .view()
+                    .is_none_or(|log| log.leadership.tenure <= Some(log.announced_term()));
             let is_direct = p.receiver.is_some_and(|receiver| receiver.source == primary);
             is_current
                 && (is_direct || !directly)

@@ -10,6 +10,12 @@ fn has_forgotten(world: &World, primary: MemberId, pause: PauseId) -> bool {
         && world.node(primary).view().is_some_and(|view| view.pauses.pause_confirmed != Some(pause))
 }
 
+/// Returns whether any member that agreed to a pause still has that record.
+fn is_remembered(world: &World, pause: PauseId) -> bool {
+    let agreed = pgfo_events::Event::Decided(Decision::PauseAgreed(pause));
+    world.nodes.iter().any(|node| node.log.records.iter().any(|record| record.event == agreed))
+}
+
 fn has_lost_log_as_primary(world: &World, primary: MemberId) -> bool {
     world.past.of(primary).log_lost_at > world.past.of(primary).won_at
 }
@@ -107,7 +113,7 @@ pub(super) fn invariant() -> Invariant {
                             member.0
                         ));
                     }
-                    if let Some(pause) = paused {
+                    if let Some(pause) = paused.filter(|it| is_remembered(world, *it)) {
                         return Err(format!("m{} won term {term} during pause {pause:?}", member.0));
                     }
                 }

@@ -2,7 +2,7 @@
 //! primary's history as any data member with power had.
 
 use super::{Fact, Invariant, REST, World};
-use crate::healing::{Electorate, stranded};
+use crate::healing::{Electorate, Excuse, excuse_without_primary, stranded};
 use crate::node::Node;
 use crate::postgres::{BranchId, Postgres};
 use pgfo_events::{Lsn, MemberId};
@@ -11,6 +11,8 @@ pub(super) fn invariant() -> Invariant {
     let mut best: Option<(Lsn, MemberId, BranchId)> = None;
     // These members have later commits of a winner that no log knows, so either choice loses some.
     let mut newer = Vec::new();
+    // Only the operator can judge the data of these members, and the status has to say so.
+    let mut unexplained = Vec::new();
     let says =
         "the advice of the status heals a cluster that needs an operator, and loses no more than necessary";
     Invariant::new("V8", REST, says, move |world, fact| match fact {
@@ -22,6 +24,8 @@ pub(super) fn invariant() -> Invariant {
                 .filter(|node| node.powered)
                 .filter_map(|node| Some((kept(world, node.postgres.as_ref()?, last), node.id, last)));
             best = copies.max();
+            unexplained =
+                world.nodes.iter().filter(|it| is_unexplained(world, it, last)).map(|it| it.id).collect();
             newer = world
                 .nodes
                 .iter()
@@ -43,6 +47,11 @@ pub(super) fn invariant() -> Invariant {
             match had.bytes_since(kept(world, p, last)) {
                 0 => Ok(()),
                 _ if newer.contains(&primary) => Ok(()),
+                _ if world.past.was_warned
+                    && (unexplained.contains(&primary) || unexplained.contains(&member)) =>
+                {
+                    Ok(())
+                }
                 bytes => Err(format!("m{} lacks {bytes} bytes of commits that m{} had", primary.0, member.0)),
             }
         }
@@ -56,6 +65,16 @@ fn kept(world: &World, p: &Postgres, last: BranchId) -> Lsn {
     let history = std::iter::successors(Some(last), |it| Some(world.histories.get(*it).parent?.0));
     let acknowledged = history.filter_map(|branch| world.past.acknowledged_on(branch)).next();
     acknowledged.map_or(shared, |end| end.min(shared))
+}
+
+/// Returns whether a member is on a stray timeline, or on a later one that the lost logs cannot tell from a failover.
+fn is_unexplained(world: &World, node: &Node, last: BranchId) -> bool {
+    let Some(p) = node.postgres.as_ref().filter(|p| world.histories.shared(p.branch, last).is_none()) else {
+        return false;
+    };
+    let is_forgotten = world.past.of(node.id).log_lost_at.is_some()
+        && matches!(excuse_without_primary(world), Some(Excuse::LogsLost | Excuse::NeverAdopted));
+    world.histories.get(p.branch).stray || is_forgotten
 }
 
 fn has_later_commits(world: &World, node: &Node, last: BranchId) -> bool {

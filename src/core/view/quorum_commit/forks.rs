@@ -2,7 +2,7 @@
 //! new timeline began at or after the position of the proof.
 
 use crate::{Change, MemberView};
-use pgfo_events::loss::{Count, LostCommits};
+use pgfo_events::loss::{Count, Divergence, LostCommits};
 use pgfo_events::{Announcement, Lsn, SyncState, Term};
 
 impl MemberView {
@@ -19,10 +19,22 @@ impl MemberView {
             && self.winners_at(fork).all(|winner| is_proven(winner.term))
     }
 
-    /// R4: returns whether the local WAL after `fork`, which was read from the history files, was part of a proof.
-    pub(in crate::view) fn is_short_fork(&self, fork: Lsn) -> bool {
+    /// R4: returns whether the local WAL after the fork, which was read from the history files, was part of a proof.
+    pub(in crate::view) fn is_short_fork(&self, found: &Divergence) -> bool {
+        let fork = found.fork;
+        // The data may have followed a winner that a later election has skipped (Q13).
+        let has_left = self.applies(Change::OwnForkIsNotShort)
+            && self.lineage().is_some_and(|own| own.timeline < found.timeline)
+            && (found.timeline_begin == fork
+                || self
+                    .winners_at(fork)
+                    .any(|it| it.lineage.timeline == found.timeline && Some(it.primary) != self.primary())
+                || self.followed_promotion(found).is_some_and(|it| it.fork == fork));
         let missed = || self.sync_state()?.floor_after((self.lineage()?, fork));
-        self.applies(Change::ShortForkIsLoss) && missed().is_some() && !self.is_abandoned_fork(fork)
+        self.applies(Change::ShortForkIsLoss)
+            && missed().is_some()
+            && !has_left
+            && !self.is_abandoned_fork(fork)
             || self.winners_at(fork).any(|winner| self.quorum_commit.short_forks.contains(&winner.term))
     }
 
