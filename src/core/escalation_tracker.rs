@@ -357,6 +357,11 @@ impl Machine for EscalationTracker {
                 {
                     // D5: the next probe may end too late for the lease.
                     self.change(Verdict::Reachable, Some(ProbeReport::Failed(ProbeFailure::Unanswered)), out);
+                } else if matches!(message, Message::Heartbeat(h) if self.view.is_losing_standbys(h))
+                    && self.view.primary_status.verdict == Verdict::Reachable
+                {
+                    // Q11: the small packets of a persistent connection may pass a link that drops large ones.
+                    self.order_massage(1, out);
                 }
             }
             // D5: the primary's persistent connection does not show that new ones are slow.

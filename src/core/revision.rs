@@ -320,4 +320,6 @@ changes! {
     RejoinConfirmsLineage = 18,
     /// E3: a standby whose log is new is refused if it is past the fork of the first primary's timeline.
     NewLogChecksFirstFork = 18,
+    /// Q11: a primary that the other voters cannot query keeps the second copy while they could take over.
+    UnreachablePrimaryKeepsCopy = 18,
 }

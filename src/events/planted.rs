@@ -129,6 +129,7 @@ ruled! {
     ArchiveUnasked, "E3", "A promotion does not check which timelines exist in the WAL archive.";
     SupersededPromotionRuns, "L8", "A winner that learns of a later one ends its tenure without a fence, although its promotion is running.";
     AnyTimelineIsAbandoned, "R4", "An interrupted promotion on one member explains every unknown timeline on another.";
+    UnreachablePrimaryGoesAlone, "Q11", "A primary that no other member can query makes itself the only copy.";
     NamingNeverLapses, "E10", "A member that the operator once named may take over at any later time of the outage.";
     AdvisesForeignData, "E13", "The status advises the adoption of the highest timeline, although no winner announced it.";
     TimelineOfReceiverOnly, "E13", "A standby's timeline is read only from its WAL receiver, so a timeline from the archive is not detected.";

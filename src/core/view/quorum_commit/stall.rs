@@ -3,12 +3,14 @@
 
 use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
-use pgfo_events::{Lsn, MemberId, SyncObstacle, SyncRule, SyncState};
+use pgfo_events::{Heartbeat, Lsn, MemberId, SyncObstacle, SyncRule, SyncState, Verdict};
 
 /// The unit of the waits in this module is one lease, and at least this long.
 const UNIT_MIN: Nanos = Nanos::from_millis(3_000);
 /// Under the strict policy, the primary is fenced after a stall of this many units.
 const FENCE_UNITS: u64 = 3;
+/// A primary that the other voters cannot query waits this many units for them to take over.
+const TAKEOVER_UNITS: u64 = 6;
 
 /// A stall of all synchronous standbys.
 struct Stall {
@@ -52,6 +54,37 @@ impl MemberView {
     pub fn rule_kept_for_stall(&self, state: &SyncState) -> Option<&SyncRule> {
         let stall = self.stall(state).filter(|_| self.sync_count_min(state) == 0)?;
         self.listed_rule().filter(|_| stall.lasted_units < stall.healthy.min(2))
+    }
+
+    /// Returns whether this primary has lost all its standbys, and the other voters are about to replace it because they cannot query
+    /// it. As the only copy, it would be the only member that can win, although clients probably cannot reach it either.
+    pub(super) fn awaits_takeover(&self, state: &SyncState) -> bool {
+        let cannot_query = |member| {
+            self.heartbeat(member).filter(|_| self.responds(member)).is_some_and(|heard| {
+                // D5: a primary that is slow for its own daemon too is not replaced.
+                matches!(heard.verdict, Verdict::Suspect | Verdict::Unreachable)
+                    || heard.extensions.primary_is_slow && !self.finds_primary_slow()
+            })
+        };
+        let stuck = self.quorum_commit.standbys.progress.values().filter_map(|it| it.stuck_since);
+        self.applies(Change::UnreachablePrimaryKeepsCopy)
+            && !planted(Plant::UnreachablePrimaryGoesAlone)
+            && state.rule.count() > 0
+            && self.is_quorum(cannot_query)
+            && !self.is_pausing()
+            && self.can_be_replaced()
+            && stuck
+                .max()
+                .is_none_or(|since| self.now.nanos_since(since) < TAKEOVER_UNITS * self.stall_unit().0)
+    }
+
+    /// Returns whether the primary's heartbeat shows that it is about to give up the second copy.
+    pub(crate) fn is_losing_standbys(&self, primary: &Heartbeat) -> bool {
+        let sync = &primary.extensions.sync;
+        self.applies(Change::UnreachablePrimaryKeepsCopy)
+            && sync.waiting > 0
+            && sync.confirming.is_empty()
+            && self.sync_state().is_some_and(|state| !state.policy.strict && state.rule.count() > 0)
     }
 
     /// Returns whether only an election can release the waiting commits, and another member could win it.

@@ -326,7 +326,8 @@ impl MemberView {
             return kept.clone();
         }
         let mut standbys = self.confirming_standbys(state);
-        let count_min = self.sync_count_min(state);
+        let count_min =
+            self.sync_count_min(state).max(u8::from(standbys.is_empty() && self.awaits_takeover(state)));
         // A name that is added makes an election need one more position, so the present names are preferred.
         // A member that declines is the last resort, because commits could otherwise never have the copies that the policy requires.
         let (named, all) = (self.named_standbys(state), self.settings.others().collect::<Vec<_>>());
