@@ -310,7 +310,7 @@ changes! {
     RolledBackLogJudgesNoTimeline = 18,
     /// E17, O2: a member whose file has a newer member list than its log registers the logs with that list.
     RegistrationKeepsNewerList = 18,
-    /// R4, V8: a heartbeat names the sender's abandoned timelines, and how far its data has the announced history.
+    /// R4, V8: a heartbeat names the timelines that the sender has opened, and how far its data has the announced history.
     HeartbeatDescribesData = 18,
     /// R4: a fork before the floor protects no WAL if it is the local data that left the floor's timeline there.
     OwnForkIsNotShort = 18,

@@ -77,7 +77,7 @@ impl Witness {
                 can_resume: view.can_resume(),
                 holds_elections: view.holds_elections(),
                 known_end: view.known_end(),
-                abandoned: view.abandoned_timelines().to_vec(),
+                opened_timelines: view.elected_timelines().to_vec(),
                 ..HeartbeatExtensions::default()
             },
         })))

@@ -18,7 +18,9 @@ mod switchover;
 
 pub use adoption::{DataChange, NoAdoption};
 pub use fence::{FenceDate, FenceOutcome, FenceReason, NoResumption};
-pub use history::{AbandonedTimeline, Announcement, HistoryCheck, HistoryFork, Lineage, Position};
+pub use history::{
+    Announcement, ElectedTimeline, HistoryCheck, HistoryFork, Lineage, Position, TimelineMark,
+};
 pub use instances::{
     Answer, PostgresIdentity, ProbeFailure, ProbeKind, ProbeReport, Service, SignOfLife, Verdict,
 };

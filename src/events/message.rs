@@ -2,7 +2,7 @@
 
 use super::extension::{FirstField, extensible, next};
 use super::facts::{
-    AbandonedTimeline, Ability, Announcement, FlushedMark, LeaseAsk, ListedRoster, MemberList, NoSwitchover,
+    Ability, Announcement, ElectedTimeline, FlushedMark, LeaseAsk, ListedRoster, MemberList, NoSwitchover,
     PauseId, PauseRequest, PlannedPause, Position, Refusal, Roster, Switchover, Unelectable, Verdict, WentOn,
 };
 use super::loss::LostCommits;
@@ -101,8 +101,8 @@ crate::extensions! {
         15 => holds_elections: bool,
         /// While the primary is down: how far the sender's data is known to have an announced history (V8).
         16 => known_end: Option<Position>,
-        /// While another member has diverged: the sender's last promotions that were never announced (R4).
-        17 => abandoned: Vec<AbandonedTimeline>,
+        /// While another member has diverged: the last timelines that the sender has opened as a winner (R4).
+        17 => opened_timelines: Vec<ElectedTimeline>,
     }
 }
 

@@ -128,7 +128,7 @@ ruled! {
     DeadlineActsEarly, "H4", "A deadline that fires early or twice triggers its action.";
     ArchiveUnasked, "E3", "A promotion does not check which timelines exist in the WAL archive.";
     SupersededPromotionRuns, "L8", "A winner that learns of a later one ends its tenure without a fence, although its promotion is running.";
-    AnyTimelineIsAbandoned, "R4", "An interrupted promotion on one member explains every unknown timeline on another.";
+    AnyTimelineIsElected, "R4", "A promotion on one member explains every unknown timeline on another.";
     UnreachablePrimaryGoesAlone, "Q11", "A primary that no other member can query makes itself the only copy.";
     NamingNeverLapses, "E10", "A member that the operator once named may take over at any later time of the outage.";
     AdvisesForeignData, "E13", "The status advises the adoption of the highest timeline, although no winner announced it.";

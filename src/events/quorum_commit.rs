@@ -1,7 +1,7 @@
 //! The events of quorum commit (Q1 to Q9). These types are part of the log's format, so new variants must be added at the end.
 
 use super::extension::Field;
-use super::facts::{AbandonedTimeline, Announcement, Lineage, Position};
+use super::facts::{Announcement, ElectedTimeline, Lineage, Position, TimelineMark};
 use super::ids::{Lsn, MemberId, Term, Timeline};
 use super::sync_policy::SyncPolicy;
 use crate::planted::{Plant, planted};
@@ -328,7 +328,8 @@ struct_field!(Timeline { 0 });
 struct_field!(Lineage { opened, timeline });
 struct_field!(Position { lineage, lsn });
 struct_field!(WallNanos { 0 });
-struct_field!(AbandonedTimeline { timeline, fork, is_chained, elected_until });
+struct_field!(TimelineMark { timeline, begin, checksum });
+struct_field!(ElectedTimeline { mark, fork, elected_until });
 struct_field!(SyncVersion { term, number });
 struct_field!(SyncStanding { version, policy, obstacle, applied, confirming, waiting, stored });
 

@@ -151,7 +151,7 @@ pub use timelines::{
 pub use transactions::OpenTransaction;
 pub use unlogged::{Unlogged, unlogged};
 pub use version::{MAJOR_MIN, MAJOR_TESTED, checkpoint_before_shutdown, program_major};
-pub use wal_end::{end_of_wal, last_whole_record};
+pub use wal_end::{end_of_wal, first_checksum, last_whole_record};
 pub use wal_store::{
     ImportStart, LocalWal, RecordScanner, SetAside, StoreError, TimelineSpan, WalDamage, WalFiles, WalImport,
     WalLayout,

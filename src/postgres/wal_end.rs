@@ -43,6 +43,30 @@ pub fn end_of_wal(data_dir: &Path, from: Lsn) -> io::Result<Option<Lsn>> {
     Ok(known)
 }
 
+/// Returns the checksum in the header of a timeline's first record, or `None` if `pg_wal` does not have that position.
+pub fn first_checksum(
+    data_dir: &Path,
+    timeline: pgfo_events::Timeline,
+    begin: Lsn,
+) -> io::Result<Option<u32>> {
+    const CHECKSUM_OFFSET: u64 = RECORD_HEADER_BYTES - 4;
+    let Some(mut wal) = Wal::open(&data_dir.join("pg_wal"))? else { return Ok(None) };
+    wal.timelines = vec![timeline.0];
+    let (mut at, mut skipped) = (begin.0, CHECKSUM_OFFSET);
+    // The header may continue on the next page.
+    while let Some(page) = wal.page(wal.page_of(at))? {
+        let field = at.max(page.start + page.header()) + skipped;
+        if field < page.end() {
+            return Ok(page
+                .number(field - page.start)
+                .map(u32::from_ne_bytes)
+                .filter(|checksum| *checksum != 0));
+        }
+        (at, skipped) = (page.end(), field - page.end());
+    }
+    Ok(None)
+}
+
 /// Returns the size of a segment and of a page, or `None` if the files in `pg_wal` do not show them.
 pub(crate) fn wal_sizes(wal_dir: &Path) -> io::Result<Option<(u64, u64)>> {
     Ok(Wal::open(wal_dir)?.map(|wal| (wal.segment_bytes, wal.page_bytes)))

@@ -222,6 +222,7 @@ impl World {
         self.observe_event(id, Actor::HeartbeatProber, LogEvent::Observed(observed));
         if id == target && matches!(report, ProbeReport::Answered(_)) {
             self.read_history_file(id);
+            self.read_first_record(id);
             if self.histories.has_stray() {
                 self.check_history(id);
             }

@@ -428,9 +428,13 @@ impl World {
             return self.queue.after(again, Event::WalArrives(id, stream));
         }
         let is_cascaded = self.node(r.source).postgres.as_ref().is_some_and(|source| source.in_recovery);
-        if (is_cascaded || self.node(id).daemon.is_none())
-            && r.on_its_way.is_some_and(|(branch, _)| branch != p.branch)
-        {
+        let is_unseen = || {
+            let node = self.node(id);
+            node.daemon.is_none()
+                || now < node.daemon_frozen_until()
+                || !matches!(p.probed(now, &self.histories), Some(pgfo_events::ProbeReport::Answered(_)))
+        };
+        if r.on_its_way.is_some_and(|(branch, _)| branch != p.branch) && (is_cascaded || is_unseen()) {
             self.fact(Fact::MovedToTimeline { member: id });
         }
         if let Some(p) = self.node_mut(id).postgres.as_mut() {

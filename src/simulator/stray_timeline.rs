@@ -6,7 +6,7 @@ use super::postgres::{Postgres, Process};
 use super::queue::Event;
 use super::world::World;
 use pgfo_core::{Nanos, Plant, planted};
-use pgfo_events::{Actor, HistoryCheck, Lsn, MemberId, Observation};
+use pgfo_events::{Actor, HistoryCheck, Lsn, MemberId, Observation, TimelineMark};
 
 impl World {
     /// Makes the standby lose its replication connection and find a timeline in the archive that forks at its current position.
@@ -44,6 +44,25 @@ impl World {
                 id,
                 Actor::PostgresController,
                 Observation::HistoryChecked(HistoryCheck::Forked(fork)),
+            );
+        }
+    }
+
+    /// R4: reports the first record of the standby's timeline. Each branch has a checksum of its own.
+    pub(super) fn read_first_record(&mut self, id: MemberId) {
+        let node = self.node(id);
+        let Some((view, p)) = node.view().zip(node.postgres.as_ref()) else { return };
+        let line = self.histories.get(p.branch);
+        if let Some((_, begin)) = line.parent.filter(|_| view.timeline_to_identify() == Some(line.timeline)) {
+            let mark = TimelineMark {
+                timeline: line.timeline,
+                begin,
+                checksum: u32::try_from(p.branch.0).unwrap_or_default(),
+            };
+            self.observe(
+                id,
+                Actor::PostgresController,
+                Observation::HistoryChecked(HistoryCheck::Reached(mark)),
             );
         }
     }

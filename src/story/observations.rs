@@ -113,6 +113,13 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
                 HistoryCheck::WalRemoved { replayed } => {
                     (Level::Warning, format!("needs the WAL after {replayed}, which the primary has removed"))
                 }
+                HistoryCheck::Reached(mark) => (
+                    Level::Info,
+                    format!(
+                        "is on timeline {}, whose first record at {} has the checksum {:08X}",
+                        mark.timeline.0, mark.begin, mark.checksum
+                    ),
+                ),
                 HistoryCheck::Forked(fork) => {
                     let (timeline, base, at) = (fork.timeline.0, fork.left.lineage.timeline.0, fork.left.lsn);
                     (Level::Info, format!("is on timeline {timeline}, and left timeline {base} at {at}"))

@@ -119,3 +119,28 @@ fn the_fork_from_a_history_file_keeps_its_stored_form() {
     assert_eq!(bincode::options().serialize(&check).unwrap(), stored);
     assert_eq!(bincode::options().deserialize::<HistoryCheck>(&stored).unwrap(), check);
 }
+
+#[test]
+fn the_mark_of_a_timeline_keeps_its_stored_forms() {
+    let mark = pgfo_events::TimelineMark { timeline: Timeline(3), begin: Lsn(96), checksum: 17 };
+    assert_eq!(bincode::options().serialize(&HistoryCheck::Reached(mark)).unwrap(), [5, 3, 96, 17]);
+    let extensions = pgfo_events::HeartbeatExtensions {
+        holds_elections: true,
+        known_end: Some(Position {
+            lineage: Lineage { opened: Term(7), timeline: Timeline(2) },
+            lsn: Lsn(80),
+        }),
+        opened_timelines: vec![pgfo_events::ElectedTimeline {
+            mark,
+            fork: Lsn(80),
+            elected_until: pgfo_replay::WallNanos(9),
+        }],
+        ..pgfo_events::HeartbeatExtensions::default()
+    };
+    let stored = [3, 15, 1, 1, 16, 4, 1, 7, 2, 80, 17, 6, 1, 3, 96, 17, 80, 9];
+    assert_eq!(bincode::options().serialize(&extensions).unwrap(), stored);
+    assert_eq!(
+        bincode::options().deserialize::<pgfo_events::HeartbeatExtensions>(&stored).unwrap(),
+        extensions
+    );
+}

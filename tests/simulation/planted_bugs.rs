@@ -325,6 +325,10 @@ fn cases() -> Vec<Case> {
             let s = scenario(three(), vec![promotion(PromotionFault::ReportLost), dark(20_000)]);
             Scenario { timings, write_every_ms: 3_600_000, ..s }
         }),
+        case(Plant::SupersededPromotionRuns, 0, &["S2"], kept("930_superseded_promotion_is_fenced")),
+        case(Plant::NamingNeverLapses, 0, &["M13"], kept("932_naming_lapses")),
+        case(Plant::AnyTimelineIsElected, 0, &["R4"], kept("935_restore_beside_an_interrupted_promotion")),
+        case(Plant::UnreachablePrimaryGoesAlone, 0, &["Q11"], kept("949_unreachable_primary_keeps_its_copy")),
         case(Plant::AdvisesForeignData, 0, &["V8"], kept("920_advice_passes_over_a_stray_timeline")),
         case(Plant::TimelineOfReceiverOnly, 0, &["E13"], kept("280_stray_timeline_in_the_archive")),
         case(Plant::ArchiveUnasked, 0, &["E3"], archived_twice()),

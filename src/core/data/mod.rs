@@ -3,8 +3,8 @@
 //! `state` holds that knowledge, and changes it only by a [`Transition`]. `origin` and `trust` assess it together with the last
 //! probe and the known winners. The election, the rejoin and the status read only that assessment.
 
-mod abandoned;
 mod earlier;
+mod elected_timelines;
 mod origin;
 mod own_promotions;
 mod received;

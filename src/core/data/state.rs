@@ -2,11 +2,11 @@
 
 use crate::{BootNanos, Plant, Shape, planted};
 use pgfo_events::prelude::*;
-use pgfo_events::{AbandonedTimeline, HistoryFork, Lineage, Lsn, Position, Term, Timeline};
+use pgfo_events::{ElectedTimeline, HistoryFork, Lineage, Lsn, Position, Term, Timeline, TimelineMark};
 use serde::{Deserialize, Serialize};
 
-/// A member remembers this many of its unannounced timelines.
-const ABANDONED_MAX: usize = 16;
+/// A member remembers this many of the timelines that it has opened.
+const OPENED_MAX: usize = 8;
 
 /// What the log says about the local data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -31,8 +31,10 @@ pub struct DataState {
     pub(super) written: Option<Written>,
     pub(super) stream: Option<Stream>,
     pub(super) rewind: Option<Rewind>,
+    /// The timeline on which the data was last read.
+    pub(super) mark: Option<TimelineMark>,
     /// A standby may have followed these promotions, so they are remembered after the local data was replaced.
-    pub(super) abandoned: Vec<AbandonedTimeline>,
+    pub(super) opened_timelines: Vec<ElectedTimeline>,
 }
 
 /// The promotions since the data was last on an announced timeline, except those that certainly did not happen.
@@ -112,8 +114,10 @@ pub enum Transition {
     LastOrderReplaced { term: Term },
     /// The history file shows where the data left its confirmed timeline.
     ForkRead(HistoryFork),
-    /// A promotion of this member has opened this timeline, and its tenure has ended without an announcement.
-    Abandoned(AbandonedTimeline),
+    /// The WAL shows which timeline the data is on.
+    MarkRead(TimelineMark),
+    /// A promotion of this member has opened this timeline, and its tenure has ended.
+    Opened(ElectedTimeline),
     /// A synchronous state is in force that makes the data up to this position the cluster's data.
     Elected(Position),
     /// The promotion of this term certainly did not happen.
@@ -170,15 +174,12 @@ impl DataState {
                 }
             }
             // A later election does not extend the lease on that timeline.
-            Transition::Abandoned(opened)
-                if self
-                    .abandoned
-                    .iter()
-                    .any(|it| (it.timeline, it.fork) == (opened.timeline, opened.fork)) => {}
-            Transition::Abandoned(opened) => {
-                self.abandoned.insert(0, opened);
-                self.abandoned.truncate(ABANDONED_MAX);
+            Transition::Opened(opened) if self.opened_timelines.iter().any(|it| it.mark == opened.mark) => {}
+            Transition::Opened(opened) => {
+                self.opened_timelines.insert(0, opened);
+                self.opened_timelines.truncate(OPENED_MAX);
             }
+            Transition::MarkRead(mark) => self.mark = Some(mark),
             Transition::Elected(at) => (self.gone_back, self.high_water) = (None, Some(at)),
             Transition::PromotionUndone { term } => self.undo_promotion(term),
             Transition::Flushed { at, is_replicated } => {

@@ -2,7 +2,7 @@
 
 use super::state::{DataState, GoneBack, Rewind, Stream, Unannounced, Written};
 use pgfo_events::prelude::*;
-use pgfo_events::{AbandonedTimeline, Lineage, Lsn, Position, Term};
+use pgfo_events::{ElectedTimeline, Lineage, Lsn, Position, Term, TimelineMark};
 
 pub(crate) struct StoredData {
     pub(crate) lineage: Option<Lineage>,
@@ -17,7 +17,8 @@ pub(crate) struct StoredData {
     pub(crate) written: Option<Written>,
     pub(crate) stream: Option<Stream>,
     pub(crate) rewind: Option<Rewind>,
-    pub(crate) abandoned: Vec<AbandonedTimeline>,
+    pub(crate) mark: Option<TimelineMark>,
+    pub(crate) opened_timelines: Vec<ElectedTimeline>,
 }
 
 impl From<DataState> for StoredData {
@@ -35,7 +36,8 @@ impl From<DataState> for StoredData {
             written,
             stream,
             rewind,
-            abandoned,
+            mark,
+            opened_timelines,
         } = state;
         Self {
             lineage,
@@ -50,7 +52,8 @@ impl From<DataState> for StoredData {
             written,
             stream,
             rewind,
-            abandoned,
+            mark,
+            opened_timelines,
         }
     }
 }
@@ -70,7 +73,8 @@ impl From<StoredData> for DataState {
             written,
             stream,
             rewind,
-            abandoned,
+            mark,
+            opened_timelines,
         } = stored;
         Self {
             lineage,
@@ -85,7 +89,8 @@ impl From<StoredData> for DataState {
             written,
             stream,
             rewind,
-            abandoned,
+            mark,
+            opened_timelines,
         }
     }
 }

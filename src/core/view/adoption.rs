@@ -233,11 +233,12 @@ impl MemberView {
             return Some(Unelectable::DataChanged);
         }
         let hold = HOLD_LEASES * self.settings.lease_duration.0;
+        // E17: the lost logs may have known a newer state, so not even the named member may claim a proof.
         let is_held = |member| self.heartbeat(member).is_some_and(|it| it.extensions.holds_elections);
         let requested = self.adoption.requested_at.is_some_and(|at| self.now.nanos_since(at) < hold)
             || self.applies(Change::RegistrationHoldsElections)
                 && self.primary_status.verdict.is_down()
-                && self.settings.others().any(is_held);
+                && (self.holds_elections() || self.settings.others().any(is_held));
         match self.leadership.tenure {
             Some(_) => None,
             None if self.has_former_data() => Some(Unelectable::FormerData),

@@ -230,7 +230,8 @@ impl MemberView {
             HistoryCheck::Foreign { why } => Transition::FoundForeign { why: why.clone() },
             HistoryCheck::Replaced if self.foreign_history().is_some() => Transition::Replaced,
             HistoryCheck::WalRemoved { replayed } => Transition::WalRemoved { after: *replayed },
-            HistoryCheck::Forked(fork) => return self.see_fork(*fork),
+            HistoryCheck::Forked(fork) => Transition::ForkRead(*fork),
+            HistoryCheck::Reached(mark) => return self.see_mark(*mark),
             HistoryCheck::Replaced | HistoryCheck::Matches { .. } => return,
         };
         self.data.state.apply(transition);

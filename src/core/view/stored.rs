@@ -161,8 +161,10 @@ pub(super) struct Stored {
     stream: Option<Stream>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rewind: Option<Rewind>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    mark: Option<pgfo_events::TimelineMark>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    abandoned: Vec<pgfo_events::AbandonedTimeline>,
+    opened_timelines: Vec<pgfo_events::ElectedTimeline>,
 }
 
 impl From<MemberView> for Stored {
@@ -266,7 +268,8 @@ impl From<MemberView> for Stored {
             written,
             stream,
             rewind,
-            abandoned,
+            mark,
+            opened_timelines,
             proven: _,
             high_water: _,
             gone_back: _,
@@ -336,7 +339,8 @@ impl From<MemberView> for Stored {
             written,
             stream,
             rewind,
-            abandoned,
+            mark,
+            opened_timelines,
             left_at,
             outage,
             primary_samples,
@@ -371,7 +375,8 @@ impl From<Stored> for MemberView {
             written: s.written,
             stream: s.stream,
             rewind: s.rewind,
-            abandoned: s.abandoned,
+            mark: s.mark,
+            opened_timelines: s.opened_timelines,
             proven: s.quorum_commit.evidence.proven,
             high_water: s.quorum_commit.evidence.high_water,
             gone_back: s.quorum_commit.evidence.gone_back,

@@ -7,9 +7,11 @@ use pgfo_actors::{AdjustArchiveAccess, Observer, PostgresController, sleep_about
 use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_core::instances::divergence_of;
-use pgfo_events::{Announcement, Answer, HistoryCheck, Lsn, Observation, Term, Timeline, Verdict};
+use pgfo_events::{
+    Announcement, Answer, HistoryCheck, Lsn, Observation, Term, Timeline, TimelineMark, Verdict,
+};
 use pgfo_postgres::rejoin::{Compared, DivergenceMark, compare_history};
-use pgfo_postgres::{local_history, removed_wal};
+use pgfo_postgres::{first_checksum, local_history, removed_wal};
 use pgfo_system::finding::{Check, Finding, Findings};
 use slog::{Logger, warn};
 use std::path::PathBuf;
@@ -31,7 +33,7 @@ struct Situation {
     timeline: Option<Timeline>,
     streams: bool,
     term: Term,
-    tenure: Option<Term>,
+    needs_mark: bool,
 }
 
 impl Situation {
@@ -41,7 +43,7 @@ impl Situation {
             timeline: answer.timeline,
             streams: answer.streaming,
             term: view.announced_term(),
-            tenure: view.leadership.tenure,
+            needs_mark: view.timeline_to_identify().is_some(),
         }
     }
 }
@@ -124,6 +126,7 @@ impl HistoryWatch {
             self.report_mark(view, answer, progress).await?;
             if progress.mark.is_due(situation) {
                 self.report_fork(view).await?;
+                self.report_first_record(view).await?;
             }
             progress.mark.done(situation, ROUND);
         }
@@ -199,6 +202,26 @@ impl HistoryWatch {
         let history = in_thread(move || local_history(&dir, timeline).ok_or(unread)).await?;
         if let Some(fork) = view.history_fork(&history) {
             self.observer.report(Observation::HistoryChecked(HistoryCheck::Forked(fork))).await;
+        }
+        Ok(())
+    }
+
+    /// R4: reports how the timeline begins, so that it can be compared with another member's.
+    async fn report_first_record(&self, view: &MemberView) -> Result<(), String> {
+        let Some(timeline) = view.timeline_to_identify() else { return Ok(()) };
+        let dir = self.data_dir.clone();
+        let mark = in_thread(move || {
+            let Some((_, begin)) = local_history(&dir, timeline).and_then(|mut history| history.pop()) else {
+                return Ok(None);
+            };
+            std::io::Result::Ok(first_checksum(&dir, timeline, begin)?.map(|checksum| TimelineMark {
+                timeline,
+                begin,
+                checksum,
+            }))
+        });
+        if let Some(mark) = mark.await? {
+            self.observer.report(Observation::HistoryChecked(HistoryCheck::Reached(mark))).await;
         }
         Ok(())
     }

@@ -52,6 +52,8 @@ pub enum HistoryCheck {
     WalRemoved { replayed: Lsn },
     /// The data has left its last confirmed timeline, and the history file says where.
     Forked(HistoryFork),
+    /// The WAL of the current timeline begins with this record (R4).
+    Reached(TimelineMark),
 }
 
 /// The entry of a standby's history file for an earlier timeline (E16).
@@ -65,14 +67,21 @@ pub struct HistoryFork {
     pub left: Position,
 }
 
-/// A timeline that a winner has opened, and has never announced (R4).
+/// Identifies a timeline by its WAL. Two promotions can have the same ID and position, but their first records have the time (E3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct AbandonedTimeline {
+pub struct TimelineMark {
     pub timeline: Timeline,
-    /// Where its history leaves the announced one.
+    pub begin: Lsn,
+    /// The checksum of its first record.
+    pub checksum: u32,
+}
+
+/// A timeline that a winner has opened, with or without an announcement (R4).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ElectedTimeline {
+    pub mark: TimelineMark,
+    /// Where its history leaves the timeline on which the winner was elected.
     pub fork: Lsn,
-    /// Whether it may continue an earlier unannounced timeline, and so begin after that fork.
-    pub is_chained: bool,
     /// The end of the winner's lease, by the clock that dated its commits.
     pub elected_until: WallNanos,
 }

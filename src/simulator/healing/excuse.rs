@@ -56,7 +56,7 @@ impl Excuse {
             ),
             Self::WinnerAway => (
                 "winner-away",
-                "a standby has followed an unannounced winner that stays down or has lost its event log",
+                "a standby is on the unconfirmed timeline of a winner that stays down or has lost its event log",
             ),
             Self::LossBeyondLimit => (
                 "loss-beyond-limit",
@@ -157,10 +157,11 @@ pub(crate) fn excuse_of_standby(world: &World, node: &Node, primary: MemberId) -
     let Some(settings) = world.scenario.rejoin_settings().filter(|_| node.settings.automatic) else {
         return Some(Excuse::RejoinIsManual);
     };
-    // R4: only the log of an interrupted winner can tell its timeline from a restore.
+    // R4: only the log of its winner can tell an unconfirmed timeline from a restore.
     let is_mute =
         |(it, at)| it != node.id && (!world.node(it).powered || world.past.of(it).log_lost_at >= Some(at));
-    if world.past.silent_opener_of(own.branch).is_some_and(is_mute) {
+    let was_unseen = !past.knows_its_data() || world.past.lineage_of(own.branch).is_none();
+    if was_unseen && world.past.opener_of(own.branch).is_some_and(is_mute) {
         return Some(Excuse::WinnerAway);
     }
     let fork = world.fork_between(own.branch, own.lsn, theirs.branch);

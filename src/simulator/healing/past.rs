@@ -41,8 +41,8 @@ pub(crate) struct MemberPast {
     pub(crate) won_at: Option<SimNanos>,
     /// Whether the data or the event log was lost, restored or changed from outside since the member last followed a primary.
     pub(crate) is_impaired: bool,
-    /// Whether a rejoin or another standby has moved the data to a new timeline since then, or it moved while the daemon was
-    /// down (E3).
+    /// Whether a rejoin or another standby has moved the data to a new timeline since then, or it moved while the daemon
+    /// could not probe it (E3).
     is_unconfirmed: bool,
     /// Whether the operator has forced another member's history on the cluster since then.
     pub(crate) is_overruled: bool,
@@ -116,9 +116,9 @@ impl Past {
         self.written.get(&branch).copied()
     }
 
-    /// Returns the member that opened a branch without announcing it, and when it did.
-    pub(crate) fn silent_opener_of(&self, branch: BranchId) -> Option<(MemberId, SimNanos)> {
-        self.openers.get(&branch).copied().filter(|_| self.lineage_of(branch).is_none())
+    /// Returns the member that opened a branch, and when it did.
+    pub(crate) fn opener_of(&self, branch: BranchId) -> Option<(MemberId, SimNanos)> {
+        self.openers.get(&branch).copied()
     }
 
     fn note(&mut self, world: &World, fact: &Fact) {
