@@ -4,7 +4,7 @@
 use pgfo_events::{MemberId, Term};
 use pgfo_log::analysis::incidents::{Gathered, Incident, Kind, Page, Why, combine, incidents, kept};
 use pgfo_replay::Seq;
-use pgfo_simulator::{Condition, Fault, Scenario, SimNanos, Tenure, Truth, swarm};
+use pgfo_simulator::{Condition, Fault, Scenario, SimNanos, Tenure, Truth, World, swarm};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -31,6 +31,7 @@ enum Wrong {
 /// One report, and the run that it is about.
 struct Comparison<'a> {
     truth: &'a Truth,
+    openings: &'a BTreeMap<Term, i64>,
     logs: &'a [Gathered],
     incident: &'a Incident,
     page: &'a Page,
@@ -38,6 +39,32 @@ struct Comparison<'a> {
 
 fn nanos(at: SimNanos) -> i64 {
     i64::try_from(at.0).unwrap()
+}
+
+/// Returns when the primary of each term could first acknowledge a commit, whether or not a client had sent one.
+fn openings(truth: &Truth) -> BTreeMap<Term, i64> {
+    if !truth.world.tracks_commits {
+        return truth.tenures.iter().map(|(term, it)| (*term, nanos(it.began))).collect();
+    }
+    let mut world = World::new(truth.world.scenario.clone(), &mut Vec::new());
+    let (mut first_written, mut found) = (BTreeMap::new(), BTreeMap::new());
+    while found.len() < truth.tenures.len() && world.step(truth.world.now()) {
+        world.facts.clear();
+        for (term, tenure) in truth.tenures.iter().filter(|(_, it)| it.began <= world.now()) {
+            let postgres = world.node(tenure.primary).postgres.as_ref();
+            let Some(p) = postgres.filter(|p| p.is_writable() && p.branch == tenure.branch) else { continue };
+            let (first, rule) = (*first_written.entry(*term).or_insert(p.lsn), &p.commits.setting);
+            let confirming = p
+                .commits
+                .senders
+                .iter()
+                .filter(|it| rule.standbys().contains(&it.member) && it.claimed >= first);
+            if !p.commits.waits || confirming.count() >= usize::from(rule.count().max(1)) {
+                found.entry(*term).or_insert(nanos(world.now()));
+            }
+        }
+    }
+    found
 }
 
 impl Comparison<'_> {
@@ -140,17 +167,19 @@ impl Comparison<'_> {
         let mut note = |is_wrong: bool, what| wrong.extend(is_wrong.then_some(what));
         note(outage.at_least_ns.zip(outage.at_most_ns).is_some_and(|(a, b)| a > b), Wrong::Contradiction);
         let gap = end - self.last_served(all(), end);
-        if outage.ended_ns.is_none() {
+        let Some((_, won)) = self.incident.winner else {
             note(exceeds(outage.at_least_ns, Some(gap)), Wrong::OutageNotOver);
             return note(exceeds(Some(gap), outage.at_most_ns), Wrong::OutageAtMost);
-        }
+        };
+        let opened = self.openings.range(won..).map(|(_, at)| *at).min();
+        let waited = (opened.unwrap_or(nanos(self.truth.world.now())) - end).max(0);
         // The time in which no member served. Other members may have served for a moment since the former primary stopped.
         let (stopped, periods) = (self.stopped(), all().flat_map(|it| self.periods(it, Condition::Serves)));
         let gap = gap.max(
             end - stopped - periods.map(|it| (it.end.min(end) - it.start.max(stopped)).max(0)).sum::<i64>(),
         );
-        note(exceeds(Some(end - stopped), outage.at_most_ns), Wrong::OutageAtMost);
-        note(exceeds(outage.at_least_ns, Some(gap)), Wrong::OutageAtLeast);
+        note(exceeds(Some(end + waited - stopped), outage.at_most_ns), Wrong::OutageAtMost);
+        note(exceeds(outage.at_least_ns, Some(gap + waited)), Wrong::OutageAtLeast);
         if let Some(near) = &outage.within_reach {
             let (least, most) = (Some(near.at_least_ns), Some(near.at_most_ns));
             note(exceeds(least, Some(gap)) || exceeds(Some(end - stopped), most), Wrong::OutageWithinReach);
@@ -246,6 +275,7 @@ struct Tally {
 impl Tally {
     fn compare(&mut self, scenario: &Scenario) {
         let truth = Truth::of(scenario);
+        let openings = openings(&truth);
         let all: Vec<Gathered> =
             truth.world.nodes.iter().map(|n| Gathered::of_records(&n.log.records)).collect();
         for subset in 1..1_u32 << all.len() {
@@ -254,7 +284,8 @@ impl Tally {
             let Ok(logs) = combine(chosen.map(|(_, log)| log.clone()).collect()) else { continue };
             for (at, incident) in incidents(&logs).iter().enumerate() {
                 let page = Page::of(&logs, incident, at + 1);
-                let comparison = Comparison { truth: &truth, logs: &logs, incident, page: &page };
+                let comparison =
+                    Comparison { truth: &truth, openings: &openings, logs: &logs, incident, page: &page };
                 self.count(&page);
                 for wrong in comparison.wrong() {
                     self.wrong.entry(wrong).or_default().entry(scenario.name.clone()).or_insert_with(|| {
@@ -369,4 +400,25 @@ fn an_isolated_primary_serves_its_own_clients_only_without_quorum_commit() {
         assert_eq!(page.cause.map(|cause| cause.kind), Some(Why::CutOff));
         assert_eq!(page.write_outage.unwrap().within_reach.is_some(), standbys == 0);
     }
+}
+
+/// The only standby is promoted, and no member can confirm its commits until the former primary returns after 20 s.
+#[test]
+fn the_outage_lasts_while_commits_wait_for_a_standby() {
+    let scenario = |end_at_ms: u64| {
+        json!({
+            "members": [{}, {}, { "witness": true, "priority": 0 }],
+            "replication": { "standbys": 1, "strict": true },
+            "faults": [{ "at_ms": 20_000, "fault": { "KillHost": { "member": 0, "for_ms": 20_000 } } }],
+            "heal_at_ms": end_at_ms,
+            "end_at_ms": end_at_ms,
+        })
+    };
+    for member in [1, 2] {
+        let page = first_report(scenario(80_000), &[member]);
+        assert!(page.write_outage.unwrap().at_most_ns > Some(20 * SECOND), "{}", page.headline);
+    }
+    let page = first_report(scenario(35_000), &[1, 2]);
+    assert!(page.details.iter().any(|it| it.contains("confirmed the commits of node2")), "{page:#?}");
+    assert_eq!(page.write_outage.unwrap().at_most_ns, None);
 }

@@ -41,14 +41,17 @@ impl Happened {
         let own = own.filter(|log| window.touches(log));
         let after_min_ns = since(struck.map_or(incident.began, |struck| struck.latest));
         // A primary that was not isolated accepted writes until the fault. In that case the time since the fault equals the
-        // write outage in the report.
+        // write outage in the report, unless commits waited after the takeover.
         let wrote_until_then = struck.is_some_and(|struck| match struck.fault {
             Fault::KillHost { .. } | Fault::FreezePostgres { .. } => true,
             Fault::Split { .. } => own.is_none(),
             _ => false,
         });
-        let outage =
-            page.write_outage.as_ref().filter(|_| wrote_until_then).and_then(|outage| outage.at_most_ns);
+        let outage = page
+            .write_outage
+            .as_ref()
+            .filter(|_| wrote_until_then && page.quorum_commit.is_none())
+            .and_then(|outage| outage.at_most_ns);
         let outage =
             outage.and_then(|most| u64::try_from(most).ok()).filter(|most| Some(*most) >= after_min_ns);
         Self {

@@ -169,6 +169,7 @@ fn facts(page: &Page) -> Markup {
         let length = outage.length().unwrap_or_else(|| "Not known".to_owned());
         match outage.ended_ns {
             Some(_) => fact("Write outage", &length, "until a primary accepted writes again"),
+            None if page.winner.is_some() => fact("Write outage", &length, "these logs do not show its end"),
             None => fact(
                 "Write outage",
                 "Not over",

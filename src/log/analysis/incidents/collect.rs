@@ -115,7 +115,9 @@ impl Gathering {
 
     fn fold(&mut self, record: &Record) {
         if let Some(settings) = self.reading.settings() {
-            self.view.get_or_insert_with(|| MemberView::new(settings.clone())).evolve(record);
+            let view = self.view.get_or_insert_with(|| MemberView::new(settings.clone()));
+            view.evolve(record);
+            super::acknowledgements::note(&mut self.found.openings, view, record);
         }
     }
 

@@ -139,6 +139,19 @@ pub struct SyncNote {
     pub fact: SyncFact,
 }
 
+/// What a log shows about the first acknowledged commit of a term.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Opening {
+    /// Until this record, the primary's setting let no commit be acknowledged.
+    pub(super) blocked_until: Option<Seq>,
+    /// Whether the primary may have had another setting since.
+    pub(super) may_be_open: bool,
+    /// The end of the WAL in the primary's first heartbeat.
+    pub(super) first_written: Option<Lsn>,
+    /// By this record, enough standbys confirmed its commits.
+    pub(super) open_by: Option<Seq>,
+}
+
 /// One log, audited and summarized.
 #[derive(Clone, Debug, Default)]
 pub struct Gathered {
@@ -159,6 +172,7 @@ pub struct Gathered {
     pub pauses: Vec<Paused>,
     pub counted: Vec<Counted>,
     pub sync: Vec<SyncNote>,
+    pub openings: BTreeMap<Term, Opening>,
     /// The records that ordered a restart of the local PostgreSQL instance.
     pub restarts: Vec<Seq>,
     /// The terms whose primary last announced that it was switching over because clients could not reach it (G6).
@@ -192,6 +206,10 @@ impl Part for Gathered {
         self.pauses.retain(|p| p.seq < seq);
         self.counted.retain(|c| c.seq < seq);
         self.sync.retain(|note| note.seq < seq);
+        for opening in self.openings.values_mut() {
+            opening.blocked_until.take_if(|at| *at >= seq);
+            opening.open_by.take_if(|at| *at >= seq);
+        }
         self.restarts.retain(|at| *at < seq);
         self.log.end_before(seq);
     }

@@ -149,6 +149,16 @@ impl<'a> Evidence<'a> {
     }
 }
 
+fn evidence<'a>(logs: &'a [Gathered], incident: &Incident) -> Option<Evidence<'a>> {
+    let facts = logs.iter().flat_map(|log| &log.sync).map(|note| &note.fact);
+    Evidence::of(facts, incident.about.1, incident.winner)
+}
+
+/// Returns whether quorum commit was on during an incident.
+pub(super) fn is_under_quorum_commit(logs: &[Gathered], incident: &Incident) -> bool {
+    evidence(logs, incident).is_some()
+}
+
 /// Returns `None` if replication was asynchronous. If the election lost nothing, `loss` is corrected to say so.
 pub(super) fn guarantee(
     logs: &[Gathered],
@@ -156,9 +166,7 @@ pub(super) fn guarantee(
     settings: &Settings,
     loss: Option<&mut Loss>,
 ) -> Option<Guarantee> {
-    let facts = logs.iter().flat_map(|log| &log.sync).map(|note| &note.fact);
-    let (old, tenure) = incident.about;
-    let mut evidence = Evidence::of(facts, tenure, incident.winner)?;
+    let (old, mut evidence) = (incident.about.0, evidence(logs, incident)?);
     // A primary that waited for no standby acknowledged all of its WAL, so no proof covers WAL that it no longer has.
     let was_alone =
         evidence.before.is_some_and(|state| state.primary == old && state.rule == SyncRule::ALONE);

@@ -103,7 +103,12 @@ impl View<'_> {
             }),
         };
         let election = format!("{by} won the election in {}{when}", self.term(won));
-        Headline { kind: Kind::FailedOver, sentence, details: vec![self.tenure(), election] }
+        let mut details = vec![self.tenure(), election];
+        if outage.is_some_and(|outage| outage.ended_ns.is_none()) {
+            details
+                .push(format!("these logs do not show that enough standbys confirmed the commits of {by}"));
+        }
+        Headline { kind: Kind::FailedOver, sentence, details }
     }
 
     /// L14: the outage of a session that was connected to a suspended primary lasts until the kill.

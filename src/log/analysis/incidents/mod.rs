@@ -1,6 +1,7 @@
 //! Incidents: events that interrupted the service or could have. For each, the analysis shows what the members saw, what they
 //! decided, and what was lost.
 
+mod acknowledgements;
 mod candidates;
 mod cause;
 mod choice;

@@ -1,10 +1,12 @@
-//! Determines the length of the write outage: from the former primary's last write to the new primary's first write, or to the
+//! Determines the length of the write outage: from the former primary's last write to the next acknowledged commit, or to the
 //! end of the logs. A bound that the logs do not prove must be left out.
 
+use super::acknowledgements::resumption;
 use super::cause::Why;
 use super::clocks::tied;
 use super::first_write::beginning;
 use super::gathered::{Gathered, Kept, heartbeats};
+use super::guarantee::is_under_quorum_commit;
 use super::incident::{Incident, Mark};
 use super::tenure::{Tenure, covered_until, is_succeeded_directly, last_writing};
 use crate::analysis::{span, time};
@@ -27,8 +29,8 @@ pub struct Outage {
     pub seen_writing_ns: Option<i64>,
     /// When the former primary had certainly stopped accepting writes, in nanoseconds since the first sign of failure.
     pub stopped_ns: Option<i64>,
-    /// The latest time at which the new primary began to accept writes, in nanoseconds since the first sign of failure. `None`
-    /// if no member did before the end of these logs.
+    /// The latest time at which commits were acknowledged again, in nanoseconds since the first sign of failure. `None`
+    /// if these logs do not show that.
     pub ended_ns: Option<i64>,
     /// The lower bound of the length, in nanoseconds; `None` if unknown.
     pub at_least_ns: Option<i64>,
@@ -86,11 +88,17 @@ fn ended(logs: &[Gathered], incident: &Incident, settings: &Settings, why: Optio
     let stopped = stopped(logs, incident, writing.max(own), begins.latest);
     let watched =
         stopped.filter(|_| why.is_some_and(Why::is_sudden)).and_then(|at| watched_until(logs, incident, at));
+    let commits_wait = is_under_quorum_commit(logs, incident);
+    let (earliest, latest) = match commits_wait {
+        true => resumption(logs, incident.tied, won, begins),
+        false => (begins.earliest, Some(begins.latest)),
+    };
     let at_least_ns = stopped
         .filter(|_| is_succeeded_directly(logs, incident, settings))
-        .zip(begins.earliest)
+        .zip(earliest)
         .map(|(at, earliest)| (earliest - at).max(0));
-    let within_reach = own.filter(|_| is_apart).map(|wrote| WithinReach {
+    // With quorum commit, an isolated primary acknowledges no commit, so its own clients cannot write either.
+    let within_reach = own.filter(|_| is_apart && !commits_wait).map(|wrote| WithinReach {
         of: settings.name(old).to_owned(),
         at_least_ns: at_least_ns.unwrap_or(0),
         at_most_ns: begins.latest - wrote,
@@ -98,9 +106,9 @@ fn ended(logs: &[Gathered], incident: &Incident, settings: &Settings, why: Optio
     Some(Outage {
         seen_writing_ns: writing.map(|at| at - incident.began),
         stopped_ns: stopped.map(|at| at - incident.began),
-        ended_ns: Some(begins.latest - incident.began),
+        ended_ns: latest.map(|at| at - incident.began),
         at_least_ns,
-        at_most_ns: writing.max(watched).map(|at| begins.latest - at),
+        at_most_ns: writing.max(watched).zip(latest).map(|(at, latest)| latest - at),
         within_reach: within_reach.map(|near| match writes_on(logs, incident, tenure, begins.latest) {
             true => WithinReach { at_least_ns: 0, at_most_ns: 0, ..near },
             false => near,

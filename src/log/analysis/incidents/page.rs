@@ -110,7 +110,7 @@ impl Page {
         let settings =
             settings.unwrap_or_else(|| unreachable!("a record is kept only after settings were read"));
         let why = cause(logs, incident, &settings);
-        let mut write_outage = outage(logs, incident, &settings, why.as_ref().map(|why| why.kind));
+        let write_outage = outage(logs, incident, &settings, why.as_ref().map(|why| why.kind));
         let stopped = write_outage.as_ref().and_then(|o| Some(o.stopped_ns? + incident.began));
         let view = View { logs, incident, settings: &settings };
         let undated: Vec<usize> = incident.undated.iter().map(|m| m.log).collect();
@@ -125,10 +125,6 @@ impl Page {
             }
             (_, Some(count)) => Some(format!("{} lost", lost_transactions(count))),
         };
-        // With quorum commit, an isolated primary acknowledges no commit, so its own clients cannot write either.
-        if let Some(outage) = write_outage.as_mut().filter(|_| quorum_commit.is_some()) {
-            outage.within_reach = None;
-        }
         let Headline { kind, sentence, details } =
             Headline::of(logs, incident, &settings, write_outage.as_ref());
         Self {
