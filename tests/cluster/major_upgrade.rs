@@ -5,7 +5,7 @@ use crate::support::{self, within};
 use pgfo_lab::testbed::{Builder, Cluster, Node, Signal};
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -111,6 +111,8 @@ fn an_upgrade_keeps_the_files_the_clients_and_the_quorum() {
     }
     assert!(!one.dir().join("data-18").exists());
     one.query("DROP TABLE refused; ALTER DATABASE postgres RESET force_parallel_mode").unwrap();
+    // The daemon cannot keep this group.
+    chown(two.config_file(), Some(fs::metadata(two.dir()).unwrap().uid()), Some(0)).unwrap();
 
     let file = |node: &Node, data: &str| {
         let path = node.query_one("SELECT pg_relation_filepath('kept')").unwrap();
@@ -397,4 +399,30 @@ fn an_upgrade_removes_nothing_that_it_does_not_own() {
     let space = cluster.sandbox().directory("node1/15/space").unwrap();
     std::os::unix::fs::symlink(space, one.dir().join("data/pg_tblspc/99999")).unwrap();
     assert!(upgrade(one, "--to 18 --dry-run", 5).contains("node1/15 is removed"));
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn a_dry_run_finds_a_rejected_schema_and_files_that_it_cannot_write() {
+    let (cluster, _) = cluster(support::cluster_with_daemons().data(2).witness(1), 1);
+    let [one, two] = ["node1", "node2"].map(|name| cluster.node(name));
+    one.query("CREATE VIEW outdated AS SELECT checkpoints_timed FROM pg_stat_bgwriter").unwrap();
+    one.query("CREATE DATABASE \"it's a=b\"").unwrap();
+    let (space, link) = (one.dir().join("space"), one.dir().join("data/pg_tblspc/99999"));
+    fs::create_dir(&space).and_then(|()| std::os::unix::fs::symlink(&space, &link)).unwrap();
+    chown(two.config_file(), Some(0), None).unwrap();
+    fs::set_permissions(two.config_file(), fs::Permissions::from_mode(0o640)).unwrap();
+    let said = upgrade(one, "--to 18 --dry-run", 5);
+    for obstacle in
+        ["VIEW outdated", "checkpoints_timed does not exist", "node1/space: Permission denied", "run `chown "]
+    {
+        assert!(said.contains(obstacle), "{obstacle}");
+    }
+    assert!(!one.dir().join("data-18").exists());
+
+    one.query("DROP VIEW outdated").unwrap();
+    fs::remove_file(link).unwrap();
+    cluster.sandbox().user().own(&two.config_file()).unwrap();
+    assert!(!upgrade(one, "--to 18 --dry-run", 0).contains("could not be tried"));
+    support::finish(cluster);
 }

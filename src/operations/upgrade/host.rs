@@ -4,6 +4,7 @@
 //! Without systemd, the daemon's user performs the orders itself.
 
 use super::places::{candidates, renumbered, spellings, with_path};
+use super::writable;
 use crate::client::load_file;
 use anyhow::{Context as _, bail, ensure};
 use pgfo_config::{Config, Postgres};
@@ -152,7 +153,9 @@ fn perform(file: &Path, order: Order, has_units: bool) -> anyhow::Result<PathBuf
         version.unit.iter().try_for_each(|unit| systemd::run(&[verb, "--", unit]).map(drop))
     };
     match order {
-        Order::Prepare { .. } => write(&record_file, &record, 0o644)?,
+        Order::Prepare { .. } => {
+            require_changeable(file, &record).and_then(|()| write(&record_file, &record, 0o644))?
+        }
         // A crash may have interrupted the change from one unit to the other.
         Order::Stop => systemctl("stop", used).and_then(|()| systemctl("stop", unused))?,
         Order::Start => systemctl("start", used)?,
@@ -264,47 +267,59 @@ fn moved(text: &str, from: &Version, to: &Version) -> String {
 /// Returns the files that give the new unit the operator's changes to the old one, and its data directory.
 fn drop_ins(HostRecord { old, new, .. }: &HostRecord) -> anyhow::Result<Vec<(PathBuf, String)>> {
     let Some((old_unit, new_unit)) = old.unit.as_ref().zip(new.unit.as_ref()) else { return Ok(Vec::new()) };
-    let directory = |unit: &str| PathBuf::from(format!("/etc/systemd/system/{unit}.d"));
     let service = service::show(std::slice::from_ref(old_unit))?.pop().context("the old unit is gone")?;
     let mut found = Vec::new();
-    for path in service.files().filter(|path| path.parent() == Some(&directory(old_unit))) {
+    for path in service.files().filter(|path| path.parent() == Some(&drop_in_directory(old_unit))) {
         let Some(name) = path.file_name().filter(|name| *name != DROP_IN_NAME && *name != DATA_DROP_IN)
         else {
             continue;
         };
-        let (text, copy) = (limited::read_to_string(path)?, directory(new_unit).join(name));
+        let (text, copy) = (limited::read_to_string(path)?, drop_in_directory(new_unit).join(name));
         found.extend((!copy.exists()).then(|| (copy, moved(&text, old, new))));
     }
     if service.variable("PGDATA").is_some() {
         let data = new.data.to_string_lossy().replace('%', "%%");
         let text =
             format!("# Written by `pgfo upgrade`.\n[Service]\nEnvironment={:?}\n", format!("PGDATA={data}"));
-        found.push((directory(new_unit).join(DATA_DROP_IN), text));
+        found.push((drop_in_directory(new_unit).join(DATA_DROP_IN), text));
     }
     Ok(found)
+}
+
+/// Fails if [`Order::Use`] could not change this host's files.
+fn require_changeable(file: &Path, HostRecord { old, new, .. }: &HostRecord) -> anyhow::Result<()> {
+    // The new data directory is chosen later, and any other path shows whether the text can be changed.
+    moved_configuration(file, old, &Version { data: old.data.join(new.major.to_string()), ..new.clone() })?;
+    file.parent().map_or(Ok(()), writable::require_directory)?;
+    writable::require_replaceable(file)?;
+    let Some(directory) = new.unit.as_deref().map(drop_in_directory) else { return Ok(()) };
+    directory.ancestors().find(|it| it.exists()).map_or(Ok(()), writable::require_directory)
+}
+
+fn drop_in_directory(unit: &str) -> PathBuf {
+    format!("/etc/systemd/system/{unit}.d").into()
+}
+
+/// Returns the text of `pgfo.toml` for the version `to`.
+fn moved_configuration(file: &Path, from: &Version, to: &Version) -> anyhow::Result<String> {
+    let text = pgfo_system::text::decode(&limited::read(file)?).map_err(|why| anyhow::anyhow!("{why}"))?;
+    let is_concerned =
+        |line: &&str| ["data_directory", "bin_directory", "_command"].iter().any(|key| line.contains(key));
+    let lines = text
+        .split_inclusive('\n')
+        .map(|line| if is_concerned(&line) { moved(line, from, to) } else { line.to_owned() });
+    let text: String = lines.collect();
+    let changed = Config::parse(file, &text).map_err(|errors| anyhow::anyhow!("{errors}"))?.0.postgres;
+    let is_moved = changed.is_some_and(|it| (&it.data_directory, &it.bin_directory) == (&to.data, &to.bin));
+    ensure!(is_moved, "could not change the directories in {}: write each as a plain string", file.display());
+    Ok(text)
 }
 
 /// Makes `pgfo.toml` name the version `to`, and gives its unit the check of `pgfo guard`.
 fn configure(file: &Path, from: &Version, to: &Version, has_drop_ins: bool) -> anyhow::Result<()> {
     let postgres = |config: Config| config.postgres.context("it is a witness");
     if postgres(load_file(file)?)?.bin_directory != to.bin {
-        let text =
-            pgfo_system::text::decode(&limited::read(file)?).map_err(|why| anyhow::anyhow!("{why}"))?;
-        let is_concerned = |line: &&str| {
-            ["data_directory", "bin_directory", "_command"].iter().any(|key| line.contains(key))
-        };
-        let lines = text
-            .split_inclusive('\n')
-            .map(|line| if is_concerned(&line) { moved(line, from, to) } else { line.to_owned() });
-        let text: String = lines.collect();
-        let changed = postgres(Config::parse(file, &text).map_err(|errors| anyhow::anyhow!("{errors}"))?.0)?;
-        let is_moved = (&changed.data_directory, &changed.bin_directory) == (&to.data, &to.bin);
-        ensure!(
-            is_moved,
-            "could not change the directories in {}: write each as a plain string",
-            file.display()
-        );
-        files::change(file, |_| text.clone().into_bytes())?;
+        writable::replace(file, &moved_configuration(file, from, to)?)?;
     }
     let Some(unit) = &to.unit else { return Ok(()) };
     if has_drop_ins {

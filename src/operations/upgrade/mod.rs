@@ -13,6 +13,7 @@ mod places;
 mod situation;
 #[cfg(test)]
 mod tests;
+mod writable;
 
 pub use course::Goal;
 pub use host::serve as perform_order;

@@ -2,15 +2,16 @@
 //! obstacles together.
 
 use super::this::{Member, output};
-use super::{configuration, directories, instance, logical, programs, removal};
+use super::{configuration, directories, instance, logical, programs, removal, schema};
 use crate::upgrade::host::{self, Order};
 use crate::upgrade::places::renumbered;
+use crate::upgrade::writable;
 use anyhow::{Context as _, ensure};
 use pgfo_api::upgrade::{Carried, Findings, Phase, Places, Plan, Record};
 use pgfo_events::StartCheck;
 use pgfo_postgres::format::values::literal;
 use pgfo_postgres::rejoin::free_bytes;
-use pgfo_postgres::{Postmaster, check_start, expand, unit_of};
+use pgfo_postgres::{ConnInfo, Postmaster, check_start, expand, unit_of};
 use pgfo_set_up::conf_file::{self, AUTO_CONF};
 use pgfo_set_up::settings::ALIKE;
 use pgfo_set_up::transfer::Server;
@@ -162,8 +163,9 @@ pub(super) fn run(member: &Member, plan: &Plan) -> anyhow::Result<Findings> {
     logical::check(member, &mut record, &mut found)?;
     if plan.primary == member.name() {
         check_assigned_settings(member, &record, &mut found)?;
-        check_with_pg_upgrade(member, &record, &settings, &mut found);
+        check_with_pg_upgrade(member, &record, &settings, &mut found)?;
     }
+    check_files(&record, &mut found)?;
     check_archive(member, &server, &settings, &mut record, &mut found)?;
     check_settings(&settings, &mut record, &mut found)?;
     removal::remove_new(&record)?;
@@ -301,11 +303,28 @@ fn check_contents(member: &Member, record: &Record, found: &mut Findings) -> any
     Ok(())
 }
 
-fn check_with_pg_upgrade(member: &Member, record: &Record, settings: &Settings, found: &mut Findings) {
+/// Finds the places that only the steps during the outage write.
+fn check_files(record: &Record, found: &mut Findings) -> anyhow::Result<()> {
+    let links = directories::entries(&record.old.data.join("pg_tblspc"))?;
+    let tablespaces =
+        links.iter().filter(|it| it.is_dir()).map(|it| writable::require_directory(&fs::canonicalize(it)?));
+    let replaced = configuration::replaced_files(record).map(|it| writable::require_renamable(&it));
+    found.obstacles.extend(tablespaces.chain(replaced).filter_map(Result::err).map(|why| format!("{why:#}")));
+    Ok(())
+}
+
+fn check_with_pg_upgrade(
+    member: &Member,
+    record: &Record,
+    settings: &Settings,
+    found: &mut Findings,
+) -> anyhow::Result<()> {
     let (superuser, port) = (&record.carried.superuser, settings.get("port"));
     let socket = settings.get("unix_socket_directories").split(',').next().unwrap_or_default().trim();
+    let mut login = ConnInfo::of_parameters([("host", socket), ("port", port), ("user", superuser.as_str())]);
     let mut psql = Command::new(record.new.bin.join("psql"));
     if output(psql.args(["-Xw", "-h", socket, "-p", port, "-U", superuser, "-c", "", "template1"])).is_err() {
+        login = member.postgres.conninfo.expose().to_owned();
         found.warnings.push(format!(
             "`pg_upgrade --check` cannot run beforehand, because {superuser} cannot log in locally without a password; if pg_upgrade \
              fails, the upgrade goes back"
@@ -313,6 +332,8 @@ fn check_with_pg_upgrade(member: &Member, record: &Record, settings: &Settings, 
     } else if let Err(why) = programs::pg_upgrade(member, record, Some(port)) {
         found.obstacles.push(format!("{why:#}"));
     }
+    // The restore would only repeat an earlier obstacle, and may have no room.
+    if found.obstacles.is_empty() { schema::check(member, record, &login, found) } else { Ok(()) }
 }
 
 /// U6: the new version begins on timeline 1 again, so its WAL files have the names of the old version's.

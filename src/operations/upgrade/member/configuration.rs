@@ -163,6 +163,12 @@ fn adapted(Record { old, new, plan, carried, .. }: &Record, text: &[u8]) -> Vec<
     conf_file::lines(text).flat_map(adapt).collect()
 }
 
+/// Returns the old version's files that the upgrade replaces or renames.
+pub(super) fn replaced_files(record: &Record) -> impl Iterator<Item = PathBuf> {
+    let hidden = record.old.config_file.clone().filter(|_| directories::is_nested(record));
+    own_directory(&record.old).map(|it| it.join(START_CONF)).into_iter().chain(hidden)
+}
+
 fn forbid_boot(directory: &Path) -> anyhow::Result<()> {
     let (file, saved) = (directory.join(START_CONF), directory.join(SAVED_START_CONF));
     if file.exists() && !saved.exists() {

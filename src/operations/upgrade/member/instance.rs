@@ -5,7 +5,7 @@ use crate::client::call::call;
 use crate::client::runtime;
 use crate::upgrade::host::{self, Order};
 use anyhow::{Context as _, ensure};
-use pgfo_api::upgrade::{Carried, Record, Upgraded};
+use pgfo_api::upgrade::{Carried, Places, Record, Upgraded};
 use pgfo_events::Lsn;
 use pgfo_host::local_postgres::control;
 use pgfo_host::start_guard;
@@ -66,13 +66,14 @@ pub(super) fn await_replay(member: &Member, lsn: u64) -> anyhow::Result<()> {
 /// Stops both versions with a fast shutdown. That includes a server that an interrupted `pg_upgrade` has left.
 pub(super) fn stop(member: &Member, record: &Record) -> anyhow::Result<()> {
     host::give(&member.config_file, Order::Stop)?;
-    for postmaster in
-        [&record.old, &record.new].iter().filter_map(|places| Postmaster::open(&places.data).ok())
-    {
-        postmaster.signal(Signal::INT).context("could not stop PostgreSQL")?;
-        await_that("PostgreSQL to stop", STOPPED_WITHIN, || Ok(postmaster.has_died()?))?;
-    }
-    Ok(())
+    stop_in(&record.old).and_then(|()| stop_in(&record.new))
+}
+
+/// Stops the server of one version, if it runs.
+pub(super) fn stop_in(places: &Places) -> anyhow::Result<()> {
+    let Ok(postmaster) = Postmaster::open(&places.data) else { return Ok(()) };
+    postmaster.signal(Signal::INT).context("could not stop PostgreSQL")?;
+    await_that("PostgreSQL to stop", STOPPED_WITHIN, || Ok(postmaster.has_died()?))
 }
 
 /// Starts the configured version unless it runs, and waits until it accepts connections.

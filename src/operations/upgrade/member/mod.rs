@@ -10,6 +10,7 @@ mod instance;
 mod logical;
 mod programs;
 mod removal;
+mod schema;
 mod statistics;
 mod tables;
 mod this;
@@ -257,6 +258,8 @@ fn forget(member: &Member, record: &Record, found: &mut Findings) -> anyhow::Res
         // It has the only copy of the commits that the return has discarded.
         configuration::forget_boot(&record.new)?;
     } else if has_scratch(member, record) {
+        // An interrupted check may have left its trial server.
+        instance::stop_in(&record.new)?;
         removal::remove_new(record)?;
     }
     host::give(&member.config_file, Order::Forget)?;

@@ -52,6 +52,22 @@ pub(super) fn initdb(member: &Member, record: &mut Record) -> anyhow::Result<()>
     member.enter(record, record.phase)
 }
 
+fn option(name: &str, value: &str) -> String {
+    format!("-c {name}={}", shell_quote(value))
+}
+
+/// U2: neither a subscription, nor an extension's worker, nor a trigger on login may write in the servers that `pg_upgrade` starts.
+fn without_writers(major: u32) -> impl Iterator<Item = String> {
+    std::iter::once(option("max_worker_processes", "0"))
+        .chain((major >= 17).then(|| option("event_triggers", "off")))
+}
+
+/// Returns the options of the server into which the schema is restored.
+pub(super) fn new_server_options(Record { new, carried, .. }: &Record) -> String {
+    let settings = carried.upgrade_settings.iter().map(|(name, value)| option(name, value));
+    settings.chain(without_writers(new.major)).collect::<Vec<_>>().join(" ")
+}
+
 /// Runs `pg_upgrade`. With `live_port`, it only checks, while the old server runs on that port.
 pub(super) fn pg_upgrade(member: &Member, record: &Record, live_port: Option<&str>) -> anyhow::Result<()> {
     let (Record { old, new, carried, plan, .. }, run, work) =
@@ -59,17 +75,10 @@ pub(super) fn pg_upgrade(member: &Member, record: &Record, live_port: Option<&st
     let rules = run.join("upgrade.hba");
     write_whole(&rules, b"local all all trust\n", 0o600)
         .context("could not write the rules for pg_upgrade")?;
-    let option = |name: &str, value: &str| format!("-c {name}={}", shell_quote(value));
     let mut old_options =
         vec![option("hba_file", &rules.to_string_lossy()), option("synchronous_standby_names", "")];
     old_options.extend(old.config_file.iter().map(|file| option("config_file", &file.to_string_lossy())));
-    let mut new_options: Vec<String> =
-        carried.upgrade_settings.iter().map(|(name, value)| option(name, value)).collect();
-    // U2: neither a subscription, nor an extension's worker, nor a trigger on login may write in the servers that pg_upgrade starts.
-    for (options, major) in [(&mut old_options, old.major), (&mut new_options, new.major)] {
-        options.push(option("max_worker_processes", "0"));
-        options.extend((major >= 17).then(|| option("event_triggers", "off")));
-    }
+    old_options.extend(without_writers(old.major));
     let mut command = Command::new(new.bin.join("pg_upgrade"));
     command
         .args(["--link", "--jobs", &plan.jobs.to_string(), "--username", &carried.superuser])
@@ -80,7 +89,7 @@ pub(super) fn pg_upgrade(member: &Member, record: &Record, live_port: Option<&st
         "--new-port",
         if live_port == Some(PORT) { "50433" } else { PORT },
     ]);
-    command.args(["--old-options", &old_options.join(" "), "--new-options", &new_options.join(" ")]);
+    command.args(["--old-options", &old_options.join(" "), "--new-options", &new_server_options(record)]);
     command.arg("-b").arg(&old.bin).arg("-B").arg(&new.bin).arg("-d").arg(&old.data).arg("-D").arg(&new.data);
     command
         .arg("--socketdir")

@@ -1,0 +1,162 @@
+//! Restores the running primary's schema into the trial instance as `pg_upgrade` will. `pg_upgrade --check` does not find an
+//! object that uses something that the new version has removed.
+
+use super::this::{Member, output};
+use super::{instance, programs};
+use anyhow::Context as _;
+use pgfo_api::upgrade::{Findings, Record};
+use pgfo_postgres::{ConnInfo, NO_TIMEOUT_OPTIONS, START_LOG, ServerLog, shell_quote};
+use std::process::Command;
+
+/// The trial server has only a socket, in the private run directory.
+const PORT: &str = "50434";
+/// The dump is in the trial instance, and is removed with it.
+const DUMP: &str = "pgsql_tmp.0";
+/// `pg_dump` holds an entry for each large object in memory, which the running primary may need.
+const LARGE_OBJECTS_MAX: u64 = 1_000_000;
+/// How many lines of errors an obstacle has.
+const LINES_MAX: usize = 10;
+
+struct Trial<'a> {
+    member: &'a Member,
+    record: &'a Record,
+    /// The connection string for the running instance.
+    source: &'a str,
+}
+
+/// Reports what the new version rejects as obstacles, and what could not be tried as warnings.
+pub(super) fn check(
+    member: &Member,
+    record: &Record,
+    source: &str,
+    found: &mut Findings,
+) -> anyhow::Result<()> {
+    let trial = Trial { member, record, source };
+    if let Err(why) = trial.run(found) {
+        found.warnings.push(untried("the schema", &why));
+    }
+    instance::stop_in(&record.new)
+}
+
+fn untried(what: &str, why: &anyhow::Error) -> String {
+    format!(
+        "{what} could not be tried beforehand, and the upgrade goes back if the new version rejects it: {why:#}"
+    )
+}
+
+impl Trial<'_> {
+    fn run(&self, found: &mut Findings) -> anyhow::Result<()> {
+        anyhow::ensure!(found.large_objects <= LARGE_OBJECTS_MAX, "it has too many large objects");
+        self.start()?;
+        output(self.reader("pg_dumpall", "template1").args(["--roles-only", "--no-role-passwords"]))?;
+        let major = self.record.new.major;
+        let rejection = |what: &str, why: String| {
+            format!(
+                "PostgreSQL {major} rejects {what}: change these objects, or drop them and create them again after the upgrade:\n{why}"
+            )
+        };
+        if let Err(why) = output(self.writer("psql", "template1").args([
+            "-Xq",
+            "-o/dev/null",
+            "-vON_ERROR_STOP=1",
+            "-f",
+            DUMP,
+        ])) {
+            found.obstacles.push(rejection("the roles", format!("{why:#}")));
+            return Ok(());
+        }
+        let mut databases = self.member.databases()?;
+        // The databases of `initdb` may have the OIDs of others until they are replaced.
+        databases.sort_by_key(|name| (name != "template1", name != "postgres"));
+        for database in databases {
+            let what = format!("the schema of the database {database}");
+            match self.copy(&database) {
+                Ok(errors) => found.obstacles.extend(errors.map(|why| rejection(&what, why))),
+                Err(why) => found.warnings.push(untried(&what, &why)),
+            }
+        }
+        Ok(())
+    }
+
+    fn start(&self) -> anyhow::Result<()> {
+        let (new, run) = (&self.record.new, &self.member.config.node.run_directory);
+        let segment_bytes: u64 = self
+            .member
+            .connect(None)?
+            .value("SELECT setting FROM pg_settings WHERE name = 'wal_segment_size'")?
+            .parse()?;
+        let options = format!(
+            "{} -b -F -h '' -p {PORT} -k {} -c unix_socket_permissions=0700 -c logging_collector=off -c full_page_writes=off -c max_wal_size={}B",
+            programs::new_server_options(self.record),
+            shell_quote(&run.to_string_lossy()),
+            2 * segment_bytes
+        );
+        let log = ServerLog::from_now(new.data.join(START_LOG));
+        output(self.program("pg_ctl").args(["start", "-l", START_LOG, "-o", &options, "-D"]).arg(&new.data))
+            .map(drop)
+            .map_err(|why| log.start_error().map_or(why, anyhow::Error::msg))
+    }
+
+    /// Copies the schema of a database, and returns the errors if the new version rejects it.
+    fn copy(&self, database: &str) -> anyhow::Result<Option<String>> {
+        output(self.reader("pg_dump", database).args([
+            "--schema-only",
+            "--format=custom",
+            "--no-tablespaces",
+        ]))?;
+        let restored = self
+            .writer("pg_restore", if database == "template1" { "postgres" } else { "template1" })
+            .args(["--create", "--clean", "--if-exists", "--no-tablespaces", "--verbose", DUMP])
+            .output()
+            .context("could not run pg_restore")?;
+        // The other lines show the progress, and statements that may contain a password.
+        let text = String::from_utf8_lossy(&restored.stderr);
+        let errors = text.lines().filter_map(|line| {
+            let object =
+                line.strip_prefix("pg_restore: from TOC entry ").and_then(|it| it.splitn(4, ' ').last());
+            object.or_else(|| line.strip_prefix("pg_restore: error: "))
+        });
+        Ok((!restored.status.success()).then(|| errors.take(LINES_MAX).collect::<Vec<_>>().join("\n")))
+    }
+
+    fn program(&self, name: &str) -> Command {
+        let new = &self.record.new;
+        let mut command = Command::new(new.bin.join(name));
+        command
+            .current_dir(&new.data)
+            .env("PGOPTIONS", NO_TIMEOUT_OPTIONS)
+            .env("LC_MESSAGES", "C")
+            .env_remove("LC_ALL");
+        command
+    }
+
+    /// Returns a command that dumps from the running instance.
+    fn reader(&self, program: &str, database: &str) -> Command {
+        let (conninfo, password) = ConnInfo::password_apart(self.source);
+        let mut command = self.program(program);
+        command
+            .args([
+                "--binary-upgrade",
+                "--quote-all-identifiers",
+                "--lock-wait-timeout=10000",
+                "--no-sync",
+                "-w",
+                "-f",
+                DUMP,
+            ])
+            .arg(format!("--dbname={conninfo} {}", ConnInfo::of_parameters([("dbname", database)])))
+            .envs(password.map(|it| ("PGPASSWORD", it)));
+        command
+    }
+
+    /// Returns a command that logs in to the trial server. It drops databases, so no variable may lead it to another server.
+    fn writer(&self, program: &str, database: &str) -> Command {
+        let mut command = self.program(program);
+        command
+            .args(["-w", "-p", PORT, "-U", &self.record.carried.superuser, "-d", database, "-h"])
+            .arg(&self.member.config.node.run_directory)
+            .env_remove("PGHOSTADDR")
+            .env_remove("PGSERVICE");
+        command
+    }
+}
