@@ -239,3 +239,40 @@ fn the_witness_sets_aside_the_commits_that_an_election_has_lost() {
     await_status(&cluster, second, place, false);
     finish(&cluster);
 }
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn the_status_names_the_event_log_that_keeps_a_store_from_starting() {
+    let builder = support::quick_cluster().data(2).witness(1).wal_store("");
+    let cluster = builder.toml("[replication]\nmode = \"quorum\"").build().unwrap();
+    let (first, witness) = (cluster.node("node1"), cluster.node("witness1"));
+    await_synchronous(&cluster, first, "node2 witness1");
+    first.query("CREATE TABLE marks ()").unwrap();
+    witness.kill_daemon().unwrap();
+
+    // The event log moves to a full disk, and the store to one with room.
+    let [log, store, saved] = ["log", "log/wal", "saved"].map(|name| witness.dir().join(name));
+    std::fs::remove_file(log.join("ballast")).unwrap();
+    std::fs::rename(&log, &saved).and_then(|()| std::fs::create_dir(&log)).unwrap();
+    let disk = SmallDisk::mount(cluster.sandbox(), &log, "80m");
+    std::fs::create_dir(&store).unwrap();
+    let _room = SmallDisk::mount(cluster.sandbox(), &store, "200m");
+    assert!(std::process::Command::new("cp").arg("-aT").args([&saved, &log]).status().unwrap().success());
+    let filler = disk.fill();
+    witness.start_daemon().unwrap();
+    fill_segment(first);
+    // A stream counts as stalled only after 15 s.
+    std::thread::sleep(std::time::Duration::from_secs(10));
+    for node in [first, witness] {
+        await_status(
+            &cluster,
+            node,
+            "witness1 cannot write its event log, and its store does not start",
+            true,
+        );
+        await_status(&cluster, node, "check the network", false);
+    }
+    std::fs::remove_file(filler).unwrap();
+    await_synchronous(&cluster, first, "node2 witness1");
+    finish(&cluster);
+}

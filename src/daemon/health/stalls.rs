@@ -3,7 +3,7 @@
 
 use pgfo_api::status::{HealthFault, seconds};
 use pgfo_core::{BootNanos, MemberView, Nanos};
-use pgfo_events::{Heartbeat, Lsn, MemberId, SyncObstacle};
+use pgfo_events::{Heartbeat, Lsn, MemberId, Refusal, SyncObstacle};
 use pgfo_system::runbook::Heading;
 use std::collections::BTreeMap;
 
@@ -75,9 +75,21 @@ impl Stalls {
             }
             true => (Heading::WalStoreFails, format!("the WAL store of {name}")),
         };
+        let able =
+            if member == view.me() { Some(view.ability()) } else { view.heartbeat(member).map(|it| it.able) };
+        // The order that starts a store has to be recorded first.
+        let advice = match able.filter(|_| view.settings.is_witness(member)) {
+            Some(Err(Refusal::LogStalled)) => format!(
+                "{name} cannot write its event log, and its store does not start without that: free space on the disk of its \
+                 log.directory, or repair that disk"
+            ),
+            _ => format!(
+                "check the network to {name} with large packets, its disk, and whether its WAL sender or receiver hangs"
+            ),
+        };
         let what = format!(
             "the stream to {receiver} is stalled at {}: it has received nothing for more than {}, although {primary} has more \
-             WAL; check the network to {name} with large packets, its disk, and whether its WAL sender or receiver hangs",
+             WAL; {advice}",
             behind.positions.1,
             seconds(limit.as_millis())
         );
