@@ -322,4 +322,6 @@ changes! {
     NewLogChecksFirstFork = 18,
     /// Q11: a primary that the other voters cannot query keeps the second copy while they could take over.
     UnreachablePrimaryKeepsCopy = 18,
+    /// E5: the pause after a failed promotion does not grow beyond 15 s with `retry_interval`.
+    FailedPromotionPauseIsBounded = 18,
 }

@@ -73,6 +73,8 @@ const HEARTBEAT_FRESH_INTERVALS: u64 = 3;
 /// After a failed or vetoed promotion, this member does not run for election for this many retry intervals, so that the other
 /// members go first.
 const FAILED_PROMOTION_RETRIES: u64 = 15;
+/// The other members may be unable to win, so the pause is an outage.
+const FAILED_PROMOTION_PAUSE_NANOS_MAX: u64 = 15_000_000_000;
 
 /// The maximum number of announcements to keep. A standby that missed that many failovers needs a new base backup anyway.
 const HISTORY_MAX: usize = 64;

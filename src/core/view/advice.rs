@@ -29,7 +29,7 @@ enum Kept {
     Unrelated(Position),
     /// The data has the last primary's history up to this position.
     Until(Position),
-    /// Too many logs are lost to rule out that a later primary wrote this timeline.
+    /// The logs that could explain this timeline are lost, and it may have the newest commits.
     Forgotten(Timeline, Lsn),
 }
 
@@ -117,7 +117,12 @@ impl MemberView {
         let known = self.known_end_of(member);
         // L5: a quorum of registered logs knows every primary that has served.
         let may_be_later = self.announced().is_none_or(|newest| {
-            timeline > newest.lineage.timeline && self.has_too_many_new_logs() && self.has_new_log(member)
+            let has_copy = |it| self.known_end_of(it).is_some_and(|end| end.lineage == newest.lineage);
+            // An unfinished promotion may have moved the only copy of the last primary's commits to another timeline.
+            let was_only_copy = member == newest.primary && !self.settings.ids().any(has_copy);
+            timeline > newest.lineage.timeline
+                && self.has_new_log(member)
+                && (was_only_copy || self.has_too_many_new_logs())
         });
         match known.or_else(|| self.presumed_end(timeline, lsn)) {
             Some(end) if end.lineage == Lineage::UNKNOWN => Kept::Foreign,

@@ -2,7 +2,7 @@
 //! within a run, and fields that only date or explain something. The shape determines future behavior. It also omits numbers
 //! that are only identifiers, and treats all past instants as equal.
 
-use super::{FAILED_PROMOTION_RETRIES, MemberView, Peer};
+use super::{MemberView, Peer};
 use crate::{Shape, request};
 use core::hash::{Hash, Hasher};
 use pgfo_events::{FreezeOutcome, ProbeReport};
@@ -114,7 +114,7 @@ impl MemberView {
         );
         s.put("lineage", self.data.attached);
         self.data.state.project(s);
-        let pause = FAILED_PROMOTION_RETRIES * self.settings.retry_interval.0;
+        let pause = self.pause_after_failed_promotion();
         s.maybe("promotion_failed_at", self.leadership.promotion_failed_at.map(|at| at.plus_nanos(pause)));
         s.put("tenure", self.leadership.tenure);
         s.put("lease", self.leadership.lease.map(|l| l.term));

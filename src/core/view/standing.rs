@@ -1,7 +1,10 @@
 //! Whether this member may vote and could be promoted, and how many votes are needed (L3, L4, M1, E5). Every reason against has
 //! a name, and no reason hides another.
 
-use super::{FAILED_PROMOTION_RETRIES, HEARTBEAT_FRESH_INTERVALS, MemberView, Promise};
+use super::{
+    FAILED_PROMOTION_PAUSE_NANOS_MAX, FAILED_PROMOTION_RETRIES, HEARTBEAT_FRESH_INTERVALS, MemberView,
+    Promise,
+};
 use crate::{Change, Nanos, Plant, Quorum, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Ability, MemberId, ProcessIdentity, Refusal, Unelectable};
@@ -215,8 +218,17 @@ impl MemberView {
         self.health.unguarded_since.is_some_and(|since| self.now.nanos_since(since) >= patience)
     }
 
-    pub(crate) fn promotion_failed_lately(&self) -> bool {
+    pub(super) fn pause_after_failed_promotion(&self) -> u64 {
         let pause = FAILED_PROMOTION_RETRIES * self.settings.retry_interval.0;
+        if self.applies(Change::FailedPromotionPauseIsBounded) {
+            pause.min(FAILED_PROMOTION_PAUSE_NANOS_MAX)
+        } else {
+            pause
+        }
+    }
+
+    pub(crate) fn promotion_failed_lately(&self) -> bool {
+        let pause = self.pause_after_failed_promotion();
         self.leadership.promotion_failed_at.is_some_and(|at| self.now.nanos_since(at) < pause)
     }
 }
