@@ -35,7 +35,14 @@ impl World {
         let timeline = |w: &Self, b| w.histories.get(b).timeline;
         self.import_wal(id, from);
         let Some(p) = &self.node(id).postgres else { return };
-        let outcome = if p.intact_until() >= until {
+        // A real timeline begins with a record, so a replay that is stuck at its fork has not reached its end.
+        let is_on_later_timeline = self
+            .node(from)
+            .postgres
+            .as_ref()
+            .is_some_and(|source| timeline(self, source.branch) > timeline(self, p.branch));
+        let is_stuck_at_fork = is_on_later_timeline && p.damage.is_some() && p.intact_until() == until;
+        let outcome = if p.intact_until() >= until && !is_stuck_at_fork {
             FollowOutcome::Streaming { timeline: timeline(self, p.branch), lsn: Some(p.lsn) }
         } else if late || !p.lives() {
             FollowOutcome::Failed { why: "the standby did not catch up in time".to_owned() }
