@@ -58,7 +58,14 @@ pub async fn watch_postmaster(
             held.take(None);
         }
         // A failed check is not evidence.
-        let gone = matches!(Postmaster::open(&data_dir), Err(PostmasterError::NotRunning { .. }));
+        let gone = match Postmaster::open(&data_dir) {
+            Err(PostmasterError::NotRunning { .. }) => true,
+            // A crash can leave the file empty. A postmaster that is writing it already works in the directory.
+            Err(PostmasterError::Malformed { .. }) => {
+                scan(&data_dir).is_ok_and(|found| !found.iter().any(|it| names_postgres(&it.name)))
+            }
+            _ => false,
+        };
         // I2: a postmaster that runs in another directory, or is not visible, is not gone. So the instance that answers is
         // identified first.
         let known = watched_any || held.answering.is_absent();

@@ -12,6 +12,7 @@ use actix::prelude::*;
 use pgfo_core::{Nanos, Watch};
 use pgfo_events::{Announcement, MemberId, Observation, ProbeFailure, ProbeKind, ProbeReport, SignOfLife};
 use pgfo_postgres::{Connector, Probe, ProbeOutcome, Prober, Step};
+use pgfo_system::finding::Findings;
 use slog::{Logger, o};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -97,6 +98,7 @@ pub struct HeartbeatProber {
     /// `None` if there is no local PostgreSQL instance.
     identities: Option<Rc<IdentityWatch>>,
     commits: CommitWatch,
+    findings: Findings,
     logger: Logger,
     /// For each member, why it could not be probed.
     complaints: BTreeMap<MemberId, Rc<Complaint>>,
@@ -111,11 +113,12 @@ impl HeartbeatProber {
         observer: Observer,
         receivers: Option<Rc<ReceiverWatch>>,
         identities: Option<Rc<IdentityWatch>>,
-        commits: CommitWatch,
+        (commits, findings): (CommitWatch, Findings),
         logger: Logger,
     ) -> Addr<Self> {
         Supervisor::start(move |_| Self {
-            service: service_of(&targets, &observer, &logger),
+            service: service_of(&targets, &observer, &findings, &logger),
+            findings,
             targets,
             observer,
             watch: Watch::new(winner),
@@ -326,8 +329,10 @@ impl Handler<Retime> for HeartbeatProber {
     type Result = ();
 
     fn handle(&mut self, Retime(targets): Retime, _: &mut Context<Self>) {
-        let earlier =
-            std::mem::replace(&mut self.service, service_of(&targets, &self.observer, &self.logger));
+        let earlier = std::mem::replace(
+            &mut self.service,
+            service_of(&targets, &self.observer, &self.findings, &self.logger),
+        );
         if let Some((new, earlier)) = self.service.as_ref().zip(earlier) {
             new.continue_from(&earlier);
         }
@@ -353,9 +358,14 @@ impl Handler<Ping> for HeartbeatProber {
     fn handle(&mut self, _: Ping, _: &mut Context<Self>) {}
 }
 
-fn service_of(targets: &ProbeTargets, observer: &Observer, logger: &Logger) -> Option<Rc<ServiceWatch>> {
+fn service_of(
+    targets: &ProbeTargets,
+    observer: &Observer,
+    findings: &Findings,
+    logger: &Logger,
+) -> Option<Rc<ServiceWatch>> {
     let (limits, local) = (targets.service.clone()?, targets.connectors.get(&targets.me)?.clone());
-    Some(ServiceWatch::new(limits, local, observer.clone(), logger.clone()))
+    Some(ServiceWatch::new(limits, local, observer.clone(), findings.clone(), logger.clone()))
 }
 
 /// Returns the PID of the WAL receiver that a probe saw.

@@ -1,6 +1,7 @@
 //! The actor that runs the readiness checks. Once a minute it tests what a failover would need, on this member and from this
 //! member to every other, and reports what would fail. It decides nothing, changes nothing, and is inactive during a failover.
 
+mod files;
 mod others;
 mod passing;
 mod upstream;
@@ -128,6 +129,7 @@ struct Ahead {
     refused: Option<(Instant, bool)>,
     found: Vec<Finding>,
     passing: Passing,
+    files: files::Files,
     others: Others,
     upstream: Upstream,
 }
@@ -146,6 +148,7 @@ impl Ahead {
             refused: None,
             found: Vec::new(),
             passing: Passing::default(),
+            files: files::Files::default(),
             others,
             upstream: Upstream::default(),
         }
@@ -232,6 +235,7 @@ impl Ahead {
         let (Some(local), Some(operator)) = (&mut self.local, &self.config.operator) else { return };
         if view.local.runs == Some(false) {
             local.close();
+            self.files.expire_failure();
             (self.own, self.found) = (None, no_room(&operator.data_dir).await.into_iter().collect());
             return;
         }
@@ -274,6 +278,9 @@ impl Ahead {
                 found.extend(pgfo_postgres::ArchiveGap::finding(&operator.data_dir));
                 found.extend(no_room(&operator.data_dir).await);
                 found.extend(pgfo_postgres::fixed_settings(&operator.data_dir));
+                let may_try =
+                    !view.settings.is_shadow() && !view.is_unidentified() && view.pause_known().is_none();
+                found.extend(self.files.round(check.files.clone(), operator, may_try).await);
                 found.extend(certificates(&self.config.targets, &operator.data_dir, &check.certificate));
                 self.found = found;
                 self.own = Some((check, Instant::now()));
@@ -289,11 +296,22 @@ impl Ahead {
                     }
                     Refused::NotReached(words) if view.local.runs == Some(true) => {
                         let what = format!("{LOCAL_UNREACHED} with \"{conninfo}\": {words}");
-                        let remedy = "correct conninfo in [postgres], or PostgreSQL's listen_addresses, port and unix_socket_directories";
+                        let remedy = "correct conninfo in [postgres], or PostgreSQL's listen_addresses, port and unix_socket_directories; \
+                                      if its socket file was deleted, `pgfo restart` creates it again";
                         self.passing
                             .lasting(vec![Finding::new(Check::LocalUnreached, what, remedy)], Instant::now())
                     }
                     Refused::NotReached(_) => Vec::new(),
+                    Refused::NotReady(words)
+                        if error.outcome == pgfo_postgres::ProbeOutcome::ShuttingDown =>
+                    {
+                        let what = format!(
+                            "PostgreSQL has begun a shutdown that does not end, and refuses new sessions: {words}"
+                        );
+                        let remedy = "complete it with `pg_ctl stop -m fast`, and start PostgreSQL again";
+                        self.passing
+                            .lasting(vec![Finding::new(Check::ShuttingDown, what, remedy)], Instant::now())
+                    }
                     Refused::NotReady(words) => {
                         let what = format!("could not run the readiness checks on PostgreSQL: {words}");
                         let remedy =

@@ -11,6 +11,8 @@ use pgfo_events::{Observation, Service, SignOfLife};
 use pgfo_postgres::{
     Connector, LinkError, Pace, Probe, ProbeOutcome, Prober, Proven, Stopping, recovery_work,
 };
+use pgfo_system::control_file::ControlFile;
+use pgfo_system::finding::{Check, Finding, Findings};
 use pgfo_system::os::ProcessStat;
 use slog::Logger;
 use std::cell::Cell;
@@ -23,6 +25,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
+const TEST_COMMIT: &str = "test commit";
 /// A probe that takes longer than this is abnormal.
 const SLOW: Nanos = Nanos::from_millis(300);
 /// A commit that takes longer than this is reported, and the check keeps waiting for it.
@@ -62,6 +65,9 @@ pub(super) struct ServiceWatch {
     limits: ServiceLimits,
     sessions: Rc<SessionWatch>,
     observer: Observer,
+    findings: Findings,
+    /// How many consecutive test commits PostgreSQL has refused.
+    refusals: Cell<u32>,
     complaint: Complaint,
     /// Whether a check is in progress. One hanging commit is enough.
     is_checking: Cell<bool>,
@@ -89,6 +95,7 @@ impl ServiceWatch {
         limits: ServiceLimits,
         connector: Connector,
         observer: Observer,
+        findings: Findings,
         logger: Logger,
     ) -> Rc<Self> {
         let sessions = Rc::new(SessionWatch {
@@ -100,10 +107,13 @@ impl ServiceWatch {
             allowed: limits.not_serving_max,
             state: Cell::default(),
         });
+        findings.set(TEST_COMMIT, Vec::new());
         Rc::new(Self {
             limits,
             sessions,
             observer,
+            findings,
+            refusals: Cell::default(),
             complaint: Complaint::new(logger),
             is_checking: Cell::default(),
             standby: Cell::default(),
@@ -169,7 +179,11 @@ impl ServiceWatch {
             ProbeOutcome::Answered(answer) => {
                 let is_promoted = self.standby.replace(answer.in_recovery) && !answer.in_recovery;
                 self.shut_down.set(None);
+                if answer.in_recovery {
+                    self.note_refusal(None);
+                }
                 is_promoted
+                    || self.refusals.get() > 0
                     || !self.sessions.is_sound()
                     || probe.is_full
                     || probe.latency > SLOW
@@ -279,6 +293,7 @@ impl ServiceWatch {
                 Err(_) => self.report(Service::NoCommit).await,
             }
         };
+        self.note_refusal(done.as_ref().err().filter(|error| error.sqlstate().is_some()));
         match done {
             Ok(proven) => {
                 self.proven.set(proven);
@@ -290,6 +305,33 @@ impl ServiceWatch {
             }
             Err(e) => self.failure(&e).await,
         }
+    }
+
+    /// Reports a test commit that fails repeatedly, whatever its error is. Only a failure of the server also leads to a failover.
+    fn note_refusal(&self, error: Option<&LinkError>) {
+        let refusals = error.map_or(0, |_| self.refusals.get().saturating_add(1));
+        if self.refusals.replace(refusals) == 0 {
+            return;
+        }
+        let finding = error.map(|error| match error.is_denied() {
+            true => Finding::new(
+                Check::TestCommitDenied,
+                format!("pgfo cannot check whether this primary commits: {error}"),
+                "restore that privilege",
+            ),
+            false => Finding::new(
+                Check::TestCommit,
+                format!("this primary cannot commit: {error}"),
+                "PostgreSQL's log has the details and a hint",
+            ),
+        });
+        self.findings.set(TEST_COMMIT, finding.into_iter().collect());
+    }
+
+    /// A smart shutdown refuses new clients until the last session has ended, which a connection pool never lets happen.
+    async fn awaits_sessions(&self) -> bool {
+        let dir = self.limits.data_dir.clone();
+        matches!(tokio::task::spawn_blocking(move || ControlFile::read(&dir)).await, Ok(Ok(control)) if control.is_in_production())
     }
 
     /// PostgreSQL uses the same SQLSTATE for a role that lacks a privilege and for files that the operating system denies it
@@ -348,6 +390,9 @@ impl ServiceWatch {
         }
         let allowed = match service {
             Service::Given | Service::Stopped => Nanos(0),
+            Service::Refused(SignOfLife::ShuttingDown) if self.awaits_sessions().await => {
+                self.limits.not_serving_max
+            }
             Service::Refused(SignOfLife::ShuttingDown) => self.limits.sign_of_life_max,
             Service::Refused(SignOfLife::StartingUp) if self.recovers().await => self.limits.recovery_max,
             Service::Refused(SignOfLife::StartingUp) => self.limits.sign_of_life_max,

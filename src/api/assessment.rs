@@ -149,6 +149,12 @@ pub struct Failover {
     pub lossless: bool,
     /// Why no standby would take over.
     pub blocker: Option<Blocker>,
+    /// The members whose PostgreSQL would not come back after a stop or a reboot.
+    #[serde(default)]
+    pub would_not_start: Vec<String>,
+    /// Whether commits would stop with the synchronous standbys, because pgfo cannot change the primary's settings.
+    #[serde(default)]
+    pub needs_standbys: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -176,6 +182,15 @@ pub struct PlannedWork {
 
 impl Failover {
     pub fn sentence(&self) -> String {
+        let stay_down = (!self.would_not_start.is_empty())
+            .then(|| format!("PostgreSQL would not start again on {}", self.would_not_start.join(", ")));
+        let needs = self
+            .needs_standbys
+            .then(|| "commits would stop if the synchronous standbys were lost".to_owned());
+        [Some(self.promotion()), stay_down, needs].into_iter().flatten().collect::<Vec<_>>().join("; ")
+    }
+
+    fn promotion(&self) -> String {
         match (&self.successor, &self.blocker) {
             (Some(successor), _) => {
                 let loss = match self.loss_bytes {

@@ -61,3 +61,13 @@ impl Call for ListUnlogged {
     const ACCESS: Access = Access::Open;
     type Reply = Vec<Unlogged>;
 }
+
+/// Asks a member whether its PostgreSQL would come back as a standby.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TryNextStart {}
+
+impl Call for TryNextStart {
+    const NAME: &'static str = "try-next-start";
+    const ACCESS: Access = Access::Open;
+    type Reply = pgfo_events::StartCheck;
+}

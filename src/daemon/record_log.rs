@@ -19,6 +19,7 @@ pub(crate) fn new_record_logger(
     start_checks: StartChecks,
     requests: RequestFeed,
     stalls: StallHistory,
+    findings: pgfo_system::finding::Findings,
 ) -> RecordLogger {
     let mut memory = StoryMemory::new();
     let mut meter = StallMeter::default();
@@ -28,6 +29,7 @@ pub(crate) fn new_record_logger(
             stalls.add(vec![stall]);
         }
         rejoins.see(record, settings.me);
+        crate::health::last_attempt::see(&record.event, view, &findings);
         notices.see(record, settings);
         start_checks.see(record, settings.me);
         requests.see(record, settings.me);

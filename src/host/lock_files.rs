@@ -1,7 +1,8 @@
-//! Keeps pgfo's own processes from blocking the start of PostgreSQL after a power failure.
+//! Keeps PostgreSQL's lock files from blocking its start after a power failure.
 //!
 //! PostgreSQL refuses to start while any process or thread of its user has the ID that a lock file names (`CreateLockFile`). pgfo
-//! starts just before PostgreSQL, so one of its threads can get the ID that the postmaster had in the previous boot.
+//! starts just before PostgreSQL, so one of its threads can get the ID that the postmaster had in the previous boot. PostgreSQL
+//! also refuses a lock file whose content did not reach the disk.
 
 use pgfo_system::limited::read_to_string;
 use pgfo_system::os::if_there;
@@ -13,6 +14,46 @@ use std::path::Path;
 /// Linux assigns only lower IDs.
 const UNUSED_PID: &str = "4194304";
 const LOCK_FILE_BYTES_MAX: u64 = 16 * 1024;
+
+/// A postmaster writes its lock file within this time after it has created it.
+const WRITTEN_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// Removes the lock files that name no process, unless a process of PostgreSQL works in the data directory. A postmaster changes
+/// to that directory before it creates them.
+pub(crate) fn remove_blank(bin_dir: &Path, data_dir: &Path) -> io::Result<()> {
+    let setting = |name| {
+        Ok::<_, io::Error>(pgfo_postgres::setting_at_start(bin_dir, data_dir, name)?.unwrap_or_default())
+    };
+    let remove = |path: &Path| {
+        if is_blank(path)? {
+            // A socket's lock file may be that of another instance, which is just starting.
+            std::thread::sleep(WRITTEN_WITHIN);
+            if is_unused(data_dir)? && is_blank(path)? {
+                if_there(std::fs::remove_file(path))?;
+            }
+        }
+        io::Result::Ok(())
+    };
+    remove(&data_dir.join("postmaster.pid"))?;
+    // The start itself reports a configuration that PostgreSQL rejects.
+    let name = format!(".s.PGSQL.{}.lock", setting("port")?);
+    setting("unix_socket_directories")?
+        .split(',')
+        .try_for_each(|it| remove(&data_dir.join(it.trim().trim_matches('"')).join(&name)))
+}
+
+fn is_unused(data_dir: &Path) -> io::Result<bool> {
+    let found = pgfo_postgres::scan(data_dir).map_err(io::Error::other)?;
+    Ok(!found.iter().any(|process| process.belongs_to_postgres(&found)))
+}
+
+fn is_blank(path: &Path) -> io::Result<bool> {
+    let is_small =
+        if_there(path.symlink_metadata())?.is_some_and(|it| it.is_file() && it.len() <= LOCK_FILE_BYTES_MAX);
+    Ok(is_small
+        && if_there(pgfo_system::limited::read(path))?
+            .is_some_and(|content| content.iter().all(|byte| *byte == 0 || byte.is_ascii_whitespace())))
+}
 
 /// Makes the lock files name an unused ID if they name a thread of pgfo. The files stay, so that PostgreSQL still checks whether
 /// backends use the former shared memory.

@@ -43,6 +43,7 @@ pub fn decided(config: &Config, dry_run: bool) -> anyhow::Result<String> {
     if !dry_run
         && !config.shadow
         && let Err(why) = crate::lock_files::disown(data)
+            .and_then(|()| crate::lock_files::remove_blank(&postgres.bin_directory, data))
     {
         journal::report(
             Priority::Warning,

@@ -96,7 +96,7 @@ impl Session {
         if before.retry_interval != RETRY_INTERVAL {
             changes.push(alter_set("wal_retrieve_retry_interval", RETRY_INTERVAL));
         }
-        self.alter(&changes, deadline).await?;
+        self.alter_urgently(&changes, deadline).await?;
         let first = self.await_load(before.load_time, deadline).await?;
         let state = self.query_after_startup_signal(&first, deadline).await?;
         let received = before.seen_tli().max(first.seen_tli());
@@ -123,7 +123,7 @@ impl Session {
     /// Waits until this session has reloaded the configuration since `load_time`, and that configuration names no upstream that
     /// would send WAL.
     async fn await_load(&mut self, load_time: i64, deadline: Instant) -> Outcome<StandbyState> {
-        let mut asked = false;
+        let (mut asked, mut requested) = (false, Instant::now());
         loop {
             let state = self.query_state(deadline).await?;
             let cut_off = state.primary_conninfo.is_empty() || state.slot == NO_SLOT;
@@ -135,6 +135,9 @@ impl Session {
                 if self.upstream_is_fixed(deadline).await? {
                     self.alter(&[alter_set("primary_slot_name", NO_SLOT)], deadline).await?;
                 }
+            }
+            if state.load_time == load_time {
+                self.unblock_overdue_reload(&mut requested, deadline).await?;
             }
             pause(deadline, POLL_INTERVAL, "the empty primary_conninfo to take effect").await?;
         }

@@ -15,6 +15,7 @@ mod commit_queue;
 mod conflict;
 mod conninfo;
 mod cpu_priority;
+mod data_directory;
 mod death_watch;
 mod expand;
 mod failover_slots;
@@ -41,6 +42,7 @@ mod process;
 mod promotion;
 mod readiness;
 mod receivers;
+pub mod rejected_line;
 pub mod rejoin;
 mod remains;
 mod removed_wal;
@@ -117,8 +119,9 @@ pub use probe::{Probe, Prober};
 pub use process::{LiveProcess, Postmaster, PostmasterError, ProcessState, ScanError, postmaster_pid, scan};
 pub use promotion::{Promoted, Promotion, WORKER_GRACE, parse_history};
 pub use readiness::{
-    InstanceReadiness, Needs, Quorum, ReadinessChecker, Refused, Stream, Streamed, clients_certificate,
-    fixed_settings, no_room, quorum, refused, refused_replication, servers_certificate, too_low, unarchived,
+    ConfigurationFiles, InstanceReadiness, Needs, Quorum, ReadinessChecker, Refused, Stream, Streamed,
+    clients_certificate, fixed_settings, no_room, quorum, refused, refused_replication, servers_certificate,
+    too_low, unarchived,
 };
 pub use receivers::BEHIND_BYTES_MAX;
 pub use remains::{Remains, unit_of};
@@ -136,7 +139,8 @@ pub use settings::{Setting, UpstreamSettings};
 pub use shutdown::{Shutdown, ShutdownLimits};
 pub use slot_sync::{AWAITED_SLOTS, AWAITS_STANDBY, SlotReceiver, SlotSync};
 pub use standby_name::{Naming, receiver_name};
-pub use start_check::{START_CHECK_MAX, check_start, check_start_with};
+pub use start_check::{START_CHECK_MAX, check_next_start, check_start, check_start_with, setting_at_start};
+
 pub use start_errors::{ServerLog, start_error};
 pub use start_options::{ALONE, NoConfigFile, StartOptions, keep_last_start, restore_last_start};
 pub use stop_progress::{Pace, Stopping};

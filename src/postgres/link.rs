@@ -86,7 +86,7 @@ impl LinkError {
         }
     }
 
-    pub(super) fn sqlstate(&self) -> Option<SqlState> {
+    pub fn sqlstate(&self) -> Option<SqlState> {
         match self.outcome {
             ProbeOutcome::OtherServerError(state) => Some(state),
             _ => None,

@@ -64,8 +64,12 @@ impl Prober {
         let blind = result.as_ref().is_err_and(|e| e.outcome == ProbeOutcome::NotAsked);
         // This refusal shows that the postmaster works, which is all that a new connection would add.
         let is_full = result.as_ref().is_err_and(|e| e.outcome == ProbeOutcome::TooManyClients);
+        // Clients that use TCP do not notice a deleted socket file, and neither do the open sessions of a failover.
+        let lacks_socket = self.is_needed
+            && result.as_ref().is_err_and(|e| e.outcome == ProbeOutcome::Refused)
+            && self.connector.conninfo().hosts().iter().all(|host| host.is_socket());
         // I3: if no new connection can be made, a connection that is merely due for renewal can still be used.
-        if blind && !fresh && self.link.is_some() || is_full && self.link().is_some() {
+        if blind && !fresh && self.link.is_some() || (is_full || lacks_socket) && self.link().is_some() {
             reconnects = false;
             result = self.probe_kept(deadline).await;
         }

@@ -79,6 +79,10 @@ impl Session {
         let started = Instant::now();
         self.open(deadline).await?;
         let mut already = !self.in_recovery(deadline).await?;
+        // A smart shutdown admits the promotion over an open session. The new primary would refuse clients, and ignore a fast shutdown.
+        if !already && crate::data_directory::is_stopping(self.data_dir()) {
+            return Err(OperationError::Failed("PostgreSQL is shutting down".to_owned()));
+        }
         if !already {
             let result = self.query_one(PROMOTE, &[&named.map(|start| start.0)], deadline).await;
             let is_not_run = result.as_ref().is_err_and(was_not_run);

@@ -51,15 +51,52 @@ pub fn check_start_with(
     same_command_line: bool,
     changes: &[SettingChange],
 ) -> StartCheck {
+    let is_checked = changes.is_empty() && data_dir.join("standby.signal").exists();
+    run_trial(bin_dir, data_dir, same_command_line, changes, |trial| {
+        if is_checked { trial.check_standby() } else { Ok(()) }
+    })
+}
+
+/// Returns whether the running instance would come back as a standby, as it has to after a failover or a switchover.
+pub async fn check_next_start(bin_dir: PathBuf, data_dir: PathBuf) -> StartCheck {
+    let trial = tokio::task::spawn_blocking(move || {
+        run_trial(&bin_dir, &data_dir, true, &[], |trial| {
+            trial.check_address().and_then(|()| trial.check_standby())
+        })
+    });
+    match tokio::time::timeout(START_CHECK_MAX + RELEASE_MAX, trial).await {
+        Ok(ended) => ended.unwrap_or_else(|why| StartCheck::Unknown(why.to_string())),
+        Err(_) => StartCheck::Unknown("the data directory does not respond".to_owned()),
+    }
+}
+
+/// Returns the value that a setting would have at the next start, or PostgreSQL's reason for rejecting its configuration.
+pub fn setting_at_start(bin_dir: &Path, data_dir: &Path, name: &str) -> io::Result<Result<String, String>> {
+    match Trial::new(bin_dir, data_dir, true)?.setting(name) {
+        Ok(value) => Ok(Ok(value)),
+        Err(Stop::WouldFail(why) | Stop::BelowPrimary(why)) => Ok(Err(why)),
+        Err(Stop::Unknown(why)) => Err(why),
+    }
+}
+
+fn run_trial(
+    bin_dir: &Path,
+    data_dir: &Path,
+    same_command_line: bool,
+    changes: &[SettingChange],
+    check_role: impl FnOnce(&Trial<'_>) -> Result<(), Stop>,
+) -> StartCheck {
     let checked =
         Trial::new(bin_dir, data_dir, same_command_line).map_err(Stop::from).and_then(|mut trial| {
+            crate::data_directory::start_obstacle(data_dir)?
+                .map_or(Ok(()), |why| Err(Stop::WouldFail(why)))?;
             trial.make_data_directory(changes)?;
             trial.start_postmaster(changes)?;
             trial.check_log_directory()?;
             trial.check_memory()?;
             trial.check_slots()?;
             // This check comes last, so that `BelowPrimary` means that everything else is in order.
-            if changes.is_empty() { trial.check_standby() } else { Ok(()) }
+            check_role(&trial)
         });
     match checked {
         Ok(()) => StartCheck::Passed,
@@ -308,11 +345,8 @@ impl<'a> Trial<'a> {
 
     /// A standby's startup process refuses limits below those that its primary last logged.
     fn check_standby(&self) -> Result<(), Stop> {
-        if !self.data_dir.join("standby.signal").exists() {
-            return Ok(());
-        }
         require(self.setting("hot_standby")? == "on", || {
-            "hot_standby is off, so this standby would accept no connections".to_owned()
+            "hot_standby is off, so this instance would accept no connections as a standby".to_owned()
         })?;
         let control = self.run("pg_controldata", vec!["-D".into(), self.data_dir.into()])?;
         for (name, label) in STANDBY_MINIMUMS {
@@ -328,6 +362,28 @@ impl<'a> Trial<'a> {
             }
         }
         Ok(())
+    }
+
+    /// The other members expect the instance where it listens now. The lock file has its port and its first address.
+    fn check_address(&self) -> Result<(), Stop> {
+        let Some(lock) =
+            if_there(pgfo_system::limited::read_to_string(self.data_dir.join("postmaster.pid")))?
+        else {
+            return Ok(());
+        };
+        let line = |number| lock.lines().nth(number).unwrap_or_default().trim();
+        let (port, addresses) = (self.setting("port")?, self.setting("listen_addresses")?);
+        require(port == DEFAULT_PORT || port == line(3), || {
+            format!("it would listen on port {port} instead of {}", line(3))
+        })?;
+        let reach = |address: &str| match address.trim() {
+            "" => 0,
+            "localhost" | "127.0.0.1" | "::1" => 1,
+            _ => 2,
+        };
+        require(addresses.split(',').any(|it| reach(it) >= reach(line(5))), || {
+            format!("listen_addresses would be '{addresses}', where the other members cannot connect")
+        })
     }
 
     /// Returns PostgreSQL's error with the real paths in place of the scratch directory.

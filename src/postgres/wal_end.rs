@@ -392,6 +392,18 @@ mod tests {
     }
 
     #[test]
+    fn the_first_checksum_is_found_wherever_a_page_divides_the_header() {
+        for (room, past_the_page) in [(0, 20), (8, 12), (16, 4)] {
+            let mut w = Writer::new();
+            let begin = w.record(PAGE - LONG_HEADER_BYTES - room, [0, 10]);
+            w.record(100, [0, 10]);
+            w.put(SEGMENT + PAGE + SHORT_HEADER_BYTES + past_the_page, &77_u32.to_ne_bytes());
+            let on = |id| first_checksum(w.saved().path(), pgfo_events::Timeline(id), Lsn(begin)).unwrap();
+            assert_eq!((on(1), on(2)), (Some(77), None), "{room}");
+        }
+    }
+
+    #[test]
     fn what_was_received_counts_up_to_the_last_whole_record() {
         let mut w = Writer::new();
         // Records of all lengths: within a page, across one page boundary, across many, up to a page's end, and across a

@@ -19,6 +19,7 @@ const BYTES_MIN: usize = REDO_AT + 8;
 /// `DB_SHUTDOWNED` and `DB_SHUTDOWNED_IN_RECOVERY`.
 const SHUT_DOWN: u32 = 1;
 const SHUT_DOWN_IN_RECOVERY: u32 = 2;
+const IN_PRODUCTION: u32 = 6;
 
 /// The contents of a control file. Two values are equal if nothing has worked on the data in between: a server start, a base
 /// backup, `pg_rewind`, `pg_resetwal` and single-user mode all write the file.
@@ -50,6 +51,11 @@ impl ControlFile {
     /// Returns whether a primary has written its shutdown checkpoint. Nothing writes to the data directory after that.
     pub fn is_shut_down(&self) -> bool {
         self.state() == SHUT_DOWN
+    }
+
+    /// Returns whether PostgreSQL ran as a primary, and has not begun its shutdown checkpoint.
+    pub fn is_in_production(&self) -> bool {
+        self.state() == IN_PRODUCTION
     }
 
     /// Returns whether PostgreSQL was shut down cleanly, as a primary or as a standby. Otherwise it is running, was killed, or

@@ -68,6 +68,8 @@ headings! {
     Unguarded = "unguarded", "A member is unguarded";
     LoginRefused = "login-refused", "PostgreSQL rejects pgfo's login";
     FailoverWouldFail = "failover-would-fail", "A failover would fail";
+    WouldNotStart = "would-not-start", "PostgreSQL would not start again";
+    LineSetAside = "line-set-aside", "pgfo has set a configuration line aside";
     MembersDiffer = "members-differ", "The members are configured differently";
     CollationChanged = "collation-changed", "Indexes were built with another collation version";
     DiskFull = "disk-full", "A disk is full";

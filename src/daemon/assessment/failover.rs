@@ -3,7 +3,7 @@
 use super::planned::Work;
 use crate::health::exposure::{is_behind_for_long, momentary_loss};
 use crate::health::local_status::StatusInputs;
-use crate::health::readiness::{bars_promotion, is_cut_off};
+use crate::health::readiness::{bars_commits, bars_promotion, effects, is_cut_off};
 use crate::health::replication::election::{is_lossless, would_await};
 use pgfo_api::assessment::{Blocker, BlockerKind, Failover};
 use pgfo_api::status::{Member, Role, State, StatusReport};
@@ -11,6 +11,7 @@ use pgfo_core::MemberView;
 use pgfo_core::instances::postgres_of;
 use pgfo_events::{MemberId, Position, Refusal, Unelectable};
 use pgfo_story::listed;
+use pgfo_system::finding::Effect;
 use pgfo_system::runbook::Heading;
 
 pub(super) struct Prospects<'a> {
@@ -39,7 +40,19 @@ impl Prospects<'_> {
             loss_bytes: loss_bytes.filter(|_| is_known),
             lossless,
             blocker,
+            would_not_start: self
+                .members()
+                .filter(|(id, _)| self.has_effect(*id, Effect::NoStart))
+                .map(|(_, m)| m.name.clone())
+                .collect(),
+            needs_standbys: self.view.sync_state().is_some_and(|state| {
+                state.rule.count() > 0 && self.has_effect(state.primary, Effect::NoReconfiguration)
+            }),
         }
+    }
+
+    fn has_effect(&self, member: MemberId, effect: Effect) -> bool {
+        effects(self.view, member).any(|it| it == effect)
     }
 
     /// Returns what would still prevent a failover after the planned work. A missing primary or quorum is a fault of its own.
@@ -85,10 +98,12 @@ impl Prospects<'_> {
             return Some(self.no_candidate());
         }
         // Its promotion would succeed, so the election would not move on to another standby.
-        if let Some(successor) = successor.filter(|id| is_cut_off(view, *id)) {
-            let name = view.settings.name(successor);
-            let what =
-                format!("{name} would be elected, but the other members cannot connect to its PostgreSQL");
+        let cut_off =
+            |id| is_cut_off(view, id).then_some("the other members cannot connect to its PostgreSQL");
+        if let Some((successor, why)) =
+            successor.and_then(|id| Some((id, cut_off(id).or_else(|| bars_commits(view, id))?)))
+        {
+            let what = format!("{} would be elected, but {why}", view.settings.name(successor));
             return blocker(BlockerKind::NoStandby, &what);
         }
         let survives = |member: MemberId| {

@@ -132,7 +132,11 @@ pub(crate) fn faults(
     found.extend(of_sync);
     found.extend(super::disturbances::faults(view, primary));
     found.extend(super::losses::faults(view));
-    found.extend(readiness::faults(view));
+    let (attempts, findings): (Vec<_>, Vec<_>) = readiness::faults(view)
+        .into_iter()
+        .partition(|it| it.check == Some(pgfo_system::finding::Check::LastAttempt));
+    found.extend(findings);
+    found.splice(..0, attempts.into_iter().filter(|_| primary.is_none() && !is_apart));
     found.extend(inputs.certificate.clone().map(|why| HealthFault::new(Heading::CertificateExpires, why)));
     found.extend(inputs.notes.iter().map(|note| HealthFault::new(Heading::CommandFails, note.as_str())));
     if let Some(why) = &inputs.key_refusal {
@@ -153,9 +157,13 @@ fn repeated_elections(view: &MemberView) -> Option<HealthFault> {
         true => String::new(),
         false => format!(", and {} failed to serve clients", pgfo_story::listed(&failed)),
     };
+    let is_explained =
+        readiness::faults(view).iter().any(|it| it.check == Some(pgfo_system::finding::Check::LastAttempt));
+    let remedy =
+        if is_explained { "" } else { "; check that the members reach each other's PostgreSQL port" };
     let what = format!(
         "elections repeat without success: {count} in a row have produced no lasting primary{winners}; `pgfo explain` shows \
-         why; check that the members reach each other's PostgreSQL port"
+         why{remedy}"
     );
     Some(HealthFault::new(Heading::ElectionsRepeat, what))
 }

@@ -10,6 +10,7 @@ pub(super) mod expected;
 pub(super) mod exposure;
 pub(super) mod faults;
 pub(super) mod instances;
+pub(crate) mod last_attempt;
 pub(super) mod local_status;
 pub(super) mod losses;
 pub(super) mod no_quorum;

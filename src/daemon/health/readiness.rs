@@ -111,11 +111,22 @@ fn all_miss<'a>(name: &str, reports: impl Iterator<Item = &'a [ReadinessFinding]
 
 /// Returns a short reason why a member's promotion would fail, based on its own findings. The fault has the full text.
 pub(crate) fn bars_promotion(view: &MemberView, member: MemberId) -> Option<&'static str> {
-    let why = |one| match Check::of(one).effect() {
+    effects(view, member).find_map(|effect| match effect {
         Effect::NoPromotion(why) => Some(why),
-        Effect::NoSwitchover | Effect::Noted | Effect::Ignored => None,
-    };
-    all(view).filter(|(m, one)| *m == member && !one.hint).find_map(|(_, one)| why(one))
+        Effect::NoReconfiguration => Some("pgfo cannot change its PostgreSQL settings"),
+        _ => None,
+    })
+}
+
+/// Returns a short reason why clients could not commit on a member as the primary.
+pub(crate) fn bars_commits(view: &MemberView, member: MemberId) -> Option<&'static str> {
+    effects(view, member)
+        .find_map(|effect| if let Effect::NoCommits(why) = effect { Some(why) } else { None })
+}
+
+/// Returns what the faults of a member prevent.
+pub(crate) fn effects(view: &MemberView, member: MemberId) -> impl Iterator<Item = Effect> {
+    all(view).filter(move |(m, one)| *m == member && !one.hint).map(|(_, one)| Check::of(one).effect())
 }
 
 #[cfg(test)]

@@ -269,7 +269,15 @@ fn add_readiness_findings(view: &MemberView, primary: MemberId, to: MemberId, ch
             // A switchover is a remedy for a primary that cannot hold the virtual address.
             let is_remedy = check == finding::Check::Vip && member == primary;
             match if is_remedy { Effect::Noted } else { check.effect() } {
-                Effect::NoPromotion(_) | Effect::NoSwitchover => {
+                // The primary has just had a trial start, and the successor keeps running.
+                Effect::NoStart if check == finding::Check::NextStart => {
+                    checks.extend((member == to).then(|| Check::note(check.name(), text)))
+                }
+                Effect::NoPromotion(_)
+                | Effect::NoReconfiguration
+                | Effect::NoStart
+                | Effect::NoCommits(_)
+                | Effect::NoSwitchover => {
                     checks.push(Check::forbids("foreseen", text));
                 }
                 Effect::Noted => checks.push(Check::note(check.name(), text)),

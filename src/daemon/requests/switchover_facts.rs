@@ -5,10 +5,10 @@ use crate::calls::Calls;
 use crate::settings;
 use pgfo_actors::postgres_of;
 use pgfo_api::restart::QueryLimits;
-use pgfo_api::switchover::{Check, ListUnlogged};
+use pgfo_api::switchover::{Check, ListUnlogged, TryNextStart};
 use pgfo_config::Config;
 use pgfo_core::{MemberView, Nanos};
-use pgfo_events::MemberId;
+use pgfo_events::{MemberId, StartCheck};
 use pgfo_postgres::{
     Connector, OBSERVED_MAX, Outcome, Primary, Prospects, ReplayProgress, Unlogged, before_switchover,
     prospects, replay_progress, unlogged,
@@ -32,6 +32,8 @@ pub(super) struct Facts {
     primary: MemberId,
     at_primary: Result<Primary, String>,
     unlogged: Result<Vec<Unlogged>, String>,
+    /// The result of a trial start of the primary as a standby.
+    next_start: Result<StartCheck, String>,
     /// A stopped instance has no entry. It reads its settings when it starts, and `pgfo status` reports any problem then.
     prospects: Answers<Prospects>,
     /// Only the possible successors have an entry.
@@ -69,11 +71,12 @@ impl Facts {
         };
         let runs = |member| member == primary || postgres_of(view, member).is_some_and(|p| p.alive);
         let limits = QueryLimits { member: view.settings.name(primary).to_owned() };
-        let ((at_primary, progress), mut prospects, unlogged, limits) = tokio::join!(
+        let ((at_primary, progress), mut prospects, unlogged, limits, next_start) = tokio::join!(
             positions,
             ask_each(&connectors, runs, |instance| prospects(instance, deadline)),
             calls.ask(primary, &ListUnlogged {}, UNLOGGED_TIMEOUT + QUERY_TIMEOUT),
             calls.ask(primary, &limits, QUERY_TIMEOUT),
+            calls.ask(primary, &TryNextStart {}, UNLOGGED_TIMEOUT + QUERY_TIMEOUT),
         );
         // The restricted role cannot read the configuration files of another member.
         if let (Some(Ok(old)), Ok(limits)) = (prospects.get_mut(&primary), limits) {
@@ -82,7 +85,16 @@ impl Facts {
         let members = &config.membership;
         let upstreams = members.iter().filter_map(|(id, m)| Some((id, members.id_of(m.upstream.as_ref()?)?)));
         let unlogged = unlogged.map_err(|why| why.to_string());
-        Self { primary, at_primary, unlogged, prospects, progress, upstreams: upstreams.collect() }
+        let next_start = next_start.map_err(|why| why.to_string());
+        Self {
+            primary,
+            at_primary,
+            unlogged,
+            next_start,
+            prospects,
+            progress,
+            upstreams: upstreams.collect(),
+        }
     }
 
     /// Returns the bytes that a candidate has yet to receive or replay. A momentary lag counts as none.
@@ -128,7 +140,18 @@ impl Facts {
                 Err(why) => unseen.push(Check::note("settings", unanswered(*member, why))),
             }
         }
-        Ok([seen.checks(), unseen].concat())
+        let old = name(self.primary);
+        let start = match &self.next_start {
+            Ok(StartCheck::Passed) => Check::fine("start", format!("{old} can start again as a standby")),
+            Ok(StartCheck::Failed(why) | StartCheck::BelowPrimary(why)) => Check::forbids(
+                "start",
+                format!("{old} would not start again: {why}; correct that there first"),
+            ),
+            Ok(StartCheck::Unknown(why)) | Err(why) => {
+                Check::note("start", format!("it is unknown whether {old} can start again: {why}"))
+            }
+        };
+        Ok([seen.checks(), vec![start], unseen].concat())
     }
 }
 
@@ -152,8 +175,16 @@ async fn ask_each<T: 'static, F: Future<Output = Outcome<T>> + 'static>(
     answers
 }
 
-/// Registers the handler that searches the local instance for unlogged tables.
+/// Registers the handlers that try the next start of the local instance, and search it for unlogged tables.
 pub(crate) fn serve(calls: &Calls, config: watch::Receiver<Config>) {
+    let configured = config.clone();
+    calls.serve(move |_, TryNextStart {}| {
+        let postgres = configured.borrow().postgres.clone();
+        async move {
+            let Some(postgres) = postgres else { return Ok(StartCheck::Passed) };
+            Ok(pgfo_postgres::check_next_start(postgres.bin_directory, postgres.data_directory).await)
+        }
+    });
     calls.serve(move |_, ListUnlogged {}| {
         let config = config.borrow().clone();
         async move {

@@ -282,6 +282,9 @@ pub(super) fn maintain_postgres(
     let daemon = parts.observer(Actor::Daemon);
     let checking = parts.start_checks.clone().serve(configured.subscribe(), sequencer.clone(), daemon);
     spawn_vital("configuration checks", logger, checking);
+    let repairing =
+        crate::tasks::start_repair::run(configured.subscribe(), parts.view.clone(), logger.clone());
+    spawn_vital("repair of the start", logger, repairing);
 
     let (data_dir, state_dir) = (postgres.data_directory.clone(), config.log.directory.clone());
     let recording = places::record(data_dir, state_dir, parts.view.clone(), logger.clone());

@@ -163,7 +163,7 @@ impl Parts {
         let (taken_in, taken) = watch::channel(false);
         let (clock_handle, clock) = Clock::new();
         let (rejoins, start_checks) = (Rejoins::new(), StartChecks::new());
-        let request_feed = RequestFeed::new();
+        let (request_feed, findings) = (RequestFeed::new(), Findings::default());
         let (notices, stalls) = (Notices::default(), StallHistory::default());
         notices.recall(&config.node.run_directory, &config.settings(), logger);
         let (notes, poolers) = (Notes::default(), Poolers::default());
@@ -177,6 +177,7 @@ impl Parts {
         let commits = CommitWatch::default();
         let io_actors = IoActors {
             commits: commits.clone(),
+            findings: findings.clone(),
             targets: settings::targets(config)?,
             controller: settings::operator(config)?,
             data_dir: config.postgres.as_ref().map(|p| p.data_directory.clone()),
@@ -210,6 +211,7 @@ impl Parts {
                 start_checks.clone(),
                 request_feed.clone(),
                 stalls.clone(),
+                findings.clone(),
             ),
         };
         let mut started = None;
@@ -282,7 +284,7 @@ impl Parts {
             notes,
             commits,
             poolers,
-            findings: Findings::default(),
+            findings,
             poolers_seen: watch::Sender::new(PoolersSeen::new()),
             rejoins,
             notices,
@@ -348,6 +350,7 @@ struct IoActors {
     winner: Option<Announcement>,
     shared: ControllerShared,
     commits: CommitWatch,
+    findings: Findings,
 }
 
 impl IoActors {
@@ -357,15 +360,22 @@ impl IoActors {
         peers: &Peers,
         logger: &Logger,
     ) -> (Addr<HeartbeatProber>, Option<Addr<PostgresController>>) {
-        let Self { targets, controller, data_dir, winner, shared, commits } = self;
+        let Self { targets, controller, data_dir, winner, shared, commits, findings } = self;
         let observer = |actor| Observer::new(actor, sequencer.clone().recipient());
         let (probed, controlled) = (observer(Actor::HeartbeatProber), observer(Actor::PostgresController));
         let identities = data_dir
             .clone()
             .map(|dir| Rc::new(IdentityWatch::new(dir, probed.clone(), shared.postmaster.clone())));
         let receivers = data_dir.map(|dir| ReceiverWatch::new(dir, controlled.clone(), logger.clone()));
-        let prober =
-            HeartbeatProber::start(targets, winner, probed, receivers, identities, commits, logger.clone());
+        let prober = HeartbeatProber::start(
+            targets,
+            winner,
+            probed,
+            receivers,
+            identities,
+            (commits, findings),
+            logger.clone(),
+        );
         let operator = controller.map(|config| {
             PostgresController::start(config, winner, shared, controlled, peers.clone(), logger.clone())
         });

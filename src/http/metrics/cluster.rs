@@ -133,6 +133,15 @@ fn failover(out: &mut Exposition, status: &StatusReport, assessment: &Assessment
     let blocks = |kind| failover.blocker.as_ref().is_some_and(|blocker| blocker.kind == kind);
     let reasons = BlockerKind::ALL.map(|kind| (vec![("reason", kind.word())], u8::from(blocks(kind))));
     out.gauges("pgfo_failover_blocked", "Why no standby would take over.", reasons);
+    each_member(
+        out,
+        status,
+        "pgfo_start_would_fail",
+        "Whether the member's PostgreSQL would not start again.",
+        |member| {
+            (member.role != Role::Witness).then(|| failover.would_not_start.contains(&member.name).into())
+        },
+    );
     each_member(out, status, "pgfo_failover_successor", "Whether the member would take over.", |member| {
         (member.role != Role::Witness).then(|| (failover.successor.as_ref() == Some(&member.name)).into())
     });

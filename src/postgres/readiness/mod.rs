@@ -4,6 +4,7 @@
 
 mod archive;
 mod certificates;
+mod configuration;
 mod disk;
 mod kept;
 mod logical;
@@ -17,6 +18,7 @@ mod streaming;
 mod synchronous;
 
 pub use certificates::{clients_certificate, servers_certificate};
+pub use configuration::ConfigurationFiles;
 pub use disk::{fixed_settings, no_room, unarchived};
 pub(super) use logical::pattern as slot_pattern;
 pub use login::{Refused, refused, refused_replication};
@@ -129,6 +131,7 @@ pub struct InstanceReadiness {
     pub logical_slots: String,
     /// The replication slot that the server requests from its primary.
     pub primary_slot_name: String,
+    pub files: ConfigurationFiles,
     pub found: Vec<Finding>,
     /// The findings that may be temporary.
     pub passing: Vec<Finding>,
@@ -231,6 +234,10 @@ impl ReadinessChecker {
                 }
             }
         }
+        readiness.files = match self.configuration_files(deadline).await {
+            Err(error) if error.by_server => ConfigurationFiles::default(),
+            files => files?,
+        };
         Ok(readiness)
     }
 

@@ -47,18 +47,15 @@ pub(super) const QUERIES: &[Query] = &[
          allow_alter_system = on in postgresql.conf, and reload PostgreSQL' WHERE \
          current_setting('allow_alter_system', true) = 'off'",
     ),
+    // PostgreSQL stops 3 million IDs before the wraparound. An idle primary makes no test commit that would show it.
     Query::new(
-        Check::Configuration,
-        "SELECT format('PostgreSQL applies no configuration changes at a reload because of an error in %s, line %s: \
-         %s', sourcefile, sourceline, error), 'fix that line, and reload PostgreSQL' FROM pg_file_settings WHERE \
-         error IS NOT NULL AND NOT EXISTS (SELECT FROM pg_file_settings WHERE applied) ORDER BY name IS NOT NULL, \
-         seqno LIMIT 1",
-    )
-    .allowed(
-        "has_table_privilege('pg_file_settings', 'SELECT') \
-         AND has_function_privilege('pg_show_all_file_settings()', 'EXECUTE')",
+        Check::Wraparound,
+        "SELECT format('PostgreSQL refuses writes to prevent a transaction ID wraparound in database %I', datname), 'end old \
+         transactions, drop unused replication slots, and VACUUM all databases on the primary; a failover does not help' FROM \
+         pg_database WHERE datconnlimit <> -2 AND greatest(age(datfrozenxid), CASE WHEN NOT pg_is_in_recovery() THEN \
+         mxid_age(datminmxid) END) >= 2147483647 - 3000000 ORDER BY datname LIMIT 1",
     ),
-    Query::new(
+Query::new(
         Check::HotStandby,
         "SELECT 'hot_standby is off: as a standby, this PostgreSQL instance accepts no connections, not even from \
          pgfo', 'set hot_standby = on, and restart PostgreSQL' WHERE current_setting('hot_standby') = 'off'",
@@ -87,3 +84,15 @@ pub(super) const QUERIES: &[Query] = &[
          PostgreSQL' WHERE current_setting('full_page_writes') = 'off'",
     ),
 ];
+
+/// Whether the role may read the configuration files. A permission error would appear in PostgreSQL's log.
+pub(super) const READS_FILES: &str = "SELECT 1 WHERE has_table_privilege('pg_file_settings', 'SELECT') \
+    AND has_function_privilege('pg_show_all_file_settings()', 'EXECUTE') AND pg_has_role('pg_read_all_settings', 'USAGE')";
+
+/// The lines that the next start would read, except those that pgfo keeps changing, as one hash; the files that have them; the other
+/// files that a start opens; and `restore_command`.
+pub(super) const START_INPUTS: &str = "SELECT sum(hashtext(concat(name, setting, sourcefile))) FILTER (WHERE name IS NULL OR \
+    lower(name) !~ '^(primary_|synchronous_standby|synchronized_standby|restore_command|restart_after|wal_retrieve)'), \
+    string_agg(DISTINCT sourcefile, E'\\n'), (SELECT string_agg(setting, E'\\n' ORDER BY name) FROM pg_settings WHERE name IN \
+    ('hba_file', 'ident_file', 'ssl_cert_file', 'ssl_key_file', 'ssl_ca_file', 'log_directory')), \
+    current_setting('restore_command') FROM pg_file_settings";

@@ -244,7 +244,11 @@ impl SyncSession {
         marker.written = Some(value.clone());
         self.marker = Some(marker.clone());
         self.in_data_dir(move |dir| marker.save(dir), deadline).await?;
-        self.session.alter(&statements, deadline).await?;
+        if before.waiting > 0 {
+            self.session.alter_urgently(&statements, deadline).await?;
+        } else {
+            self.session.alter(&statements, deadline).await?;
+        }
         let is_set =
             |status: &Status| status.value() == value && (is_blocked || !status.restarts_after_crash);
         self.await_reload(before, is_set, deadline).await
@@ -289,13 +293,16 @@ impl SyncSession {
         is_set: impl Fn(&Status) -> bool,
         deadline: Instant,
     ) -> Outcome<Status> {
-        let began = Instant::now();
+        let (began, mut requested) = (Instant::now(), Instant::now());
         let what = "the new values to take effect: check for an error in PostgreSQL's configuration files, and that \
              its command line sets neither synchronous_standby_names nor restart_after_crash";
         loop {
             let status = self.status(deadline).await?;
             if status.load_time != before.load_time && is_set(&status) {
                 return Ok(status);
+            }
+            if status.waiting > 0 && status.load_time == before.load_time {
+                self.session.unblock_overdue_reload(&mut requested, deadline).await?;
             }
             let patience = deadline - deadline.saturating_duration_since(began) / 8;
             pause(patience, POLL_INTERVAL.max(began.elapsed() / 8), what).await?;

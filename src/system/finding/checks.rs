@@ -1,7 +1,7 @@
-//! The table of all checks: the stable name, the severity, the runbook heading and the effect on a promotion of each.
+//! The table of all checks: the stable name, the severity, the runbook heading and the effect of each.
 
 use crate::runbook::Heading;
-use Effect::{Ignored, NoPromotion, NoSwitchover, Noted};
+use Effect::{Ignored, NoCommits, NoPromotion, NoReconfiguration, NoStart, NoSwitchover, Noted};
 
 /// How much a finding matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,21 +12,27 @@ pub enum Severity {
     Hint,
 }
 
-/// What a member's fault means for its promotion. The election does not read findings.
+/// What a member's fault prevents. The forecast and the checks before planned work derive from it. The election reads no findings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// A promotion would fail. The status gives this reason why the member cannot take over, and a switchover is refused.
+    /// The member's promotion would fail, for this reason.
     NoPromotion(&'static str),
-    /// A switchover to or from the member is refused.
+    /// pgfo cannot change the member's settings. A standby cannot be promoted, and a primary cannot stop waiting for a lost standby.
+    NoReconfiguration,
+    /// The member's PostgreSQL would not come back as a standby after a stop.
+    NoStart,
+    /// The member can be the primary, but its clients cannot commit, for this reason.
+    NoCommits(&'static str),
+    /// The fault prevents none of these, but a switchover to or from the member is refused.
     NoSwitchover,
-    /// A switchover shows the fault, and proceeds.
+    /// The fault prevents nothing. A switchover shows it, and proceeds.
     Noted,
-    /// A switchover does not show the finding.
+    /// The finding prevents nothing, and a switchover does not show it.
     Ignored,
 }
 
 const NO_PRIVILEGE: Effect = NoPromotion("a privilege is missing");
-const FIXED_SETTINGS: Effect = NoPromotion("pgfo cannot change its PostgreSQL settings");
+const WAITS: Effect = NoCommits("its commits would wait for a standby indefinitely");
 
 macro_rules! checks {
     ($($(#[$doc:meta])* $check:ident = $name:literal, $severity:ident, $heading:ident, $effect:expr;)*) => {
@@ -80,14 +86,30 @@ checks! {
 
     // The settings of the local PostgreSQL.
     UpstreamFixed = "upstream-fixed", Fault, FailoverWouldFail, NoSwitchover;
-    CommandLine = "command-line", Fault, FailoverWouldFail, FIXED_SETTINGS;
-    AllowAlterSystem = "allow-alter-system", Fault, FailoverWouldFail, FIXED_SETTINGS;
-    AutoConfMounted = "auto-conf-mounted", Fault, FailoverWouldFail, FIXED_SETTINGS;
-    Configuration = "configuration", Fault, FailoverWouldFail, NoSwitchover;
-    HotStandby = "hot-standby", Fault, FailoverWouldFail, NoSwitchover;
+    CommandLine = "command-line", Fault, FailoverWouldFail, NoReconfiguration;
+    AllowAlterSystem = "allow-alter-system", Fault, FailoverWouldFail, NoReconfiguration;
+    AutoConfMounted = "auto-conf-mounted", Fault, FailoverWouldFail, NoReconfiguration;
+    Configuration = "configuration", Fault, FailoverWouldFail, NoStart;
+    /// pgfo could not set the rejected line aside.
+    ConfigurationStuck = "configuration-stuck", Fault, FailoverWouldFail, NoReconfiguration;
+    LineSetAside = "line-set-aside", Fault, LineSetAside, Noted;
+    AutoConfUnwritable = "auto-conf-unwritable", Fault, FailoverWouldFail, NoReconfiguration;
+    DataUnwritable = "data-unwritable", Fault, FailoverWouldFail, NoPromotion("PostgreSQL cannot write to its data directory");
+    /// A failover takes longer, because pgfo has to start the standby again with its own wrapper of the command.
+    RestoreCommand = "restore-command", Fault, FailoverWouldFail, NoSwitchover;
+    NextStart = "next-start", Fault, WouldNotStart, NoStart;
+    /// A failover takes longer, because the first promotion fails, and the fence restarts the instance.
+    ShuttingDown = "shutting-down", Fault, PostgresDown, NoSwitchover;
+    TestCommit = "test-commit", Fault, PrimaryNotServing, NoCommits("its test commit fails");
+    /// Only pgfo's own role lacks a privilege.
+    TestCommitDenied = "test-commit-denied", Fault, FailoverWouldFail, Noted;
+    Wraparound = "wraparound", Fault, PrimaryNotServing, NoCommits("it refuses new transaction IDs");
+    /// The status shows this fault only during an outage.
+    LastAttempt = "last-attempt", Fault, ElectionsRepeat, Ignored;
+    HotStandby = "hot-standby", Fault, FailoverWouldFail, NoStart;
     WalLevel = "wal-level", Fault, FailoverWouldFail, NoSwitchover;
     WalSenders = "wal-senders", Fault, FailoverWouldFail, NoSwitchover;
-    ReadOnly = "read-only", Fault, FailoverWouldFail, NoSwitchover;
+    ReadOnly = "read-only", Fault, FailoverWouldFail, NoCommits("its transactions are read-only by default");
     CollationVersion = "collation-version", Fault, CollationChanged, Noted;
     UntestedVersion = "untested-version", Hint, FailoverWouldFail, Ignored;
     NoRewind = "no-rewind", Hint, FailoverWouldFail, Ignored;
@@ -137,9 +159,9 @@ checks! {
     WalDamaged = "wal-damaged", Fault, NotStreaming, NoSwitchover;
 
     // Synchronous replication.
-    Synchronous = "synchronous", Fault, FailoverWouldFail, NoSwitchover;
+    Synchronous = "synchronous", Fault, FailoverWouldFail, WAITS;
     /// The operator's `synchronous_standby_names` already blocks the primary's commits.
-    CommitsWait = "synchronous", Fault, CommitsWait, NoSwitchover;
+    CommitsWait = "synchronous", Fault, CommitsWait, WAITS;
     SynchronousCommit = "synchronous-commit", Fault, FailoverWouldFail, NoSwitchover;
     SubscriptionCommit = "subscription-commit", Hint, FailoverWouldFail, Ignored;
     SynchronousCommitLowered = "synchronous-commit-lowered", Hint, FailoverWouldFail, Ignored;

@@ -1,0 +1,123 @@
+//! What PostgreSQL needs from its data directory for a start and for a promotion. A running server notices none of it. This module
+//! only reads.
+
+use crate::process::Postmaster;
+use pgfo_events::{Lsn, Timeline};
+use pgfo_system::control_file::ControlFile;
+use pgfo_system::finding::{Check, Finding};
+use pgfo_system::limited;
+use pgfo_system::os::if_there;
+use rustix::fs::{Access, access};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::{fs, io};
+
+/// A start or the first checkpoint opens these directories. They are often empty, so cleanup tools remove them.
+const DIRECTORIES: [&str; 8] = [
+    "pg_commit_ts",
+    "pg_logical/mappings",
+    "pg_logical/snapshots",
+    "pg_notify",
+    "pg_replslot",
+    "pg_subtrans",
+    "pg_tblspc",
+    "pg_twophase",
+];
+/// A promotion writes to these places.
+const WRITTEN: [&str; 4] = ["", "global/pg_control", "pg_wal", "pg_wal/archive_status"];
+
+/// Returns why PostgreSQL would not start, for the causes that a trial in a scratch directory cannot show.
+pub(crate) fn start_obstacle(data_dir: &Path) -> io::Result<Option<String>> {
+    let place = |name: &str| data_dir.join(name).display().to_string();
+    let mode = fs::metadata(data_dir)?.mode() & 0o777;
+    if mode & 0o027 != 0 {
+        return Ok(Some(format!(
+            "{} has mode {mode:o}, but PostgreSQL accepts only 700 or 750",
+            data_dir.display()
+        )));
+    }
+    if let Some(name) = DIRECTORIES.into_iter().find(|name| !data_dir.join(name).exists()) {
+        return Ok(Some(format!("the directory {} is missing", place(name))));
+    }
+    if data_dir.join("recovery.conf").exists() {
+        return Ok(Some(format!("{} exists, which PostgreSQL no longer supports", place("recovery.conf"))));
+    }
+    // A start renames the label of a restored backup. On version 14, an exclusive backup has one until it ends.
+    if let Some(segment) = missing_start_of_label(data_dir)?
+        && Postmaster::open(data_dir).is_ok()
+        && ControlFile::read(data_dir)?.is_in_production()
+    {
+        return Ok(Some(format!(
+            "{} exists, so recovery would begin in the segment {segment}, which is gone",
+            place("backup_label")
+        )));
+    }
+    if let Some(redo) = missing_redo(data_dir)? {
+        return Ok(Some(format!(
+            "{} lacks the WAL at {redo}, where crash recovery would begin until the next CHECKPOINT",
+            place("pg_wal")
+        )));
+    }
+    Ok(WRITTEN.into_iter().find_map(|name| refusal(&data_dir.join(name))))
+}
+
+/// Returns whether the postmaster is known to have begun a shutdown. The eighth line of its lock file has its status.
+pub(crate) fn is_stopping(data_dir: &Path) -> bool {
+    limited::read_to_string(data_dir.join("postmaster.pid"))
+        .is_ok_and(|text| text.lines().nth(7).map(str::trim) == Some("stopping"))
+}
+
+/// Returns the position where a running primary's crash recovery would begin, if its segment was removed.
+fn missing_redo(data_dir: &Path) -> io::Result<Option<Lsn>> {
+    let wal = data_dir.join("pg_wal");
+    // PostgreSQL rewrites the control file in place, so a read can fail. The next round reads it again.
+    let read = || ControlFile::read(data_dir).ok().filter(ControlFile::is_in_production).map(|it| it.redo());
+    let Some(redo) = read().filter(|_| Postmaster::open(data_dir).is_ok()) else { return Ok(None) };
+    let Some((segment_bytes, _)) = crate::wal_end::wal_sizes(&wal)? else { return Ok(None) };
+    let name = crate::timelines::segment_name(Timeline(0), redo, segment_bytes);
+    for entry in fs::read_dir(wal)? {
+        // The first eight digits are the timeline.
+        if entry?.file_name().to_string_lossy().get(8..) == name.get(8..) {
+            return Ok(None);
+        }
+    }
+    // A checkpoint may have recycled the segment meanwhile.
+    Ok(read().filter(|now| *now == redo))
+}
+
+/// Returns the first segment that `backup_label` names, if `pg_wal` no longer has it.
+fn missing_start_of_label(data_dir: &Path) -> io::Result<Option<String>> {
+    let label = if_there(limited::read(data_dir.join("backup_label")))?.unwrap_or_default();
+    let label = String::from_utf8_lossy(&label);
+    let segment = label.split_once("(file ").and_then(|(_, rest)| Some(rest.split_once(')')?.0));
+    Ok(segment.filter(|name| !data_dir.join("pg_wal").join(name).exists()).map(str::to_owned))
+}
+
+/// Returns a value that changes with the files that a start depends on. `files` are those that the settings name.
+pub(crate) fn start_inputs<'a>(data_dir: &Path, files: impl Iterator<Item = &'a str>) -> u64 {
+    let state = |name: &str| {
+        let file = fs::metadata(data_dir.join(name)).ok()?;
+        Some((file.mode(), file.uid(), file.is_file().then(|| (file.ino(), file.ctime(), file.ctime_nsec()))))
+    };
+    BuildHasherDefault::<DefaultHasher>::default()
+        .hash_one((start_obstacle(data_dir).ok(), files.map(state).collect::<Vec<_>>()))
+}
+
+/// Returns the findings about files that a failover could not write.
+pub(crate) fn unwritable(data_dir: &Path) -> Vec<Finding> {
+    let remedy = "give PostgreSQL's user write access to it, or mount its file system writable";
+    let data = WRITTEN.into_iter().find_map(|name| refusal(&data_dir.join(name)));
+    let settings = refusal(&data_dir.join("postgresql.auto.conf"))
+        .map(|what| format!("ALTER SYSTEM fails, because {what}"));
+    let found = [(Check::DataUnwritable, data), (Check::AutoConfUnwritable, settings)];
+    found.into_iter().filter_map(|(check, what)| Some(Finding::new(check, what?, remedy))).collect()
+}
+
+/// Describes why this user, which is PostgreSQL's, cannot write to an existing path.
+pub(crate) fn refusal(path: &Path) -> Option<String> {
+    let why = access(path, Access::READ_OK | Access::WRITE_OK)
+        .err()
+        .filter(|why| *why != rustix::io::Errno::NOENT)?;
+    Some(format!("{} is not writable ({why})", path.display()))
+}

@@ -1,0 +1,242 @@
+//! Sets aside a configuration line that PostgreSQL rejects. After a syntax error or an unknown parameter, PostgreSQL ignores every
+//! reload and does not start, so no standby can be frozen and no commit can be released. The callers act only while clients cannot write.
+
+use crate::data_directory::refusal;
+use crate::outcome::{OperationError, Outcome};
+use crate::session::Session;
+use pgfo_system::finding::{Check, Finding};
+use pgfo_system::limited;
+use pgfo_system::os::{if_there, write_whole};
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// The rows of the lines that keep PostgreSQL from applying any setting. An invalid value affects only its own line.
+pub(crate) const REJECTED: &str = "SELECT sourcefile, sourceline, error FROM pg_file_settings WHERE error IS NOT NULL \
+    AND NOT EXISTS (SELECT FROM pg_file_settings WHERE applied) ORDER BY name IS NOT NULL, seqno";
+/// A reload takes a few milliseconds, so the files are examined if it has had no effect after this time.
+const RELOAD_MAX: Duration = Duration::from_millis(150);
+const PREFIX: &str = "# Rejected by PostgreSQL, and set aside by pgfo: ";
+/// This file in the data directory lists the changed files, one path on each line.
+const CHANGED_FILES: &str = "pgfo.set-aside";
+
+/// A line of a configuration file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RejectedLine {
+    pub file: PathBuf,
+    /// The first line has the number 1.
+    pub number: usize,
+}
+
+impl RejectedLine {
+    /// Returns the first place that an error of `postgres -C` names. No server runs then that could return it as a row.
+    pub fn named_in(error: &str) -> Option<Self> {
+        let (file, rest) = error.split_once(" in file \"")?.1.split_once("\" line ")?;
+        Some(Self {
+            file: file.into(),
+            number: rest.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok()?,
+        })
+    }
+
+    /// Returns the real path of the file, its content, and the offset of the line, unless the line has to stay.
+    fn locate(&self) -> io::Result<(PathBuf, Vec<u8>, usize)> {
+        let file = self.file.canonicalize()?;
+        if let Some(why) = file.ancestors().take(2).find_map(refusal) {
+            return Err(io::Error::other(why));
+        }
+        let text = limited::read(&file)?;
+        let mut lines = text.split_inclusive(|byte| *byte == b'\n');
+        let offset = lines.by_ref().take(self.number.saturating_sub(1)).map(<[u8]>::len).sum();
+        let line =
+            lines.next().filter(|_| self.number > 0).unwrap_or_default().trim_ascii().to_ascii_lowercase();
+        if line.starts_with(b"include") {
+            return Err(io::Error::other("the settings of the included files would be reset"));
+        }
+        if line.is_empty() || line.starts_with(b"#") {
+            return Err(io::Error::other("that line has no setting"));
+        }
+        Ok((file, text, offset))
+    }
+
+    /// Turns the line into a comment, after it has saved the file beside the original.
+    pub fn set_aside(&self, data_dir: &Path) -> io::Result<()> {
+        let (file, text, offset) = self.locate()?;
+        let mode = file.metadata()?.mode() & 0o777;
+        if marked_lines(&text).is_empty() || !backup_of(&file).exists() {
+            write_whole(&backup_of(&file), &text, mode)?;
+        }
+        if !changed_files(data_dir)?.contains(&file) {
+            let mut list =
+                std::fs::File::options().append(true).create(true).open(data_dir.join(CHANGED_FILES))?;
+            writeln!(list, "{}", file.display()).and_then(|()| list.sync_all())?;
+        }
+        write_whole(&file, &[&text[..offset], PREFIX.as_bytes(), &text[offset..]].concat(), mode)
+    }
+
+    /// Returns the findings about this line while it is still in effect. `error` is PostgreSQL's message.
+    pub(crate) fn findings(&self, error: &str) -> Vec<Finding> {
+        let place = if self.number == 0 {
+            String::new()
+        } else {
+            format!(" in {}, line {}", self.file.display(), self.number)
+        };
+        let what = format!(
+            "PostgreSQL applies no configuration changes at a reload because of an error{place}: {error}"
+        );
+        let remedy = "correct that, and reload PostgreSQL";
+        let stuck = self.locate().err().map(|why| {
+            Finding::new(
+                Check::ConfigurationStuck,
+                format!("a failover needs a reload, and pgfo could not set the error{place} aside: {why}"),
+                remedy,
+            )
+        });
+        std::iter::once(Finding::new(Check::Configuration, what, remedy)).chain(stuck).collect()
+    }
+}
+
+/// `include_dir` reads only the names that end in `.conf`.
+fn backup_of(file: &Path) -> PathBuf {
+    let mut name = file.as_os_str().to_owned();
+    name.push(".pgfo-backup");
+    name.into()
+}
+
+fn changed_files(data_dir: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    Ok(if_there(limited::read_to_string(data_dir.join(CHANGED_FILES)))?
+        .unwrap_or_default()
+        .lines()
+        .map(PathBuf::from)
+        .collect())
+}
+
+fn marked_lines(text: &[u8]) -> Vec<String> {
+    let lines = (1_usize..).zip(text.split(|byte| *byte == b'\n'));
+    lines
+        .filter(|(_, line)| line.starts_with(PREFIX.as_bytes()))
+        .map(|(number, _)| number.to_string())
+        .collect()
+}
+
+/// Reports the lines that were set aside, until the operator has dealt with them. `in_use` are the files that have a setting now.
+pub fn reports<'a>(data_dir: &Path, in_use: impl Iterator<Item = &'a str>) -> io::Result<Vec<Finding>> {
+    // A rejoin replaces the list, and may keep the files.
+    let mut files = changed_files(data_dir)?;
+    files.extend(in_use.filter_map(|file| data_dir.join(file).canonicalize().ok()));
+    let mut found = Vec::new();
+    for (file, backup) in
+        files.iter().map(|file| (file, backup_of(file))).filter(|(_, backup)| backup.exists())
+    {
+        let lines = marked_lines(&if_there(limited::read(file))?.unwrap_or_default()).join(", ");
+        let (which, remedy) = match lines.is_empty() {
+            // ALTER SYSTEM drops comments.
+            _ if file.ends_with("postgresql.auto.conf") => (
+                "a line".to_owned(),
+                format!("compare the file with {}, and delete that backup", backup.display()),
+            ),
+            false => (
+                format!("line {lines}"),
+                format!(
+                    "correct or delete that line, which is a comment now; the former file is {}",
+                    backup.display()
+                ),
+            ),
+            true => continue,
+        };
+        let what = format!(
+            "pgfo has set aside {which} of {}, because PostgreSQL rejected it and clients could not write",
+            file.display()
+        );
+        found.push(Finding::new(Check::LineSetAside, what, remedy));
+    }
+    Ok(found)
+}
+
+impl Session {
+    /// Sets the rejected lines aside and reloads, if the reload that was requested at `since` is overdue.
+    pub(crate) async fn unblock_overdue_reload(
+        &mut self,
+        since: &mut Instant,
+        deadline: Instant,
+    ) -> Outcome<()> {
+        if since.elapsed() >= RELOAD_MAX {
+            if self.set_rejected_aside(deadline).await? {
+                self.alter(&[], deadline).await?;
+            }
+            *since = Instant::now();
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::alter`], for a change that clients wait for. `ALTER SYSTEM` itself fails after a syntax error in its file.
+    pub(crate) async fn alter_urgently(&mut self, statements: &[String], deadline: Instant) -> Outcome<()> {
+        match self.alter(statements, deadline).await {
+            Err(OperationError::Failed(_)) if self.is_open() && self.set_rejected_aside(deadline).await? => {
+                self.alter(statements, deadline).await
+            }
+            altered => altered,
+        }
+    }
+
+    /// Returns whether there was a rejected line.
+    async fn set_rejected_aside(&mut self, deadline: Instant) -> Outcome<bool> {
+        let rows = match self.rows(REJECTED, deadline).await {
+            // A readiness check reports the missing privilege, and the reload may only be slow.
+            Err(OperationError::Failed(_)) => return Ok(false),
+            rows => rows?,
+        };
+        let mut done = Vec::new();
+        for row in &rows {
+            let number = row.try_get::<_, Option<i32>>(1)?.and_then(|it| it.try_into().ok()).unwrap_or(0);
+            let line =
+                RejectedLine { file: row.try_get::<_, Option<&str>>(0)?.unwrap_or_default().into(), number };
+            // A file can be included twice.
+            if done.contains(&line) {
+                continue;
+            }
+            done.push(line.clone());
+            let (data_dir, error) = (self.data_dir().to_owned(), row.try_get::<_, &str>(2)?);
+            let changed =
+                match timeout_at(deadline, tokio::task::spawn_blocking(move || line.set_aside(&data_dir)))
+                    .await
+                {
+                    Ok(joined) => joined.map_err(io::Error::other).and_then(|changed| changed),
+                    Err(_) => Err(io::ErrorKind::TimedOut.into()),
+                };
+            changed.map_err(|why| OperationError::Unknown(format!("PostgreSQL ignores every reload ({error}), and pgfo could not set that error aside: {why}")))?;
+        }
+        Ok(!rows.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn only_the_rejected_lines_change_and_are_reported_until_they_are_gone() {
+        let dir = tempfile::tempdir().unwrap();
+        let (real, link) = (dir.path().join("real.conf"), dir.path().join("link.conf"));
+        let original = b"# caf\xe9\r\nold = 1\r\n INCLUDE 'gone'\r\nport = 5\r\nsecret 'x";
+        fs::write(&real, original).unwrap();
+        std::os::unix::fs::symlink(&real, &link).unwrap();
+        let set_aside = |number| RejectedLine { file: link.clone(), number }.set_aside(dir.path()).is_ok();
+        assert_eq!([0, 1, 2, 2, 3, 5, 6].map(set_aside), [false, false, true, false, false, true, false]);
+        let prefix = PREFIX.as_bytes();
+        assert_eq!(
+            fs::read(&real).unwrap(),
+            [&original[..8], prefix, &original[8..44], prefix, &original[44..]].concat()
+        );
+        assert!(link.is_symlink() && fs::read(backup_of(&real)).unwrap() == original);
+        let reported = || reports(dir.path(), std::iter::empty()).unwrap();
+        assert!(
+            matches!(&reported()[..], [one] if one.what.contains("line 2, 5 of") && !one.what.contains("secret"))
+        );
+        fs::write(&real, "port = 5\n").unwrap();
+        assert_eq!(reported(), []);
+    }
+}
