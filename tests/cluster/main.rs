@@ -1,5 +1,6 @@
 //! Tests with clusters of real PostgreSQL instances and real daemons.
 
+mod ailments;
 mod archive;
 mod cascade;
 mod check;

@@ -5,7 +5,9 @@ use crate::rejoin::await_notified_of;
 use crate::rejoin_interrupted::begin_dry_run;
 use crate::support;
 
+use pgfo_events::Timeline;
 use pgfo_lab::testbed::{Builder, Cluster, Node, StopMode};
+use pgfo_postgres::{first_checksum, local_history};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use support::rejoin::{
@@ -111,6 +113,13 @@ fn a_timeline_whose_id_the_primary_has_already_left_is_rewound() {
     old.stop_postgres(StopMode::Fast).unwrap();
     let primary = cluster.data_nodes().skip(1).find(|node| node.name() != second.name()).unwrap();
     assert_same_accounts(&cluster, second, primary);
+    // R4: the first record tells the two timelines apart, and a standby has that of its upstream server.
+    let [manual, elected, followed] = [old, second, primary].map(|node| {
+        let dir = node.data_directory().unwrap();
+        let (_, begin) = local_history(dir, Timeline(2)).unwrap().pop().unwrap();
+        first_checksum(dir, Timeline(2), begin).unwrap().unwrap()
+    });
+    assert!(manual != elected && followed == elected, "{manual} {elected} {followed}");
     second.kill_postmaster().unwrap();
     cluster.wait_primary(Some(second.name()), within(30)).unwrap();
     old.start_daemon().unwrap();

@@ -1,0 +1,304 @@
+//! The forecast must come true on a host that has an ailment. Each row of `table` applies an ailment, reads the forecast, causes an
+//! event, and compares the outcome. It then applies the cure, follows the advice of the status, and expects a healthy cluster.
+
+mod table;
+
+use crate::support::{self, within};
+use pgfo_lab::testbed::{Auth, Client, ClientOptions, Cluster, Deadline, Node};
+use serde_json::Value;
+use std::time::Duration;
+
+/// A finding that may be temporary is reported after 15 s.
+const NOTICED_WITHIN: Duration = Duration::from_secs(22);
+/// All members have completed a round of checks this long after the first fault.
+const ROUND: Duration = Duration::from_secs(5);
+/// What has not happened after this time will not happen.
+const NEVER: Duration = Duration::from_secs(20);
+const SETTINGS: &str = "[replication]\nmode = \"quorum\"\n[rejoin]\nmode = \"rewind\"\n";
+/// The functions that a row may use. Its commands run as PostgreSQL's user in the data directory.
+const SHELL: &str = r#"set -e
+sql() { psql -XAtq "$CONNINFO user=postgres" -c "$1"; }
+reload() { pg_ctl -s -D . reload || true; }
+conf() { printf '%s # ailment\n' "$@" >> postgresql.conf; reload; }
+unconf() { sed -i '/# ailment$/d' postgresql.conf; reload; }
+auto() { sql "ALTER SYSTEM SET $1 = '$2'"; reload; }
+unauto() { sed -i "/^$1 = '$2'/d" postgresql.auto.conf; reload; }
+"#;
+
+/// Where an ailment is applied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum On {
+    Primary,
+    Standby,
+    Both,
+    /// The system catalogs, which only the current primary can change.
+    Catalog,
+    /// The host that the event stops, before it boots again.
+    Stopped,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Event {
+    PrimaryLost,
+    StandbyLost,
+    Switchover,
+    /// The primary's postmaster gets SIGTERM while a client keeps its session.
+    SmartShutdown,
+    /// Both hosts reboot.
+    PowerCut,
+}
+
+struct Ailment {
+    on: On,
+    event: Event,
+    apply: &'static str,
+    cure: &'static str,
+}
+
+impl Ailment {
+    fn play(&self) {
+        // SCRAM logins are expensive, and matter only for the ailments of the role.
+        let auth = if self.on == On::Catalog { Auth::Scram } else { Auth::Trust };
+        let cluster = support::cluster_with_daemons()
+            .data(2)
+            .witness(1)
+            .as_installed()
+            .auth(auth)
+            .toml(SETTINGS)
+            .build()
+            .unwrap();
+        cluster.wait_quorum(1, within(40)).unwrap();
+        let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
+        primary.query("CREATE TABLE probe ()").unwrap();
+        let rarely = Duration::from_millis(200);
+        let client = Client::start(
+            &cluster,
+            ClientOptions { interval: rarely, probe_interval: rarely, ..ClientOptions::default() },
+        )
+        .unwrap();
+        let hosts = match self.on {
+            On::Primary | On::Catalog => vec![primary],
+            On::Standby => vec![standby],
+            On::Both => vec![primary, standby],
+            On::Stopped => Vec::new(),
+        };
+        for node in &hosts {
+            shell(&cluster, node, self.apply);
+        }
+        self.compare(&cluster, &forecast(&cluster, !hosts.is_empty()));
+
+        let hosts = if self.on == On::Catalog {
+            vec![cluster.wait_primary(None, within(20)).unwrap()]
+        } else {
+            hosts
+        };
+        for node in hosts {
+            shell(&cluster, node, self.cure);
+        }
+        follow_advice(&cluster);
+        client.wait_acks(5, within(20)).unwrap();
+        assert_eq!(client.lost(cluster.wait_primary(None, within(20)).unwrap()).unwrap(), []);
+        drop(client.stop());
+        support::finish(&cluster);
+    }
+
+    fn compare(&self, cluster: &Cluster, forecast: &Value) {
+        let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
+        let comes_true = |what: &str, is_foreseen: bool, happens: &dyn Fn() -> bool| {
+            let deadline = if is_foreseen { within(15) } else { Deadline::after(NEVER) };
+            let mut happened = happens();
+            while !happened && !deadline.has_passed() {
+                // Each attempt costs a login.
+                std::thread::sleep(Duration::from_millis(500));
+                happened = happens();
+            }
+            assert_eq!(
+                happened,
+                is_foreseen,
+                "{what}; the forecast was {forecast}\n{}",
+                pgfo(cluster, "status").1
+            );
+        };
+        let boots = |node: &Node| {
+            if self.on == On::Stopped {
+                shell(cluster, node, self.apply);
+            }
+            let stays_down = forecast["would_not_start"]
+                .as_array()
+                .is_some_and(|names| names.contains(&node.name().into()));
+            boot(node);
+            comes_true("PostgreSQL starts again", !stays_down, &|| node.session().is_ok());
+        };
+        match self.event {
+            Event::PrimaryLost => {
+                primary.kill_node().unwrap();
+                comes_true("the standby takes over", forecast["possible"] == true, &|| commits(standby));
+                boots(primary);
+            }
+            Event::StandbyLost => {
+                standby.kill_node().unwrap();
+                comes_true("commits resume", forecast["needs_standbys"] != true, &|| commits(primary));
+                boots(standby);
+            }
+            Event::Switchover => {
+                let is_allowed = pgfo(cluster, "switchover --dry-run").0 == 0;
+                let (exit, said) = pgfo(cluster, "switchover");
+                assert_eq!(exit == 0, is_allowed, "{said}");
+                let is_followed = |node: &Node| {
+                    node.query_one("SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'")
+                        .is_ok_and(|count| count == "1")
+                };
+                let expected = if is_allowed { standby } else { primary };
+                comes_true("the primary commits and has its standby", true, &|| {
+                    commits(expected) && is_followed(expected)
+                });
+            }
+            Event::SmartShutdown => {
+                let _pooled = primary.session().unwrap();
+                primary.signal_postmaster(rustix::process::Signal::TERM).unwrap();
+                comes_true("the standby takes over", forecast["possible"] == true, &|| commits(standby));
+            }
+            Event::PowerCut => {
+                cluster.data_nodes().for_each(|node| node.kill_node().unwrap());
+                cluster.data_nodes().for_each(boot);
+                comes_true("commits resume", true, &|| cluster.data_nodes().any(commits));
+            }
+        }
+    }
+}
+
+/// Starts the daemon and PostgreSQL. The caller finds out whether PostgreSQL runs.
+fn boot(node: &Node) {
+    if let Err(why) = node.start_services() {
+        println!("{} did not start: {why}", node.name());
+    }
+}
+
+fn shell(cluster: &Cluster, node: &Node, commands: &str) {
+    let path = format!("{}:/usr/bin:/bin", cluster.sandbox().postgres().program("").display());
+    let script = format!("{SHELL}cd '{}'\n{commands}", node.data_directory().unwrap().display());
+    let prepare = |shell: &mut std::process::Command| {
+        _ = shell.args(["-c", &script]).env("PATH", path).env("CONNINFO", node.conninfo().unwrap())
+    };
+    cluster.sandbox().run(None, "/bin/sh", prepare).unwrap();
+}
+
+/// Runs a command on a data member whose daemon runs.
+fn pgfo(cluster: &Cluster, line: &str) -> (i32, String) {
+    let node = cluster.data_nodes().find(|node| node.is_daemon_running()).unwrap();
+    let config = node.config_file().display().to_string();
+    support::pgfo(node, &Vec::from_iter(line.split_whitespace().chain(["--config", &config])))
+}
+
+/// Returns whether a new session gets a commit acknowledged.
+fn commits(node: &Node) -> bool {
+    node.session()
+        .and_then(|mut it| it.query("INSERT INTO probe DEFAULT VALUES", Duration::from_secs(2)))
+        .is_ok()
+}
+
+/// Returns the faults that the members report. Each request makes its daemon repeat its checks.
+fn faults(cluster: &Cluster) -> Vec<String> {
+    std::thread::sleep(Duration::from_secs(2));
+    let of = |node: &Node| {
+        node.status().map_or_else(
+            |why| vec![why.to_string()],
+            |it| serde_json::from_value(it.raw["complaints"].clone()).unwrap(),
+        )
+    };
+    cluster.nodes().iter().flat_map(of).collect()
+}
+
+fn forecast(cluster: &Cluster, has_ailment: bool) -> Value {
+    if has_ailment {
+        // A harmless ailment causes no event that could be awaited.
+        let deadline = Deadline::after(NOTICED_WITHIN);
+        while faults(cluster).is_empty() && !deadline.has_passed() {}
+        let round = Deadline::after(ROUND);
+        while !faults(cluster).is_empty() && !round.has_passed() {}
+    }
+    // One late probe on a busy machine changes the forecast for a heartbeat.
+    let read = || serde_json::from_str::<Value>(&pgfo(cluster, "check --json").1).unwrap();
+    let steady = || {
+        let (before, faults, report) = (read(), faults(cluster), read());
+        let is_steady = before["failover"]["blocker"]["kind"] == report["failover"]["blocker"]["kind"];
+        is_steady.then_some((report, faults)).ok_or_else(|| before.to_string())
+    };
+    let (report, faults) = cluster.wait_until("a steady forecast", within(10), steady).unwrap();
+    println!("{}\n{:#?}", report["summary"], faults.into_iter().collect::<std::collections::BTreeSet<_>>());
+    report["failover"].clone()
+}
+
+/// Lets pgfo work for a while, then runs the commands that the status advises, and repeats that until the cluster is healthy.
+fn follow_advice(cluster: &Cluster) {
+    let (deadline, mut patience) = (within(30), Deadline::after(NEVER));
+    loop {
+        let advice = faults(cluster).join("\n");
+        if advice.is_empty() {
+            return;
+        }
+        assert!(!deadline.has_passed(), "the advice has not healed the cluster:\n{advice}");
+        if !patience.has_passed() {
+            continue;
+        }
+        for node in cluster.data_nodes() {
+            let name = node.name();
+            let advised = [("--rebuild", format!("rejoin {name} --rebuild")), ("", format!("rejoin {name}"))]
+                .into_iter()
+                .find(|(flag, _)| advice.contains(&format!("`pgfo rejoin {name}")) && advice.contains(flag))
+                .map(|(_, command)| command);
+            let needs_restart = advice.lines().any(|it| {
+                it.starts_with(name)
+                    && (it.contains("`pgfo restart`")
+                        || it.contains("restart its PostgreSQL")
+                        || it.contains("restart PostgreSQL"))
+            });
+            if let Some(command) = advised.or_else(|| needs_restart.then(|| format!("restart {name}"))) {
+                println!("pgfo {command}: {:?}", pgfo(cluster, &command));
+            } else if !node.is_postgres_running()
+                && (advice.contains("start its unit") || advice.contains("start it manually"))
+            {
+                boot(node);
+            }
+        }
+        patience = Deadline::after(NEVER);
+    }
+}
+
+/// Waits until the first fault that `node` reports contains `words`.
+fn await_first_fault(cluster: &Cluster, node: &Node, words: &str) {
+    let first = || {
+        let faults = &node.status().map_err(|why| why.to_string())?.raw["complaints"];
+        faults[0].to_string().contains(words).then_some(()).ok_or_else(|| faults.to_string())
+    };
+    cluster.wait_until(words, within(20), first).unwrap();
+}
+
+#[test]
+fn a_test_commit_with_an_unexpected_error_is_a_fault_and_causes_no_failover() {
+    let cluster = support::healthy(
+        support::quick_cluster().data(2).witness(1).toml("[escalation]\nproof_interval = '1s'\n"),
+    );
+    let primary = cluster.node("node1");
+    let postmaster = support::postmaster_pid(primary);
+    primary.query("ALTER FUNCTION pg_current_xact_id RENAME TO renamed").unwrap();
+    await_first_fault(&cluster, cluster.node("node2"), "this primary cannot commit");
+    primary.query("ALTER FUNCTION renamed RENAME TO pg_current_xact_id").unwrap();
+    cluster.wait_healthy(within(20)).unwrap();
+    assert!(support::is_run_by(primary, postmaster));
+}
+
+#[test]
+fn the_first_fault_of_an_outage_says_why_the_last_attempt_failed() {
+    let cluster = support::healthy(support::quick_cluster().data(2).witness(1));
+    let standby = cluster.node("node2");
+    shell(&cluster, standby, r#"conf "include 'gone.conf'""#);
+    cluster.node("node1").kill_node().unwrap();
+    await_first_fault(
+        &cluster,
+        cluster.node("witness1"),
+        "the last election could not stop this member's WAL receiver",
+    );
+    shell(&cluster, standby, "unconf");
+    cluster.wait_primary(Some("node1"), within(20)).unwrap();
+}
