@@ -2,7 +2,7 @@
 //! only reads.
 
 use crate::process::Postmaster;
-use pgfo_events::{Lsn, Timeline};
+use pgfo_events::Lsn;
 use pgfo_system::control_file::ControlFile;
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::limited;
@@ -75,10 +75,10 @@ fn missing_redo(data_dir: &Path) -> io::Result<Option<Lsn>> {
     let read = || ControlFile::read(data_dir).ok().filter(ControlFile::is_in_production).map(|it| it.redo());
     let Some(redo) = read().filter(|_| Postmaster::open(data_dir).is_ok()) else { return Ok(None) };
     let Some((segment_bytes, _)) = crate::wal_end::wal_sizes(&wal)? else { return Ok(None) };
-    let name = crate::timelines::segment_name(Timeline(0), redo, segment_bytes);
+    let name = format!("{:08X}{:08X}", redo.0 >> 32, (redo.0 & 0xFFFF_FFFF) / segment_bytes);
     for entry in fs::read_dir(wal)? {
         // The first eight digits are the timeline.
-        if entry?.file_name().to_string_lossy().get(8..) == name.get(8..) {
+        if entry?.file_name().to_string_lossy().get(8..) == Some(&name) {
             return Ok(None);
         }
     }
@@ -120,4 +120,9 @@ pub(crate) fn refusal(path: &Path) -> Option<String> {
         .err()
         .filter(|why| *why != rustix::io::Errno::NOENT)?;
     Some(format!("{} is not writable ({why})", path.display()))
+}
+
+/// Returns whether `mounts`, in the format of `/proc/PID/mountinfo`, has a mount at `path`.
+pub(crate) fn is_mount(mounts: &str, path: &Path) -> bool {
+    mounts.lines().any(|line| line.split(' ').nth(4).is_some_and(|at| Path::new(at) == path))
 }

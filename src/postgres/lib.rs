@@ -30,6 +30,7 @@ pub mod inventory;
 mod leftovers;
 mod limits;
 mod link;
+mod listening;
 mod member_slots;
 mod obstacle;
 mod outcome;

@@ -1,7 +1,7 @@
 //! Sets aside a configuration line that PostgreSQL rejects. After a syntax error or an unknown parameter, PostgreSQL ignores every
 //! reload and does not start, so no standby can be frozen and no commit can be released. The callers act only while clients cannot write.
 
-use crate::data_directory::refusal;
+use crate::data_directory::{is_mount, refusal};
 use crate::outcome::{OperationError, Outcome};
 use crate::session::Session;
 use pgfo_system::finding::{Check, Finding};
@@ -20,6 +20,11 @@ pub(crate) const REJECTED: &str = "SELECT sourcefile, sourceline, error FROM pg_
 /// A reload takes a few milliseconds, so the files are examined if it has had no effect after this time.
 const RELOAD_MAX: Duration = Duration::from_millis(150);
 const PREFIX: &str = "# Rejected by PostgreSQL, and set aside by pgfo: ";
+/// Without one of these lines, clients would be locked out, or PostgreSQL would use other files.
+const INDISPENSABLE: [&str; 7] =
+    ["include", "ssl", "listen_addresses", "port", "data_directory", "hba_file", "ident_file"];
+/// A file with more errors than this is probably not a configuration file.
+pub const LINES_MAX: usize = 16;
 /// This file in the data directory lists the changed files, one path on each line.
 const CHANGED_FILES: &str = "pgfo.set-aside";
 
@@ -41,30 +46,43 @@ impl RejectedLine {
         })
     }
 
-    /// Returns the real path of the file, its content, and the offset of the line, unless the line has to stay.
-    fn locate(&self) -> io::Result<(PathBuf, Vec<u8>, usize)> {
+    /// Returns the real path of the file, its content, and the repaired content, unless the line has to stay.
+    fn plan(&self) -> io::Result<(PathBuf, Vec<u8>, Vec<u8>)> {
         let file = self.file.canonicalize()?;
         if let Some(why) = file.ancestors().take(2).find_map(refusal) {
             return Err(io::Error::other(why));
         }
+        if is_mount(&std::fs::read_to_string("/proc/self/mountinfo")?, &file) {
+            return Err(io::Error::other("the file is a mount point"));
+        }
         let text = limited::read(&file)?;
-        let mut lines = text.split_inclusive(|byte| *byte == b'\n');
-        let offset = lines.by_ref().take(self.number.saturating_sub(1)).map(<[u8]>::len).sum();
-        let line =
-            lines.next().filter(|_| self.number > 0).unwrap_or_default().trim_ascii().to_ascii_lowercase();
-        if line.starts_with(b"include") {
-            return Err(io::Error::other("the settings of the included files would be reset"));
+        let lines: Vec<&[u8]> = text.split_inclusive(|byte| *byte == b'\n').collect();
+        // PostgreSQL names the preceding line for an error at the end of an unterminated one. Its next report is then exact.
+        let is_ambiguous = !text.ends_with(b"\n") && self.number + 1 == lines.len();
+        let index = if is_ambiguous { Some(self.number) } else { self.number.checked_sub(1) };
+        let line = index
+            .and_then(|it| lines.get(it))
+            .map(|it| it.trim_ascii().to_ascii_lowercase())
+            .unwrap_or_default();
+        if INDISPENSABLE.iter().any(|name| line.starts_with(name.as_bytes())) {
+            return Err(io::Error::other("PostgreSQL would fall back to defaults that can lock clients out"));
         }
-        if line.is_empty() || line.starts_with(b"#") {
+        let repaired = if is_ambiguous {
+            [&text[..], b"\n"].concat()
+        } else if line.is_empty() || line.starts_with(b"#") {
             return Err(io::Error::other("that line has no setting"));
-        }
-        Ok((file, text, offset))
+        } else {
+            let (before, after) = lines.split_at(self.number - 1);
+            [before.concat(), PREFIX.into(), after.concat()].concat()
+        };
+        Ok((file, text, repaired))
     }
 
-    /// Turns the line into a comment, after it has saved the file beside the original.
+    /// Turns the line into a comment, after it has saved the file beside the original. The caller then asks PostgreSQL again.
     pub fn set_aside(&self, data_dir: &Path) -> io::Result<()> {
-        let (file, text, offset) = self.locate()?;
-        let mode = file.metadata()?.mode() & 0o777;
+        let (file, text, repaired) = self.plan()?;
+        let original = file.metadata()?;
+        let mode = original.mode() & 0o777;
         if marked_lines(&text).is_empty() || !backup_of(&file).exists() {
             write_whole(&backup_of(&file), &text, mode)?;
         }
@@ -73,7 +91,14 @@ impl RejectedLine {
                 std::fs::File::options().append(true).create(true).open(data_dir.join(CHANGED_FILES))?;
             writeln!(list, "{}", file.display()).and_then(|()| list.sync_all())?;
         }
-        write_whole(&file, &[&text[..offset], PREFIX.as_bytes(), &text[offset..]].concat(), mode)
+        // `write_whole` would remove `postgresql.conf.new`, which may be the operator's.
+        let staged = backup_of(&file).with_extension("pgfo-new");
+        write_whole(&staged, &repaired, mode)?;
+        match std::os::unix::fs::chown(&staged, None, Some(original.gid())) {
+            // PostgreSQL's user can keep only a group that it belongs to.
+            Err(why) if why.kind() != io::ErrorKind::PermissionDenied => Err(why),
+            _ => std::fs::rename(staged, file),
+        }
     }
 
     /// Returns the findings about this line while it is still in effect. `error` is PostgreSQL's message.
@@ -87,7 +112,7 @@ impl RejectedLine {
             "PostgreSQL applies no configuration changes at a reload because of an error{place}: {error}"
         );
         let remedy = "correct that, and reload PostgreSQL";
-        let stuck = self.locate().err().map(|why| {
+        let stuck = self.plan().err().map(|why| {
             Finding::new(
                 Check::ConfigurationStuck,
                 format!("a failover needs a reload, and pgfo could not set the error{place} aside: {why}"),
@@ -183,21 +208,16 @@ impl Session {
 
     /// Returns whether there was a rejected line.
     async fn set_rejected_aside(&mut self, deadline: Instant) -> Outcome<bool> {
-        let rows = match self.rows(REJECTED, deadline).await {
-            // A readiness check reports the missing privilege, and the reload may only be slow.
-            Err(OperationError::Failed(_)) => return Ok(false),
-            rows => rows?,
-        };
-        let mut done = Vec::new();
-        for row in &rows {
+        for done in 0..LINES_MAX {
+            let rows = match self.rows(REJECTED, deadline).await {
+                // A readiness check reports the missing privilege, and the reload may only be slow.
+                Err(OperationError::Failed(_)) => Vec::new(),
+                rows => rows?,
+            };
+            let Some(row) = rows.first() else { return Ok(done > 0) };
             let number = row.try_get::<_, Option<i32>>(1)?.and_then(|it| it.try_into().ok()).unwrap_or(0);
             let line =
                 RejectedLine { file: row.try_get::<_, Option<&str>>(0)?.unwrap_or_default().into(), number };
-            // A file can be included twice.
-            if done.contains(&line) {
-                continue;
-            }
-            done.push(line.clone());
             let (data_dir, error) = (self.data_dir().to_owned(), row.try_get::<_, &str>(2)?);
             let changed =
                 match timeout_at(deadline, tokio::task::spawn_blocking(move || line.set_aside(&data_dir)))
@@ -208,7 +228,7 @@ impl Session {
                 };
             changed.map_err(|why| OperationError::Unknown(format!("PostgreSQL ignores every reload ({error}), and pgfo could not set that error aside: {why}")))?;
         }
-        Ok(!rows.is_empty())
+        Ok(true)
     }
 }
 
@@ -238,5 +258,17 @@ mod tests {
         );
         fs::write(&real, "port = 5\n").unwrap();
         assert_eq!(reported(), []);
+    }
+
+    #[test]
+    fn a_valid_line_an_indispensable_one_and_a_staged_file_stay() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, staged) = (dir.path().join("a.conf"), dir.path().join("a.conf.new"));
+        fs::write(&file, "ssl = on;\nvalid = 1\nwork_mem =").unwrap();
+        fs::write(&staged, "").unwrap();
+        let set_aside = |number| RejectedLine { file: file.clone(), number }.set_aside(dir.path()).is_ok();
+        assert_eq!([1, 2, 3].map(set_aside), [false, true, true]);
+        assert_eq!(fs::read_to_string(&file).unwrap(), format!("ssl = on;\nvalid = 1\n{PREFIX}work_mem =\n"));
+        assert!(staged.exists());
     }
 }

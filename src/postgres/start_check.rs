@@ -10,6 +10,7 @@ use super::format::control_data::{STANDBY_MINIMUMS, field};
 use super::setting_change::{SettingChange, auto_conf_after};
 use super::start_errors::{start_error, without_content};
 use super::start_options::StartOptions;
+use crate::listening::Reach;
 use pgfo_events::StartCheck;
 use pgfo_system::finding::fixed_words::BELOW_PRIMARY;
 use pgfo_system::os::{as_user, if_there};
@@ -31,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The postmaster logs this once it has accepted all of its configuration and its startup process has found no WAL.
 const REACHED_RECOVERY: &str = "startup process";
 const AUTO_CONF: &str = "postgresql.auto.conf";
-const DEFAULT_PORT: &str = "5432";
+
 /// The offsets of a replication slot's database and persistency in its state file (`ReplicationSlotOnDisk`).
 const SLOT_DATABASE: std::ops::Range<usize> = 80..84;
 const SLOT_PERSISTENCY: std::ops::Range<usize> = 84..88;
@@ -139,6 +140,8 @@ struct Trial<'a> {
     options: Vec<OsString>,
     /// The owner of the data, if this process runs as root. PostgreSQL refuses to run as root.
     owner: Option<(u32, u32)>,
+    /// The port in the lock file.
+    running_port: Option<u16>,
     scratch: PathBuf,
     deadline: Instant,
 }
@@ -154,6 +157,7 @@ impl Drop for Trial<'_> {
 impl<'a> Trial<'a> {
     fn new(bin_dir: &'a Path, data_dir: &'a Path, same_command_line: bool) -> io::Result<Self> {
         let data = fs::metadata(data_dir)?;
+        let lock = if_there(pgfo_system::limited::read_to_string(data_dir.join("postmaster.pid")))?;
         let scratch = std::env::temp_dir().join(format!("pgfo-check-{:016x}", rand::random::<u64>()));
         let made = fs::DirBuilder::new().mode(0o700).create(&scratch);
         made.map_err(|e| io::Error::new(e.kind(), format!("cannot create {}: {e}", scratch.display())))?;
@@ -162,6 +166,7 @@ impl<'a> Trial<'a> {
             data_dir,
             options: StartOptions::arguments_of_last_start(data_dir, same_command_line),
             owner: rustix::process::geteuid().is_root().then(|| (data.uid(), data.gid())),
+            running_port: lock.and_then(|it| it.lines().nth(3)?.trim().parse().ok()),
             scratch,
             deadline: Instant::now() + START_CHECK_MAX,
         })
@@ -232,11 +237,7 @@ impl<'a> Trial<'a> {
     /// The running server holds its port, so the trial takes a free one. A port that was changed in the files is tried itself.
     fn trial_port(&self) -> Result<String, Stop> {
         let configured = self.setting("port")?;
-        let pid_file = if_there(pgfo_system::limited::read_to_string(self.data_dir.join("postmaster.pid")))?
-            .unwrap_or_default();
-        // The default may be overridden by PGPORT in the environment of a unit.
-        if configured != DEFAULT_PORT && pid_file.lines().nth(3).is_some_and(|port| port.trim() != configured)
-        {
+        if self.running_port.is_some_and(|port| port.to_string() != configured) {
             return Ok(configured);
         }
         Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port().to_string())
@@ -364,24 +365,13 @@ impl<'a> Trial<'a> {
         Ok(())
     }
 
-    /// The other members expect the instance where it listens now. The lock file has its port and its first address.
+    /// The other members expect the instance where it listens now.
     fn check_address(&self) -> Result<(), Stop> {
-        let Some(lock) =
-            if_there(pgfo_system::limited::read_to_string(self.data_dir.join("postmaster.pid")))?
-        else {
-            return Ok(());
-        };
-        let line = |number| lock.lines().nth(number).unwrap_or_default().trim();
-        let (port, addresses) = (self.setting("port")?, self.setting("listen_addresses")?);
-        require(port == DEFAULT_PORT || port == line(3), || {
-            format!("it would listen on port {port} instead of {}", line(3))
-        })?;
-        let reach = |address: &str| match address.trim() {
-            "" => 0,
-            "localhost" | "127.0.0.1" | "::1" => 1,
-            _ => 2,
-        };
-        require(addresses.split(',').any(|it| reach(it) >= reach(line(5))), || {
+        let Some(now) = self.running_port else { return Ok(()) };
+        let (port, addresses) = (self.number("port")?, self.setting("listen_addresses")?);
+        require(port == u64::from(now), || format!("it would listen on port {port} instead of {now}"))?;
+        let needed = Reach::of_port(now)?;
+        require(addresses.split(',').any(|it| Reach::of_address(it) >= needed), || {
             format!("listen_addresses would be '{addresses}', where the other members cannot connect")
         })
     }
@@ -402,6 +392,8 @@ impl<'a> Trial<'a> {
         let (stdout, stderr) = (unnamed()?, unnamed()?);
         // A postmaster reports its state to the service manager that NOTIFY_SOCKET names, which is the daemon's.
         command.args(arguments).current_dir("/").env("LC_ALL", "C").env_remove("NOTIFY_SOCKET");
+        // If no file sets the port, the environment of the unit does.
+        command.envs(self.running_port.map(|port| ("PGPORT", port.to_string())));
         command.stdin(Stdio::null()).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
         let spawned = command.spawn();
         let mut child =

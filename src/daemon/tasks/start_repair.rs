@@ -4,15 +4,13 @@ use super::history::in_thread;
 use pgfo_actors::sleep_about;
 use pgfo_config::Config;
 use pgfo_core::MemberView;
-use pgfo_postgres::rejected_line::RejectedLine;
+use pgfo_postgres::rejected_line::{LINES_MAX, RejectedLine};
 use pgfo_postgres::setting_at_start;
 use slog::{Logger, warn};
 use std::time::Duration;
 use tokio::sync::watch;
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// A file with more errors than this is probably not a configuration file.
-const LINES_MAX: usize = 16;
 
 /// Runs for as long as the daemon does.
 pub(crate) async fn run(config: watch::Receiver<Config>, view: watch::Receiver<MemberView>, logger: Logger) {

@@ -1,6 +1,7 @@
 //! Readiness checks that need the data directory.
 
 use super::super::process::postmaster_pid;
+use crate::data_directory::is_mount;
 use pgfo_system::finding::{Check, Finding};
 use std::path::Path;
 
@@ -61,11 +62,6 @@ pub fn fixed_settings(data_dir: &Path) -> Option<Finding> {
         let remedy = "mount the whole data directory, and put fixed settings into postgresql.conf";
         Finding::new(Check::AutoConfMounted, what, remedy)
     })
-}
-
-/// Returns whether `mounts`, in the format of `/proc/PID/mountinfo`, has a mount at `path`.
-fn is_mount(mounts: &str, path: &Path) -> bool {
-    mounts.lines().any(|line| line.split(' ').nth(4).is_some_and(|at| Path::new(at) == path))
 }
 
 /// Returns the name of a WAL segment that is waiting to be archived, or `None` for a history file or a partial segment.

@@ -19,6 +19,7 @@ mod synchronous;
 
 pub use certificates::{clients_certificate, servers_certificate};
 pub use configuration::ConfigurationFiles;
+
 pub use disk::{fixed_settings, no_room, unarchived};
 pub(super) use logical::pattern as slot_pattern;
 pub use login::{Refused, refused, refused_replication};

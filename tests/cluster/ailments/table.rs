@@ -41,6 +41,9 @@ ailments! {
     backup_label_whose_wal_is_gone: Primary, Switchover,
         "echo 'START WAL LOCATION: 0/28 (file 000000010000000000000000)' > backup_label",
         "rm backup_label";
+    truncated_last_line: Standby, PrimaryLost,
+        r"printf 'geqo = on\nwork_mem =' >> postgresql.conf",
+        "grep -qx 'geqo = on' postgresql.conf; sed -i '$d' postgresql.conf; reload";
     other_port_after_a_restart: Primary, Switchover, "conf port=19999", "unconf";
     empty_lock_files_on_the_primary: Stopped, PrimaryLost, "truncate -s 0 postmaster.pid", "";
     pooled_sessions: Stopped, SmartShutdown, "", "";
