@@ -325,9 +325,9 @@ fn cases() -> Vec<Case> {
             let s = scenario(three(), vec![promotion(PromotionFault::ReportLost), dark(20_000)]);
             Scenario { timings, write_every_ms: 3_600_000, ..s }
         }),
-        case(Plant::SupersededPromotionRuns, 0, &["S2"], kept("930_superseded_promotion_is_fenced")),
+        case(Plant::SupersededPromotionRuns, 8, &["S2"], kept("930_superseded_promotion_is_fenced")),
         case(Plant::NamingNeverLapses, 0, &["M13"], kept("932_naming_lapses")),
-        case(Plant::AnyTimelineIsElected, 0, &["R4"], kept("935_restore_beside_an_interrupted_promotion")),
+        case(Plant::AnyTimelineIsElected, 1_086, &["R4"], kept("935_manual_beside_an_interrupted_promotion")),
         case(Plant::UnreachablePrimaryGoesAlone, 0, &["Q11"], kept("949_unreachable_primary_keeps_its_copy")),
         case(Plant::AdvisesForeignData, 0, &["V8"], kept("920_advice_passes_over_a_stray_timeline")),
         case(Plant::TimelineOfReceiverOnly, 0, &["E13"], kept("280_stray_timeline_in_the_archive")),
@@ -502,7 +502,7 @@ fn cases() -> Vec<Case> {
         case(Plant::FlushedDamageIsEnd, 0, &["Q3"], kept("606_disk_loses_flushed_wal_of_the_only_copy")),
         case(Plant::ReceivedCountsAsReplayed, 0, &["Q3"], kept("413_damaged_wal_beside_an_intact_store")),
         case(Plant::DamageHidesCommits, 0, &["Q3"], kept("414_only_reachable_copy_is_damaged")),
-        case(Plant::FailedWinnerKeepsRank, 0, &["H5"], kept("415_port_of_the_primary_is_blocked")),
+        case(Plant::FailedWinnerKeepsRank, 1, &["H5"], kept("952_blocked_port_without_quorum_commit")),
         case(Plant::BlipBlamesStandbys, 0, &["Q14"], kept("420_blip_before_a_lost_host")),
         case(Plant::ExpiryKills, 0, &["H6"], kept("425_all_links_fail")),
         case(Plant::ResumesUnproven, 0, &["L14"], kept("426_suspended_primary_is_replaced")),
