@@ -327,7 +327,7 @@ fn cases() -> Vec<Case> {
         }),
         case(Plant::SupersededPromotionRuns, 8, &["S2"], kept("930_superseded_promotion_is_fenced")),
         case(Plant::NamingNeverLapses, 0, &["M13"], kept("932_naming_lapses")),
-        case(Plant::AnyTimelineIsElected, 1_086, &["R4"], kept("935_manual_beside_an_interrupted_promotion")),
+        case(Plant::AnyTimelineIsElected, 1, &["R4"], kept("935_manual_beside_an_interrupted_promotion")),
         case(Plant::UnreachablePrimaryGoesAlone, 0, &["Q11"], kept("949_unreachable_primary_keeps_its_copy")),
         case(Plant::AdvisesForeignData, 0, &["V8"], kept("920_advice_passes_over_a_stray_timeline")),
         case(Plant::TimelineOfReceiverOnly, 0, &["E13"], kept("280_stray_timeline_in_the_archive")),
