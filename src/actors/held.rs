@@ -25,6 +25,9 @@ pub struct Held {
     pub(super) orphan: Rc<Cell<Option<ProcessId>>>,
     /// The log of the postmaster that was stopped for a planned restart, until another one answers.
     pub(super) server_log: Rc<RefCell<Option<ServerLog>>>,
+    /// Whether an instance has ended after its first answer. If that answer arrived after the report of the exit, the core takes the
+    /// instance for a new one that is running.
+    pub(super) must_repeat_exit: Rc<Cell<bool>>,
     /// The time until which this process held a lease.
     leased_until: Rc<Cell<BootNanos>>,
 }

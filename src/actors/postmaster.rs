@@ -69,6 +69,9 @@ pub async fn watch_postmaster(
         // I2: a postmaster that runs in another directory, or is not visible, is not gone. So the instance that answers is
         // identified first.
         let known = watched_any || held.answering.is_absent();
+        if held.must_repeat_exit.take() && gone {
+            (reported_gone, reported_remains) = (false, false);
+        }
         if !reported_gone && gone && known {
             observer.report(Observation::PostmasterGone { sealed: sealed() }).await;
             reported_gone = true;

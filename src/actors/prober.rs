@@ -200,7 +200,7 @@ impl HeartbeatProber {
                 }
             }
             if let Some(identities) = identities.filter(|_| own) {
-                identities.asked();
+                identities.asked(&probe.outcome);
             }
             drop(prober);
             if let Some((targets, reported_value)) = local

@@ -27,12 +27,21 @@ pub struct IdentityWatch {
     seen: Cell<Option<(i64, i32)>>,
     /// The last result that was reported.
     last_reported: RefCell<Option<(i64, PostgresIdentity)>>,
+    /// Whether the last answer came from an instance that was not known before.
+    is_first_answer: Cell<bool>,
 }
 
 impl IdentityWatch {
     /// Creates a watch that reports to `observer`, and passes a postmaster that runs in another directory to `held`.
     pub fn new(data_dir: PathBuf, observer: Observer, held: Held) -> Self {
-        Self { data_dir, observer, held, seen: Cell::new(None), last_reported: RefCell::default() }
+        Self {
+            data_dir,
+            observer,
+            held,
+            seen: Cell::new(None),
+            last_reported: RefCell::default(),
+            is_first_answer: Cell::default(),
+        }
     }
 
     /// Identifies the instance that answered over the session of `prober`, unless it is already known. Reports each failure, and
@@ -43,6 +52,7 @@ impl IdentityWatch {
             .seen
             .get()
             .is_some_and(|(s, b)| s == started && (b == backend || self.held.answering.is_shown()));
+        self.is_first_answer.set(!known);
         if known {
             return;
         }
@@ -65,8 +75,11 @@ impl IdentityWatch {
         self.observer.report(Observation::PostgresIdentified { postmaster_started, identity }).await;
     }
 
-    /// Records that a first probe was made, whatever its result.
-    pub(crate) fn asked(&self) {
+    /// Records that a probe was made, whatever its result.
+    pub(crate) fn asked(&self, outcome: &ProbeOutcome) {
+        if *outcome == ProbeOutcome::Refused && self.is_first_answer.take() {
+            self.held.must_repeat_exit.set(true);
+        }
         self.held.answering.asked();
     }
 
