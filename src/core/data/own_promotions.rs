@@ -88,10 +88,10 @@ impl MemberView {
             && (is_ordered || self.leadership.tenure == self.promotion_ordered())
     }
 
-    /// L8: returns whether the instance may accept writes although no probe has shown that. It has not answered yet, or its promotion
-    /// may still take effect.
+    /// L8: returns whether the instance may accept writes although no probe has shown that. It is not sealed and has not answered yet,
+    /// or its promotion may still take effect.
     pub(crate) fn may_write_unseen(&self) -> bool {
-        let is_unknown = self.answer().is_none() && self.local.runs != Some(false);
+        let is_unknown = self.answer().is_none() && self.local.runs != Some(false) && !self.local.sealed;
         let is_promoting =
             self.data.state.unannounced.is_some() && self.promotion_ordered() == self.leadership.tenure;
         self.applies(Change::SupersededTenureEndsInFence)
