@@ -92,7 +92,7 @@ const CASES: [Case; 8] = [
         fix: |c| sql(c.node("node1"), &["ALTER ROLE pgfo REPLICATION"]),
     },
     Case {
-        expected: ["node2: ", "applies no configuration changes at a reload", "fix that line"],
+        expected: ["node2: ", "applies no configuration changes at a reload", "correct that"],
         breaks: |c| own_line(c.node("node2"), "work_mem 4 MB is enough"),
         fix: |c| own_line(c.node("node2"), ""),
     },
