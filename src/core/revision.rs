@@ -300,7 +300,7 @@ changes! {
     TornEndIsNoDamage = 18,
     /// Q13: a member that can confirm commits after its rejoin counts when a candidate skips the newest timeline.
     RejoiningMemberAllowsSkip = 18,
-    /// L8: a member that learns of a later winner fences unless its instance is known to stay read-only.
+    /// L8: a member that learns of a later winner fences an instance that may accept writes unseen, and recognizes the one that it led.
     SupersededTenureEndsInFence = 18,
     /// E10: the operator's choice of a member lapses once the command no longer repeats it.
     NamingLapses = 18,

@@ -106,6 +106,9 @@ pub struct Local {
     /// When this process last ordered an automatic restart, and how long the next one has to wait (I4).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restarted: Option<(BootNanos, Nanos)>,
+    /// The start time of the postmaster whose tenure a later winner ended before this process had its first answer (L8).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub superseded: Option<i64>,
 }
 
 /// The last known state of a peer.

@@ -98,6 +98,14 @@ impl MemberView {
             && (is_unknown || is_promoting && !planted(Plant::SupersededPromotionRuns))
     }
 
+    /// L8: returns whether the writable instance is the one that ran under the lease, which its guard has sealed and not yet stopped.
+    pub(crate) fn is_superseded_primary(&self) -> bool {
+        self.answer().is_some_and(|answer| {
+            self.local.superseded == Some(answer.postmaster_started)
+                && answer.timeline == self.lineage().map(|own| own.timeline)
+        })
+    }
+
     /// E11: returns whether the promotion of this term has opened a timeline, and the instance was restarted as a standby since.
     pub(crate) fn was_demoted_in(&self, term: Term) -> bool {
         self.promotion_ordered() == Some(term)

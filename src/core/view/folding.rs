@@ -527,7 +527,7 @@ impl MemberView {
                 }
                 // E16: the lease of a winner may end before it has announced its promotion.
                 let another =
-                    !self.is_interrupted_winner() && self.announced().is_some_and(|a| a.primary != self.me());
+                    !self.is_interrupted_winner() && !self.is_superseded_primary() && self.announced().is_some_and(|a| a.primary != self.me());
                 // PostgreSQL accepted writes, and either this log does not know its timeline history or another member is the
                 // primary. An instance that was promoted by hand has its own timeline history, whose timeline number may equal
                 // the winner's (E3).
@@ -641,6 +641,8 @@ impl MemberView {
                 && !self.is_lease_overruled(winner.term)
                 && !self.may_write_unseen()
             {
+                let is_unseen = self.applies(Change::SupersededTenureEndsInFence) && self.answer().is_none();
+                self.local.superseded = is_unseen.then_some(self.local.last_started);
                 self.leadership.tenure = None;
                 self.leadership.lease = None;
             }
