@@ -55,6 +55,7 @@ impl MemberView {
         location: &str,
         is_promotable: impl Fn(MemberId) -> bool,
         has_usable_wal: impl Fn(MemberId) -> bool,
+        can_freeze: impl Fn(MemberId) -> bool,
     ) -> LocationLoss {
         let standing = |member| match member == self.me() {
             _ if self.settings.location(member) == Some(location) || self.has_left(member) => None,
@@ -78,7 +79,7 @@ impl MemberView {
             let keeps_lease = self.is_blocking(votes) || self.pause_known().is_some() || !self.leases();
             return if keeps_lease { with(primary, LocationLoss::Harmless) } else { LocationLoss::NoQuorum };
         }
-        if !self.is_quorum(votes) {
+        if !self.is_quorum(|member| votes(member) && can_freeze(member)) {
             return LocationLoss::NoQuorum;
         }
         let electable = self
@@ -88,7 +89,7 @@ impl MemberView {
         let Some(successor) = self.forecast(electable.map(|it| self.contender(it, None))).favorite() else {
             return LocationLoss::NoSuccessor;
         };
-        let reports = |member| standing(member).is_some() && has_usable_wal(member);
+        let reports = |member| standing(member).is_some() && has_usable_wal(member) && can_freeze(member);
         match self.binding_sync_state() {
             Some(state) if !state.is_satisfied(state.floor, reports) => LocationLoss::CommitsNeeded,
             _ => with(successor, LocationLoss::Failover(successor)),

@@ -3,7 +3,7 @@
 use super::planned::Work;
 use crate::health::exposure::{is_behind_for_long, momentary_loss};
 use crate::health::local_status::StatusInputs;
-use crate::health::readiness::{bars_commits, bars_promotion, effects, is_cut_off};
+use crate::health::readiness::{bars_commits, bars_promotion, cannot_freeze, effects, is_cut_off};
 use crate::health::replication::election::{is_lossless, would_await};
 use pgfo_api::assessment::{Blocker, BlockerKind, Failover};
 use pgfo_api::status::{Member, Role, State, StatusReport};
@@ -114,7 +114,7 @@ impl Prospects<'_> {
             let is_awaited = is_pause_planned && ability == Some(Err(Refusal::Paused))
                 || returns(member, Heading::NoHeartbeat)
                 || !work.is_empty() && self.inputs.is_settling(view, member);
-            view.primary() != Some(member) && (ability == Some(Ok(())) || is_awaited)
+            view.primary() != Some(member) && (ability == Some(Ok(())) && !cannot_freeze(view, member) || is_awaited)
         };
         if view.is_quorum(survives) {
             let needed = would_await(view, |_| false)?;

@@ -118,6 +118,13 @@ pub(crate) fn bars_promotion(view: &MemberView, member: MemberId) -> Option<&'st
     })
 }
 
+/// E2: returns whether a running standby could not stop its WAL receiver, without which it neither votes nor reports a position.
+pub(crate) fn cannot_freeze(view: &MemberView, member: MemberId) -> bool {
+    view.primary() != Some(member)
+        && pgfo_core::instances::postgres_of(view, member).is_some_and(|it| it.alive)
+        && effects(view, member).any(|effect| effect == Effect::NoReconfiguration)
+}
+
 /// Returns a short reason why clients could not commit on a member as the primary.
 pub(crate) fn bars_commits(view: &MemberView, member: MemberId) -> Option<&'static str> {
     effects(view, member)

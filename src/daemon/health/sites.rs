@@ -1,6 +1,6 @@
 //! Reports the locations, and the core's forecast for the loss of each.
 
-use super::readiness::is_cut_off;
+use super::readiness::{cannot_freeze, is_cut_off};
 use super::replication::election::{keeps_guarantee, unusable};
 use pgfo_api::locations::{IfLost, Site};
 use pgfo_api::status::{HealthFault, Member, Role, bytes};
@@ -31,7 +31,7 @@ pub(crate) fn sites(view: &MemberView, members: &[Member], primary: Option<Membe
                 && !is_cut_off(view, id)
                 && !view.settings.is_shadow()
         };
-        let loss = view.loss_of_location(name, is_promotable, |id| unusable(view, id).is_none());
+        let loss = view.loss_of_location(name, is_promotable, |id| unusable(view, id).is_none() || cannot_freeze(view, id), |id| !cannot_freeze(view, id));
         let (if_lost, effect) = describe(view, loss);
         let is_outside = |id| view.settings.location(id) != Some(name);
         let is_proven =

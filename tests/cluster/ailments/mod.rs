@@ -31,6 +31,8 @@ enum On {
     Primary,
     Standby,
     Both,
+    /// A second standby, which takes the place of the witness. The election needs its vote.
+    Voter,
     /// The system catalogs, which only the current primary can change.
     Catalog,
     /// The host that the event stops, before it boots again.
@@ -60,8 +62,8 @@ impl Ailment {
         // SCRAM logins are expensive, and matter only for the ailments of the role.
         let auth = if self.on == On::Catalog { Auth::Scram } else { Auth::Trust };
         let cluster = support::cluster_with_daemons()
-            .data(2)
-            .witness(1)
+            .data(if self.on == On::Voter { 3 } else { 2 })
+            .witness(if self.on == On::Voter { 0 } else { 1 })
             .as_installed()
             .auth(auth)
             .toml(SETTINGS)
@@ -80,7 +82,8 @@ impl Ailment {
             On::Primary | On::Catalog => vec![primary],
             On::Standby => vec![standby],
             On::Both => vec![primary, standby],
-            On::Stopped => Vec::new(),
+            On::Voter => vec![cluster.node("node3")],
+On::Stopped => Vec::new(),
         };
         for node in &hosts {
             shell(&cluster, node, self.apply);
@@ -132,7 +135,7 @@ impl Ailment {
         match self.event {
             Event::PrimaryLost => {
                 primary.kill_node().unwrap();
-                comes_true("the standby takes over", forecast["possible"] == true, &|| commits(standby));
+                comes_true("a standby takes over", forecast["possible"] == true, &|| cluster.data_nodes().skip(1).any(commits));
                 boots(primary);
             }
             Event::StandbyLost => {

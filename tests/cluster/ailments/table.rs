@@ -37,6 +37,20 @@ ailments! {
     unknown_parameter_in_a_read_only_file: Standby, PrimaryLost,
         "conf wal_keep_segments=64; chmod 400 postgresql.conf",
         "chmod 600 postgresql.conf; unconf";
+    unknown_parameter_on_a_voter: Voter, PrimaryLost, "conf wal_keep_segments=64", "unconf";
+    auto_conf_read_only_on_a_voter: Voter, PrimaryLost, "chmod 400 postgresql.auto.conf", "chmod 600 postgresql.auto.conf";
+    included_file_missing_on_a_voter: Voter, PrimaryLost, r#"conf "include 'gone.conf'""#, "unconf";
+    data_directory_read_only_on_a_voter: Voter, PrimaryLost, "chmod 500 .", "chmod 700 .";
+    replay_paused_on_a_voter: Voter, PrimaryLost,
+        "sql 'SELECT pg_wal_replay_pause()'",
+        "sql 'SELECT pg_wal_replay_resume() WHERE pg_is_in_recovery()'";
+    local_login_rejected_on_a_voter: Voter, PrimaryLost,
+        r#"sed -i -e '1i local all pgfo reject' -e '1i host all pgfo all reject' pg_hba.conf; reload
+        sql "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'pgfo'""#,
+        "sed -i /reject/d pg_hba.conf; reload";
+    port_line_removed: Primary, Switchover,
+        "sed -i 's/^port/#was port/' postgresql.conf; reload",
+        "sed -i 's/^#was port/port/' postgresql.conf; reload";
     missing_library: Primary, Switchover, "conf shared_preload_libraries=gone", "unconf";
     backup_label_whose_wal_is_gone: Primary, Switchover,
         "echo 'START WAL LOCATION: 0/28 (file 000000010000000000000000)' > backup_label",

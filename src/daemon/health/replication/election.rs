@@ -1,5 +1,6 @@
 //! Predicts from the heartbeats whether an election finds the positions that prove its winner to have every acknowledged commit.
 
+use crate::health::readiness::cannot_freeze;
 use pgfo_core::MemberView;
 use pgfo_core::instances::{divergence_of, postgres_of};
 use pgfo_events::{Capability, Fencing, MemberId, SyncObstacle};
@@ -32,7 +33,7 @@ pub(crate) fn unusable(view: &MemberView, member: MemberId) -> Option<&'static s
     match (runs, divergence_of(view, member)) {
         (false, _) => Some("its PostgreSQL is not running"),
         (true, Some(_)) => Some(sync_obstacle(SyncObstacle::Diverged)),
-        (true, None) => None,
+        (true, None) => cannot_freeze(view, member).then_some("pgfo cannot stop its WAL receiver"),
     }
 }
 
