@@ -324,4 +324,6 @@ changes! {
     UnreachablePrimaryKeepsCopy = 18,
     /// E5: the pause after a failed promotion does not grow beyond 15 s with `retry_interval`.
     FailedPromotionPauseIsBounded = 18,
+    /// G4: a successor repeats its pre-vote within its head start, however long `rank_delay` is.
+    SuccessorRetriesInTime = 18,
 }

@@ -353,7 +353,11 @@ impl Candidate {
                 // G4: the other members let a successor run first, but only for a while. The successor may have sent its
                 // pre-vote before they knew that it can run.
                 let soon = term.is_none() && view.successor() == Some(me);
-                let at = if soon { view.after(view.settings.rank_delay) } else { Self::next_retry(view) };
+                let mut delay = view.settings.rank_delay;
+                if view.applies(Change::SuccessorRetriesInTime) {
+                    delay = delay.min(Nanos(view.settings.retry_interval.0 / 2));
+                }
+                let at = if soon { view.after(delay) } else { Self::next_retry(view) };
                 self.idle_until(at);
                 self.tries.preferred = false;
                 self.tries.accepts_unknown |= meets_unknown_line(why);

@@ -67,8 +67,14 @@ impl MemberView {
             || self.settings.ids().filter(|it| !self.has_left(*it)).filter_map(|it| self.choice_of(it));
         let Choice { kept, is_sound, end: (timeline, lsn), member, .. } = choices().max()?;
         let is_forgotten = matches!(kept, Kept::Forgotten(..));
-        let replaces_history =
-            if self.announced().is_some() { is_forgotten } else { self.has_forgotten_rosters() };
+        // A member without a vote reports a damaged log only as its obstacle.
+        let has_forgotten =
+            self.before_rosters() && self.obstacle_of(member) == Some(Unelectable::NotRegistered);
+        let replaces_history = if self.announced().is_some() {
+            is_forgotten
+        } else {
+            has_forgotten || self.has_forgotten_rosters()
+        };
         let has_no_proof = is_unproven
             || self.lacks_positions()
             || ends_pause

@@ -526,8 +526,9 @@ impl MemberView {
                     self.leadership.cut_off_at = Some(self.now);
                 }
                 // E16: the lease of a winner may end before it has announced its promotion.
-                let another =
-                    !self.is_interrupted_winner() && !self.is_superseded_primary() && self.announced().is_some_and(|a| a.primary != self.me());
+                let another = !self.is_interrupted_winner()
+                    && !self.is_superseded_primary()
+                    && self.announced().is_some_and(|a| a.primary != self.me());
                 // PostgreSQL accepted writes, and either this log does not know its timeline history or another member is the
                 // primary. An instance that was promoted by hand has its own timeline history, whose timeline number may equal
                 // the winner's (E3).
