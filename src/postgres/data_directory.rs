@@ -108,7 +108,9 @@ pub(crate) fn start_inputs<'a>(data_dir: &Path, files: impl Iterator<Item = &'a 
 pub(crate) fn unwritable(data_dir: &Path) -> Vec<Finding> {
     let remedy = "give PostgreSQL's user write access to it, or mount its file system writable";
     let data = WRITTEN.into_iter().find_map(|name| refusal(&data_dir.join(name)));
+    // PostgreSQL writes a temporary file beside it.
     let settings = refusal(&data_dir.join("postgresql.auto.conf"))
+        .or_else(|| refusal(data_dir))
         .map(|what| format!("ALTER SYSTEM fails, because {what}"));
     let found = [(Check::DataUnwritable, data), (Check::AutoConfUnwritable, settings)];
     found.into_iter().filter_map(|(check, what)| Some(Finding::new(check, what?, remedy))).collect()
