@@ -45,7 +45,7 @@ lint: lint-book ## Checks the manual and the formatting, and runs shellcheck, es
 	$(CARGO) fmt --all --check
 	grep -rlE --exclude='*.rs' '^#!.*[/ ](ba)?sh$$' .ci contrib dist scripts tests | xargs shellcheck
 	NODE_PATH=/usr/share/nodejs eslint --format unix --max-warnings 0 src/http/pages/assets
-	flake8 --max-line-length 140 scripts/book scripts/compare-patroni tests/cluster tests/containers tests/drivers contrib/ansible
+	flake8 --max-line-length 140 scripts/book scripts/compare-patroni tests/cluster tests/containers tests/drivers tests/hosts contrib/ansible
 	$(WITH_TOOLS) actionlint .github/workflows/*.yml
 	scripts/lint-ansible
 	scripts/lint-containers
@@ -84,7 +84,7 @@ upgrade-test: ## Replays the event logs of all releases, and tests a rolling upg
 	@CARGO="$(CARGO)" scripts/upgrade-test $(OLD)
 
 # To record Patroni's answers for the fast tests: make compare-patroni RECORD=1
-compare-patroni: ## Compares the HTTP API with a real Patroni in the same states. This needs root and etcd, and takes several minutes.
+compare-patroni: ## Compares the HTTP API with a real Patroni in the same states. This needs root and `make setup`, and takes several minutes.
 	$(CARGO) build --locked --bin pgfo
 	scripts/compare-patroni $(if $(RECORD),--record) "$(TARGET)/debug/pgfo"
 

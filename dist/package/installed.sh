@@ -15,6 +15,7 @@ finish_installation() {
       echo "pgfo: /etc/systemd/system/$unit overrides the packaged unit. To use the packaged unit, run: rm /etc/systemd/system/$unit && systemctl reenable $unit" >&2
     fi
   done
+  systemctl try-restart 'pgfo@*.service' || echo "pgfo: a witness did not start; see journalctl -u 'pgfo@*'" >&2
   [ -e "$config" ] || return 0
   if systemctl --quiet is-active pgfo-shadow.service; then
     invoke restart pgfo-shadow.service || echo "pgfo: the shadow daemon did not start; see journalctl -u pgfo-shadow" >&2

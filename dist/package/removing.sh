@@ -46,7 +46,7 @@ END
     if systemctl --quiet is-active pgfo-http.service; then
       echo "pgfo: the HTTP server stops, so a load balancer that checks it drops this host" >&2
     fi
-    systemctl stop pgfo-http.service
+    systemctl stop pgfo-http.service 'pgfo@*.service'
   fi
-  rm -rf /run/pgfo /run/pgfo-check /run/pgfo-http /run/pgfo-upgrade
+  rm -rf /run/pgfo /run/pgfo-check /run/pgfo-http /run/pgfo-upgrade /run/pgfo-witness
 }

@@ -56,6 +56,7 @@ pub struct ReadinessConfig {
     pub upstream: Option<MemberId>,
     /// The logical slots whose loss the operator accepts.
     pub expendable_slots: Vec<String>,
+    pub permanent_slots: Vec<String>,
 }
 
 /// Runs the readiness checks for as long as the daemon runs. A round starts early when `asked` is notified or the configuration
@@ -136,10 +137,11 @@ struct Ahead {
 
 impl Ahead {
     fn new(config: ReadinessConfig, instance_of: InstanceOf) -> Self {
-        let local = config
-            .operator
-            .as_ref()
-            .map(|o| ReadinessChecker::new(o.local.clone()).with_expendable(&config.expendable_slots));
+        let local = config.operator.as_ref().map(|o| {
+            ReadinessChecker::new(o.local.clone())
+                .with_expendable(&config.expendable_slots)
+                .with_permanent(&config.permanent_slots)
+        });
         let others = Others::new(&config, instance_of);
         Self {
             config,
@@ -366,7 +368,11 @@ fn needs(view: &MemberView) -> Needs {
 /// Finds the settings of quorum commit in a cluster that has never used it, as after the restore of another cluster's backup.
 fn left_settings(view: &MemberView, data_dir: &Path) -> Option<Finding> {
     let is_unused = view.quorum_commit.state.is_none() && !view.settings.extensions.sync_policy.is_quorum();
-    (is_unused && pgfo_postgres::SyncMarker::exists(data_dir)).then(|| {
+    // A migration creates the file before pgfo has written a value.
+    let is_written = || {
+        pgfo_postgres::SyncMarker::load(data_dir).map_or(true, |it| it.is_some_and(|it| it.written.is_some()))
+    };
+    (is_unused && is_written()).then(|| {
         let what = "this data directory has the settings of an earlier cluster in quorum mode, so commits may wait indefinitely";
         let remedy = "run `pgfo replication quorum` to use them, and then `pgfo replication asynchronous` to remove them";
         Finding::new(Check::QuorumCommitLeft, what, remedy)

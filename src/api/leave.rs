@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Leave {
     pub dry_run: bool,
+    /// Whether the member starts its former failover manager.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hands_back: bool,
 }
 
 impl Call for Leave {
@@ -19,4 +22,7 @@ impl Call for Leave {
 pub struct Leaving {
     /// Whether a load balancer has recently checked the member.
     pub gets_health_checks: bool,
+    /// Whether the member was migrated from another failover manager.
+    #[serde(default)]
+    pub has_former_manager: bool,
 }

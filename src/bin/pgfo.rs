@@ -18,10 +18,11 @@ struct Cli {
 enum Command {
     /// Creates a new cluster with this host's running PostgreSQL as its first member. Lists the changes before it makes them.
     ///
-    /// The command must run as root. It refuses to continue if no systemd unit runs PostgreSQL, or if that unit would not run
-    /// `pgfo guard`. It refuses a virtual address that another host answers for, or that is outside this host's subnets. The
+    /// The command must run as root. Without --from, it refuses to continue if another failover manager controls PostgreSQL, or if
+    /// no systemd unit runs it. That unit must be able to run `pgfo guard`.
+    /// It refuses a virtual address that another host answers for, or that is outside this host's subnets. The
     /// default port of --address is 7654. If the command is interrupted, run it again.
-    Init(pgfo_cli::init::InitArgs),
+    Init(Box<pgfo_cli::init::InitArgs>),
     /// Adds a member and prints the invitation file that its host needs for `pgfo join`.
     ///
     /// The command must run as root. The member has no vote until it has joined, and the default port of --address is 7654. The
@@ -164,7 +165,7 @@ enum Command {
     /// Converts a repmgr.conf or a Patroni configuration file to a pgfo configuration and reports the differences.
     ///
     /// The settings that have no equivalent or behave differently are reported on standard error. The notes that affect safety
-    /// come first, and begin with `warning:`. Passwords are never copied.
+    /// come first, and begin with `warning:`. Passwords are never copied. To migrate a running cluster, use `pgfo init --from`.
     Import(pgfo_cli::import::ImportArgs),
     /// Creates and shows the cluster's TLS certificates.
     ///
@@ -200,9 +201,13 @@ enum Command {
     Generate(pgfo_cli::generate::GenerateArgs),
 }
 
+fn command() -> clap::Command {
+    pgfo_cli::select::with_cluster_option(Cli::command())
+}
+
 fn main() -> ExitCode {
     journal::report_panics();
-    let matches = match pgfo_cli::help::grouped(Cli::command()).try_get_matches() {
+    let matches = match pgfo_cli::select::matches(pgfo_cli::help::grouped(command())) {
         Ok(matches) => matches,
         Err(error) => return pgfo_cli::check::usage_error(&error).unwrap_or_else(|| error.exit()).into(),
     };
@@ -270,7 +275,7 @@ fn main() -> ExitCode {
         Command::Pgbouncer(args) => pgfo_cli::pgbouncer::run(args),
         Command::Demo(args) => commands::demo::run(args),
         Command::Bench(args) => commands::bench::run(args),
-        Command::Generate(args) => pgfo_cli::generate::run(args, Cli::command()),
+        Command::Generate(args) => pgfo_cli::generate::run(args, command()),
     };
     match done {
         Ok(exit) => exit.into(),

@@ -11,7 +11,7 @@ use pgfo_events::rejoin::{Method, News, Outcome};
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::local_postgres;
 use pgfo_postgres::rejoin::{Lock, hold_wal, inspect, run as copy, set_settings, slot_name};
-use pgfo_set_up::files::Owner;
+use pgfo_set_up::files::{self, Owner, STATE_DIR};
 use pgfo_set_up::sources::{self, Sources};
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
@@ -85,6 +85,14 @@ pub fn run(args: &CloneArgs) -> anyhow::Result<Exit> {
         anyhow::bail!("{}: this member is a witness; it has no PostgreSQL", args.target.config.display());
     };
     if let Some((mut command, _)) = owner::this_program(&postgres.data_directory)? {
+        // systemd creates this directory only when the daemon first starts.
+        if config.log.directory.starts_with(STATE_DIR) && !args.dry_run {
+            files::make_dir(
+                STATE_DIR.as_ref(),
+                0o700,
+                Owner::of(&postgres.data_directory).or_else(|_| Owner::named(files::USER))?,
+            )?;
+        }
         command.arg("clone").arg("--config").arg(std::path::absolute(&args.target.config)?).current_dir("/");
         command.args(args.copy.words());
         let options = [

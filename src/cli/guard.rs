@@ -42,6 +42,9 @@ pub struct GuardArgs {
     /// without D-Bus.
     #[arg(long, conflicts_with_all = ["serve", "dry_run", "install", "uninstall"])]
     check_units: bool,
+    /// Moves a running postmaster into the systemd unit that runs this command.
+    #[arg(long, value_name = "PID", hide = true)]
+    adopt: Option<i32>,
 }
 
 impl GuardArgs {
@@ -56,6 +59,9 @@ impl GuardArgs {
 /// # Errors
 /// Returns an error if the configuration cannot be read or the seal cannot be written. PostgreSQL must not start in that case.
 pub fn run(args: &GuardArgs) -> anyhow::Result<Exit> {
+    if let Some(postmaster) = args.adopt {
+        return unit::adoption::take(postmaster).map(|()| Exit::Ok);
+    }
     if args.install {
         return Ok(install(&args.target.config).unwrap_or_else(|why| {
             journal::report(Priority::Error, format_args!("pgfo: {why:#}"));

@@ -1,8 +1,10 @@
 //! The places and owners of a member's own files. The packages and the supervisor differ in them, and share the steps of the setup.
 
 use anyhow::Context as _;
+use pgfo_config::Config;
 use pgfo_set_up::files::{self, CONFIG, Owner, PASSWORDS, STATE_DIR, TLS_DIR, USER};
 use pgfo_set_up::role;
+use pgfo_set_up::witness::{CLUSTERS, WitnessInstance};
 use pgfo_system::os::BOOT_VARIABLE;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -21,6 +23,7 @@ pub(super) struct Home {
     /// The directory under which each cluster has its event log.
     pub(super) state: PathBuf,
     pub(super) supervised: Option<Supervised>,
+    pub(super) instance: Option<WitnessInstance>,
 }
 
 /// What a supervisor chooses in place of the packages' defaults.
@@ -38,18 +41,63 @@ pub(super) struct Supervised {
 impl Home {
     pub(super) fn packaged() -> Self {
         let [config, passwords, tls, state] = [CONFIG, PASSWORDS, TLS_DIR, STATE_DIR].map(PathBuf::from);
-        Self { config, passwords, tls, state, supervised: None }
+        Self { config, passwords, tls, state, supervised: None, instance: None }
+    }
+
+    /// Returns the home of a witness on a host that has another member.
+    pub(super) fn of_instance(instance: WitnessInstance) -> Self {
+        let [passwords, tls] = ["pgpass", "tls"].map(|name| instance.directory().join(name));
+        Self {
+            config: instance.config(),
+            passwords,
+            tls,
+            state: instance.state(),
+            supervised: None,
+            instance: Some(instance),
+        }
+    }
+
+    /// Returns the home of this host's member in the named cluster, or else that of its first member.
+    pub(super) fn of(cluster: Option<&str>) -> Result<Self, String> {
+        let Some(cluster) = cluster else { return Ok(Self::packaged()) };
+        if let Some(instance) = WitnessInstance::find(cluster) {
+            return Ok(Self::of_instance(instance));
+        }
+        // The command reports a file that cannot be loaded.
+        match Config::load_or_last_valid(Path::new(CONFIG)) {
+            Ok((first, _)) if first.cluster.name != cluster => Err(format!(
+                "this host has no member of the cluster {cluster}: its clusters are {} and those in {CLUSTERS}",
+                first.cluster.name
+            )),
+            _ => Ok(Self::packaged()),
+        }
+    }
+
+    /// Returns the unit of the daemon.
+    pub(super) fn unit(&self) -> String {
+        self.instance.as_ref().map_or_else(|| "pgfo.service".to_owned(), WitnessInstance::unit)
     }
 
     /// Returns the home of a supervisor, which keeps all files in `directory`.
     pub(super) fn supervised(directory: &Path, supervised: Supervised) -> Self {
         let [config, passwords, tls] = ["pgfo.toml", "pgpass", "tls"].map(|name| directory.join(name));
-        Self { config, passwords, tls, state: directory.to_owned(), supervised: Some(supervised) }
+        Self {
+            config,
+            passwords,
+            tls,
+            state: directory.to_owned(),
+            supervised: Some(supervised),
+            instance: None,
+        }
     }
 
     /// Returns the user of the daemon.
     pub(super) fn user(&self) -> anyhow::Result<Owner> {
-        if self.supervised.is_some() { Ok(Owner::of_process()) } else { Owner::named(USER) }
+        match &self.instance {
+            _ if self.supervised.is_some() => Ok(Owner::of_process()),
+            Some(instance) => Owner::named(&instance.user()),
+            None => Owner::named(USER),
+        }
     }
 
     /// Returns the owner of the configuration.
@@ -59,6 +107,11 @@ impl Home {
 
     /// Creates the directory of the configuration.
     pub(super) fn create(&self) -> anyhow::Result<()> {
+        if let Some(instance) = &self.instance {
+            instance.create_user()?;
+            files::make_dirs(&self.state, self.user()?)?;
+            files::make_dir(Path::new(CLUSTERS), 0o755, Owner::ROOT)?;
+        }
         self.config
             .parent()
             .map_or(Ok(()), |directory| files::make_dir(directory, 0o755, self.administrator()))

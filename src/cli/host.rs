@@ -2,11 +2,14 @@
 
 use super::home::Home;
 use super::load_file;
-use pgfo_config::{Config, ConfigWriter, Http, PeerAddress, VipAddress};
-use pgfo_events::ListedMember;
+use anyhow::Context as _;
+use pgfo_config::{Config, ConfigWriter, Http, Overrides, PeerAddress, VipAddress, keep_members};
+use pgfo_events::{ListedMember, MemberList};
 use pgfo_host::exit::Refusal;
-use pgfo_set_up::files::{self, CONFIG, FIRST_LINE};
-use pgfo_set_up::systemd;
+use pgfo_set_up::files::{self, CONFIG, FIRST_LINE, Owner};
+use pgfo_set_up::managers::{self, Manager};
+use pgfo_set_up::{starters, systemd};
+use pgfo_system::links;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
@@ -63,13 +66,33 @@ pub(super) fn own_address(address: &str) -> Result<PeerAddress, Refusal> {
 ///
 /// # Errors
 /// Returns an error if the configuration was not written by pgfo or is invalid.
-pub(super) fn configured() -> Result<Option<Config>, Refusal> {
-    let Ok(text) = pgfo_system::limited::read_to_string(CONFIG) else { return Ok(None) };
+pub(super) fn configured_in(home: &Home) -> Result<Option<Config>, Refusal> {
+    let Ok(text) = pgfo_system::limited::read_to_string(&home.config) else { return Ok(None) };
     if !files::is_generated(&text) {
-        let why = format!("{CONFIG} exists and was not written by pgfo, so this host is already set up");
-        return Err(Refusal::refused(format!("{why}; to start over, move that file away")));
+        let file = home.config.display();
+        return Err(Refusal::refused(format!(
+            "{file} exists and was not written by pgfo, so this host is already set up: `pgfo init --from {file}` on the primary \
+             converts a running cluster; to start over, move that file away"
+        )));
     }
-    Ok(Some(load_file(Path::new(CONFIG))?))
+    Ok(Some(load_file(&home.config)?))
+}
+
+/// Refuses while a failover manager other than `replaced` controls the data directory, or would do so after a boot.
+pub(super) fn require_no_other_manager(data_dir: &Path, replaced: Option<Manager>) -> Result<(), Refusal> {
+    let found = managers::of(data_dir, &managers::enabled(&starters::candidates(&[])?))?;
+    let Some(other) = found.iter().find(|it| Some(it.manager) != replaced) else { return Ok(()) };
+    let file = other.file.as_ref().map_or_else(|| "FILE".to_owned(), |file| file.display().to_string());
+    let migrate = match other.manager {
+        Manager::Patroni | Manager::Repmgr => format!(
+            "to migrate its cluster, run `pgfo init --from {file}` on the primary, and use the invitations that it writes; if it is a leftover, "
+        ),
+        _ => String::new(),
+    };
+    Err(Refusal::refused(format!(
+        "{other}; two failover managers can cause a split brain: {migrate}{}",
+        other.remedy()
+    )))
 }
 
 /// The configuration values for the member's PostgreSQL.
@@ -111,6 +134,11 @@ pub(super) fn config_text(
     if let Some(supervised) = supervised {
         file.key("run_directory", text(&supervised.run_directory))
             .key("listen", supervised.listen.to_string());
+    } else if let Some(instance) = &home.instance {
+        file.key("run_directory", text(&instance.runtime().join("run")))
+            .key("passfile", text(&home.passwords));
+    }
+    if supervised.is_some() || home.instance.is_some() {
         file.section("[log]").key("directory", text(&home.state.join(cluster)));
     }
     if let Some(beside) = beside {
@@ -149,6 +177,45 @@ pub(super) fn config_text(
     file.finish()
 }
 
+/// Writes the configuration. If it may hold a secret, only root and the daemon's user can read it.
+pub(super) fn write_config(home: &Home, text: &str, is_secret: bool) -> anyhow::Result<()> {
+    let owner = home.administrator();
+    let (mode, gid) = if is_secret { (0o640, home.user()?.gid) } else { (0o644, owner.gid) };
+    files::write(&home.config, text, mode, Owner { gid, ..owner })
+}
+
+/// Writes the state with which a new member's daemon begins. That of an earlier cluster on this host could have higher editions.
+pub(super) fn store_state(
+    home: &Home,
+    cluster: &str,
+    overrides: &Overrides,
+    members: Option<&MemberList>,
+) -> anyhow::Result<()> {
+    let (owner, log) = (home.user()?, home.state.join(cluster));
+    files::make_dir(&home.state, 0o700, owner)?;
+    files::make_dir(&log, 0o700, owner)?;
+    let overrides = overrides.store(&log).context("could not write the overrides")?;
+    let members = members
+        .map(|list| keep_members(&log, Some(list)))
+        .transpose()
+        .context("could not write the member list")?;
+    for file in overrides.into_iter().chain(members.flatten()) {
+        let changed = links::resolve(&file, links::Purpose::Entry)
+            .and_then(|file| std::os::unix::fs::lchown(&file.held, Some(owner.uid), Some(owner.gid)));
+        changed.with_context(|| format!("could not change the owner of {}", file.display()))?;
+    }
+    Ok(())
+}
+
+/// Returns the refusal of a data member on a host that already has the member `existing`.
+pub(super) fn occupied(existing: &Config) -> Refusal {
+    let (member, cluster) = (&existing.node.name, &existing.cluster.name);
+    Refusal::refused(format!(
+        "this host is already member {member} of cluster {cluster}, and can take only witnesses of other clusters beside it: give \
+         this PostgreSQL a host or a container of its own"
+    ))
+}
+
 /// Replaces a connection string in the configuration file, and keeps the rest of the file.
 pub(super) fn replace_conninfo(before: &str, after: &str) -> anyhow::Result<()> {
     let line = |conninfo: &str| {
@@ -163,8 +230,8 @@ pub(super) fn replace_conninfo(before: &str, after: &str) -> anyhow::Result<()> 
 }
 
 /// Starts the daemon and the guard, and enables them at boot.
-pub(super) fn start_pgfo() -> anyhow::Result<()> {
-    systemd::run(&["enable", "--now", "pgfo.service"]).map(drop)
+pub(super) fn start_pgfo(home: &Home) -> anyhow::Result<()> {
+    systemd::run(&["enable", "--now", &home.unit()]).map(drop)
 }
 
 /// Refuses a kernel on which pgfo cannot fence PostgreSQL.

@@ -60,6 +60,20 @@ impl HttpOption {
         Err(Refusal::refused(format!("{CONFIG} already exists: run `pgfo set http.listen={value}` instead")))
     }
 
+    /// Returns the former failover manager's settings, unless the option contradicts them. That manager still has the port.
+    pub(super) fn or_imported(
+        &self,
+        imported: Option<&Config>,
+        otherwise: impl FnOnce() -> Result<Option<Http>, Refusal>,
+    ) -> Result<Option<Http>, Refusal> {
+        let agrees = |http: &Http| {
+            self.http.is_none_or(|it| {
+                [Wanted::Port(http.listen.port()), Wanted::Address(http.listen)].contains(&it)
+            })
+        };
+        imported.and_then(|it| it.http.clone()).filter(agrees).map_or_else(otherwise, |http| Ok(Some(http)))
+    }
+
     /// Returns the settings for the member `name` at `own`. `primary` is the primary's name and section, which the option overrides.
     /// Refuses if the server could not work on this host.
     pub(super) fn settings(

@@ -3,12 +3,11 @@
 use super::{member, pipe};
 use anyhow::Context as _;
 use pgfo_config::import::{
-    Another, FILE_BYTES_MAX, Format, Host, Imported, Include, Node, Note, Patroni, QUERY, REMEDY, Repmgr,
-    Unfit, nodes_of_rows, nodes_of_text,
+    Another, Host, Imported, Node, Note, QUERY, REMEDY, Unfit, nodes_of_rows, nodes_of_text,
 };
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_postgres::{ConnInfo, Connector, Environment};
-use pgfo_system::text::decode;
+use pgfo_set_up::manager_files::{ManagerFile, describe, read};
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write as _};
@@ -53,80 +52,40 @@ pub fn run(args: &ImportArgs) -> anyhow::Result<Exit> {
 }
 
 fn imported(args: &ImportArgs) -> Result<Imported, Refusal> {
-    let unfit = |unfit: Unfit| Refusal::from(format!("{}: {}", unfit.place.describe(&args.file), unfit.why));
-    let absolute =
-        std::path::absolute(&args.file).map_err(|error| format!("{}: {error}", args.file.display()))?;
-    let directory = absolute.parent().unwrap_or(&absolute);
-    let host = Host { programs: &programs, directory, port: member::PORT };
-    let text = if args.file.is_dir() { None } else { Some(read(&args.file)?) };
-    let format = text.as_deref().map_or(Format::Patroni, Format::of);
-    match format {
-        Format::Empty => {
-            Err(format!("{} contains no settings: specify a repmgr.conf or a Patroni configuration file", args.file.display()).into())
-        }
-        Format::Pgfo => Err(format!("{} is already a pgfo configuration", args.file.display()).into()),
-        Format::Patroni if args.nodes.is_some() => {
+    let variables: Vec<_> = std::env::vars_os()
+        .map(|(name, value)| (name.display().to_string(), value.display().to_string()))
+        .collect();
+    match ManagerFile::read(&args.file, &variables)? {
+        ManagerFile::Pgfo => Err(format!("{} is already a pgfo configuration", args.file.display()).into()),
+        ManagerFile::Patroni(_) if args.nodes.is_some() => {
             Err("--nodes applies only to a repmgr.conf: specify Patroni's members with --member".to_owned().into())
         }
-        Format::Patroni => {
-            patroni(&args.file, text.as_deref(), host).and_then(|file| file.import(&args.members, host)).map_err(unfit)
-        }
-        Format::Repmgr if !args.members.is_empty() => {
+        ManagerFile::Patroni(file) => on_this_host(&args.file, member::PORT, |host| file.import(&args.members, host)),
+        ManagerFile::Repmgr(_) if !args.members.is_empty() => {
             Err("--member applies only to a Patroni configuration: repmgr's nodes come from its database or from --nodes".to_owned().into())
         }
-        Format::Repmgr => {
-            let file = Repmgr::read(&args.file, &text.unwrap_or_default(), &included).map_err(unfit)?;
-            let Some(path) = &args.nodes else {
-                return file.import(&ask(file.conninfo().map_err(unfit)?)?, host).map_err(unfit);
+        ManagerFile::Repmgr(file) => {
+            let nodes = match &args.nodes {
+                Some(path) => nodes_of_text(&read(path)?).map_err(|unfit| describe(&unfit, path))?,
+                None => ask(file.conninfo().map_err(|unfit| describe(&unfit, &args.file))?)?,
             };
-            let nodes = nodes_of_text(&read(path)?);
-            let nodes = nodes.map_err(|unfit| format!("{}: {}", unfit.place.describe(path), unfit.why))?;
-            let mut imported = file.import(&nodes, host).map_err(unfit)?;
-            let what = format!("the nodes were read from {}; the database was not queried", path.display());
-            imported.notes.push(Note::overall("--nodes", what));
+            let mut imported = on_this_host(&args.file, member::PORT, |host| file.import(&nodes, host))?;
+            let note = |path: &PathBuf| format!("the nodes were read from {}; the database was not queried", path.display());
+            imported.notes.extend(args.nodes.iter().map(|path| Note::overall("--nodes", note(path))));
             Ok(imported)
         }
     }
 }
 
-/// Reads a Patroni member's configuration from the same sources as Patroni. `text` is the contents of `path`, unless that is a
-/// directory.
-fn patroni(path: &Path, text: Option<&str>, host: Host<'_>) -> Result<Patroni, Unfit> {
-    let mut patroni = Patroni::default();
-    if let Some(text) = text {
-        patroni.add_file(None, text)?;
-    } else {
-        let files = files_in(path, &["yml", "yaml"]).map_err(Unfit::overall)?;
-        if files.is_empty() {
-            return Err(Unfit::overall(
-                "the directory contains no .yml or .yaml file: specify the configuration file",
-            ));
-        }
-        for file in files {
-            patroni.add_file(Some(&file), &read(&file).map_err(Unfit::overall)?)?;
-        }
-    }
-    for (name, value) in std::env::vars_os() {
-        patroni.add_variable(&name.to_string_lossy(), &value.to_string_lossy());
-    }
-    // If this user cannot see the file, a note asks the operator to compare the values.
-    if let Some(file) = patroni.dynamic_file(host).filter(|file| file.is_file()) {
-        patroni.set_dynamic(&file, &read(&file).map_err(Unfit::overall)?)?;
-    }
-    Ok(patroni)
-}
-
-/// Returns the files of a directory that have one of these extensions, sorted by name.
-fn files_in(directory: &Path, extensions: &[&str]) -> Result<Vec<PathBuf>, String> {
-    let entries = directory
-        .read_dir()
-        .map_err(|error| format!("{}: could not read the directory: {error}", directory.display()))?;
-    let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-    paths.retain(|path| {
-        path.is_file() && extensions.iter().any(|known| path.extension().is_some_and(|own| own == *known))
-    });
-    paths.sort();
-    Ok(paths)
+/// Runs the import of the file `path` with the facts of this host.
+pub(super) fn on_this_host(
+    path: &Path,
+    port: u16,
+    import: impl FnOnce(Host<'_>) -> Result<Imported, Unfit>,
+) -> Result<Imported, Refusal> {
+    let absolute = std::path::absolute(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let host = Host { programs: &programs, directory: absolute.parent().unwrap_or(&absolute), port };
+    Ok(import(host).map_err(|unfit| describe(&unfit, path))?)
 }
 
 /// Queries repmgr's database for the nodes.
@@ -144,38 +103,6 @@ fn ask(conninfo: &str) -> Result<Vec<Node>, Refusal> {
     });
     let nodes = nodes_of_rows(&rows.map_err(|error| refused(error.to_string()))?).map_err(refused)?;
     if nodes.is_empty() { Err(refused("the database lists no nodes".to_owned())) } else { Ok(nodes) }
-}
-
-/// Reads a text file of bounded size.
-fn read(path: &Path) -> Result<String, String> {
-    let reported = |why: String| format!("{}: {why}", path.display());
-    let bytes = pgfo_system::limited::read_argument(path, FILE_BYTES_MAX).map_err(|error| {
-        reported(match error.kind() {
-            ErrorKind::FileTooLarge => format!(
-                "the file is larger than {} MB, which is too large for a configuration",
-                FILE_BYTES_MAX >> 20
-            ),
-            _ => format!("could not read the file: {error}"),
-        })
-    })?;
-    decode(&bytes).map_err(|error| reported(error.to_string()))
-}
-
-/// Reads the files that a repmgr.conf includes.
-fn included(how: Include, path: &Path) -> Result<Vec<(PathBuf, String)>, String> {
-    let paths = match how {
-        Include::FileIfExists if !path.exists() => Vec::new(),
-        Include::File | Include::FileIfExists => vec![path.to_path_buf()],
-        Include::Directory => {
-            let mut paths = files_in(path, &["conf"])?;
-            // PostgreSQL also skips hidden files.
-            let hidden =
-                |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with('.'));
-            paths.retain(|path| !hidden(path));
-            paths
-        }
-    };
-    paths.into_iter().map(|path| read(&path).map(|text| (path, text))).collect()
 }
 
 /// Finds PostgreSQL's bin directory for a data directory: first in the packages' locations, then in PATH.
@@ -211,7 +138,7 @@ fn print_result(args: &ImportArgs, imported: &Imported) -> anyhow::Result<()> {
         stdout.flush()?;
     }
     let mut reported: BTreeMap<&str, String> = BTreeMap::new();
-    for Note { place, key, what, safety } in &imported.notes {
+    for Note { place, key, what, safety, .. } in &imported.notes {
         let place = format!("{}{}", if *safety { "warning: " } else { "" }, place.describe(&args.file));
         match reported.get(what.as_str()) {
             Some(before) if !safety => anstream::eprintln!("{place}: {key}: same as {before}"),

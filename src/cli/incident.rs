@@ -121,7 +121,7 @@ fn directory(place: &IncidentSource) -> anyhow::Result<PathBuf> {
     let log = match &place.log {
         Some(log) => log.clone(),
         None => {
-            let config = crate::load(&place.config);
+            let config = crate::load(&place.config).map(crate::with_own_log);
             let config =
                 config.map_err(|e| anyhow::anyhow!("{e}; or specify the event log directory with --log"))?;
             config.log.directory

@@ -2,7 +2,6 @@
 
 use super::call::call;
 use super::home::Home;
-use super::init::CERTIFICATE_DAYS;
 use super::member::{self, with_port};
 use super::overrides::set;
 use super::report::{Key, Report};
@@ -16,6 +15,7 @@ use pgfo_config::{Config, PeerAddress, TomlText, read_duration, read_members};
 use pgfo_core::Nanos;
 use pgfo_events::{ListedMember, MemberList};
 use pgfo_host::exit::{Exit, Refusal};
+use pgfo_operations::certificates::CERTIFICATE_DAYS;
 use pgfo_operations::claim;
 use pgfo_peer::Fingerprint;
 use pgfo_set_up::access::Access;
@@ -73,15 +73,19 @@ pub struct InviteArgs {
     json: bool,
     #[command(flatten)]
     target: Target,
+    #[arg(skip)]
+    priority: Option<u32>,
 }
 
 /// Runs the command.
 pub fn run(args: &InviteArgs) -> anyhow::Result<Exit> {
     let mut report = Report::interactive(args.json, args.dry_run, Key::ALL);
-    let invitation = match host::only_root("pgfo invite").and_then(|()| invite(args, &mut report)) {
-        Ok(Some(invitation)) => invitation,
-        other => return report.finish(other.map(|_| Exit::Ok)),
-    };
+    let may_print = |()| if args.dry_run { Ok(()) } else { keep_for_owner(&args.name) };
+    let invitation =
+        match host::only_root("pgfo invite").and_then(may_print).and_then(|()| invite(args, &mut report)) {
+            Ok(Some(invitation)) => invitation,
+            other => return report.finish(other.map(|_| Exit::Ok)),
+        };
     let text = if args.json { invitation.text(&report.document(None)) } else { invitation.text(&()) };
     pipe::print_document(&text?).context("could not write the invitation")?;
     if !invitation.key.is_empty() {
@@ -94,11 +98,32 @@ pub fn run(args: &InviteArgs) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
+/// Invites a member of another failover manager's cluster. Its priority is 0 until the migration is complete.
+pub(super) fn of_former(
+    member: &ListedMember,
+    keep_wal: bool,
+    valid_for: Nanos,
+) -> Result<Invitation, Refusal> {
+    let args = InviteArgs {
+        name: member.name.clone(),
+        address: member.address.clone(),
+        witness: member.conninfo.is_none(),
+        keep_wal,
+        postgres_port: member.conninfo.as_deref().and_then(network::server_of).map(|(_, port)| port),
+        location: member.location.clone(),
+        valid_for,
+        authority: AUTHORITY.into(),
+        skip_network_test: true,
+        dry_run: false,
+        json: false,
+        target: Target { config: Home::packaged().config },
+        priority: member.conninfo.is_some().then_some(0),
+    };
+    Ok(invite(&args, &mut Report::default())?.context("no invitation was issued")?)
+}
+
 /// Returns the invitation, unless this is a dry run.
 fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, Refusal> {
-    if !args.dry_run {
-        keep_for_owner(&args.name)?;
-    }
     let config = load_to_act(&args.target.config)?;
     require_data_member(&config)?;
     claim::require_free(&config, Kind::AddMember)?;
@@ -111,7 +136,7 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         let why =
             "this cluster was not set up by `pgfo init`, so the password of its database role is not known";
         let page = "/usr/share/doc/pgfo/members.md";
-        Refusal::refused(format!("{why}: see {page} for how to add a member manually"))
+        Refusal::refused(format!("{why}: convert it with `pgfo init --from /etc/pgfo/pgfo.toml` on the primary, or see {page} for how to add a member manually"))
     })?;
     let before = member::members(&config).map_err(|why| Refusal::from(&why))?;
     let known = before.find(name);
@@ -147,8 +172,11 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
     }
     let port = args.postgres_port.or_else(|| own_port(&config)).unwrap_or(5432);
     let conninfo = (!args.witness).then(|| home.conninfo(address.host(), port));
-    let wanted =
-        ListedMember { location: args.location.clone(), ..member::newcomer(name, &address, conninfo) };
+    let wanted = ListedMember {
+        location: args.location.clone(),
+        priority: args.priority,
+        ..member::newcomer(name, &address, conninfo)
+    };
     // Sign before changing anything, because the name may be invalid in a certificate.
     let signed = cert::signed(name, &args.authority, &[], CERTIFICATE_DAYS).map_err(|e| format!("{e:#}"))?;
     require_trusted(&config, &args.authority)?;
@@ -263,7 +291,7 @@ fn require_among(
 
 /// Tests the paths to the new member's host. Nothing has to listen there yet, so a refused connection shows an open path.
 /// `pgfo join` tests pgfo's port again, but only this test can find a blocked PostgreSQL port before the data is copied.
-fn test_network(member: &ListedMember, report: &mut Report) -> Result<(), Refusal> {
+pub(super) fn test_network(member: &ListedMember, report: &mut Report) -> Result<(), Refusal> {
     let ports = network::ports_of(member);
     let (blocked, responding): (Vec<_>, Vec<_>) =
         ports.iter().partition(|port| matches!(port.reach, Reach::Blocked(_)));

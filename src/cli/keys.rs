@@ -129,12 +129,12 @@ pub(super) fn redeem(invitation: &Invitation) -> Result<(), Refusal> {
 }
 
 /// Gives a host that was a member before the certificate of its new invitation, because its previous key is retired.
-pub(super) fn take_over(config: &Config, invitation: &Invitation) -> Result<(), Refusal> {
+pub(super) fn take_over(home: &Home, config: &Config, invitation: &Invitation) -> Result<(), Refusal> {
     if has_used(config, invitation) {
         return Ok(());
     }
     let Invitation { member, ca, certificate, key, .. } = invitation;
-    Home::packaged().write_certificates(member, ca, certificate, key)?;
-    systemd::run(&["try-reload-or-restart", "pgfo.service"])?;
+    home.write_certificates(member, ca, certificate, key)?;
+    systemd::run(&["try-reload-or-restart", &home.unit()])?;
     Ok(())
 }

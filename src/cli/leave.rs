@@ -1,13 +1,16 @@
 //! `pgfo leave`: takes pgfo off all members, and leaves plain streaming replication.
 
+use super::home::Home;
 use super::host;
+use super::migration::shadow;
 use super::pipe::say;
 use super::report::{Key, Report};
-use pgfo_config::Config;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_operations::dialog::Consent;
 use pgfo_operations::leave;
-use pgfo_set_up::files::CONFIG;
+use pgfo_set_up::migration::Migration;
+
+const NO_MEMBER: &str = "/etc/pgfo/pgfo.toml does not exist, so this host is not a member: nothing to do";
 
 /// Arguments of `pgfo leave`.
 #[derive(clap::Args, Debug)]
@@ -22,6 +25,12 @@ pub struct LeaveArgs {
     /// Takes pgfo off this host only, once it has left the primary. Use it to finish an interrupted run.
     #[arg(long, conflicts_with = "end_routing")]
     this_host: bool,
+    /// Returns a migrated cluster to Patroni or repmgr, which then fails over again. With --this-host, that manager stays paused.
+    #[arg(long)]
+    hand_back: bool,
+    /// Name of the cluster, on a host with several witnesses.
+    #[arg(long, value_name = "NAME", value_parser = crate::select::read_cluster)]
+    cluster: Option<String>,
     /// Does not ask for confirmation.
     #[arg(long)]
     yes: bool,
@@ -37,23 +46,46 @@ pub struct LeaveArgs {
 pub fn run(args: &LeaveArgs) -> anyhow::Result<Exit> {
     let mut report = Report::interactive(args.json, args.dry_run, Key::ALL);
     let consent = Consent { dry_run: args.dry_run, yes: args.yes };
-    let done = host::only_root("pgfo leave").and_then(|()| match member()? {
-        None => Ok(()),
-        Some(config) if args.this_host => leave::this_host(&config, consent, &mut report),
-        Some(config) => leave::all(&config, args.end_routing, consent, &mut report),
-    });
+    let done = host::only_root("pgfo leave").and_then(|()| leave(args, consent, &mut report));
     report.finish(done.map(|()| Exit::Ok))
 }
 
-/// Runs `pgfo init --undo`.
-pub(super) fn undo(force: bool, (dry_run, yes): (bool, bool), report: &mut Report) -> Result<(), Refusal> {
-    member()?.map_or(Ok(()), |config| leave::undo(&config, force, Consent { dry_run, yes }, report))
+fn leave(args: &LeaveArgs, consent: Consent, report: &mut Report) -> Result<(), Refusal> {
+    let home = Home::of(args.cluster.as_deref())?;
+    let migration = if args.hand_back && home.instance.is_none() { Migration::load()? } else { None };
+    match (host::configured_in(&home)?, migration.as_ref()) {
+        (None, Some(migration)) => leave::finish_hand_back(migration, !args.this_host, consent, report),
+        (None, None) => {
+            say(NO_MEMBER);
+            Ok(())
+        }
+        (Some(_), None) if args.hand_back => Err(Refusal::refused(
+            "this host was not migrated from another failover manager: omit --hand-back, or use a host that was",
+        )),
+        (Some(config), migration) if args.this_host => leave::this_host(&config, migration, consent, report),
+        (Some(config), migration) => leave::all(&config, args.end_routing, migration, consent, report),
+    }
 }
 
-fn member() -> Result<Option<Config>, Refusal> {
-    let config = host::configured()?;
-    if config.is_none() {
-        say(&format!("{CONFIG} does not exist, so this host is not a member: nothing to do"));
+/// Runs `pgfo init --undo`.
+pub(super) fn undo(
+    cluster: Option<&str>,
+    force: bool,
+    consent: Consent,
+    report: &mut Report,
+) -> Result<(), Refusal> {
+    let home = Home::of(cluster)?;
+    if home.instance.is_none() && shadow::is_set_up() {
+        return shadow::undo(consent, report);
     }
-    Ok(config)
+    match host::configured_in(&home)? {
+        Some(config) => leave::undo(&config, force, consent, report),
+        None if Migration::exists() => {
+            Err(Refusal::refused("a migration was interrupted: run `pgfo leave --hand-back` to take it back"))
+        }
+        None => {
+            say(NO_MEMBER);
+            Ok(())
+        }
+    }
 }

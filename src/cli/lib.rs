@@ -34,6 +34,7 @@ pub mod location;
 pub mod member;
 mod member_hosts;
 mod member_trial;
+mod migration;
 pub mod overrides;
 pub(crate) mod owner;
 pub mod pause;
@@ -47,6 +48,7 @@ pub mod replay;
 mod report;
 pub mod restart;
 pub mod rotate;
+pub mod select;
 mod servers;
 mod standby_configuration;
 pub mod status;
@@ -102,7 +104,13 @@ fn load_to_act(path: &Path) -> anyhow::Result<Config> {
 fn own_config(config: Option<&Path>) -> anyhow::Result<Config> {
     let context =
         "no event log was specified, and the configuration that names this host's log could not be loaded";
-    load(config.unwrap_or(&default_config())).context(context)
+    load(config.unwrap_or(&default_config())).map(with_own_log).context(context)
+}
+
+/// Returns the configuration of the shadow, on a host where only a shadow has run.
+fn with_own_log(config: Config) -> Config {
+    let shadow = config.clone().into_shadow();
+    if shadow.log.directory.exists() && !config.log.directory.exists() { shadow } else { config }
 }
 
 #[cfg(test)]

@@ -54,6 +54,11 @@ pub fn run(args: &PostgresArgs) -> anyhow::Result<Exit> {
         What::Stop => "stop",
         What::Reload => "reload",
     };
+    // The check before a start would write standby.signal into a running primary.
+    if args.what == What::Start && Postmaster::open(&postgres.data_directory).is_ok() {
+        writeln!(pipe::stdout(), "PostgreSQL is already running: nothing to do")?;
+        return Ok(Exit::Ok);
+    }
     let unit = match unit_for(args, postgres)? {
         Some(unit) if !rustix::process::geteuid().is_root() && args.what == What::Stop => {
             let why = format!(

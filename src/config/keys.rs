@@ -44,6 +44,8 @@ table! {
         /// Sets the `"IP:port"` on which the daemon listens, for example behind NAT or in a container. If it is not set, the
         /// daemon listens on its `member.address`.
         listen: Option<SocketAddr> = none, values::listen, NeedsRestart, Own, FileOnly, Plain, NotToWitness;
+        /// On a witness, sets the password file for its logins to the members, in place of the one in `member.conninfo`.
+        passfile: Option<PathBuf> = none, values::path, NeedsRestart, Own, FileOnly, Plain, NotToWitness;
         /// Sets labels by which the health checks select this member, such as `{ rack = "b", noloadbalance = true }`. A value is
         /// a string, an integer or a boolean. `noloadbalance` takes a standby out of the checks for replicas. With `nosync =
         /// true`, commits do not wait for this member in quorum mode. Patroni's tags that pgfo would not obey, such as
@@ -149,6 +151,9 @@ table! {
         /// Lists the [logical replication slots](archive-and-slots.md#logical-replication) whose loss in a failover is no fault. `*`
         /// stands for any text.
         expendable_slots: Vec<String> = none, values::slot_names, Live, DataMembers, Settable, Plain, NotToWitness;
+        /// Lists the [physical replication slots](archive-and-slots.md#permanent-slots) of other programs, such as Barman's, that
+        /// survive a failover. pgfo creates them on the primary, and keeps copies on the standbys.
+        permanent_slots: Vec<String> = none, values::permanent_slots, Live, DataMembers, Settable, Plain, NotToWitness;
         /// Sets a [custom command](#custom-commands) that promotes PostgreSQL. If it is not set, the daemon calls `pg_promote()`.
         promote_command: Option<CommandLine> = none, values::command, Live, Copied, Settable, Command, NotToWitness;
         /// Sets a custom command that makes this standby stream from a new primary. If it is not set, the daemon changes

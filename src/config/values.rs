@@ -297,6 +297,14 @@ pub(super) fn slot_names(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault
     })
 }
 
+pub(super) fn permanent_slots(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
+    let remedy = "write names of lower-case letters, digits and underscores, such as [\"barman\"]";
+    list(value, "names", remedy, |name| match pgfo_postgres::valid_slot_name(name) == Some(name) {
+        true => name.starts_with("pgfo_").then_some("begins like the slots of the members"),
+        false => Some("is not the name of a slot"),
+    })
+}
+
 pub(super) fn pooler_conninfo(value: &DeValue<'_>) -> Result<Conninfo, ConfigFault> {
     let conninfo = conninfo(value)?;
     // The server is arbitrary: this only checks that the string does not specify a server itself.

@@ -7,6 +7,7 @@ use pgfo_postgres::guard;
 use pgfo_postgres::guard::protocol::{GuardState, Reply, Status};
 use pgfo_postgres::guard::seal;
 use pgfo_postgres::rejoin::{self, RejoinState};
+use pgfo_set_up::{migration, sources};
 use pgfo_system::control::Request;
 use pgfo_system::control::{CONTROL_SOCKET, Client};
 use pgfo_system::journal::{self, Priority};
@@ -39,6 +40,13 @@ pub fn decided(config: &Config, dry_run: bool) -> anyhow::Result<String> {
         RejoinState::Interrupted { doing } => anyhow::bail!(
             "a rejoin was interrupted while {doing}, so PostgreSQL cannot start: run `pgfo rejoin` to continue"
         ),
+    }
+    if let Err(why) = require_no_other_primary(config) {
+        // The instance must stay read-only when pgfo leaves this host.
+        if !dry_run {
+            seal::seal(data).with_context(|| why.to_string())?;
+        }
+        return Err(why);
     }
     if !dry_run
         && !config.shadow
@@ -92,6 +100,24 @@ pub fn decided(config: &Config, dry_run: bool) -> anyhow::Result<String> {
         )
     })?;
     Ok(format!("sealed with standby.signal, so PostgreSQL starts read-only: {why}. {remedy}"))
+}
+
+/// Until a second member has joined a migration, the primary elects itself. Its former manager may have been resumed on the other hosts
+/// while this one was down.
+fn require_no_other_primary(config: &Config) -> anyhow::Result<()> {
+    if !migration::is_open(config) {
+        return Ok(());
+    }
+    let awaited = config.membership.members().iter().filter(|it| !it.removed && !it.has_vote());
+    let awaited: Vec<_> =
+        awaited.filter_map(|it| Some((it.name.clone(), it.conninfo.as_ref()?.expose().to_owned()))).collect();
+    match sources::inspect(&awaited, &config.node.name)?.heard.iter().find(|it| !it.in_recovery) {
+        Some(other) => anyhow::bail!(
+            "PostgreSQL stays stopped, because {} has become a primary outside pgfo: run `pgfo leave --this-host --hand-back` here",
+            other.name
+        ),
+        None => Ok(()),
+    }
 }
 
 /// Timeout for the guard's answer. PostgreSQL does not start meanwhile.

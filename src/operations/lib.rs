@@ -5,6 +5,7 @@ pub mod certificates;
 pub mod claim;
 pub mod client;
 pub mod dialog;
+pub mod former_manager;
 pub mod leave;
 pub mod locations;
 pub mod restart;

@@ -1,18 +1,23 @@
-//! Lists the failover slots (PostgreSQL 17 and later). This module only reads.
+//! Lists the failover slots of PostgreSQL 17 and later, and those of `pg_failover_slots`. This module only reads.
 
 use super::format::values::literal;
 use super::link::{Link, LinkError};
-use super::readiness::slot_pattern;
+use super::readiness::{is_copied_by_extension, slot_pattern};
 use pgfo_events::Lsn;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 const POSSIBLE: &str = "SELECT FROM current_setting('server_version_num') v \
- WHERE v::int >= 190000 OR v::int >= 170000 AND current_setting('wal_level') = 'logical'";
+ WHERE v::int >= 190000 OR v::int >= 170000 AND current_setting('wal_level') = 'logical' \
+ OR current_setting('pg_failover_slots.synchronize_slot_names', true) IS NOT NULL";
 /// A copy that is still temporary does not survive a promotion, and a delayed standby does not update its copies.
-const USABLE: &str = "SELECT slot_name::text FROM pg_replication_slots s, to_jsonb(s) j WHERE slot_type = 'logical' \
+const USABLE: &str = concat!(
+    "SELECT slot_name::text FROM pg_replication_slots s, to_jsonb(s) j WHERE slot_type = 'logical' \
  AND NOT temporary AND j ->> 'invalidation_reason' IS NULL \
-  AND (j ->> 'synced' = 'true' AND current_setting('recovery_min_apply_delay') = '0' OR NOT pg_is_in_recovery())";
+  AND (j ->> 'synced' = 'true' AND current_setting('recovery_min_apply_delay') = '0' OR NOT pg_is_in_recovery() OR ",
+    is_copied_by_extension!(),
+    ")"
+);
 
 /// The position is read first, so a slot that is created after the listing begins at or after that position.
 const LISTING: &str = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END; \
@@ -67,7 +72,8 @@ impl FailoverSlots {
     /// Returns the failover slots of a primary. The query fails on a standby, which may have the primary's address by now.
     pub async fn of_primary(&self, link: &Link, deadline: Instant) -> Result<BTreeSet<String>, LinkError> {
         let sql = format!(
-            "SELECT pg_is_in_recovery(); {USABLE} AND j ->> 'failover' = 'true' AND slot_name::text !~ '{}'",
+            "SELECT pg_is_in_recovery(); {USABLE} AND (j ->> 'failover' = 'true' OR {}) AND slot_name::text !~ '{}'",
+            is_copied_by_extension!(),
             self.ignored
         );
         let mut cells = link.rows(&sql, deadline).await?.into_iter().flatten().flatten();

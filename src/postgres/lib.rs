@@ -143,7 +143,10 @@ pub use standby_name::{Naming, receiver_name};
 pub use start_check::{START_CHECK_MAX, check_next_start, check_start, check_start_with, setting_at_start};
 
 pub use start_errors::{ServerLog, start_error};
-pub use start_options::{ALONE, NoConfigFile, StartOptions, keep_last_start, restore_last_start};
+pub use start_options::{
+    ALONE, NoConfigFile, StartOptions, has_no_settings, keep_last_start, restore_last_start,
+    starts_without_settings,
+};
 pub use stop_progress::{Pace, Stopping};
 pub use storage::probe_storage;
 pub use switchover::{Primary, before_switchover};

@@ -9,6 +9,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+/// systemd keeps a link in this directory for each active system unit. Any user can read it, even without D-Bus.
+const ACTIVE_UNITS: &str = "/run/systemd/units";
+
 /// A data directory in which no server is running. Two values are equal if nothing has worked on the directory in between.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remains {
@@ -58,7 +61,12 @@ impl Remains {
 pub fn unit_of(pid: i32) -> io::Result<Option<String>> {
     let own = fs::read_to_string("/proc/self/cgroup")?;
     let its = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
-    Ok(unit_in(&its, &own))
+    // A process stays in the control group of a unit that has stopped, such as Patroni's. That unit starts nothing again.
+    let has_stopped = |unit: &String| {
+        let active = Path::new(ACTIVE_UNITS);
+        !its.contains("/user@") && active.is_dir() && !active.join(format!("invocation:{unit}")).is_symlink()
+    };
+    Ok(unit_in(&its, &own).filter(|unit| !has_stopped(unit)))
 }
 
 /// The service manager keeps its units in its own hierarchy (cgroups(7)): `N:name=systemd:PATH` with cgroups version 1,

@@ -258,7 +258,9 @@ impl<'a> SettingEditor<'a> {
             ))
             .await?;
         let is_for_all = overridden_by.iter().any(|source| source == "ALTER ROLE ALL");
-        let is_fixed = is(facts, "source", "command line") || is_on_command_line(self.data_dir, &change.name);
+        let is_fixed = is(facts, "source", "command line")
+            && !crate::start_options::starts_without_settings(self.data_dir)
+            || is_on_command_line(self.data_dir, &change.name);
         if is_fixed {
             overridden_by.insert(0, "the command line".to_owned());
         }

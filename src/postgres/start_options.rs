@@ -50,6 +50,22 @@ pub fn restore_last_start(data_dir: &Path) -> io::Result<()> {
     }
 }
 
+/// Returns whether the next start has no setting on its command line. The running postmaster may still have those of another
+/// failover manager.
+pub fn starts_without_settings(data_dir: &Path) -> bool {
+    has_no_settings(&last_command_line(data_dir))
+}
+
+/// Like [`starts_without_settings`], for the text of `postmaster.opts`.
+pub fn has_no_settings(options: &str) -> bool {
+    matches!(words(options).collect::<Vec<_>>()[..], ["-D", _, "-c", file] if file.starts_with("config_file="))
+}
+
+/// Returns a row if the server has settings from its command line, and [`READ_OPTIONS`] is permitted.
+pub(crate) const MAY_READ_OPTIONS: &str = "SELECT 1 FROM pg_catalog.pg_settings WHERE source = 'command line' \
+ AND pg_catalog.has_function_privilege('pg_catalog.pg_read_binary_file(text, bigint, bigint, boolean)', 'EXECUTE') LIMIT 1";
+pub(crate) const READ_OPTIONS: &str = "SELECT coalesce(pg_catalog.encode(pg_catalog.pg_read_binary_file('postmaster.opts', 0, 65536, true), 'escape'), '')";
+
 /// Returns the command line of the last normal start, or an empty string if there is none.
 fn last_command_line(data_dir: &Path) -> String {
     let read = |name| pgfo_system::limited::read_to_string(data_dir.join(name)).ok();

@@ -5,6 +5,7 @@ use super::link::Connector;
 use super::outcome::{OperationError, Outcome};
 use super::readiness::ALIKE;
 use super::session::Session;
+use crate::start_options::{MAY_READ_OPTIONS, READ_OPTIONS, has_no_settings};
 use std::collections::BTreeMap;
 use std::path::Path;
 use tokio::time::Instant;
@@ -30,7 +31,8 @@ ORDER BY pid";
 /// The last line in the configuration files takes effect, whether or not PostgreSQL has read it yet.
 const AFTER_RESTART: &str = "\
 SELECT s.name, coalesce((SELECT f.setting FROM pg_file_settings f WHERE lower(f.name) = s.name ORDER BY f.seqno DESC LIMIT 1), \
- s.boot_val) FROM pg_settings s WHERE s.context = 'postmaster' AND s.source IN ('default', 'configuration file')";
+ s.boot_val) FROM pg_settings s WHERE s.context = 'postmaster' AND s.source IN ('default', 'configuration file', 'command line')";
+const ON_COMMAND_LINE: &str = "SELECT name, setting FROM pg_settings WHERE source = 'command line'";
 
 /// The settings, by name, that must be at least as high on a standby as on its primary. Otherwise the standby replays nothing.
 pub type Limits = BTreeMap<String, u64>;
@@ -62,12 +64,16 @@ pub async fn prospects(connector: Connector, deadline: Instant) -> Outcome<Prosp
     session.open_unprepared(deadline).await?;
     let row = session.row(FACTS, &[], deadline).await?;
     let limits = numbers(&mut session, ALIKE, deadline).await?;
-    let in_files = match numbers(&mut session, AFTER_RESTART, deadline).await {
+    let mut in_files = match numbers(&mut session, AFTER_RESTART, deadline).await {
         // Without the privilege to read the files, only the running values are known. The member's own daemon has the
         // privilege.
         Err(OperationError::Failed(_)) => Limits::new(),
         other => other?,
     };
+    let is_readable = !session.rows(MAY_READ_OPTIONS, deadline).await?.is_empty();
+    if !(is_readable && has_no_settings(session.row(READ_OPTIONS, &[], deadline).await?.try_get(0)?)) {
+        in_files.extend(numbers(&mut session, ON_COMMAND_LINE, deadline).await?);
+    }
     let backups = session.rows(BACKUPS, deadline).await?;
     let after = |(name, value): (&String, &u64)| (name.clone(), *in_files.get(name).unwrap_or(value));
     Ok(Prospects {

@@ -121,6 +121,12 @@ impl Instance {
         self.attempt(login, sql)?.map_err(|why| anyhow::anyhow!("could not log in to {}: {why}", self.says()))
     }
 
+    /// Makes the next query try this password of the superuser first.
+    pub fn try_password(&self, password: String) {
+        *LAST_LOGIN.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((self.data_dir.clone(), Login::Superuser(Some(password))));
+    }
+
     pub fn has_socket(&self) -> bool {
         !self.socket_dir.as_os_str().is_empty()
     }

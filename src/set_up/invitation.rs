@@ -2,6 +2,7 @@
 //! only its owner may read it.
 
 use super::access::Access;
+use super::migration::FormerCluster;
 use super::role;
 use pgfo_events::MemberList;
 use pgfo_system::text::decode;
@@ -10,9 +11,9 @@ use serde_json::Value;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// The version of the file format. A reader rejects a newer version with an error. Version 2 splits long strings, and version 3
-/// is for a cluster with `[access]`.
-const VERSION: u32 = 3;
+/// The version of the file format. A reader rejects a newer version with an error. Version 2 splits long strings, version 3
+/// is for a cluster with `[access]`, and version 4 is for a migration.
+const VERSION: u32 = 4;
 /// A terminal cuts a pasted line after 1,023 bytes on some systems, and mail allows 998. A string that needs more bytes than
 /// this is written as an object with the key [`PARTS`].
 const STRING_BYTES_MAX: usize = 900;
@@ -49,6 +50,12 @@ pub struct Invitation {
     /// Whether the new member is a witness with a WAL store.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keep_wal: bool,
+    /// The cluster of another failover manager to which the new member belongs now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former: Option<FormerCluster>,
+    /// Whether the new member only runs a shadow beside that manager.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_shadow: bool,
     #[serde(flatten)]
     pub access: Access,
 }
@@ -71,7 +78,7 @@ impl Invitation {
     ) -> Self {
         let expires = SystemTime::now() + valid_for;
         Self {
-            pgfo_invitation: if access.is_restricted { VERSION } else { 2 },
+            pgfo_invitation: if access.is_restricted { 3 } else { 2 },
             about: format!(
                 "This invitation is only for the host of {member}: copy it there, and run `pgfo join FILE`. It \
                  contains a private key."
@@ -87,8 +94,16 @@ impl Invitation {
             clients: String::new(),
             keep_wal: false,
             local_password: None,
+            former: None,
+            is_shadow: false,
             access,
         }
+    }
+
+    /// Returns the invitation for a member of another manager's cluster, which no earlier release may accept.
+    #[must_use]
+    pub fn migrating(self, former: FormerCluster, is_shadow: bool) -> Self {
+        Self { pgfo_invitation: VERSION, former: Some(former), is_shadow, ..self }
     }
 
     /// Returns the database role of the new member.
@@ -233,9 +248,13 @@ mod tests {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/invitations");
         for version in 1..=VERSION {
             let read = Invitation::read(&dir.join(format!("format-{version}.invite"))).unwrap();
-            assert_eq!((read.pgfo_invitation, read.cluster.as_str()), (version, "main"));
+            assert_eq!(
+                (read.pgfo_invitation, read.cluster.as_str()),
+                (version, if version < 4 { "main" } else { "shop" })
+            );
+            assert_eq!(read.former.as_ref().map(|it| it.slots.len()), (version == 4).then_some(3));
             assert_eq!(read.access == Access::default(), version < 3);
-            assert_eq!(read.role(), if version < 3 { "pgfo" } else { "pgfo_w_witness1" });
+            assert_eq!(read.role(), if version == 3 { "pgfo_w_witness1" } else { "pgfo" });
             assert!(read.ca.starts_with("-----BEGIN CERTIFICATE-----\n") && read.password == "PASSWORD");
         }
     }
@@ -267,7 +286,7 @@ mod tests {
             (half, "not a complete invitation"),
             ("{}", "is not an invitation"),
             ("", "is empty"),
-            ("{\"pgfo_invitation\": 4}", "newer release"),
+            ("{\"pgfo_invitation\": 5}", "newer release"),
             ("{\"pgfo_invitation\": 1}", "missing field"),
         ];
         for (saved, says) in cases {

@@ -3,13 +3,17 @@
 //! decisions.
 
 pub mod access;
+pub mod boot;
 pub mod conf_file;
 pub mod files;
 pub mod instance;
 pub mod invitation;
 pub mod layout;
 mod login;
+pub mod manager_files;
+pub mod managers;
 pub mod marked;
+pub mod migration;
 pub mod network;
 pub mod no_archive;
 pub mod own_settings;
@@ -20,3 +24,4 @@ pub mod sources;
 pub mod starters;
 pub mod systemd;
 pub mod transfer;
+pub mod witness;

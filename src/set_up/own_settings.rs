@@ -41,6 +41,12 @@ pub fn add(file: &Path, new: &[String]) -> anyhow::Result<()> {
     })
 }
 
+/// Deletes the lines of a file that set one of these settings.
+pub fn delete(file: &Path, names: &[&str]) -> anyhow::Result<()> {
+    let is_kept = |line: &&[u8]| name_of(line).is_none_or(|name| !names.contains(&&*name));
+    files::change(file, |text| conf_file::lines(text).filter(is_kept).collect::<Vec<_>>().concat())
+}
+
 /// Removes the settings for which `keeps` does not hold, and restores the operator's lines for them.
 pub fn remove(file: &Path, keeps: impl Fn(&str) -> bool) -> anyhow::Result<()> {
     let is_kept = |line: &[u8]| name_of(line).is_some_and(|name| keeps(&name));

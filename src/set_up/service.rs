@@ -8,11 +8,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 const PROPERTIES: &str = "--property=Id,LoadState,UnitFileState,Transient,Type,MainPID,NeedDaemonReload,FragmentPath,\
-                          DropInPaths,Environment,ExecCondition,ExecStartPre,ExecStart";
+                          DropInPaths,Environment,ExecCondition,ExecStartPre,ExecStart,WantedBy,RequiredBy";
 /// The name of pgfo's drop-in in a unit's directory.
 pub const DROP_IN_NAME: &str = "pgfo.conf";
 /// Programs that run their last arguments as a command and pass on its exit status.
-const WRAPPERS: [&str; 7] = ["runuser", "su", "sudo", "setpriv", "env", "sh", "bash"];
+pub(super) const WRAPPERS: [&str; 7] = ["runuser", "su", "sudo", "setpriv", "env", "sh", "bash"];
 
 /// One service.
 #[derive(Clone, Debug)]
@@ -69,7 +69,7 @@ pub fn show(names: &[String]) -> anyhow::Result<Vec<Service>> {
         return Ok(Vec::new());
     }
     let arguments: Vec<&str> =
-        ["show", PROPERTIES, "--"].into_iter().chain(names.iter().map(String::as_str)).collect();
+        ["show", "--all", PROPERTIES, "--"].into_iter().chain(names.iter().map(String::as_str)).collect();
     Ok(parse(&systemd::run(&arguments)?))
 }
 

@@ -7,7 +7,7 @@ use super::marked::{self, BlockPosition};
 use super::{conf_file, files, own_settings};
 use anyhow::{Context as _, bail};
 use pgfo_events::StartCheck;
-use pgfo_postgres::check_start;
+use pgfo_postgres::{check_start, starts_without_settings};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -105,7 +105,7 @@ pub fn inspect(instance: &Instance) -> anyhow::Result<Server> {
             settings.insert(name, Setting { value, restart: restart == "t", fixed_by });
         }
     }
-    Ok(Server {
+    let server = Server {
         major: major.parse().context("could not parse the PostgreSQL version")?,
         in_recovery: in_recovery == "t",
         system_id,
@@ -114,7 +114,20 @@ pub fn inspect(instance: &Instance) -> anyhow::Result<Server> {
         superuser,
         made: made.parse().context("could not count the databases and tables")?,
         settings,
-    })
+    };
+    Ok(if starts_without_settings(&instance.data_dir) { server.without_command_line() } else { server })
+}
+
+impl Server {
+    /// Returns the server as it is once its settings have moved from the command line to the files.
+    #[must_use]
+    pub fn without_command_line(mut self) -> Self {
+        self.settings
+            .values_mut()
+            .filter(|it| it.fixed_by == "its command line")
+            .for_each(|it| it.fixed_by.clear());
+        self
+    }
 }
 
 /// Returns the settings that must change.

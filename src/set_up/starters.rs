@@ -15,7 +15,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// On Debian, this directory has one subdirectory `VERSION/CLUSTER` for each instance of `postgresql@.service`.
-const DEBIAN_CLUSTERS: &str = "/etc/postgresql";
+pub const DEBIAN_CLUSTERS: &str = "/etc/postgresql";
+/// The directory of the administrator's units.
+pub const UNITS: &str = "/etc/systemd/system";
+/// The name of the unit that pgfo writes for an instance without one.
+pub const OWN_UNIT: &str = "postgresql-pgfo";
 /// A service's main process may run the postmaster through this many wrappers, such as `su` and a shell.
 const WRAPPERS_MAX: usize = 2;
 
@@ -87,23 +91,26 @@ pub fn candidates(more: &[String]) -> anyhow::Result<Vec<Service>> {
     ])?;
     let installed = listed.lines().filter_map(|line| line.split_whitespace().next());
     let installed = installed.filter(|name| name.ends_with(".service") && !name.ends_with("@.service"));
-    let names = installed.chain(["*.service"]).map(str::to_owned).chain(debian_instances());
+    let names = installed.chain(["*.service"]).map(str::to_owned).chain(template_instances());
     service::show(&names.chain(more.iter().cloned()).collect::<Vec<_>>())
 }
 
-/// Returns the names of Debian's instance units. systemd does not list a template instance that is neither enabled nor running.
-fn debian_instances() -> Vec<String> {
+/// Returns the instances of Debian's and of pgfo's unit. systemd does not list a template instance that is neither enabled nor running.
+fn template_instances() -> Vec<String> {
     let names = |dir: &Path| -> Vec<String> {
         // Other distributions have no such directory.
         let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-        let is_plain = |name: &String| name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+        let is_plain = |name: &String| name.chars().all(|c| c.is_ascii_alphanumeric() || "._-@".contains(c));
         entries.filter_map(|entry| entry.file_name().into_string().ok()).filter(is_plain).collect()
     };
     let of_version = |version: String| {
         let clusters = names(&Path::new(DEBIAN_CLUSTERS).join(&version));
         clusters.into_iter().map(move |cluster| format!("postgresql@{version}-{cluster}.service"))
     };
-    names(Path::new(DEBIAN_CLUSTERS)).into_iter().flat_map(of_version).collect()
+    let own =
+        names(Path::new(UNITS)).into_iter().filter(|name| name.starts_with(OWN_UNIT) && !name.contains("@."));
+    let own = own.filter_map(|name| Some(name.strip_suffix(".d")?.to_owned()));
+    names(Path::new(DEBIAN_CLUSTERS)).into_iter().flat_map(of_version).chain(own).collect()
 }
 
 impl Cluster {

@@ -30,3 +30,12 @@ pub fn run(arguments: &[&str]) -> anyhow::Result<String> {
     ensure!(output.status.success(), "{}: {}: {}", said(), output.status, text(&output.stderr));
     Ok(text(&output.stdout))
 }
+
+/// Returns one property of a unit.
+pub fn property(unit: &str, name: &str) -> anyhow::Result<String> {
+    run(&["show", "--value", "-p", name, "--", unit])
+}
+
+pub fn is_active(unit: &str) -> bool {
+    run(&["is-active", "--", unit]).is_ok()
+}

@@ -144,3 +144,29 @@ fn a_lost_slot_and_a_changed_collation_are_faults_until_they_are_repaired() {
     }
     finish(&cluster);
 }
+
+#[test]
+fn a_permanent_physical_slot_keeps_its_position_through_a_failover() {
+    let cluster =
+        healthy(support::quick_cluster().data(2).witness(1).toml("[failover]\npermanent_slots = ['backup']"));
+    let (old, new) = (cluster.node("node1"), cluster.node("node2"));
+    let position = |node: &Node| {
+        node.query_one("SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = 'backup'")
+            .map_err(|why| why.to_string())
+    };
+    cluster.wait_until("the slot", within(30), || position(old)).unwrap();
+    old.query(
+        "CREATE TABLE read (); SELECT pg_replication_slot_advance('backup', pg_current_wal_flush_lsn())",
+    )
+    .unwrap();
+    old.query("CREATE TABLE unread ()").unwrap();
+    let consumed = position(old).unwrap();
+    cluster
+        .wait_until("its copy", within(30), || {
+            position(new).and_then(|at| if at == consumed { Ok(()) } else { Err(at) })
+        })
+        .unwrap();
+    support::signal(support::postmaster_pid(old), rustix::process::Signal::KILL);
+    cluster.wait_primary(Some("node1"), within(20)).unwrap();
+    assert_eq!(position(new), Ok(consumed));
+}

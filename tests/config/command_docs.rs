@@ -89,9 +89,11 @@ fn section(command: &[&str]) -> String {
     for paragraph in about.split("\n\n") {
         page += &format!("\n{}\n", sentence(paragraph));
     }
-    // The introduction describes `--help`, and `--config` where it has its usual default. Only development builds show `--plant`.
+    // The introduction describes `--help`, `--cluster`, and `--config` where it has its usual default. Only development builds show `--plant`.
     rows.retain(|(name, meaning)| {
-        !["-h, --help", "--plant <NAME>"].contains(name) && !meaning.ends_with("`/etc/pgfo/pgfo.toml`.")
+        !["-h, --help", "--plant <NAME>"].contains(name)
+            && !meaning.ends_with("instead of a configuration file.")
+            && !meaning.ends_with("`/etc/pgfo/pgfo.toml`.")
     });
     if !rows.is_empty() {
         page += "\n| Argument | Meaning |\n| --- | --- |\n";

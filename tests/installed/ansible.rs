@@ -395,3 +395,21 @@ pgfo_pgbouncer_users: ['\"app\" \"app\"', '\"other\" \"{SECRET}\"']"
     assert!(!status(&hosts, "members[].name").contains("node3"));
     assert_nothing_lost(&hosts);
 }
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn a_playbook_migrates_an_inventory_from_patroni() {
+    let (ansible, mut cluster) =
+        (Ansible::install(), crate::migration::former::Former::patroni("plain", &[]));
+    let hosts = [3, 1, 2].map(|number| format!("node{number}: {{ansible_host: 10.0.0.{number}}}")).join(", ");
+    ansible.write(
+        "inventory.yml",
+        &format!("pgfo_data: {{vars: {{pgfo_migrate_from: /etc/patroni.yml}}, hosts: {{{hosts}}}}}"),
+    );
+    assert!(ansible.play(&mut cluster.hosts, "migrate", &["-e", "pgfo_init_options=--shadow"]));
+    assert!(ansible.play(&mut cluster.hosts, "migrate", &["--check"]));
+    cluster.await_patroni("node1", true);
+    assert!(ansible.play(&mut cluster.hosts, "migrate", &[]));
+    assert!(!ansible.play(&mut cluster.hosts, "migrate", &[]));
+    cluster.assert_nothing_lost("node1");
+}

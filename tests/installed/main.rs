@@ -10,6 +10,7 @@ mod hosts;
 mod joining;
 mod least_privilege;
 mod major_upgrade;
+mod migration;
 mod observed;
 #[path = "../shared/once.rs"]
 mod once;
@@ -24,3 +25,4 @@ mod support;
 mod units;
 mod vip;
 mod webhook;
+mod witnesses;

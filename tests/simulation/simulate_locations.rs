@@ -75,8 +75,12 @@ fn the_forecast_for_the_loss_of_each_location_comes_true() {
                 mode.standbys == 0 || it.commits.acknowledged_at > SimNanos::from_millis(END_MS - 2_000)
             });
             for member in whole.ids() {
-                let forecast =
-                    before.node(member).view().unwrap().loss_of_location(location, |_| true, |_| true, |_| true);
+                let forecast = before.node(member).view().unwrap().loss_of_location(
+                    location,
+                    |_| true,
+                    |_| true,
+                    |_| true,
+                );
                 let is_true = match forecast {
                     LocationLoss::Harmless => commits && writer == Some(A),
                     LocationLoss::Failover(_) => commits && writer != Some(A),

@@ -9,6 +9,7 @@ use pgfo_api::assessment::Level;
 use pgfo_api::check::{CHECK_DIRECTORY, CHECK_SOCKET};
 use pgfo_config::{read_duration, read_size};
 use pgfo_host::exit::Exit;
+use pgfo_set_up::witness::WitnessInstance;
 use socket::Failure;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -31,7 +32,7 @@ pub struct CheckArgs {
     #[arg(long, short, value_name = "DURATION", default_value = "10", value_parser = read_timeout)]
     timeout: Duration,
     /// Name of the cluster, if this host runs several.
-    #[arg(long, value_name = "NAME", group = "daemon", value_parser = read_cluster)]
+    #[arg(long, value_name = "NAME", group = "daemon", value_parser = crate::select::read_cluster)]
     cluster: Option<String>,
     /// Path of the daemon's check socket, if it is not in /run/pgfo-check.
     #[arg(long, value_name = "PATH", group = "daemon")]
@@ -90,7 +91,11 @@ fn finish(level: Level, text: &str) -> Exit {
 fn socket_path(args: &CheckArgs) -> Result<PathBuf, Failure> {
     match (&args.socket, &args.cluster, &args.config.clone().or_else(super::config_of_environment)) {
         (Some(socket), ..) => Ok(socket.clone()),
-        (_, Some(cluster), _) => Ok(Path::new(CHECK_DIRECTORY).join(format!("{cluster}.sock"))),
+        (_, Some(cluster), _) => {
+            let directory =
+                WitnessInstance::find(cluster).map_or_else(|| CHECK_DIRECTORY.into(), |it| it.runtime());
+            Ok(directory.join(format!("{cluster}.sock")))
+        }
         (.., Some(file)) => load(file)
             .map(|config| config.node.run_directory.join(CHECK_SOCKET))
             .map_err(|why| Failure::unknown(format!("{why:#}; other users omit --config, or pass --socket"))),
@@ -111,10 +116,4 @@ fn read_timeout(text: &str) -> Result<Duration, String> {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let length = read_duration(&if is_number { format!("{text}s") } else { text.to_owned() })?;
     Ok(Duration::from_nanos(length.0))
-}
-
-fn read_cluster(text: &str) -> Result<String, String> {
-    pgfo_config::is_name(text)
-        .then(|| text.to_owned())
-        .ok_or_else(|| "this is not the name of a cluster".to_owned())
 }

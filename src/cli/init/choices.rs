@@ -83,8 +83,8 @@ impl Choices {
     }
 
     /// Returns the lines of the plan. `asks` says whether the question for the mode is still to come.
-    pub(super) fn planned(&self, asks: bool) -> impl Iterator<Item = String> {
-        let mode = match self.replication().unwrap_or_default() {
+    pub(super) fn planned(&self, replication: Replication, asks: bool) -> impl Iterator<Item = String> {
+        let mode = match replication {
             _ if asks => "Ask whether commits wait for a standby (replication.mode).".to_owned(),
             it if it.is_quorum() => {
                 format!("Use the replication mode {it}, in which pgfo manages synchronous_standby_names.")

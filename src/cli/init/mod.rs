@@ -9,6 +9,7 @@ use super::home::Home;
 use super::host::{self, Beside, config_text, own_address};
 use super::http_option::{self, HttpOption};
 use super::member::{self, with_port};
+use super::migration::{Former, shadow};
 use super::overrides::set;
 use super::pipe::say;
 use super::plan::Plan;
@@ -16,10 +17,11 @@ use super::report::{Key, Report};
 use super::{cert, load, vip};
 use anyhow::Context as _;
 use choices::Choices;
-use pgfo_config::{Http, Overrides, PeerAddress, TomlText, VipAddress, copy_members, is_name, is_network};
+use pgfo_config::{Http, PeerAddress, TomlText, VipAddress, copy_members, is_name, is_network};
 use pgfo_events::ListedMember;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::unit::Units;
+use pgfo_operations::dialog;
 use pgfo_postgres::rejoin::free_bytes;
 use pgfo_postgres::{MAJOR_MIN, MAJOR_TESTED};
 use pgfo_set_up::access::Access;
@@ -27,7 +29,8 @@ use pgfo_set_up::files::{self, AUTHORITY, CONFIG, Owner, PASSWORDS, TLS_DIR, USE
 use pgfo_set_up::instance::{self, Instance};
 use pgfo_set_up::network::{self, Reach};
 use pgfo_set_up::settings::{self, Changes, Server, SetupOptions};
-use pgfo_set_up::{role, systemd};
+use pgfo_set_up::witness::WitnessInstance;
+use pgfo_set_up::{boot, role, systemd};
 use pgfo_system::finding::Check;
 use roles::Roles;
 use std::path::{Path, PathBuf};
@@ -46,11 +49,24 @@ pub(super) use pgfo_operations::certificates::CERTIFICATE_DAYS;
          command again."
 )]
 pub struct InitArgs {
-    /// Name of the new cluster.
-    #[arg(long, value_name = "NAME", default_value = "main")]
-    cluster: String,
+    /// Name of the new cluster. The default is `main`, or Patroni's scope. With --undo, it selects one of several witnesses on this host.
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Migrates a running cluster without a restart, and writes an invitation for each other member. FILE is the primary's configuration
+    /// of Patroni or repmgr, or the pgfo.toml of a cluster that was imported or set up by hand.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["undo", "address", "name", "data_directory", "location"])]
+    from: Option<PathBuf>,
+    /// With --from: only runs pgfo in shadow mode beside that manager.
+    #[arg(long, requires = "from", conflicts_with_all = ["vip", "http", "replication", "networks", "timing"])]
+    shadow: bool,
+    /// With --from: directory for the invitations.
+    #[arg(long, value_name = "DIR", default_value = ".", requires = "from")]
+    invitations: PathBuf,
+    /// With --from: port on which the daemons listen.
+    #[arg(long, value_name = "PORT", default_value_t = member::PORT, requires = "from")]
+    port: u16,
     /// Address at which other hosts reach this host.
-    #[arg(long, value_name = "HOST[:PORT]", required_unless_present = "undo")]
+    #[arg(long, value_name = "HOST[:PORT]", required_unless_present_any = ["undo", "from"])]
     address: Option<String>,
     /// Name of this member. The default is the host name.
     #[arg(long, value_name = "NAME")]
@@ -89,6 +105,12 @@ pub struct InitArgs {
     json: bool,
 }
 
+impl InitArgs {
+    const fn answers(&self) -> dialog::Consent {
+        dialog::Consent { dry_run: self.dry_run, yes: self.yes }
+    }
+}
+
 /// The state found on this host, from which the plan is derived.
 struct HostState {
     cluster: String,
@@ -108,6 +130,9 @@ struct HostState {
     units: Units,
     /// The units that start PostgreSQL without `pgfo guard`.
     unguarded: Vec<String>,
+    /// PostgreSQL's unit, if it would not start at boot.
+    to_enable: Option<String>,
+    former: Option<Former>,
 }
 
 /// Runs the command.
@@ -115,7 +140,7 @@ pub fn run(args: &InitArgs) -> anyhow::Result<Exit> {
     let mut report = Report::interactive(args.json, args.dry_run, Key::ALL);
     report.set("restart", false);
     let done = host::only_root("pgfo init").and_then(|()| match args.undo {
-        true => super::leave::undo(args.force, (args.dry_run, args.yes), &mut report),
+        true => super::leave::undo(args.cluster.as_deref(), args.force, args.answers(), &mut report),
         false => init(args, &mut report),
     });
     report.finish(done.map(|()| Exit::Ok))
@@ -123,7 +148,17 @@ pub fn run(args: &InitArgs) -> anyhow::Result<Exit> {
 
 fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
     host::only_with_pidfds()?;
-    let found = inspect(args)?;
+    host::only_with_systemd()?;
+    let former = args
+        .from
+        .as_deref()
+        .map(|file| Former::of_primary(file, args.cluster.as_deref(), args.port))
+        .transpose()?;
+    former.iter().for_each(|former| report.set("members", former.names()));
+    if let Some(former) = former.as_ref().filter(|_| args.shadow) {
+        return shadow::init(former, &args.invitations, args.answers(), report);
+    }
+    let mut found = inspect(args, former)?;
     if found.server.major > MAJOR_TESTED {
         say(&format!(
             "warning: this release of pgfo was not tested with PostgreSQL {}; try a failover and a rejoin before you rely on it",
@@ -132,22 +167,32 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
     }
     // After a failover, the settings of this member are the concern of the running cluster.
     let mut plan = if found.server.in_recovery { Plan::default() } else { found.plan() };
+    if let Some(former) = &found.former {
+        former.check(found.vip.is_some(), args.dry_run, report)?;
+        former.plan_cluster(&mut plan, &args.invitations, report)?;
+    }
     if plan.changes.is_empty() {
         say(&format!("{} is already set up: nothing to do", found.member.name));
         return Ok(());
     }
-    let accepts = args.consent.accept_changes.or((args.yes || found.has_config).then_some(false));
-    let asks_http = !(args.http.is_given() || args.yes || found.has_config);
-    let asks_mode = !(args.choices.replication().is_some() || args.yes || found.has_config);
+    let imported = found.former.as_ref().map(|former| &former.imported);
+    let accepts = args.consent.accept_changes.or(found.former.as_ref().and_then(Former::accepts_changes));
+    let accepts = accepts.or((args.yes || found.has_config).then_some(false));
+    let asks = !(args.yes || found.has_config || imported.is_some());
+    let (asks_http, asks_mode) =
+        (asks && !args.http.is_given(), asks && args.choices.replication().is_none());
+    let replication = args.choices.replication().or(imported.map(|it| it.replication)).unwrap_or_default();
     let mut http = None;
     if !found.has_config {
-        http = args.http.settings(&found.member.name, &found.address, None)?;
+        http = args
+            .http
+            .or_imported(imported, || args.http.settings(&found.member.name, &found.address, None))?;
         plan.add(consent::planned(accepts), Vec::new());
         plan.add(
             if asks_http { http_option::TO_ASK.to_owned() } else { http_option::planned(http.as_ref()) },
             Vec::new(),
         );
-        args.choices.planned(asks_mode).for_each(|line| plan.add(line, Vec::new()));
+        args.choices.planned(replication, asks_mode).for_each(|line| plan.add(line, Vec::new()));
         if args.choices.replication().is_some_and(|it| it.is_quorum()) {
             choices::cautions(&found.instance)?.into_iter().for_each(|line| plan.add(line, Vec::new()));
         }
@@ -161,8 +206,11 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
     }
     let replication = match asks_mode {
         true => choices::ask(&found.member.name, &choices::cautions(&found.instance)?)?,
-        false => args.choices.replication().unwrap_or_default(),
+        false => replication,
     };
+    if let Some(former) = &found.former {
+        former.begin()?;
+    }
     found.apply(accepts, http.as_ref(), &choices::sections(replication, args.choices.timing))?;
     let config = load(Path::new(CONFIG))?;
     let me = &found.member.name;
@@ -172,6 +220,10 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
             Err(report.complaints.first().cloned().unwrap_or_else(|| format!("{me} is not the primary yet")))
         }
     })?;
+    if let Some(former) = &mut found.former {
+        former.replace_manager(&config, &found.changes)?;
+        return former.invite_all(&config, &args.invitations, report);
+    }
     if let Some(networks) = &found.new_networks {
         set::change(
             &config,
@@ -209,12 +261,20 @@ pub(super) fn check_networks(networks: &[String]) -> Result<(), Refusal> {
     }
 }
 
-fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
-    host::only_with_systemd()?;
+fn inspect(args: &InitArgs, former: Option<Former>) -> Result<HostState, Refusal> {
+    let imported = former.as_ref().map(|former| &former.imported);
+    let listed = imported.map(|it| it.this_member().listed());
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let name = args.name.as_ref().or(listed.as_ref().map(|it| &it.name));
     let name =
-        args.name.clone().unwrap_or_else(|| host_name.split('.').next().unwrap_or_default().to_owned());
-    for (what, name, option) in [("member", &name, "--name"), ("cluster", &args.cluster, "--cluster")] {
+        name.map_or_else(|| host_name.split('.').next().unwrap_or_default(), String::as_str).to_owned();
+    let cluster = args
+        .cluster
+        .as_ref()
+        .or(imported.map(|it| &it.cluster.name))
+        .map_or("main", String::as_str)
+        .to_owned();
+    for (what, name, option) in [("member", &name, "--name"), ("cluster", &cluster, "--cluster")] {
         if !is_name(name) {
             let allowed = "letters, digits, \"-\", \"_\" and \".\"";
             return Err(format!(
@@ -224,18 +284,23 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
         }
     }
     check_networks(&args.networks)?;
-    let address = own_address(&with_port(args.address.as_deref().unwrap_or_default()))?;
-    let before = host::configured()?;
+    let address = own_address(&with_port(
+        args.address.as_ref().or(listed.as_ref().map(|it| &it.address)).map_or("", |it| it),
+    ))?;
+    let replaces_daemon = former.as_ref().is_some_and(Former::replaces_daemon);
+    let before = if replaces_daemon { None } else { host::configured_in(&Home::packaged())? };
+    if WitnessInstance::find(&cluster).is_some() {
+        return Err(Refusal::refused(format!(
+            "this host is a witness of a cluster named {cluster}: choose another name with --cluster"
+        )));
+    }
     args.consent.require_same(before.as_ref())?;
     args.http.require_same(before.as_ref())?;
     args.choices.check(&name, before.as_ref())?;
     if let Some(before) = &before
-        && (before.cluster.name != args.cluster || before.node.name != name)
+        && (before.cluster.name != cluster || before.node.name != name)
     {
-        let (member, cluster) = (&before.node.name, &before.cluster.name);
-        return Err(Refusal::refused(format!(
-            "this host is already member {member} of cluster {cluster}: run `pgfo init --undo` first"
-        )));
+        return Err(host::occupied(before));
     }
     if let Some(before) = before.as_ref().filter(|before| before.this_member().address != address) {
         let now = &before.this_member().address;
@@ -243,14 +308,15 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
         return Err(Refusal::refused(format!("{name} is set up with the address {now}: {remedy}")));
     }
     args.vip.map_or(Ok(()), |address| vip::require_usable(address, before.as_ref()))?;
-    let configured = before.as_ref().and_then(|before| before.postgres.as_ref());
+    let configured = before.as_ref().or(imported).and_then(|before| before.postgres.as_ref());
     let data_dir = args.data_directory.as_ref().or(configured.map(|postgres| &postgres.data_directory));
     let instance = instance::chosen(&instance::running()?, data_dir.map(PathBuf::as_path))?;
     let instance = instance.ok_or_else(|| match data_dir {
         Some(dir) => format!("PostgreSQL is not running in {}: start it first", dir.display()),
         None => "PostgreSQL is not running on this host: start it first".to_owned(),
     })?;
-    let is_taken = before.is_none() && network::listen(&address).is_err();
+    host::require_no_other_manager(&instance.data_dir, former.as_ref().map(Former::manager))?;
+    let is_taken = before.is_none() && !replaces_daemon && network::listen(&address).is_err();
     if is_taken || address.port() == instance.port {
         let why = format!("port {} is already in use on this host", address.port());
         return Err(Refusal::refused(format!("{why}: pgfo needs its own port, separate from PostgreSQL's")));
@@ -263,9 +329,11 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
         return Err(Refusal::refused(format!("{why}: set up pgfo manually, with your own units")));
     }
     let units = Units::packaged(&instance.data_dir, &instance.bin_dir);
-    units.require_owner()?;
-    let server = settings::inspect(&instance)?;
-    let runs = systemd::run(&["is-active", "pgfo.service"]).is_ok();
+    let (server, to_enable) = match former {
+        Some(_) => (settings::inspect(&instance)?.without_command_line(), None),
+        None => (units.require_owner().and_then(|_| Ok(settings::inspect(&instance)?))?, units.to_enable()?),
+    };
+    let runs = !replaces_daemon && systemd::is_active("pgfo.service");
     if server.in_recovery && !(before.is_some() && runs) {
         let why = format!("the PostgreSQL instance in {} is a standby", instance.data_dir.display());
         return Err(Refusal::refused(format!(
@@ -314,20 +382,22 @@ fn inspect(args: &InitArgs) -> Result<HostState, Refusal> {
     let member = member::newcomer(&name, &address, Some(conninfo));
     let member = ListedMember {
         votes: true,
-        location: args.choices.location.clone().unwrap_or(member.location),
+        location: args.choices.location.clone().or(listed.map(|it| it.location)).unwrap_or(member.location),
         ..member
     };
-    if before.is_none() {
+    if before.is_none() && !replaces_daemon {
         test_own_ports(&member, &address)?;
     }
     Ok(HostState {
-        cluster: args.cluster.clone(),
         roles: Roles::inspect(&Home::packaged(), &instance, server.major, &access)?,
         new_networks,
         access,
         vip: args.vip,
         // The operator may keep the authority of a running cluster elsewhere.
-        has_authority: has_authority(&args.cluster)? || before.is_some(),
+        has_authority: has_authority(&cluster)? || before.is_some(),
+        cluster,
+        to_enable,
+        former,
         has_config: before.is_some(),
         runs,
         unguarded: units.unguarded()?,
@@ -374,8 +444,10 @@ fn has_authority(cluster: &str) -> Result<bool, Refusal> {
 
 impl HostState {
     fn plan(&self) -> Plan {
-        let mut plan = Plan { restart: self.changes.needs_restart(), ..Plan::default() };
+        let mut plan =
+            Plan { restart: self.changes.needs_restart() && self.former.is_none(), ..Plan::default() };
         let Self { changes, member, instance, .. } = self;
+        plan.changes.extend(self.former.iter().flat_map(|former| former.plan(changes)));
         if !changes.settings.is_empty() {
             plan.add(format!("Add these settings to {}:", changes.config_file.display()), changes.lines());
         }
@@ -424,6 +496,9 @@ impl HostState {
         if plan.restart {
             plan.add(format!("Restart PostgreSQL to apply the settings ({unit})."), Vec::new());
         }
+        if let Some(unit) = &self.to_enable {
+            plan.add(format!("Start PostgreSQL at boot ({unit})."), Vec::new());
+        }
         if !self.unguarded.is_empty() {
             plan.add(
                 "Install a drop-in that runs `pgfo guard` before each start of PostgreSQL, for:",
@@ -456,8 +531,12 @@ impl HostState {
         if !self.has_config {
             // This is a new cluster, regardless of any cluster that the data belonged to before.
             copy_members(&instance.data_dir, None).context("could not remove a former member list")?;
-            let log = Path::new(files::STATE_DIR).join(&self.cluster);
-            Overrides::default().store(&log).context("could not remove former overrides")?;
+            host::store_state(
+                &home,
+                &self.cluster,
+                &self.former.as_ref().map(Former::overrides).unwrap_or_default(),
+                None,
+            )?;
             let signed = cert::signed(&member.name, Path::new(AUTHORITY), &[], CERTIFICATE_DAYS)?;
             let ca = pgfo_system::limited::read_to_string(Path::new(AUTHORITY).join("ca.crt"))
                 .context("could not read the CA certificate")?;
@@ -484,13 +563,19 @@ impl HostState {
                 http,
                 std::slice::from_ref(member),
             );
-            files::write(Path::new(CONFIG), &(text + sections), 0o644, Owner::ROOT)?;
+            let text = text + sections;
+            let text = self
+                .former
+                .as_ref()
+                .map_or(Ok(text.clone()), |former| former.with_settings(&text, |_| true))?;
+            host::write_config(&home, &text, self.former.is_some())?;
         }
-        renew(instance, changes, self.runs)?;
+        renew(instance, changes, self.runs || self.former.is_some())?;
+        self.to_enable.iter().try_for_each(|unit| boot::enable(unit))?;
         // This comes after the restart, because `pgfo guard` would make PostgreSQL start read-only while no daemon runs.
         self.units.install_or_refuse()?;
         if !self.runs {
-            host::start_pgfo()?;
+            host::start_pgfo(&home)?;
         }
         Ok(())
     }
@@ -514,7 +599,9 @@ pub(super) fn renew(instance: &Instance, changes: &Changes, runs: bool) -> Resul
         (_, false) => instance.ask("SELECT pg_reload_conf()").map(drop)?,
         (_, true) if runs => {
             instance.ask("SELECT pg_reload_conf()")?;
-            say("some settings require a restart of PostgreSQL: run `pgfo restart`");
+            say(
+                "some settings require a restart of PostgreSQL: run `pgfo restart --all` once all members have joined",
+            );
         }
         (Some(unit), true) => {
             if let Err(why) = systemd::run(&["restart", unit]) {

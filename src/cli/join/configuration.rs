@@ -3,16 +3,17 @@
 use super::place::{Data, LocalInstallation};
 use crate::consent::Consent;
 use crate::home::Home;
+use crate::migration::Former;
 use crate::pipe::say;
 use crate::report::{Change, Report};
-use crate::{difference, keys};
+use crate::{difference, host, keys};
 use anyhow::Context as _;
-use pgfo_config::{Config, Http, Sharing};
+use pgfo_config::{Config, Http, Key, Scope, Sharing};
 use pgfo_host::exit::Refusal;
 use pgfo_postgres::Postmaster;
 use pgfo_postgres::format::auth_file::AuthFile;
 use pgfo_set_up::access::Access;
-use pgfo_set_up::files::{self, CONFIG, Owner, USER};
+use pgfo_set_up::files::{CONFIG, Owner, USER};
 use pgfo_set_up::invitation::Invitation;
 use pgfo_set_up::marked::{self, BlockPosition};
 use pgfo_set_up::sources::Source;
@@ -167,18 +168,29 @@ impl PrimaryConfiguration {
         Some((&self.snapshot.member, sections::http(self.snapshot.sections.as_deref()?)?))
     }
 
+    pub(super) fn has_vip(&self) -> bool {
+        self.snapshot.sections.as_deref().is_some_and(|text| sections::has(text, "vip"))
+    }
+
     /// Returns whether this member accepts configuration changes: as the primary does, unless the operator says otherwise.
     pub(super) fn is_accepted(&self, consent: &Consent) -> bool {
         consent.accept_changes.unwrap_or(self.sharing.accept_changes)
     }
 
     /// Writes `pgfo.toml`, which is `own` with the primary's cluster-wide sections.
-    pub(super) fn write_config(&self, home: &Home, own: &str) -> Result<(), Refusal> {
-        let (file, owner) = (&home.config, home.administrator());
+    pub(super) fn write_config(
+        &self,
+        home: &Home,
+        own: &str,
+        former: Option<&Former>,
+    ) -> Result<(), Refusal> {
+        let file = &home.config;
         let Some(theirs) = &self.snapshot.sections else {
-            return Ok(files::write(file, own, 0o644, owner)?);
+            return Ok(host::write_config(home, own, false)?);
         };
         let (text, changed) = sections::merged(own, theirs, |key| key == "config.accept_changes")?;
+        let may_differ = |key: &Key| matches!(key.scope, Scope::Own | Scope::Copied);
+        let text = former.map_or(Ok(text.clone()), |former| former.with_settings(&text, may_differ))?;
         let (primary, name) = (&self.snapshot.member, file.display());
         Config::parse(file, &text).map_err(|errors| {
             Refusal::refused(format!(
@@ -188,8 +200,6 @@ impl PrimaryConfiguration {
         if !changed.is_empty() {
             say(&format!("copied these sections of {name} from {primary}: {}", changed.join(", ")));
         }
-        let is_secret = sections::may_hold_secret(theirs);
-        let (mode, gid) = if is_secret { (0o640, home.user()?.gid) } else { (0o644, owner.gid) };
-        Ok(files::write(file, &text, mode, Owner { gid, ..owner })?)
+        Ok(host::write_config(home, &text, former.is_some() || sections::may_hold_secret(theirs))?)
     }
 }

@@ -12,6 +12,7 @@ use super::home::Home;
 use super::host::{self, Beside, config_text, own_address};
 use super::http_option::{self, HttpOption};
 use super::init::renew;
+use super::migration::{Former, shadow};
 use super::pipe::{self, say};
 use super::report::{Key, Report};
 use super::wait::{Progress, poll};
@@ -20,7 +21,7 @@ use anyhow::Context as _;
 use configuration::PrimaryConfiguration;
 use pgfo_api::membership::Members;
 use pgfo_api::status::{State, StatusReport};
-use pgfo_config::{Config, Http, PeerAddress, keep_members, read_duration};
+use pgfo_config::{Config, Http, Member, PeerAddress, is_name, read_duration};
 use pgfo_core::Nanos;
 use pgfo_events::ListedMember;
 use pgfo_host::exit::{Exit, Refusal};
@@ -28,13 +29,13 @@ use pgfo_host::unit::Units;
 use pgfo_postgres::ConnInfo;
 use pgfo_postgres::rejoin::{free_bytes, set_aside_unused};
 use pgfo_set_up::access::Access;
-use pgfo_set_up::files::{self, CONFIG, Owner, STATE_DIR, USER};
+use pgfo_set_up::files::{self, CONFIG, Owner, USER};
 use pgfo_set_up::instance;
 use pgfo_set_up::invitation::{ADD_WAL_STORE, Invitation};
-use pgfo_set_up::settings::{self, SetupOptions};
+use pgfo_set_up::settings::{self, Changes, SetupOptions};
 use pgfo_set_up::sources::{self, Sources};
-use pgfo_set_up::{network, no_archive, systemd};
-use pgfo_system::links;
+use pgfo_set_up::witness::{self, WitnessInstance};
+use pgfo_set_up::{boot, migration, network, no_archive, systemd};
 use place::{Data, LocalInstallation, Search};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -63,6 +64,9 @@ pub struct JoinArgs {
     /// Data directory to use, if pgfo cannot determine it.
     #[arg(long, value_name = "DIR")]
     data_directory: Option<PathBuf>,
+    /// In a migration: this host's configuration of the other failover manager. The default is the file that the running manager uses.
+    #[arg(long, value_name = "FILE", conflicts_with = "data_directory")]
+    manager_config: Option<PathBuf>,
     /// Checks everything and shows what would be done, but changes nothing.
     #[arg(long)]
     dry_run: bool,
@@ -92,11 +96,22 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     if listed.conninfo.is_some() {
         host::only_with_pidfds()?;
     }
-    let configured = host::configured()?;
+    let address = own_address(&listed.address)?;
+    host::only_with_systemd()?;
+    let home = home_for(&invitation, listed)?;
+    let mut former = Former::of_invitation(&invitation, args.manager_config.as_deref(), &home)?;
+    if let Some(former) = former.as_ref().filter(|_| invitation.is_shadow) {
+        return shadow::join(former, &invitation, args.dry_run, report);
+    }
+    let configured =
+        if former.as_ref().is_some_and(Former::replaces_daemon) { None } else { host::configured_in(&home)? };
     args.consent.require_same(configured.as_ref())?;
     args.http.require_same(configured.as_ref())?;
     if let Some(config) = &configured {
-        if config.cluster.name != *cluster || config.node.name != *member {
+        if config.cluster.name != *cluster {
+            return Err(host::occupied(config));
+        }
+        if config.node.name != *member {
             let (is, of) = (&config.node.name, &config.cluster.name);
             let why =
                 format!("this invitation is for {member}, but this host is member {is} of cluster {of}");
@@ -109,6 +124,7 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
             return Err(Refusal::refused(format!("{why}: {ADD_WAL_STORE}")));
         }
         if keys::has_used(config, &invitation)
+            && former.as_ref().is_none_or(|it| it.is_complete(config))
             && member::members(config).is_ok_and(|now| now.find(member).is_some_and(|m| m.member.votes))
         {
             say(&format!("{member} has already joined {cluster}: nothing to do"));
@@ -127,10 +143,10 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
         )));
     }
     invitation.require_current()?;
-    let address = own_address(&listed.address)?;
-    host::only_with_systemd()?;
     if !args.skip_network_test {
-        paths::require_open(&invitation, &address, report)?;
+        let unit =
+            if former.is_some() && shadow::is_set_up() { shadow::UNIT.to_owned() } else { home.unit() };
+        paths::require_open(&invitation, &address, &unit, report)?;
     }
     if !args.dry_run {
         keys::redeem(&invitation)?;
@@ -140,18 +156,33 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     let primary = PrimaryConfiguration::read(primary, &invitation, configured.as_ref(), report)?;
     let http = match configured {
         Some(_) => None,
-        None => args.http.settings(member, &address, primary.http())?,
+        // The host's first member may have the primary's port.
+        None => args.http.or_imported(former.as_ref().map(|it| &it.imported), || {
+            args.http.settings(member, &address, primary.http().filter(|_| home.instance.is_none()))
+        })?,
     };
-    let place = match &listed.conninfo {
-        Some(_) => data_member(args, &invitation, listed, configured.as_ref(), (&sources, &primary), report)?,
-        None => None,
+    if let Some(former) = &former {
+        former.check(primary.has_vip(), args.dry_run, report)?;
+    }
+    let (place, changes) = match &listed.conninfo {
+        Some(_) => data_member(
+            args,
+            &invitation,
+            listed,
+            (configured.as_ref(), former.as_ref()),
+            (&sources, &primary),
+            report,
+        )?,
+        None => (None, Changes::default()),
     };
+    report.changes.extend(former.iter().flat_map(|former| former.plan(&changes)));
     if configured.is_none() {
-        report.add(format!("Write the configuration, certificate and password of {member} to /etc/pgfo."));
+        let directory = home.config.parent().unwrap_or(&home.config).display();
+        report.add(format!("Write the configuration, certificate and password of {member} to {directory}."));
         if invitation.keep_wal {
-            report.add(format!(
-                "Keep WAL in {STATE_DIR}/{cluster}/wal in quorum mode. This host then holds data."
-            ));
+            let state = home.state.display();
+            report
+                .add(format!("Keep WAL in {state}/{cluster}/wal in quorum mode. This host then holds data."));
         }
         if http.is_some() {
             report.add(http_option::planned(http.as_ref()));
@@ -171,8 +202,11 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
         return Ok(());
     }
     report.changed = true;
-    let home = Home::packaged();
     home.create()?;
+    if let Some(former) = &former {
+        former.begin()?;
+        former.write_settings(&changes)?;
+    }
     if !invitation.password.is_empty() {
         home.write_passwords(&invitation.role(), &invitation.password, invitation.local_password.as_deref())?;
     }
@@ -186,16 +220,24 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
             vip: None,
             networks: None,
         });
-        write_config(&home, &invitation, beside.as_ref(), http.as_ref(), &primary)?;
+        write_config(&home, &invitation, beside.as_ref(), http.as_ref(), &primary, former.as_ref())?;
     }
-    let mut config = load(Path::new(CONFIG))?;
-    keys::take_over(&config, &invitation)?;
+    let mut config = load(&home.config)?;
+    keys::take_over(&home, &config, &invitation)?;
     if let Some(place) = &place {
         // Install before PostgreSQL is stopped: only the running postmaster identifies a unit that starts it with a script.
         place.units().install_or_refuse()?;
-        bring_data(args, place, &config, &primary)?;
+        // A migrated standby keeps its data and its configuration.
+        if former.is_none() {
+            bring_data(args, place, &config, &primary)?;
+        }
+        place.units().to_enable()?.iter().try_for_each(|unit| boot::enable(unit))?;
     }
-    host::start_pgfo()?;
+    host::start_pgfo(&home)?;
+    if let Some(former) = &former {
+        former.replace_manager(&config, &changes)?;
+        former.follow(&config, sources.primary()?)?;
+    }
     let mut postgres_port = None;
     if let Some(place) = &place {
         systemd::run(&["start", &place.unit])?;
@@ -205,7 +247,16 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     }
     let was_here = place.is_some_and(|place| !matches!(place.data, Data::Empty(_)));
     become_member(&home, &config, Duration::from_nanos(args.timeout.0), was_here, postgres_port)?;
-    advise(&config);
+    match &mut former {
+        Some(former) => former.complete()?,
+        None => advise(&config),
+    }
+    if home.instance.is_some() {
+        say(&format!(
+            "This witness runs as {}. Pass --cluster {cluster} to the commands on this host.",
+            home.unit()
+        ));
+    }
     // The member has joined, so a test that cannot run does not fail the command.
     if !args.skip_network_test
         && let Err(failure) = paths::test_own_postgres(&config, report)
@@ -218,6 +269,41 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// Returns the place of the new member. A witness gets an instance of the template unit if the host has a member of another cluster.
+fn home_for(invitation: &Invitation, listed: &ListedMember) -> Result<Home, Refusal> {
+    let cluster = &invitation.cluster;
+    if !is_name(cluster) {
+        return Err(format!("the invitation has the invalid cluster name {cluster:?}").into());
+    }
+    let home = match Home::of(Some(cluster)) {
+        Ok(home) => home,
+        Err(_) if listed.conninfo.is_some() => return Ok(Home::packaged()),
+        Err(_) if cluster.len() > witness::NAME_MAX => {
+            let why = format!(
+                "a host can be a further witness only for a cluster whose name has at most {} characters",
+                witness::NAME_MAX
+            );
+            return Err(Refusal::refused(format!("{why}: choose another host")));
+        }
+        Err(_) => Home::of_instance(WitnessInstance::of(cluster)),
+    };
+    // A second cluster of the same name would otherwise replace the keys of the first.
+    let is_namesake = |config: &Config| {
+        let is_invited = |it: &Member| {
+            invitation.members.members.iter().any(|other| other.address == it.address.to_string())
+        };
+        config.postgres.is_none()
+            && !config.membership.members().iter().filter(|it| it.conninfo.is_some()).any(is_invited)
+    };
+    if Config::load(&home.config).is_ok_and(|(config, _)| is_namesake(&config)) {
+        return Err(Refusal::refused(format!(
+            "this host is a witness of another cluster named {cluster}, and clusters on one host need different names: choose another \
+             host, or run `pgfo init --undo --force --cluster {cluster}` if that cluster no longer exists"
+        )));
+    }
+    Ok(home)
+}
+
 /// Writes the member's own files. The configuration is written last, because the next run takes it as proof that the other
 /// files exist.
 pub(super) fn write_config(
@@ -226,54 +312,52 @@ pub(super) fn write_config(
     beside: Option<&Beside>,
     http: Option<&Http>,
     primary: &PrimaryConfiguration,
+    former: Option<&Former>,
 ) -> Result<(), Refusal> {
     let Invitation { cluster, member, members, ca, certificate, key, .. } = invitation;
     home.write_certificates(member, ca, certificate, key)?;
-    let (owner, log) = (home.user()?, home.state.join(cluster));
-    files::make_dir(&home.state, 0o700, owner)?;
-    files::make_dir(&log, 0o700, owner)?;
-    // The overrides of an earlier cluster on this host could have a higher edition.
-    let overrides = primary.overrides().store(&log).context("could not write the overrides")?;
-    let members_file = keep_members(&log, Some(members)).context("could not write the member list")?;
-    for file in overrides.into_iter().chain(members_file) {
-        let changed = links::resolve(&file, links::Purpose::Entry)
-            .and_then(|file| std::os::unix::fs::lchown(&file.held, Some(owner.uid), Some(owner.gid)));
-        changed.with_context(|| format!("could not change the owner of {}", file.display()))?;
-    }
+    host::store_state(home, cluster, primary.overrides(), Some(members))?;
     // The member's own vote counts once it has joined.
     let soon =
         members.members.iter().map(|m| ListedMember { votes: m.votes || m.name == *member, ..m.clone() });
     let text = config_text(home, cluster, member, beside, http, &soon.collect::<Vec<_>>());
     let store = "\n# In quorum mode, this witness keeps the WAL that a data member lacks.\n[wal_store]\nsize_max = \"1GB\"\n";
-    primary.write_config(home, &(text + if invitation.keep_wal { store } else { "" }))
+    primary.write_config(home, &(text + if invitation.keep_wal { store } else { "" }), former)
 }
 
 /// Finds the existing or future data directory, checks the primary's configuration, and writes pgfo's own. A dry run
-/// returns `None` if it would have to create or start an instance first.
+/// returns `None` if it would have to create or start an instance first. A migration writes the returned changes itself.
 fn data_member(
     args: &JoinArgs,
     invitation: &Invitation,
     listed: &ListedMember,
-    configured: Option<&Config>,
+    (configured, former): (Option<&Config>, Option<&Former>),
     (sources, configuration): (&Sources, &PrimaryConfiguration),
     report: &mut Report,
-) -> Result<Option<LocalInstallation>, Refusal> {
+) -> Result<(Option<LocalInstallation>, Changes), Refusal> {
     let unreachable = |why| Refusal { exit: Exit::Unreachable, why };
     let primary = sources.primary().map_err(unreachable)?;
     sources.copied(args.copy.from.as_deref()).map_err(unreachable)?;
-    let before =
-        configured.and_then(|config| config.postgres.as_ref()).map(|postgres| &postgres.data_directory);
+    let before = configured
+        .or(former.map(|it| &it.imported))
+        .and_then(|config| config.postgres.as_ref())
+        .map(|postgres| &postgres.data_directory);
     let search = Search {
         primary,
         data_dir: before.or(args.data_directory.as_ref()).map(PathBuf::as_path),
         port: listed.conninfo.as_deref().and_then(network::server_of).map_or(5432, |(_, port)| port),
         access: &invitation.access,
-        keeps_rules: configuration.keeps_rules(),
+        keeps_rules: configuration.keeps_rules() || former.is_some(),
+        former,
         resumes: configured.is_some(),
     };
-    let (data_dir, bin_dir) = place::directories(&search)?;
-    configuration.check((&data_dir, &bin_dir), args.copy.allow_missing, report)?;
-    let Some(place) = place::prepared(&search, args.dry_run, report)? else { return Ok(None) };
+    if former.is_none() {
+        let (data_dir, bin_dir) = place::directories(&search)?;
+        configuration.check((&data_dir, &bin_dir), args.copy.allow_missing, report)?;
+    }
+    let Some(place) = place::prepared(&search, args.dry_run, report)? else {
+        return Ok((None, Changes::default()));
+    };
     if let Some(other) = &primary.namesake
         && !matches!(place.data, Data::Streams(_))
     {
@@ -293,14 +377,15 @@ fn data_member(
                 .unwrap_or_default(),
             held_bytes: 0,
             free_bytes: free_bytes(&instance.data_dir).context("could not determine the free disk space")?,
-            only: Some(configuration.set_by_pgfo()),
+            only: former.is_none().then(|| configuration.set_by_pgfo()),
         };
         let server = settings::inspect(instance)?;
+        let server = if former.is_some() { server.without_command_line() } else { server };
         let access = Access { local_role: place.local_role, ..invitation.access.clone() };
         let changes = settings::changes(&server, &options, &access);
         let changes = changes.map_err(|why| Refusal::refused(why.to_string()))?;
-        if args.dry_run {
-            return Ok(Some(place));
+        if args.dry_run || former.is_some() {
+            return Ok((Some(place), changes));
         }
         changes.write()?;
         if matches!(place.data, Data::Streams(_)) && !changes.is_empty() {
@@ -311,7 +396,7 @@ fn data_member(
             instance.ask("SELECT pg_reload_conf()")?;
         }
     }
-    Ok(Some(place))
+    Ok((Some(place), Changes::default()))
 }
 
 pub(super) fn sources(invitation: &Invitation) -> anyhow::Result<Sources> {
@@ -475,7 +560,7 @@ pub(super) fn become_member(
         let directory = store.directory.display();
         say(&format!("In quorum mode, {me} keeps WAL in {directory}: see `pgfo replication`."));
     }
-    if voters == 2 && home.supervised.is_none() {
+    if voters == 2 && home.supervised.is_none() && !migration::is_open(config) {
         say(
             "With two voters, no standby can take over when a host fails: invite a third member or a witness.",
         );

@@ -18,12 +18,13 @@ const REPLY_MAX: Duration = Duration::from_secs(8);
 pub(super) fn require_open(
     invitation: &Invitation,
     own: &PeerAddress,
+    unit: &str,
     report: &mut Report,
 ) -> Result<(), Refusal> {
     let listener = match network::listen(own) {
         Ok(listener) => Some(listener),
-        // An interrupted run has started the daemon.
-        Err(_) if systemd::run(&["is-active", "pgfo.service"]).is_ok() => None,
+        // An interrupted run has started the daemon, or this one replaces a daemon.
+        Err(_) if systemd::is_active(unit) => None,
         Err(why) => {
             return Err(Refusal::refused(format!(
                 "pgfo cannot listen on {own}: {why}; free that port, or invite this host with --address {}:PORT",

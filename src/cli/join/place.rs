@@ -1,6 +1,8 @@
 //! Finds the existing or future data directory of a new standby. It never takes over a directory whose PostgreSQL instance
 //! contains user data.
 
+use crate::host::require_no_other_manager;
+use crate::migration::Former;
 use crate::report::Report;
 use anyhow::Context as _;
 use pgfo_host::exit::Refusal;
@@ -69,6 +71,8 @@ pub(super) struct Search<'a> {
     pub(super) keeps_rules: bool,
     /// Whether an earlier run has already configured this host.
     pub(super) resumes: bool,
+    /// The failover manager that this run replaces.
+    pub(super) former: Option<&'a Former>,
 }
 
 enum Found {
@@ -109,12 +113,6 @@ impl Preparation {
         }
         if !has_data_of(search.primary, &self.data_dir) {
             no_archive::set(&self.data_dir)?;
-        }
-        // The RPM packages leave their unit disabled. Debian's instance units are enabled by a generator.
-        if !unit.starts_with("postgresql@")
-            && systemd::run(&["show", "--value", "-p", "UnitFileState", unit])? == "disabled"
-        {
-            systemd::run(&["enable", unit])?;
         }
         systemd::run(&["start", unit]).map(drop)
     }
@@ -170,6 +168,7 @@ fn find(search: &Search<'_>) -> Result<Found, Refusal> {
         Some(dir) => std::path::absolute(dir).context("could not resolve --data-directory")?,
         None => usual_directory(&programs, major)?,
     };
+    require_no_other_manager(&data_dir, None)?;
     let units = Units::packaged(&data_dir, &programs.bin_dir);
     let found = units.discover().context("could not find PostgreSQL's systemd unit")?;
     let unit = found.into_iter().next().map(|service| service.name);
@@ -252,9 +251,18 @@ fn of_running(search: &Search<'_>, instance: Instance) -> Result<LocalInstallati
             "{dir} is not owned by {USER}, the user that pgfo's units run as"
         )));
     }
+    require_no_other_manager(&instance.data_dir, search.former.map(Former::manager))?;
     let server = settings::inspect(&instance)?;
-    let unit = Units::packaged(&instance.data_dir, &instance.bin_dir).require_owner()?;
     let ours = server.system_id == primary.system_id;
+    let unit = match search.former.and_then(Former::unit) {
+        Some(unit) if ours => unit.to_owned(),
+        Some(_) => {
+            return Err(Refusal::refused(format!(
+                "{dir} has the data of another cluster: specify the right file with --manager-config"
+            )));
+        }
+        None => Units::packaged(&instance.data_dir, &instance.bin_dir).require_owner()?,
+    };
     if ours && !server.in_recovery {
         let why = format!(
             "the PostgreSQL instance in {dir} has the cluster's data and accepts writes, although {} is the primary",

@@ -76,6 +76,22 @@ pub fn run(args: &ReplicationArgs) -> anyhow::Result<Exit> {
     report.finish(done)
 }
 
+/// Puts the mode of the members' files in force, as `pgfo replication reset` does.
+pub(crate) fn reset(config: &Config, timeout: Nanos) -> Result<(), Refusal> {
+    let target = Target { config: crate::default_config() };
+    let args = ReplicationArgs {
+        mode: None,
+        standbys: None,
+        policy: None,
+        confirm: None,
+        timeout,
+        dry_run: false,
+        json: false,
+        target,
+    };
+    change(config, &Replies::collect(config, None)?, Choice::Reset, &args, &mut Report::default()).map(drop)
+}
+
 fn change(
     config: &Config,
     before: &Replies<'_>,

@@ -245,6 +245,7 @@ fn accept(supervisor: &Supervisor, invitation: Invitation) -> Result<(), Refusal
         server.map(|it| supervisor.beside(&it)).as_ref(),
         Some(&supervisor.http()),
         &configuration,
+        None,
     )
 }
 

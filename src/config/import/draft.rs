@@ -193,7 +193,7 @@ impl Draft {
 }
 
 /// Returns the valid pgfo name that is closest to a name from another tool.
-pub(super) fn name_of(text: &str) -> String {
+pub fn name_of(text: &str) -> String {
     if is_name(text) {
         return text.to_owned();
     }

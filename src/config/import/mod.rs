@@ -17,6 +17,7 @@ mod server;
 mod yaml;
 
 pub use conf::{Include, Included};
+pub use draft::name_of;
 pub use nodes::{Node, QUERY, REMEDY, nodes_of_rows, nodes_of_text};
 pub use patroni::{Another, Patroni};
 pub use repmgr::Repmgr;
@@ -91,16 +92,24 @@ pub struct Note {
     pub what: String,
     /// Whether ignoring the note can lose data or stop the service.
     pub safety: bool,
+    /// Whether the note asks for a step that `pgfo init --from` makes needless.
+    #[serde(skip)]
+    pub is_manual_step: bool,
 }
 
 impl Note {
     fn new(place: SourceLocation, key: &str, what: impl Into<String>) -> Self {
-        Self { place, key: key.to_owned(), what: what.into(), safety: false }
+        Self { place, key: key.to_owned(), what: what.into(), safety: false, is_manual_step: false }
     }
 
     /// Marks the note as one that affects safety.
     fn for_safety(self) -> Self {
         Self { safety: true, ..self }
+    }
+
+    /// Marks the note as a step without which a setup by hand fails.
+    fn for_manual_setup(self) -> Self {
+        Self { safety: true, is_manual_step: true, ..self }
     }
 
     /// Creates a note that does not refer to a line.

@@ -42,6 +42,11 @@ pub struct Node {
 }
 
 impl Node {
+    /// Returns the name of the slot that repmgr creates for this node.
+    pub fn slot(&self) -> String {
+        format!("repmgr_slot_{}", self.id)
+    }
+
     fn of(row: &BTreeMap<String, String>) -> Result<Self, String> {
         let cell = |name: &str| row.get(name).map(|cell| cell.trim()).filter(|cell| !cell.is_empty());
         let needed = |name: &str| cell(name).ok_or_else(|| format!("a node has no {name}"));

@@ -6,14 +6,14 @@ mod synchronous;
 
 use super::draft::{Candidate, Draft, command, log_level, name_of};
 use super::patroni_keys::SUPERUSERS;
-use super::patroni_settings::{SOCKETS, Settings};
+use super::patroni_settings::{RESTORE_COMMAND, SLOTS, SOCKETS, Settings};
 use super::patroni_values::Scalar;
 use super::server::{PASSWORD, Server};
 use super::{Host, Imported, Note, SourceLocation, Unfit};
 use crate::{ByteCount, NO_LOAD_BALANCE, NO_SYNC, PRIORITY_MAX};
 use pgfo_postgres::ConnInfo;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The connection parameters that Patroni accepts for a role, besides its name and password. It ignores all others.
 const PARAMETERS: [&str; 10] = [
@@ -98,12 +98,32 @@ impl Patroni {
         self.settings.add_variable(name, value);
     }
 
-    /// Returns the path of the file in which Patroni keeps a copy of the cluster's dynamic configuration.
-    pub fn dynamic_file(&self, host: Host<'_>) -> Option<PathBuf> {
-        Some(host.directory.join(self.settings.text("postgresql.data_dir")?).join("patroni.dynamic.json"))
+    /// Returns the data directory, which may be relative.
+    pub fn data_directory(&self) -> Option<&Path> {
+        self.settings.text("postgresql.data_dir").map(Path::new)
     }
 
-    /// Uses the contents of [`Self::dynamic_file`] instead of `bootstrap.dcs`.
+    /// Returns whether the dynamic configuration has Patroni's maintenance mode on.
+    pub fn is_paused(&self) -> bool {
+        self.settings.is_true("bootstrap.dcs.pause")
+    }
+
+    /// Returns whether Patroni coordinates a Citus group.
+    pub fn has_citus(&self) -> bool {
+        self.settings.keys("citus").next().is_some()
+    }
+
+    /// Returns the `restore_command`, which Patroni gives only to standbys.
+    pub fn restore_command(&self) -> Option<&str> {
+        self.settings.text(RESTORE_COMMAND)
+    }
+
+    /// Returns the superuser's password.
+    pub fn password(&self) -> Option<&str> {
+        self.settings.text(&format!("{}password", self.superuser()))
+    }
+
+    /// Uses the cluster's current dynamic configuration instead of `bootstrap.dcs`.
     pub fn set_dynamic(&mut self, file: &Path, text: &str) -> Result<(), Unfit> {
         self.settings.set_dynamic(file, text)
     }
@@ -129,6 +149,7 @@ impl Patroni {
         let port = own.port.unwrap_or(PORT);
         self.postgres(&mut draft, &own, host)?;
         self.failover(&mut draft);
+        self.slots(&mut draft, others);
         let is_quorum = synchronous::import(&self.settings, &mut draft);
         self.rejoin(&mut draft, is_quorum);
         super::hooks::of_patroni(&mut draft, &self.settings);
@@ -157,7 +178,7 @@ impl Patroni {
             let what = "Patroni 4 keeps slots for the other members on each standby, including one that is named after the primary, \
                  and they retain WAL once Patroni is gone: on each standby, look in pg_replication_slots, and drop each \
                  inactive slot whose restart_lsn no longer advances";
-            draft.notes.push(Note::overall("replication slots", what).for_safety());
+            draft.notes.push(Note::overall("replication slots", what).for_manual_setup());
         }
         draft.finish(host)
     }
@@ -295,7 +316,8 @@ impl Patroni {
         for key in self.settings.keys(superuser).filter(|key| *key != "username" && !PARAMETERS.contains(key))
         {
             let what = if key == "password" { PASSWORD } else { "not copied: Patroni ignores this setting" };
-            draft.notes.push(self.settings.note(&format!("{superuser}{key}"), what));
+            let note = self.settings.note(&format!("{superuser}{key}"), what);
+            draft.notes.push(if key == "password" { note.for_manual_setup() } else { note });
         }
         draft.set("postgres", "conninfo", server.conninfo);
         let path = "postgresql.data_dir";
@@ -306,7 +328,7 @@ impl Patroni {
             "Patroni started PostgreSQL itself, and pgfo will use `pg_ctl`; if PostgreSQL has a systemd unit, set \
              `start_command` and `stop_command` in [postgres], for example \"sudo systemctl start \
              postgresql@15-main\"",
-        ));
+        ).for_manual_setup());
         Ok(())
     }
 
@@ -353,6 +375,37 @@ impl Patroni {
                 path,
             );
         }
+    }
+
+    /// Converts the permanent slots. Those of the members are left out, because pgfo keeps its own.
+    fn slots(&self, draft: &mut Draft, others: &[Another]) {
+        let members: Vec<_> =
+            others.iter().map(|it| &it.name).chain([&draft.node]).map(|it| Self::slot_of(it)).collect();
+        let mut physical = Vec::new();
+        for (name, is_logical) in &self.settings.slots {
+            if *is_logical {
+                let what = format!(
+                    "pgfo does not copy the logical slot {name}, so a failover would lose it: use a failover slot of PostgreSQL 17 with \
+                     `failover.synchronize_slots`, or pg_failover_slots, or list the slot in `failover.expendable_slots`"
+                );
+                draft.notes.push(self.settings.note(SLOTS, what).for_safety());
+            } else if !members.contains(name) && pgfo_postgres::valid_slot_name(name) == Some(name) {
+                physical.push(name.clone());
+            }
+        }
+        if !physical.is_empty() {
+            draft.set("failover", "permanent_slots", physical);
+        }
+    }
+
+    /// Returns the name of the slot that Patroni keeps for a member.
+    pub fn slot_of(member: &str) -> String {
+        let spelled = |c: char| match c {
+            'a'..='z' | '0'..='9' => c.to_string(),
+            '-' | '.' | '_' => "_".to_owned(),
+            other => format!("u{:04}", u32::from(other)),
+        };
+        member.to_lowercase().chars().map(spelled).collect::<String>().chars().take(63).collect()
     }
 
     fn rejoin(&self, draft: &mut Draft, is_quorum: bool) {

@@ -134,10 +134,7 @@ const KEYS: &[(&str, &str)] = &[
     ("bootstrap.dcs.max_timelines_history", "not needed: the event log records every failover"),
     ("bootstrap.dcs.standby_cluster", STANDBY_CLUSTER),
     ("bootstrap.dcs.pause", PAUSE),
-    (
-        "bootstrap.dcs.slots",
-        "no equivalent: on PostgreSQL 17 or later, `failover.synchronize_slots` keeps the logical slots",
-    ),
+    ("bootstrap.dcs.slots", TAKEN),
     ("bootstrap.dcs.ignore_slots", SLOTS),
     ("bootstrap.dcs.member_slots_ttl", SLOTS),
     ("postgresql.name", TAKEN),
@@ -197,7 +194,8 @@ const KEYS: &[(&str, &str)] = &[
 /// Returns the note for a setting that is not imported, or `None` if the setting is imported.
 pub(super) fn import_note(place: SourceLocation, path: &str) -> Option<Note> {
     let what = text_of_note(path)?;
-    Some(Note { safety: SAFETY.contains(&what.as_str()), ..Note::new(place, path, what) })
+    let note = Note { safety: SAFETY.contains(&what.as_str()), ..Note::new(place, path, what) };
+    Some(if [SETTINGS, HBA, PAUSE].contains(&note.what.as_str()) { note.for_manual_setup() } else { note })
 }
 
 /// Returns whether the setting has a meaning for Patroni itself.

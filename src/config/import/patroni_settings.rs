@@ -12,8 +12,13 @@ use std::path::Path;
 const DYNAMIC: &str = "bootstrap.dcs";
 /// The `postgresql` settings that Patroni never takes from the dynamic configuration.
 const ONLY_LOCAL: [&str; 4] = ["connect_address", "listen", "data_dir", "authentication"];
+pub(super) const SLOTS: &str = "bootstrap.dcs.slots";
+/// Limits the time for a file that is no configuration. No server has room for so many slots.
+const SLOTS_MAX: usize = 1_000;
 const CALLBACKS: &str = "postgresql.callbacks.";
-/// The only PostgreSQL parameter that the import needs.
+pub(super) const RESTORE_COMMAND: &str = "postgresql.recovery_conf.restore_command";
+/// The only PostgreSQL parameters that the import needs.
+const PARAMETERS: [&str; 2] = [SOCKETS, RESTORE_COMMAND];
 pub(super) const SOCKETS: &str = "postgresql.parameters.unix_socket_directories";
 
 /// The environment variables that affect the import, without the prefix `PATRONI_`, each with its setting.
@@ -53,6 +58,8 @@ pub(super) struct Settings {
     sources: Vec<Note>,
     /// Whether the dynamic configuration is the current one, and not the one that the cluster began with.
     is_current: bool,
+    /// The permanent slots of the dynamic configuration, each with whether it is logical.
+    pub(super) slots: BTreeMap<String, bool>,
 }
 
 impl Settings {
@@ -66,6 +73,7 @@ impl Settings {
     pub(super) fn set_dynamic(&mut self, file: &Path, text: &str) -> Result<(), Unfit> {
         let tree = parse(Some(file), text)?;
         self.remove(DYNAMIC);
+        self.slots.clear();
         self.add(Some(file), DYNAMIC, &tree);
         self.is_current = true;
         let what = format!("the current values were read from {} instead", file.display());
@@ -91,11 +99,28 @@ impl Settings {
     }
 
     fn add(&mut self, file: Option<&Path>, root: &str, tree: &Tree) {
-        let with_parameters =
-            [&SECTIONS[..], &["postgresql.parameters", "bootstrap.dcs.postgresql.parameters"]].concat();
-        let sockets =
-            tree.settings(root, &with_parameters).into_iter().filter(|found| found.path.ends_with(SOCKETS));
-        for found in tree.settings(root, &SECTIONS).into_iter().chain(sockets) {
+        let above = ["bootstrap", DYNAMIC, SLOTS];
+        for slot in tree.settings(root, &above).into_iter().take(SLOTS_MAX) {
+            let Some(name) = slot.path.strip_prefix(SLOTS).and_then(|rest| rest.strip_prefix('.')) else {
+                continue;
+            };
+            let (keys, plugin) =
+                (tree.settings(root, &[&above[..], &[&slot.path]].concat()), format!("{}.plugin", slot.path));
+            self.slots.insert(name.to_owned(), keys.iter().any(|key| key.path == plugin));
+        }
+        let with_parameters = [
+            &SECTIONS[..],
+            &[
+                "postgresql.parameters",
+                "bootstrap.dcs.postgresql.parameters",
+                "postgresql.recovery_conf",
+                "bootstrap.dcs.postgresql.recovery_conf",
+            ],
+        ]
+        .concat();
+        let parameters =
+            tree.settings(root, &with_parameters).into_iter().filter(|found| is_parameter(&found.path));
+        for found in tree.settings(root, &SECTIONS).into_iter().chain(parameters) {
             if found.null {
                 self.remove(&found.path);
             } else {
@@ -160,12 +185,16 @@ impl Settings {
             notes.push(Note::new(place.clone(), DYNAMIC, what));
         }
         for (path, found) in &self.all {
-            if !path.ends_with(SOCKETS) && !found.scalar().is_some_and(Scalar::says_off) {
+            if !is_parameter(path) && !found.scalar().is_some_and(Scalar::says_off) {
                 notes.extend(import_note(found.place.clone(), path));
             }
         }
         notes
     }
+}
+
+fn is_parameter(path: &str) -> bool {
+    PARAMETERS.iter().any(|parameter| path.ends_with(parameter))
 }
 
 fn parse(file: Option<&Path>, text: &str) -> Result<Tree, Unfit> {

@@ -32,6 +32,10 @@ impl Repmgr {
         self.needed("conninfo").map(|setting| setting.value.as_str())
     }
 
+    pub fn data_directory(&self) -> Option<&Path> {
+        self.get("data_directory").map(|setting| Path::new(&setting.value))
+    }
+
     /// Builds the configuration for the node that the file describes.
     pub fn import(&self, nodes: &[Node], host: Host<'_>) -> Result<Imported, Unfit> {
         if nodes.len() > MEMBERS_MAX {

@@ -114,7 +114,8 @@ impl Prospects<'_> {
             let is_awaited = is_pause_planned && ability == Some(Err(Refusal::Paused))
                 || returns(member, Heading::NoHeartbeat)
                 || !work.is_empty() && self.inputs.is_settling(view, member);
-            view.primary() != Some(member) && (ability == Some(Ok(())) && !cannot_freeze(view, member) || is_awaited)
+            view.primary() != Some(member)
+                && (ability == Some(Ok(())) && !cannot_freeze(view, member) || is_awaited)
         };
         if view.is_quorum(survives) {
             let needed = would_await(view, |_| false)?;

@@ -31,7 +31,12 @@ pub(crate) fn sites(view: &MemberView, members: &[Member], primary: Option<Membe
                 && !is_cut_off(view, id)
                 && !view.settings.is_shadow()
         };
-        let loss = view.loss_of_location(name, is_promotable, |id| unusable(view, id).is_none() || cannot_freeze(view, id), |id| !cannot_freeze(view, id));
+        let loss = view.loss_of_location(
+            name,
+            is_promotable,
+            |id| unusable(view, id).is_none() || cannot_freeze(view, id),
+            |id| !cannot_freeze(view, id),
+        );
         let (if_lost, effect) = describe(view, loss);
         let is_outside = |id| view.settings.location(id) != Some(name);
         let is_proven =

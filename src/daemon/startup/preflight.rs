@@ -149,13 +149,15 @@ fn left_behind(config: &Config, check: &mut HostCheck) {
 
 /// Checks that each connection string yields a connector, in the same way as in the daemon.
 fn connections(config: &Config, major: Option<u32>, check: &mut HostCheck) {
-    let own = config.postgres.iter().map(|p| ("postgres.conninfo".to_owned(), p.conninfo.expose()));
+    let own =
+        config.postgres.iter().map(|p| ("postgres.conninfo".to_owned(), p.conninfo.expose().to_owned()));
     let members = config.membership.members().iter().filter(|m| !m.removed);
-    let members =
-        members.filter_map(|m| Some((format!("member.{}.conninfo", m.name), m.conninfo.as_ref()?.expose())));
+    let members = members.filter_map(|m| {
+        Some((format!("member.{}.conninfo", m.name), settings::login(config, m.conninfo.as_ref()?)))
+    });
     let mut servers: BTreeMap<String, String> = BTreeMap::new();
     for (key, text) in own.chain(members) {
-        let connector = match settings::connector(text) {
+        let connector = match settings::connector(&text) {
             Ok(connector) => connector,
             Err(error) => {
                 check.error(&key, error.to_string(), error.remedy());

@@ -1,6 +1,7 @@
 //! Keeps a replication slot for every other data member on the local PostgreSQL, so that this member has the WAL that they need
 //! if it becomes the primary. A standby copies the positions of the primary's slots. The primary advances the slots of members
-//! that stream without them. A cluster in which no member uses a slot gets none.
+//! that stream without them. A cluster in which no member uses a slot gets none. The slots of `failover.permanent_slots` are copied
+//! in the same way, but only their consumers advance them on the primary.
 
 use super::runner::{Context, STATEMENT_TIMEOUT, Stored, Task};
 use crate::settings;
@@ -112,7 +113,7 @@ impl Task for MemberSlots {
         let state = &mut self.state;
         state.read_names(context).await;
         self.names.send_replace(state.saved.names.values().cloned().collect());
-        if state.saved == Saved::default() {
+        if state.saved == Saved::default() && context.config.borrow().failover.permanent_slots.is_empty() {
             return self.file.save(&state.saved).await.map(|()| Vec::new());
         }
         let config = context.config.borrow().clone();
@@ -130,6 +131,12 @@ impl Task for MemberSlots {
         let found =
             release_vacuum(context, &config, state.overdue(needs.keys(), &local, Instant::now())).await;
         let mut changes = Vec::new();
+        // On the primary, such a slot belongs to its consumer, and stays when it is removed from the list.
+        for name in config.failover.permanent_slots.iter().filter(|_| !local.in_recovery) {
+            state.saved.kept.remove(name);
+            changes
+                .extend((!local.slots.contains_key(name)).then(|| (name.clone(), vec![SlotChange::Create])));
+        }
         let removed = config.membership.members().iter().filter(|m| m.removed).map(|m| default_name(&m.name));
         for name in state.saved.kept.iter().cloned().chain(removed).collect::<BTreeSet<_>>() {
             if matches!(needs.get(&name), None | Some(Need::Nothing)) {
@@ -207,7 +214,7 @@ async fn apply(
             }
             match change {
                 SlotChange::Create => {
-                    info!(context.logger, "created a replication slot that retains WAL for another member"; "slot" => &name)
+                    info!(context.logger, "created a replication slot that retains WAL for another member or a consumer"; "slot" => &name)
                 }
                 SlotChange::Drop => {
                     info!(context.logger, "dropped the unused replication slot of another member"; "slot" => &name)
@@ -229,7 +236,8 @@ impl State {
         local: &ServerSlots,
     ) -> anyhow::Result<BTreeMap<String, Need>> {
         let mut needs = BTreeMap::new();
-        if self.saved.names.is_empty() || config.this_member().removed {
+        let permanent = &config.failover.permanent_slots;
+        if self.saved.names.is_empty() && permanent.is_empty() || config.this_member().removed {
             return Ok(needs);
         }
         let primary = match local.in_recovery {
@@ -240,7 +248,16 @@ impl State {
             ),
             false => None,
         };
-        let mut others: Vec<_> = data_members(config).filter(|(id, _)| *id != config.me()).collect();
+        if let Some(primary) = &primary {
+            let need = |name: &String| match primary.slots.get(name).and_then(|slot| slot.retains) {
+                _ if primary.in_recovery => Need::Unknown,
+                position => position.map_or(Need::Nothing, Need::From),
+            };
+            needs.extend(permanent.iter().map(|name| (name.clone(), need(name))));
+        }
+        let mut others: Vec<_> = data_members(config)
+            .filter(|(id, _)| *id != config.me() && !self.saved.names.is_empty())
+            .collect();
         // The primary does not use its `primary_slot_name`, so a standby with the same name takes precedence.
         others.sort_by_key(|(id, _)| *id != winner.primary);
         for (id, member) in others {

@@ -2,6 +2,7 @@
 
 use anyhow::Context as _;
 use pgfo_set_up::service::{DROP_IN_NAME, Service};
+use pgfo_set_up::starters::UNITS;
 use pgfo_set_up::systemd;
 use pgfo_system::os::if_there;
 use std::fs;
@@ -13,9 +14,7 @@ const PACKAGED_PROGRAM: &str = "/usr/bin/pgfo";
 const PACKAGED_CONFIG: &str = "/etc/pgfo/pgfo.toml";
 /// A drop-in of the same name that pgfo did not write is kept under this name.
 const KEPT_AS: &str = "pgfo.conf.before";
-/// The directory of the administrator's units.
-pub(super) const UNITS: &str = "/etc/systemd/system";
-const RUNTIME_UNITS: &str = "/run/systemd/system";
+pub(super) const RUNTIME_UNITS: &str = "/run/systemd/system";
 
 /// Returns the directory of a unit's permanent drop-ins.
 pub(super) fn directory(unit: &str) -> PathBuf {

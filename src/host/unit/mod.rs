@@ -1,6 +1,7 @@
 //! Makes every systemd unit that starts the member's PostgreSQL run `pgfo guard` first, and verifies that it does (L11).
-//! It never stops or starts a unit.
+//! Only `adoption` stops or starts a unit.
 
+pub mod adoption;
 mod drop_in;
 pub mod monitor;
 
@@ -13,7 +14,7 @@ use pgfo_postgres::Postmaster;
 use pgfo_set_up::files::CONFIG;
 use pgfo_set_up::service::{self, Service, Unguarded};
 use pgfo_set_up::starters::{self, Cluster, Origin};
-use pgfo_set_up::systemd;
+use pgfo_set_up::{boot, systemd};
 use std::path::{Path, PathBuf};
 
 /// The PostgreSQL of a member, and the configuration with which its units have to run `pgfo guard`.
@@ -58,8 +59,15 @@ impl Units {
     /// Returns the services that start this PostgreSQL, whether or not it runs, with enabled services first. A service whose command
     /// line does not show what it starts counts if it was set up to run `pgfo guard` with this configuration.
     pub fn discover(&self) -> anyhow::Result<Vec<Service>> {
+        self.discover_among(self.candidates()?)
+    }
+
+    fn candidates(&self) -> anyhow::Result<Vec<Service>> {
+        starters::candidates(&drop_in::units_with(&self.config)?)
+    }
+
+    fn discover_among(&self, mut services: Vec<Service>) -> anyhow::Result<Vec<Service>> {
         let marked = drop_in::units_with(&self.config)?;
-        let mut services = starters::candidates(&marked)?;
         services.retain(|service| {
             let is_set_up = || marked.contains(&service.name) || service.lacks_guard(&self.config).is_none();
             self.cluster.is_started_by(service).unwrap_or_else(is_set_up)
@@ -89,6 +97,17 @@ impl Units {
             "no systemd unit runs the PostgreSQL in {}, so pgfo cannot guard its next start: {remedy}, and run this command again",
             self.cluster.data_dir.display()
         )))
+    }
+
+    /// Returns the unit that has to be enabled, if nothing starts this PostgreSQL at boot.
+    pub fn to_enable(&self) -> anyhow::Result<Option<String>> {
+        let candidates = self.candidates()?;
+        let started = boot::started(&candidates);
+        let services = with_owner(self.origin()?, self.discover_among(candidates)?);
+        Ok(services
+            .first()
+            .filter(|_| services.iter().all(|it| !started.contains(&it.name)))
+            .map(|it| it.name.clone()))
     }
 
     /// Returns the names of the services that start this PostgreSQL and are unguarded.

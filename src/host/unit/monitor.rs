@@ -1,16 +1,20 @@
-//! Continuously verifies that the units of the member's PostgreSQL run `pgfo guard` (L11), for `pgfo status`.
+//! Continuously verifies that the units of the member's PostgreSQL run `pgfo guard` (L11), that one of them starts at boot, and
+//! that no other failover manager controls it.
 //!
 //! The daemon queries systemd over D-Bus. On a host without D-Bus only root can query systemd, so `pgfo-unit-check.service`
 //! runs the same check there and writes its result to a file for the daemon.
 
 use super::{Units, drop_in, with_owner};
 use anyhow::Context as _;
+use pgfo_config::Config;
 use pgfo_events::ReadinessFinding;
 use pgfo_postgres::unit_of;
 use pgfo_set_up::files::CONFIG;
-use pgfo_set_up::service::{self, same_file};
-use pgfo_set_up::starters::Origin;
-use pgfo_set_up::systemd;
+use pgfo_set_up::managers::{self, OtherManager};
+use pgfo_set_up::migration::{self, Migration};
+use pgfo_set_up::service::{self, Service, same_file};
+use pgfo_set_up::starters::{Origin, UNITS};
+use pgfo_set_up::{boot, systemd};
 use pgfo_system::finding::{Check, Finding, Findings};
 use pgfo_system::os::{boot_now, write_whole};
 use serde::{Deserialize, Serialize};
@@ -26,7 +30,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How often all services are examined although systemd has not reloaded.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(300);
 /// systemd creates the first directory again at each reload, and the second one changes with a new unit or drop-in directory.
-const RELOAD_SIGNS: [&str; 2] = ["/run/systemd/generator", drop_in::UNITS];
+const RELOAD_SIGNS: [&str; 2] = ["/run/systemd/generator", UNITS];
 /// The result of `pgfo-unit-check.service`, and the age at which it no longer counts.
 const REPORT: &str = "/run/pgfo-unit-check/report.json";
 const REPORT_AGE_MAX: Duration = Duration::from_secs(30);
@@ -60,6 +64,8 @@ struct Monitor {
     units: Units,
     /// The services that the last discovery found, when it ran, and the signs of a reload before it.
     discovered: Option<(Vec<String>, Instant, FileTimes)>,
+    /// All services at the last discovery.
+    loaded: Vec<Service>,
     /// The files and directories whose change triggers an immediate check.
     watched: Vec<PathBuf>,
     /// When the last check ran, and the postmaster and file times before it.
@@ -74,6 +80,7 @@ impl Monitor {
         Self {
             units,
             discovered: None,
+            loaded: Vec::new(),
             watched: Vec::new(),
             checked: None,
             answered: false,
@@ -118,7 +125,8 @@ impl Monitor {
                 service::show(names)?
             }
             _ => {
-                let found = self.units.discover()?;
+                self.loaded = self.units.candidates()?;
+                let found = self.units.discover_among(self.loaded.clone())?;
                 let names = found.iter().map(|service| service.name.clone()).collect();
                 self.discovered = Some((names, Instant::now(), reload_signs));
                 found
@@ -127,8 +135,12 @@ impl Monitor {
         let origin = self.units.origin()?;
         let started_elsewhere = matches!(origin, Origin::Other);
         let services = with_owner(origin, others);
-        let files =
-            services.iter().flat_map(|s| s.files().map(Path::to_owned).chain([drop_in::directory(&s.name)]));
+        let files = services.iter().flat_map(|s| {
+            s.files()
+                .map(Path::to_owned)
+                .chain([drop_in::directory(&s.name)])
+                .chain(boot::start_conf(&s.name))
+        });
         self.watched = files.chain(RELOAD_SIGNS.map(PathBuf::from)).collect();
 
         let config = &self.units.config;
@@ -138,17 +150,56 @@ impl Monitor {
             format!(" --config {}", config.display())
         };
         let install = format!("run `pgfo guard --install{option}` there as root");
-        if services.is_empty() && started_elsewhere && systemd::runs_this_process() {
-            return Ok(vec![finding(
+        let mut found = self.other_managers()?;
+        let adopt = format!(
+            "run `pgfo init --from {CONFIG}` on the primary, as /usr/share/doc/pgfo/migration.md describes"
+        );
+        let started = boot::started(&self.loaded);
+        match services.first() {
+            _ if !systemd::runs_this_process() || services.iter().any(|it| started.contains(&it.name)) => {}
+            None if started_elsewhere => found.push(finding(
                 "unguarded: neither a systemd unit nor pgfo started PostgreSQL, so its next start may skip `pgfo guard`".to_owned(),
-                format!("start PostgreSQL with a unit and {install}, or start it only with `pgfo postgres start`"),
-            )]);
+                format!("start PostgreSQL with an enabled unit and {install}; or, if the cluster was set up by hand, {adopt}"),
+            )),
+            None => found.push(finding(
+                "nothing would start PostgreSQL at boot, because it has no unit or its unit is masked".to_owned(),
+                format!("unmask or create its unit, enable it, and {install}; or, if the cluster was set up by hand, {adopt}"),
+            )),
+            Some(Service { name, .. }) => {
+                let file = boot::start_conf(name).filter(|_| boot::start_mode(name).as_deref() != Some("auto"));
+                let first = file.map(|file| format!("write `auto` to {}, and ", file.display())).unwrap_or_default();
+                found.push(finding(
+                    format!("nothing would start PostgreSQL at boot, because {name} is not enabled"),
+                    format!("{first}run `systemctl enable {name}` there"),
+                ));
+            }
         }
         let unguarded =
             services.iter().filter_map(|service| Some((&service.name, service.unguarded(config)?)));
-        Ok(unguarded
-            .map(|(unit, why)| finding(format!("unguarded: {unit} {why}"), install.clone()))
-            .collect())
+        found.extend(
+            unguarded.map(|(unit, why)| finding(format!("unguarded: {unit} {why}"), install.clone())),
+        );
+        Ok(found)
+    }
+
+    fn other_managers(&self) -> anyhow::Result<Vec<Finding>> {
+        // The daemon reports a file that cannot be loaded.
+        if Migration::exists()
+            && Config::load(&self.units.config).is_ok_and(|(config, _)| migration::is_open(&config))
+        {
+            return Ok(vec![finding(
+                "the migration from another failover manager is unfinished, so no standby takes over"
+                    .to_owned(),
+                "run `pgfo join` on each remaining host, and repeat a command that was interrupted"
+                    .to_owned(),
+            )]);
+        }
+        let mut others = managers::of(&self.units.cluster.data_dir, &managers::enabled(&self.loaded))?;
+        others.dedup_by_key(|other| other.manager);
+        let of = |other: &OtherManager| {
+            finding(format!("{other}; two failover managers can cause a split brain"), other.remedy())
+        };
+        Ok(others.iter().map(of).collect())
     }
 }
 

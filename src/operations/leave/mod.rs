@@ -1,16 +1,18 @@
-//! Takes pgfo off all members, and leaves plain streaming replication.
+//! Takes pgfo off all members, and leaves plain streaming replication or the former failover manager.
 //!
 //! The primary goes first. Its daemon pauses the cluster when it stops, and that pause lasts, so no standby takes over.
 
+mod hand_back;
 mod this_host;
 
-pub use this_host::undo;
+pub use this_host::{retire, undo};
 
 use crate::claim::{self, Held};
 use crate::client::call::{call, call_all};
 use crate::client::wait::{Progress, poll};
 use crate::client::{connect, require_data_member, status};
 use crate::dialog::{Aside, Consent, Dialog, Plan};
+use crate::former_manager;
 use anyhow::Context as _;
 use pgfo_api::leave::Leave;
 use pgfo_api::operation::Operation;
@@ -19,6 +21,8 @@ use pgfo_config::Config;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_postgres::guard::seal::SEAL_FILE;
 use pgfo_postgres::{ConnInfo, Connector, Environment, Postmaster};
+use pgfo_set_up::managers::Manager;
+use pgfo_set_up::migration::Migration;
 use pgfo_set_up::network::{self, Reach};
 use pgfo_set_up::transfer::Server;
 use pgfo_system::control::ClientError;
@@ -32,7 +36,51 @@ const STREAMING: &str = "SELECT application_name FROM pg_stat_replication WHERE 
     AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'physical' AND slot_name LIKE 'pgfo\\_%')";
 
 /// Takes pgfo off this host, once it has left the primary.
-pub fn this_host(config: &Config, consent: Consent, dialog: &mut dyn Dialog) -> Result<(), Refusal> {
+/// With `hand_back`, the former manager starts, and stays paused.
+pub fn this_host(
+    config: &Config,
+    hand_back: Option<&Migration>,
+    consent: Consent,
+    dialog: &mut dyn Dialog,
+) -> Result<(), Refusal> {
+    if leave_host(config, hand_back, consent, dialog)? {
+        hand_back.map_or(Ok(()), hand_back::forget)?;
+    }
+    Ok(())
+}
+
+/// Returns a host on which pgfo is not set up yet, or no longer, to its former manager. With `resumes`, that manager fails over again.
+pub fn finish_hand_back(
+    migration: &Migration,
+    resumes: bool,
+    consent: Consent,
+    dialog: &mut dyn Dialog,
+) -> Result<(), Refusal> {
+    let (manager, mut plan) = (migration.former.manager, Plan::default());
+    plan.add(
+        format!(
+            "Restore PostgreSQL's unit, and start{} {manager}.",
+            if resumes { " and resume" } else { "" }
+        ),
+        Vec::new(),
+    );
+    if dialog.review(plan.changes, consent)? {
+        hand_back::start_manager(migration)?;
+        if resumes {
+            former_manager::resume(migration, 1)?;
+        }
+        hand_back::forget(migration)?;
+        dialog.tell(&format!("{manager} controls this host again"));
+    }
+    Ok(())
+}
+
+fn leave_host(
+    config: &Config,
+    hand_back: Option<&Migration>,
+    consent: Consent,
+    dialog: &mut dyn Dialog,
+) -> Result<bool, Refusal> {
     poll(if consent.dry_run { Duration::ZERO } else { GONE_WITHIN }, || {
         // A daemon that is down has no vote to lose.
         if matches!(connect(config), Err(ClientError::NotRunning { .. })) {
@@ -51,7 +99,9 @@ pub fn this_host(config: &Config, consent: Consent, dialog: &mut dyn Dialog) -> 
             None => Progress::Done(()),
         })
     })?;
-    this_host::remove(config, Departure::Together, consent, dialog)
+    let has_left = this_host::remove(config, Departure::Together, hand_back, consent, dialog)?;
+    hand_back.filter(|_| has_left).map_or(Ok(()), hand_back::start_manager)?;
+    Ok(has_left)
 }
 
 /// L9: refuses to take the guard from a stopped instance that would start writable. Another member may have taken over.
@@ -83,12 +133,13 @@ fn require_no_failover_slots(primary: &Connector) -> Result<(), Refusal> {
 pub fn all(
     config: &Config,
     ends_routing: bool,
+    hand_back: Option<&Migration>,
     consent: Consent,
     dialog: &mut dyn Dialog,
 ) -> Result<(), Refusal> {
     require_data_member(config)?;
     claim::hold(config, Operation::Leave, consent.dry_run, |claim| {
-        leave_all(config, claim, ends_routing, consent, dialog)
+        leave_all(config, claim, ends_routing, hand_back, consent, dialog)
     })
 }
 
@@ -96,28 +147,43 @@ fn leave_all(
     config: &Config,
     claim: &Held,
     ends_routing: bool,
+    hand_back: Option<&Migration>,
     consent: Consent,
     dialog: &mut dyn Dialog,
 ) -> Result<(), Refusal> {
     let status = status(config)?;
     let primary =
         status.primary.clone().ok_or_else(|| Refusal::refused("there is no primary: see `pgfo status`"))?;
-    let members: Vec<_> = config.membership.members().iter().filter(|it| !it.removed).collect();
+    hand_back.map_or(Ok(()), former_manager::require_startable)?;
+    // A host that has not used its invitation has no setup to remove.
+    let (listed, hands_back) =
+        (crate::client::members(config).map_err(|why| Refusal::from(&why))?, hand_back.is_some());
+    let has_joined = |name: &str| listed.find(name).is_some_and(|it| it.heard || it.registered);
+    let members: Vec<_> =
+        config.membership.members().iter().filter(|it| !it.removed && has_joined(&it.name)).collect();
+    let has_data = |name: &str| members.iter().any(|it| it.name == name && it.conninfo.is_some());
     let mut names: Vec<&str> = members.iter().map(|it| it.name.as_str()).collect();
     let mut routing =
         Vec::from_iter(config.vip.as_ref().map(|vip| format!("the virtual address {}", vip.address.ip)));
-    for (name, reply) in call_all(config, &names, &Leave { dry_run: true }, CALL_TIMEOUT)? {
+    for (name, reply) in call_all(config, &names, &Leave { dry_run: true, hands_back }, CALL_TIMEOUT)? {
         let refusal = |why| {
             Refusal::refused(format!(
                 "{name} cannot take part, because {why}; or run `pgfo member remove {name}` first"
             ))
         };
+        let leaving = reply.map_err(refusal)?;
+        if hands_back && has_data(name) && !leaving.has_former_manager {
+            return Err(Refusal::refused(format!(
+                "{name} has joined after the migration: run `pgfo member remove {name}` first"
+            )));
+        }
+        // Patroni answers the same health checks.
+        let is_served = hand_back.is_some_and(|it| it.former.manager == Manager::Patroni);
         routing.extend(
-            reply.map_err(refusal)?.gets_health_checks.then(|| format!("the health checks of {name}")),
+            (leaving.gets_health_checks && !is_served).then(|| format!("the health checks of {name}")),
         );
     }
-    let is_standby =
-        |name: &str| name != primary && members.iter().any(|it| it.name == name && it.conninfo.is_some());
+    let is_standby = |name: &str| name != primary && has_data(name);
     if let Some(stopped) =
         status.members.iter().find(|it| is_standby(&it.name) && it.state != State::Streaming)
     {
@@ -144,11 +210,14 @@ fn leave_all(
         require_no_failover_slots(&connector)?;
     }
     let mut plan = Plan::default();
+    let afterwards = match hand_back {
+        Some(it) => format!("{} starts on each host, and is then resumed.", it.former.manager),
+        None => "Its standbys stream without slots, commits no longer wait for them, and none takes over."
+            .to_owned(),
+    };
     for what in [
-        format!("Stop pgfo and remove its setup on {}. No standby takes over afterwards.", names.join(", ")),
-        format!(
-            "Keep {primary} as the primary. Its standbys stream without slots, and commits no longer wait for them."
-        ),
+        format!("Stop pgfo and remove its setup on {}.", names.join(", ")),
+        format!("Keep {primary} as the primary. {afterwards}"),
         "Keep PostgreSQL's settings and rules, and the role pgfo with its password in /etc/pgfo/pgpass."
             .to_owned(),
     ] {
@@ -162,17 +231,29 @@ fn leave_all(
     let unfinished = |why: String| Refusal {
         exit: Exit::Unknown,
         why: format!(
-            "{why}; `journalctl -u pgfo-leave` on a member shows its progress, and `pgfo leave --this-host` there finishes it"
+            "{why}; `journalctl -u pgfo-leave` on a member shows its progress, and {}",
+            match hands_back {
+                true =>
+                    "`pgfo leave --this-host --hand-back` there finishes it; then run `pgfo leave --hand-back` here again",
+                false => "`pgfo leave --this-host` there finishes it",
+            }
         ),
     };
     // Each of the other members waits for the primary.
     names.sort_by_key(|name| *name == primary);
     for name in names.iter().filter(|name| **name != config.node.name) {
-        call(config, name, &Leave { dry_run: false }, CALL_TIMEOUT)?
+        call(config, name, &Leave { dry_run: false, hands_back }, CALL_TIMEOUT)?
             .map_err(|why| unfinished(format!("{name}: {why}")))?;
     }
-    this_host(config, Consent { dry_run: false, yes: true }, &mut Aside(dialog))
+    leave_host(config, hand_back, Consent { dry_run: false, yes: true }, &mut Aside(dialog))
         .map_err(|refusal| unfinished(refusal.why))?;
+    if let Some(migration) = hand_back {
+        let expected = names.iter().filter(|name| has_data(name)).count();
+        former_manager::resume(migration, expected).map_err(|refusal| unfinished(refusal.why))?;
+        hand_back::forget(migration)?;
+        dialog.tell(&format!("pgfo has left all members, and {} fails over again", migration.former.manager));
+        return Ok(());
+    }
     let direct = members
         .iter()
         .filter(|it| is_standby(&it.name) && it.upstream.as_ref().is_none_or(|it| *it == primary))

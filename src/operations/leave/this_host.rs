@@ -1,5 +1,6 @@
 //! Removes pgfo's setup from this host, for `pgfo init --undo` and `pgfo leave`. Event logs are kept as evidence.
 
+use super::hand_back;
 use crate::client::members;
 use crate::client::wait::{Progress, poll};
 use crate::dialog::{Consent, Dialog, Plan};
@@ -13,11 +14,13 @@ use pgfo_host::unit;
 use pgfo_postgres::guard::seal;
 use pgfo_postgres::{AWAITED_SLOTS, MANAGED_SETTINGS, SyncMarker};
 use pgfo_set_up::conf_file::{self, AUTO_CONF};
-use pgfo_set_up::files::{self, AUTHORITY, CONFIG, PASSWORDS, TLS_DIR};
+use pgfo_set_up::files::{self, AUTHORITY, CONFIG, Owner, PASSWORDS, TLS_DIR};
 use pgfo_set_up::instance::{self, Instance};
 use pgfo_set_up::layout::Programs;
 use pgfo_set_up::marked::{self, BlockPosition};
+use pgfo_set_up::migration::{self, Migration};
 use pgfo_set_up::settings::{self, Server};
+use pgfo_set_up::witness::WitnessInstance;
 use pgfo_set_up::{role, systemd};
 use pgfo_system::os::write_whole_for;
 use pgfo_system::{links, restore_command};
@@ -45,16 +48,75 @@ pub(super) enum Departure {
 
 /// Removes the setup of a host that belongs to no cluster with other members.
 pub fn undo(config: &Config, force: bool, consent: Consent, dialog: &mut dyn Dialog) -> Result<(), Refusal> {
+    let instance = WitnessInstance::find(&config.cluster.name);
+    if instance.is_none() && migration::is_open(config) && !force {
+        return Err(Refusal::refused(
+            "the former failover manager is paused: run `pgfo leave --hand-back` to return to it, or repeat this command with --force",
+        ));
+    }
     alone(config, force)?;
-    remove(config, Departure::Alone, consent, dialog)
+    remove(config, Departure::Alone, None, consent, dialog).map(drop)
 }
 
+/// Stops a shadow, or a member that was set up by hand, so that a new setup can take its place. A primary's daemon leaves the other
+/// members paused, and its health checks keep passing.
+pub fn retire(config: Config, is_shadow: bool) -> Result<(), Refusal> {
+    if is_shadow {
+        systemd::run(&["stop", "pgfo-shadow.service"])?;
+        forget(&config.into_shadow(), Path::new(CONFIG))?;
+    } else {
+        stop(Departure::Together, true)?;
+        forget(&config, Path::new(CONFIG))?;
+    }
+    let kept = aside(Path::new("/etc/pgfo/before"));
+    files::make_dir(&kept, 0o700, Owner::ROOT)?;
+    let own = [CONFIG, PASSWORDS, TLS_DIR].into_iter().filter(|path| Path::new(path).exists());
+    let copied = std::process::Command::new("cp")
+        .arg("-a")
+        .args(own)
+        .arg(&kept)
+        .status()
+        .context("could not run cp")?;
+    copied
+        .success()
+        .then_some(())
+        .with_context(|| format!("could not copy the former files to {}", kept.display()))?;
+    files::remove(Path::new(CONFIG))?;
+    systemd::run(&["disable", "pgfo-shadow.service"])?;
+    Ok(())
+}
+
+/// Removes a witness that shares its host with other members. Its user stays, because it owns the event log.
+fn remove_instance(
+    config: &Config,
+    instance: &WitnessInstance,
+    consent: Consent,
+    dialog: &mut dyn Dialog,
+) -> Result<bool, Refusal> {
+    let mut plan = Plan::default();
+    plan.add(format!("Stop {}, and remove {}.", instance.unit(), instance.directory().display()), Vec::new());
+    plan.add(format!("Keep the event log in {}.", instance.state().display()), Vec::new());
+    if !plan.confirm((consent.dry_run, consent.yes), dialog)? {
+        return Ok(false);
+    }
+    systemd::run(&["disable", "--now", &instance.unit()])?;
+    forget(config, &instance.config())?;
+    [instance.runtime(), instance.directory()].iter().try_for_each(|path| files::remove(path))?;
+    dialog.tell(&format!("the witness of {} was removed from this host", instance.cluster));
+    Ok(true)
+}
+
+/// Returns whether it has removed the setup. With `hand_back`, the routing stays until the former manager starts.
 pub(super) fn remove(
     config: &Config,
     departure: Departure,
+    hand_back: Option<&Migration>,
     consent: Consent,
     dialog: &mut dyn Dialog,
-) -> Result<(), Refusal> {
+) -> Result<bool, Refusal> {
+    if let Some(instance) = WitnessInstance::find(&config.cluster.name) {
+        return remove_instance(config, &instance, consent, dialog);
+    }
     let data_dir = config.postgres.as_ref().map(|postgres| postgres.data_directory.clone());
     let found = match &data_dir {
         Some(dir) => instance::chosen(&instance::running()?, Some(dir))?,
@@ -67,7 +129,6 @@ pub(super) fn remove(
         (None, None) => None,
     };
     let (log, is_alone) = (&config.log.directory, departure == Departure::Alone);
-    let aside = aside(log);
     let mut plan = Plan::default();
     plan.add("Stop pgfo. PostgreSQL is not stopped, but is no longer guarded.", Vec::new());
     let listed = read_members(log).context("could not read the member list")?;
@@ -90,7 +151,7 @@ pub(super) fn remove(
     }
     removed.push(CONFIG);
     plan.add("Remove:", removed.iter().map(|path| (*path).to_owned()).collect());
-    plan.add("Keep the event log as:", vec![aside.display().to_string()]);
+    plan.add("Keep the event log as:", vec![format!("{}.DATE", log.display())]);
     // Clients have come to depend on these settings, and the lines that they replaced are those of an unused instance on a host that joined.
     let keeps_settings =
         !is_alone || config.file.has_other_members() || others().any(|m| m.conninfo.is_some());
@@ -119,10 +180,16 @@ pub(super) fn remove(
             plan.add(what, copies);
         }
     }
-    if !plan.confirm((consent.dry_run, consent.yes), dialog)? {
-        return Ok(());
+    if let Some(migration) = hand_back {
+        plan.add(format!("Restore PostgreSQL's unit, and start {}.", migration.former.manager), Vec::new());
     }
-    stop(departure)?;
+    if !plan.confirm((consent.dry_run, consent.yes), dialog)? {
+        return Ok(false);
+    }
+    stop(departure, hand_back.is_some())?;
+    hand_back
+        .zip(server.as_ref())
+        .map_or(Ok(()), |(it, server)| hand_back::keep_synchronous_standbys(it, server))?;
     // A server that the daemon started exits when its lock file is gone. It would otherwise call this host the primary for good.
     files::remove(&HttpLock::path(&config.node.run_directory))?;
     files::remove(&Path::new(CHECK_DIRECTORY).join(format!("{}.sock", config.cluster.name)))?;
@@ -145,20 +212,9 @@ pub(super) fn remove(
         }
         found.iter().try_for_each(|instance| drop_roles(instance, server, departure, dialog))?;
     }
-    if log.exists() {
-        let held = |path| links::resolve(path, links::Purpose::Entry);
-        let moved = held(log).and_then(|log| std::fs::rename(&log.held, &held(&aside)?.held));
-        moved.with_context(|| format!("could not move {}", log.display()))?;
-    }
-    keep_members(log, None).context("could not remove the member list")?;
-    Overrides::default().store(log).context("could not remove the overrides")?;
-    let state = [KEYS, PASSWORD].into_iter().flat_map(|name| places(log, name));
-    let of_config =
-        last_valid_places(Path::new(CONFIG)).into_iter().chain([acceptance_file(Path::new(CONFIG))]);
-    state.chain(of_config).try_for_each(|path| files::remove(&path))?;
-    if let Some(data) = &data_dir {
-        files::remove(&data.join(seal::MARK_FILE))?;
-        copy_members(data, None).context("could not remove the member list")?;
+    forget(config, Path::new(CONFIG))?;
+    if hand_back.is_none() {
+        Migration::load()?.iter().try_for_each(hand_back::forget)?;
     }
     for path in removed {
         files::remove(Path::new(path))?;
@@ -169,6 +225,27 @@ pub(super) fn remove(
             "pgfo's setup was removed from this host; settings that require a restart revert at the next restart of PostgreSQL"
         }
     });
+    Ok(true)
+}
+
+/// Moves the event log aside, and removes the state that a new member would take for its own. `file` is the configuration.
+fn forget(config: &Config, file: &Path) -> anyhow::Result<()> {
+    let log = &config.log.directory;
+    if log.exists() {
+        let moved = links::resolve(log, links::Purpose::Entry).and_then(|old| {
+            std::fs::rename(&old.held, &links::resolve(&aside(log), links::Purpose::Entry)?.held)
+        });
+        moved.with_context(|| format!("could not move {}", log.display()))?;
+    }
+    keep_members(log, None).context("could not remove the member list")?;
+    Overrides::default().store(log).context("could not remove the overrides")?;
+    let state = [KEYS, PASSWORD].into_iter().flat_map(|name| places(log, name));
+    let of_config = last_valid_places(file).into_iter().chain([acceptance_file(file)]);
+    state.chain(of_config).try_for_each(|path| files::remove(&path))?;
+    if let Some(data) = config.postgres.as_ref().map(|it| &it.data_directory) {
+        files::remove(&data.join(seal::MARK_FILE))?;
+        copy_members(data, None).context("could not remove the member list")?;
+    }
     Ok(())
 }
 
@@ -247,7 +324,7 @@ fn alone(config: &Config, force: bool) -> Result<(), Refusal> {
 }
 
 /// Stops pgfo in an order that keeps PostgreSQL running: the daemon pauses the cluster, disarms the guard and exits.
-fn stop(departure: Departure) -> Result<(), Refusal> {
+fn stop(departure: Departure, keeps_routing: bool) -> Result<(), Refusal> {
     // Other members could take over from a primary whose daemon exits without its pause.
     let needs_pause =
         departure == Departure::Together && systemd::run(&["is-active", "pgfo.service"]).is_ok();
@@ -260,13 +337,13 @@ fn stop(departure: Departure) -> Result<(), Refusal> {
              again: see `pgfo status`";
         return Err(Refusal { exit: Exit::Unknown, why: why.to_owned() });
     }
-    if systemd::run(&["is-active", "pgfo-vip.service"]).is_ok() {
+    if !keeps_routing && systemd::is_active("pgfo-vip.service") {
         systemd::run(&["stop", "pgfo-vip.service"])?;
     }
     unit::remove(Path::new(CONFIG))?;
     systemd::run(&["stop", "pgfo-guard.service"])?;
     // A manual installation may lack this unit.
-    if systemd::run(&["is-active", "pgfo-http.service"]).is_ok() {
+    if !keeps_routing && systemd::is_active("pgfo-http.service") {
         systemd::run(&["stop", "pgfo-http.service"])?;
     }
     Ok(())

@@ -6,7 +6,7 @@ use pgfo_api::credentials::ChangePassword;
 use pgfo_api::overrides::Inspect;
 use pgfo_api::requests::CheckCommit;
 use pgfo_host::exit::Refusal;
-use pgfo_postgres::ClientCommit;
+use pgfo_postgres::{ClientCommit, ConnInfo};
 
 const COMMIT_TIMEOUT_MS: u64 = 10_000;
 
@@ -14,7 +14,9 @@ pub(super) fn rotate(cluster: &Cluster<'_>) -> Result<Rotation, Refusal> {
     let primary =
         cluster.primary.as_deref().filter(|primary| cluster.reachable().any(|(name, _)| name == *primary));
     let verb = if cluster.is_dry_run { "would be" } else { "was" };
-    let mut rotation = Rotation::new(format!("the role's password {verb} changed"));
+    let role = role(cluster.config)
+        .map_or_else(|| "the members' role".to_owned(), |role| format!("the role {role}"));
+    let mut rotation = Rotation::new(format!("the password of {role} {verb} changed"));
     for (name, state) in &cluster.members {
         let files = match state {
             Ok(state) => {
@@ -68,6 +70,11 @@ pub(super) fn rotate(cluster: &Cluster<'_>) -> Result<Rotation, Refusal> {
         }
     }
     Ok(rotation)
+}
+
+/// Returns the role with which the members log in. In a cluster that was set up by hand, other programs may use it too.
+fn role(config: &pgfo_config::Config) -> Option<String> {
+    ConnInfo::parameters_of(config.this_member().conninfo.as_ref()?.expose()).ok()?.remove("user")
 }
 
 /// K6: returns whether every successor would learn of a change from the WAL. A primary that does not answer promises nothing.

@@ -16,6 +16,7 @@ pub use usage::{Usage, usage};
 
 use super::link::{Connector, LinkError};
 use super::synchronous::{MANAGED_SETTINGS, SyncMarker};
+use crate::start_options::{MAY_READ_OPTIONS, READ_OPTIONS, has_no_settings};
 use rules::LoadedRules;
 use settings::Settings;
 use std::collections::BTreeMap;
@@ -86,7 +87,7 @@ impl ServerFacts {
     /// Queries the instance over a new session, which inherits the postmaster's current settings.
     pub async fn query(connector: &Connector, deadline: Instant) -> Result<Self, InventoryError> {
         let link = connector.clone().without_settings().open_needed(None, deadline).await?;
-        let running = link.table(RUNNING, deadline).await?;
+        let mut running = link.table(RUNNING, deadline).await?;
         link.rows(super::link::NO_TIMEOUTS, deadline).await?;
         let server = link.table(SERVER, deadline).await?.pop().unwrap_or_default();
         let may = |column| text(&server, column) == "t";
@@ -97,6 +98,11 @@ impl ServerFacts {
             let rows = if allowed { link.rows(query, deadline).await? } else { Vec::new() };
             Ok(rows.into_iter().flatten().flatten().next())
         };
+        let options = value_if(value_if(true, MAY_READ_OPTIONS).await?.is_some(), READ_OPTIONS).await?;
+        if options.is_some_and(|it| has_no_settings(&it)) {
+            let sources = running.iter_mut().filter_map(|row| row.get_mut("source"));
+            sources.filter(|it| *it == "command line").for_each(|it| "configuration file".clone_into(it));
+        }
         Ok(Self {
             settings: Settings::new(&running, &link.table(IN_FILES, deadline).await?),
             extensions: link.table(EXTENSIONS, deadline).await?,

@@ -42,10 +42,10 @@ pub(super) const QUERIES: &[Query] = &[
     Query::new(
         Check::StreamedArchive,
         "SELECT format('%s streams WAL through the replication slot %s, which a new primary will not have', application_name, \
-         slot_name), 'let that tool find the primary among all data members and create its slot again, as Barman does with \
-         create_slot = auto; wal_keep_size must cover the WAL until then' FROM pg_replication_slots \
+         slot_name), 'list the slot in failover.permanent_slots, and let that tool find the primary among all data members' \
+         FROM pg_replication_slots \
          JOIN pg_stat_replication ON pid = active_pid WHERE slot_type = 'physical' AND NOT temporary AND state = 'streaming' \
-         AND replay_lsn IS NULL AND NOT starts_with(slot_name::text, 'pgfo_') AND {followers} > 0 AND NOT pg_is_in_recovery()",
+         AND replay_lsn IS NULL AND slot_name::text !~ '{permanent}' AND NOT starts_with(slot_name::text, 'pgfo_') AND {followers} > 0 AND NOT pg_is_in_recovery()",
     ),
     Query::new(
         Check::SlotLostWal,

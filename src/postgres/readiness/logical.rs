@@ -4,6 +4,16 @@
 use super::Query;
 use pgfo_system::finding::Check;
 
+/// The condition that the extension `pg_failover_slots` is loaded and copies the slot `s`. A copy is active until it is complete.
+macro_rules! is_copied_by_extension {
+    () => {
+        "(s.slot_type = 'logical' AND NOT (s.active AND pg_is_in_recovery()) AND EXISTS (SELECT FROM regexp_split_to_table((SELECT \
+         setting FROM pg_settings WHERE name = 'pg_failover_slots.synchronize_slot_names'), '[\\s,\"]+') f WHERE f IN (s.slot_name, \
+         'name:' || s.slot_name, 'plugin:' || s.plugin) OR starts_with(f, 'name_like:') AND s.slot_name::text LIKE substr(f, 11)))"
+    };
+}
+pub(crate) use is_copied_by_extension;
+
 /// Selects the primary's slots that PostgreSQL does not copy to standbys. A table's initial copy uses a slot only briefly.
 macro_rules! lost_slots {
     ($condition:literal) => {
@@ -15,7 +25,9 @@ macro_rules! lost_slots {
              FROM pg_replication_slots s LEFT JOIN pg_stat_replication_slots t USING (slot_name), to_jsonb(s) j \
              WHERE NOT pg_is_in_recovery() AND {followers} > 0 AND slot_type = 'logical' AND NOT temporary \
              AND wal_status IS DISTINCT FROM 'lost' AND j ->> 'failover' IS DISTINCT FROM 'true' \
-             AND slot_name::text !~ '^pg_[0-9]+_sync_' AND ",
+             AND slot_name::text !~ '^pg_[0-9]+_sync_' AND NOT ",
+            is_copied_by_extension!(),
+            " AND ",
             $condition,
             " ((active OR coalesce(t.total_txns, 0) > 0) AND slot_name::text !~ '{expendable}') ORDER BY slot_name"
         )
@@ -32,7 +44,9 @@ macro_rules! idle_slots {
              time as the primary, run SELECT pg_drop_replication_slot(%L) here; unless the primary has that slot too, this \
              gives up the changes that its consumer has not read, so the consumer needs a new slot and a new copy of its data', slot_name) \
              FROM pg_replication_slots s, to_jsonb(s) j WHERE pg_is_in_recovery() AND slot_type = 'logical' AND NOT active \
-             AND NOT temporary AND restart_lsn IS NOT NULL AND j ->> 'synced' IS DISTINCT FROM 'true' AND ",
+             AND NOT temporary AND restart_lsn IS NOT NULL AND j ->> 'synced' IS DISTINCT FROM 'true' AND NOT ",
+            is_copied_by_extension!(),
+            " AND ",
             $condition,
             " (NOT j ? 'conflicting' OR pg_last_wal_replay_lsn() - restart_lsn > 256 * 1024 * 1024) ORDER BY slot_name"
         )
@@ -85,6 +99,16 @@ pub(super) const QUERIES: &[Query] = &[
          AND (current_setting('recovery_min_apply_delay') = '0' OR NOT pg_is_in_recovery()) HAVING count(*) > 0",
     )
     .since(170_000),
+    Query::new(
+        Check::LogicalSlotCopy,
+        concat!(
+            "SELECT format('as a standby, this member cannot copy the slot %s, because pg_failover_slots lacks %s', slot_name, name), \
+             'see \"pg_failover_slots\" in /usr/share/doc/pgfo/archive-and-slots.md' FROM pg_replication_slots s, pg_settings \
+             WHERE (name = 'hot_standby_feedback' OR name = 'primary_slot_name' AND pg_is_in_recovery()) AND setting IN ('', 'off') \
+             AND {followers} > 0 AND slot_name::text !~ '{expendable}' AND ",
+            is_copied_by_extension!()
+        ),
+    ),
     Query::new(Check::LogicalSlotIdle, idle_slots!("")),
     Query::new(Check::LogicalSlotIdle, idle_slots!("NOT")).hint(),
 ];

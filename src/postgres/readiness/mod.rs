@@ -21,6 +21,7 @@ pub use certificates::{clients_certificate, servers_certificate};
 pub use configuration::ConfigurationFiles;
 
 pub use disk::{fixed_settings, no_room, unarchived};
+pub(crate) use logical::is_copied_by_extension;
 pub(super) use logical::pattern as slot_pattern;
 pub use login::{Refused, refused, refused_replication};
 pub(super) use settings::ALIKE;
@@ -138,7 +139,8 @@ pub struct InstanceReadiness {
     pub passing: Vec<Finding>,
 }
 
-const IDENTITY: &str = "SELECT coalesce((extract(epoch FROM pg_conf_load_time()) * 1000000)::bigint, 0), \
+const IDENTITY: &str = concat!(
+    "SELECT coalesce((extract(epoch FROM pg_conf_load_time()) * 1000000)::bigint, 0), \
  pg_is_in_recovery(), (SELECT system_identifier FROM pg_control_system()), \
  current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication), \
  current_setting('server_version_num'), pg_is_in_recovery() AND current_setting('archive_mode') = 'on', \
@@ -148,12 +150,15 @@ const IDENTITY: &str = "SELECT coalesce((extract(epoch FROM pg_conf_load_time())
  (SELECT string_agg(slot_name, ' ') FROM pg_replication_slots WHERE slot_type = 'physical'), \
  current_setting('primary_slot_name'), (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, \
  (SELECT concat_ws(' ', pid, sender_port, sender_host) FROM pg_stat_wal_receiver WHERE status = 'streaming'), \
- (SELECT string_agg(slot_name, ' ') FROM pg_replication_slots s, to_jsonb(s) j WHERE j ->> 'failover' = 'true' AND NOT temporary \
-  AND j ->> 'invalidation_reason' IS NULL \
-  AND (j ->> 'synced' = 'true' AND current_setting('recovery_min_apply_delay') = '0' OR NOT pg_is_in_recovery()) AND slot_name::text !~ '{expendable}'), \
+ (SELECT string_agg(slot_name, ' ') FROM pg_replication_slots s, to_jsonb(s) j WHERE NOT temporary \
+  AND j ->> 'invalidation_reason' IS NULL AND (",
+    is_copied_by_extension!(),
+    " OR j ->> 'failover' = 'true' \
+  AND (j ->> 'synced' = 'true' AND current_setting('recovery_min_apply_delay') = '0' OR NOT pg_is_in_recovery())) AND slot_name::text !~ '{expendable}'), \
  (SELECT string_agg(concat(slot_name, temporary, active AND NOT is_copy), ' ') FROM pg_replication_slots s, \
   coalesce(pg_is_in_recovery() AND (to_jsonb(s) ->> 'synced')::bool, false) is_copy \
-  WHERE slot_type = 'logical' AND (is_copy OR NOT temporary))";
+  WHERE slot_type = 'logical' AND (is_copy OR NOT temporary))"
+);
 
 /// The single session that checks a PostgreSQL instance. The session is kept open, so that it appears in the server's log only
 /// once.
@@ -165,12 +170,26 @@ pub struct ReadinessChecker {
     is_renewed: bool,
     /// Matches the logical slots whose loss the operator accepts.
     expendable: String,
+    /// Matches the physical slots that pgfo copies to the standbys.
+    permanent: String,
 }
 
 impl ReadinessChecker {
     /// Returns a `ReadinessChecker` that is not connected yet.
     pub fn new(connector: Connector) -> Self {
-        Self { connector, link: None, is_renewed: false, expendable: logical::pattern(&[]) }
+        Self {
+            connector,
+            link: None,
+            is_renewed: false,
+            expendable: logical::pattern(&[]),
+            permanent: logical::pattern(&[]),
+        }
+    }
+
+    /// Tells the checks which physical slots survive a failover.
+    #[must_use]
+    pub fn with_permanent(self, slots: &[String]) -> Self {
+        Self { permanent: logical::pattern(slots), ..self }
     }
 
     /// Makes the checks ignore the loss of these logical slots.
@@ -217,6 +236,7 @@ impl ReadinessChecker {
             let sql = query
                 .sql
                 .replace("{expendable}", &self.expendable)
+                .replace("{permanent}", &self.permanent)
                 .replace("{followers}", &needs.followers.to_string())
                 .replace("{streaming}", &needs.streaming.to_string());
             let rows = match self.rows(&sql, deadline).await {

@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 const LOCK: &str = "rejoin.lock";
@@ -134,7 +134,11 @@ impl StartLock {
         // Reading suffices for the lock, and also works if the file belongs to root.
         let file = match if_there(File::open(&path))? {
             Some(file) => file,
-            None => OpenOptions::new().append(true).create(true).open(&path)?,
+            None => {
+                // No daemon may have run on this host yet.
+                std::fs::DirBuilder::new().recursive(true).mode(0o700).create(state_dir)?;
+                OpenOptions::new().append(true).create(true).open(&path)?
+            }
         };
         rustix::io::retry_on_intr(|| rustix::fs::flock(&file, FlockOperation::LockExclusive))?;
         Ok(Self { _file: file })

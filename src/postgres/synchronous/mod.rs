@@ -129,10 +129,15 @@ impl SyncSession {
             self.session.execute(&padding, deadline).await?;
         }
         self.admission.withhold_unproven(&mut status);
+        // Q7: commits keep waiting for the same standbys when pgfo takes the setting over.
+        let is_inherited = order.change.is_none()
+            && !status.in_recovery
+            && self.marker.as_ref().is_none_or(|it| it.written.is_none());
+        let inherited = value::inherited_rule(status.value(), members).filter(|_| is_inherited);
         let mut report = SyncReport {
             postmaster_started: status.postmaster_started,
             in_recovery: status.in_recovery,
-            setting: self.rule(&status, members),
+            setting: inherited.unwrap_or_else(|| self.rule(&status, members)),
             verified,
             wal_end: status.wal_end,
             senders: status.confirmations(members),

@@ -44,6 +44,19 @@ pub(super) fn rule_of(value: &str, members: &[String]) -> SyncRule {
     rule.filter(|rule| value_of(rule, members).as_deref() == Some(value)).unwrap_or(SyncRule::Unmanaged)
 }
 
+/// Returns the rule that a value of the operator or of another failover manager satisfies, if it names only members.
+pub(super) fn inherited_rule(value: &str, members: &[String]) -> Option<SyncRule> {
+    let words = synchronous_words(value);
+    let (count, names) = match words.iter().position(|word| word == "(") {
+        Some(open) => (words.get(open.checked_sub(1)?)?.parse().ok()?, words.get(open + 1..words.len() - 1)?),
+        None => (1, words.as_slice()),
+    };
+    let names = if names.iter().any(|name| name == "*") { members } else { names };
+    let standbys: Vec<MemberId> =
+        names.iter().map(|name| member_named(name, members)).collect::<Option<_>>()?;
+    (!standbys.is_empty()).then(|| SyncRule::any(count, standbys))
+}
+
 /// PostgreSQL ignores the case of a standby's name. A name that was removed and added again belongs to the later member.
 pub(super) fn member_named(name: &str, members: &[String]) -> Option<MemberId> {
     let number = members.iter().rposition(|member| member.eq_ignore_ascii_case(name))?;
@@ -62,6 +75,21 @@ fn quoted(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_standbys_of_another_manager_are_recognized() {
+        let members = ["a", "pg-2", "c"].map(str::to_owned);
+        let any = |count, ids: &[u8]| Some(SyncRule::any(count, ids.iter().copied().map(MemberId).collect()));
+        for (value, rule) in [
+            ("\"pg-2\"", any(1, &[1])),
+            ("2 (C,\"pg-2\")", any(2, &[1, 2])),
+            ("ANY 1 (*)", any(1, &[0, 1, 2])),
+            ("FIRST 1 (c, barman)", None),
+            ("", None),
+        ] {
+            assert_eq!(inherited_rule(value, &members), rule, "{value}");
+        }
+    }
 
     #[test]
     fn a_rule_has_exactly_one_value() {

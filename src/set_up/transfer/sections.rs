@@ -57,6 +57,10 @@ fn tables_of(section: &mut Value) -> impl Iterator<Item = &mut Table> {
     values.iter_mut().filter_map(Value::as_table_mut)
 }
 
+pub fn has(sections: &str, name: &str) -> bool {
+    sections.parse::<Table>().is_ok_and(|table| table.contains_key(name))
+}
+
 /// Returns the section `[config]`.
 pub fn sharing(sections: &str) -> Sharing {
     let table: Table = sections.parse().unwrap_or_default();
@@ -137,6 +141,32 @@ pub fn merged(
         }
     }
     Ok((text, changed))
+}
+
+/// Returns a member's file with those keys of another file that `takes` selects.
+pub fn overlaid(own: &str, other: &str, takes: impl Fn(&Key) -> bool) -> anyhow::Result<String> {
+    let parse = |text: &str| text.parse::<Table>().ok().context("pgfo.toml is not valid TOML");
+    let (mine, mut text) = (parse(own)?, own.to_owned());
+    for (name, theirs) in parse(other)? {
+        let wanted = match theirs {
+            Value::Table(mut keys) => {
+                keys.retain(|key, _| Key::named(&format!("{name}.{key}")).is_some_and(&takes));
+                // An empty section can switch a feature on.
+                if keys.is_empty() && !Key::within(&name).all(&takes) {
+                    continue;
+                }
+                let mut wanted = mine.get(&name).and_then(Value::as_table).cloned().unwrap_or_default();
+                wanted.extend(keys);
+                Value::Table(wanted)
+            }
+            repeated if Key::within(&name).all(&takes) => repeated,
+            _ => continue,
+        };
+        if mine.get(&name) != Some(&wanted) {
+            text = replaced(&text, &name, &(Table::from_iter([(name.clone(), wanted)]).to_string() + "\n"));
+        }
+    }
+    Ok(text)
 }
 
 /// Replaces a section where it stands, or appends it. Comments that precede the next section stay.

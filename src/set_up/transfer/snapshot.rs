@@ -118,12 +118,18 @@ impl Snapshot {
         let mut snapshot = Self { member: member.to_owned(), files: places, ..Self::default() };
         // A role that may not read files cannot tell pgfo's values from the operator's.
         let marker = files.read(&place("data_directory")?.join(SyncMarker::FILE)).ok().flatten();
+        let options = place("data_directory")?.join("postmaster.opts");
+        let is_migrated = running.iter().any(|row| row[1] == "command line")
+            && matches!(files.read(&options), Ok(Some(text)) if pgfo_postgres::has_no_settings(&String::from_utf8_lossy(&text)));
         let [_, hba_file, ident_file] = &snapshot.files;
         let mut read =
             |file| AuthFile::read(files, file).map_err(|why| snapshot.unread = Some(why.to_string()));
         (snapshot.hba, snapshot.ident) = (read(hba_file).ok(), read(ident_file).ok());
         let not_applied = snapshot.read_files(server, files)?;
-        for row in running {
+        for mut row in running {
+            if is_migrated && row[1] == "command line" {
+                "configuration file".clone_into(&mut row[1]);
+            }
             snapshot.add_running(row, &not_applied);
         }
         if let Some(marker) = marker {

@@ -83,7 +83,7 @@ impl Ailment {
             On::Standby => vec![standby],
             On::Both => vec![primary, standby],
             On::Voter => vec![cluster.node("node3")],
-On::Stopped => Vec::new(),
+            On::Stopped => Vec::new(),
         };
         for node in &hosts {
             shell(&cluster, node, self.apply);
@@ -135,7 +135,9 @@ On::Stopped => Vec::new(),
         match self.event {
             Event::PrimaryLost => {
                 primary.kill_node().unwrap();
-                comes_true("a standby takes over", forecast["possible"] == true, &|| cluster.data_nodes().skip(1).any(commits));
+                comes_true("a standby takes over", forecast["possible"] == true, &|| {
+                    cluster.data_nodes().skip(1).any(commits)
+                });
                 boots(primary);
             }
             Event::StandbyLost => {

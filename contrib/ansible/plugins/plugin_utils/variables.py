@@ -197,6 +197,7 @@ VARIABLES: dict[str, tuple[Converter, tuple[str, ...]]] = {
     "postgres_packages": (names(text()), (DATA,)),
     "files": (files, MEMBERS),
     "first_primary": (optional(text(wanted="the name of a host of pgfo_data")), (DATA,)),
+    "migrate_from": (optional(text(wanted="the path of a configuration file")), MEMBERS),
     "init_options": (options, (DATA,)),
     "invite_options": (options, MEMBERS),
     "join_options": (options, MEMBERS),

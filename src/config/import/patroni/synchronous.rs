@@ -45,7 +45,7 @@ pub(super) fn import(settings: &Settings, draft: &mut Draft) -> bool {
         "converted to `mode = \"quorum\"` with `policy = \"{policy}\"` in [replication]: pgfo supersedes the value that Patroni \
          left in `synchronous_standby_names`, and the guarantee begins when `pgfo replication` shows the mode in force"
     );
-    draft.notes.push(settings.note(MODE, what).for_safety());
+    draft.notes.push(settings.note(MODE, what).for_manual_setup());
     // In Patroni's quorum mode, the checks already answer as they will with pgfo.
     if mode.is_some_and(is_on) {
         let what = "every suitable standby becomes a quorum standby, so none passes the health check /sync, only the primary \

@@ -328,3 +328,12 @@ fn the_synchronous_modes_become_quorum_commit() {
     }
     assert!(imported("synchronous_mode: always").said("bootstrap.dcs.synchronous_mode").contains("as off"));
 }
+
+#[test]
+fn physical_slots_are_kept_and_each_logical_one_is_a_warning() {
+    let slots = "slots: {barman: {type: physical}, bare: , feed: {database: app, plugin: pgoutput}}";
+    let imported = changed(&[("synchronous_mode: false", slots)]);
+    assert_eq!(imported.parsed().failover.permanent_slots, ["bare", "barman"]);
+    assert!(imported.said("bootstrap.dcs.slots").contains("the logical slot feed"));
+    assert_eq!(Patroni::slot_of("PG-1.a b"), "pg_1_au0032b");
+}

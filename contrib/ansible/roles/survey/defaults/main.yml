@@ -26,6 +26,8 @@ pgfo_files: []
 # The host whose PostgreSQL becomes the first primary. If it is empty, that is the host with the data, or else the first one of pgfo_data.
 # It matters only until the cluster exists.
 pgfo_first_primary: ""
+# For each host: the configuration of Patroni or repmgr that the playbook `migrate` reads, such as /etc/patroni/patroni.yml.
+pgfo_migrate_from: ""
 # For each host: further options of `pgfo init`, `pgfo invite` and `pgfo join`, such as [--data-directory, /srv/db].
 pgfo_init_options: []
 pgfo_invite_options: []

@@ -1,26 +1,7 @@
 ---
 # These tasks change nothing. They register `_pgfo`, which has the variables with their proper types, and `_pgfo_plan`.
-- name: Gather the facts of the hosts that are up
-  ansible.builtin.setup:
-  register: _pgfo_facts
-  ignore_unreachable: true
-  ignore_errors: true
-  any_errors_fatal: false
-
-- name: Note whether the host is up
-  ansible.builtin.set_fact:
-    _pgfo_is_up: "{{ not (_pgfo_facts.unreachable | default(false) or _pgfo_facts.failed | default(false)) }}"
-
-- name: Read the variables
-  pgfo.cluster.variables:
-  register: _pgfo
-  no_log: true
-
-- name: Refuse invalid variables before any change
-  ansible.builtin.debug:
-    msg: "{{ _pgfo.problems }}"
-  failed_when: true
-  when: _pgfo.problems | length > 0
+- name: Read the facts and the variables
+  ansible.builtin.import_tasks: variables.yml
 
 # A failover may be in progress. A host that is down will not come back in time, so the wait for the standbys is short then.
 - name: Look for the cluster and for data

@@ -1,0 +1,348 @@
+//! Finds out how the former failover manager runs on this host, and which members it has. It changes nothing.
+
+use super::{Former, readers};
+use crate::home::Home;
+use crate::{import, load_file};
+use anyhow::Context as _;
+use pgfo_config::import::{Another, Node, Patroni, nodes_of_text};
+use pgfo_config::{Config, Member, Overrides, PeerAddress};
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_host::unit::adoption;
+use pgfo_operations::former_manager::patroni_members;
+use pgfo_postgres::{ConnInfo, unit_of};
+use pgfo_set_up::files::{self, CONFIG, Owner, USER};
+use pgfo_set_up::instance::{self, Instance};
+use pgfo_set_up::invitation::Invitation;
+use pgfo_set_up::manager_files::{ManagerFile, describe};
+use pgfo_set_up::managers::{self, Manager, OtherManager};
+use pgfo_set_up::migration::{FormerCluster, Launcher, Migration, VERSION};
+use pgfo_set_up::service::{self, same_file};
+use pgfo_set_up::transfer::sections;
+use pgfo_set_up::{boot, network, settings, starters, systemd};
+use std::path::{Path, PathBuf};
+
+impl Former {
+    /// Examines the primary's host, or continues its migration. `port` is that of the daemons.
+    pub(crate) fn of_primary(file: &Path, cluster: Option<&str>, port: u16) -> Result<Self, Refusal> {
+        if let Some(record) = Migration::load()? {
+            if !record.is_first {
+                return Err(Refusal::refused(
+                    "another host has begun this migration: repeat `pgfo init --from` there, or `pgfo join` here",
+                ));
+            }
+            return Self::of_record(record);
+        }
+        if pgfo_system::limited::read_to_string(CONFIG).is_ok_and(|text| files::is_generated(&text)) {
+            let config = load_file(Path::new(CONFIG))?;
+            return Err(match same_file(file, Path::new(CONFIG)) {
+                true => Refusal::refused(
+                    "`pgfo init` or `pgfo join` has set up this host, so there is nothing to convert",
+                ),
+                false => crate::host::occupied(&config),
+            });
+        }
+        Self::discover(&std::path::absolute(file).context("could not resolve --from")?, cluster, port, None)
+    }
+
+    /// Examines a host that joins, if its invitation belongs to a migration.
+    pub(crate) fn of_invitation(
+        invitation: &Invitation,
+        file: Option<&Path>,
+        home: &Home,
+    ) -> Result<Option<Self>, Refusal> {
+        let Some(cluster) = &invitation.former else { return Ok(None) };
+        if home.instance.is_some() {
+            // The record belongs to the host's first member. The paused manager of a witness promotes nothing.
+            let refusal =
+                Refusal::refused("this host has a member of another cluster, so it cannot run a shadow");
+            return if invitation.is_shadow { Err(refusal) } else { Ok(None) };
+        }
+        let own = cluster
+            .members
+            .iter()
+            .find(|it| it.name == invitation.member)
+            .context("the invitation names no member")?;
+        let port =
+            PeerAddress::parse(&own.address).map_err(|why| format!("the invitation's address {why}"))?.port();
+        let running = managers::running(Owner::named(USER)?).context("could not list the processes")?;
+        let used: Vec<&PathBuf> = running
+            .iter()
+            .filter(|it| it.manager == cluster.manager)
+            .filter_map(|it| it.file.as_ref())
+            .collect();
+        let file = file.unwrap_or(if let [only] = used[..] { only } else { &cluster.file });
+        let remedy =
+            format!("specify this host's configuration of {} with --manager-config", cluster.manager);
+        let former = match Migration::load()? {
+            Some(record) => Self::of_record(record)?,
+            None if !file.exists() => {
+                return Err(format!("{} does not exist: {remedy}", file.display()).into());
+            }
+            None => {
+                let file = std::path::absolute(file).context("could not resolve --manager-config")?;
+                Self::discover(&file, Some(&invitation.cluster), port, Some(cluster))?
+            }
+        };
+        let name = &former.imported.node.name;
+        match *name == own.name && former.manager() == cluster.manager {
+            true => Ok(Some(former)),
+            false => Err(Refusal::refused(format!(
+                "this invitation is for {}, but this host is {name}: use its own invitation, or {remedy}",
+                own.name
+            ))),
+        }
+    }
+
+    fn of_record(record: Migration) -> Result<Self, Refusal> {
+        let (mut imported, _) =
+            Config::parse(Path::new(CONFIG), &record.imported).map_err(|errors| errors.to_string())?;
+        imported.replication = record.overrides.replication.value.unwrap_or(imported.replication);
+        // The operator may have deleted the file since.
+        let file = ManagerFile::read(&record.former.file, &record.variables).ok();
+        let password = file.as_ref().and_then(ManagerFile::password);
+        let local = match record.data_dir.as_deref().filter(|_| imported.postgres.is_some()) {
+            Some(data_dir) => {
+                let instance = running(data_dir, &record, password.as_deref())?;
+                Some((instance.clone(), settings::inspect(&instance)?))
+            }
+            None => None,
+        };
+        Ok(Self { record, imported, local, file, warnings: Vec::new() })
+    }
+
+    /// `known` is the cluster as the primary has found it, unless this host is the primary.
+    fn discover(
+        path: &Path,
+        cluster: Option<&str>,
+        port: u16,
+        known: Option<&FormerCluster>,
+    ) -> Result<Self, Refusal> {
+        let running_managers =
+            managers::running(Owner::named(USER)?).context("could not list the processes")?;
+        let process =
+            running_managers.iter().find(|it| it.file.as_ref().is_none_or(|file| same_file(file, path)));
+        let variables = process.map(OtherManager::variables).unwrap_or_default();
+        let file = ManagerFile::read(path, &variables)?;
+        let (manager, tool) = match file {
+            ManagerFile::Patroni(_) => (Manager::Patroni, "patronictl"),
+            ManagerFile::Repmgr(_) => (Manager::Repmgr, "repmgr"),
+            ManagerFile::Pgfo => (Manager::Pgfo, "pgfo"),
+        };
+        let (members, slots) = known.map(|it| (it.members.clone(), it.slots.clone())).unwrap_or_default();
+        let mut record = Migration {
+            version: VERSION,
+            former: FormerCluster { manager, file: path.to_owned(), members, slots },
+            imported: String::new(),
+            overrides: Overrides::default(),
+            data_dir: file.data_directory().map(Path::to_owned),
+            tool: tool.into(),
+            variables,
+            launchers: Vec::new(),
+            unit: None,
+            is_first: known.is_none(),
+            is_done: false,
+        };
+        let mut warnings = Vec::new();
+        if manager == Manager::Pgfo {
+            read_own(&mut record, known.is_none())?;
+        } else {
+            let relative =
+                || format!("{} has no absolute path of the data directory: write it there", path.display());
+            let instance = running(
+                record.data_dir.as_deref().ok_or_else(relative)?,
+                &record,
+                file.password().as_deref(),
+            )?;
+            find_launchers(&mut record, &instance)?;
+            let imported = match &file {
+                ManagerFile::Patroni(patroni) => {
+                    let others = patroni_others(&mut record, patroni)?;
+                    import::on_this_host(path, port, |host| patroni.import(&others, host))?
+                }
+                ManagerFile::Repmgr(repmgr) => {
+                    let nodes =
+                        repmgr_nodes(&instance, repmgr.conninfo().map_err(|unfit| describe(&unfit, path))?)?;
+                    record.former.slots = nodes.iter().map(Node::slot).collect();
+                    import::on_this_host(path, port, |host| repmgr.import(&nodes, host))?
+                }
+                ManagerFile::Pgfo => unreachable!("the manager is not pgfo"),
+            };
+            let notes = imported.notes.iter().filter(|note| note.safety && !note.is_manual_step);
+            warnings.extend(
+                notes.map(|note| format!("{}: {}: {}", note.place.describe(path), note.key, note.what)),
+            );
+            record.imported = imported.config;
+        }
+        if let Some(cluster) = cluster {
+            record.imported =
+                sections::overlaid(&record.imported, &format!("[cluster]\nname = {cluster:?}"), |_| true)?;
+        }
+        let mut former = Self { warnings, ..Self::of_record(record)? };
+        let Self { record, imported, local, warnings, .. } = &mut former;
+        if record.former.members.is_empty() {
+            record.former.members = imported.membership.members().iter().map(Member::listed).collect();
+        }
+        if known.is_none()
+            && (local.as_ref().is_none_or(|(_, server)| server.in_recovery) || !is_leader(record, imported)?)
+        {
+            return Err(Refusal::refused(
+                "this host is not the primary: run `pgfo init --from` there, and `pgfo join` here",
+            ));
+        }
+        if let Some((instance, server)) = local {
+            let unit = record.unit.insert(adoption::choose(instance, server)?);
+            warnings.extend(readers::lost_variables(instance, unit));
+        }
+        Ok(former)
+    }
+}
+
+fn running(data_dir: &Path, record: &Migration, password: Option<&str>) -> Result<Instance, Refusal> {
+    let instance = instance::chosen(&instance::running()?, Some(data_dir))?.ok_or_else(|| {
+        let remedy = match record.former.manager {
+            _ if systemd::is_active("pgfo.service") => "see `pgfo status`",
+            // A paused Patroni starts nothing by itself.
+            Manager::Patroni => "start it with `patronictl restart SCOPE MEMBER`",
+            _ => "start it",
+        };
+        Refusal::refused(format!(
+            "PostgreSQL is not running in {}: {remedy}, and run this command again",
+            data_dir.display()
+        ))
+    })?;
+    if let Some(password) = password.filter(|_| Owner::named(USER).is_ok_and(|user| user == instance.owner)) {
+        instance.try_password(password.to_owned());
+    }
+    Ok(instance)
+}
+
+/// Returns whether the manager names no other member as the primary. The lock of a stopped Patroni expires.
+pub(super) fn is_leader(record: &Migration, imported: &Config) -> Result<bool, Refusal> {
+    if record.former.manager != Manager::Patroni {
+        return Ok(true);
+    }
+    Ok(patroni_members(record)?
+        .iter()
+        .all(|it| !it.is_leader() || pgfo_config::import::name_of(&it.member) == imported.node.name))
+}
+
+/// Reads a pgfo member that was set up by hand. The primary's daemon has to run, because only its clean stop pauses the other members.
+fn read_own(record: &mut Migration, is_primary: bool) -> Result<(), Refusal> {
+    if !same_file(&record.former.file, Path::new(CONFIG)) || is_primary && !systemd::is_active("pgfo.service")
+    {
+        return Err(Refusal::refused(format!(
+            "only a cluster that pgfo.service runs with {CONFIG} can be converted: start it there, or specify the file of Patroni or repmgr"
+        )));
+    }
+    let config = load_file(Path::new(CONFIG))?;
+    if !config.membership.passive_members().is_empty() {
+        return Err(Refusal::refused(
+            "a passive location cannot be converted: remove its members, and invite them again afterwards",
+        ));
+    }
+    if is_primary {
+        let status = pgfo_operations::client::status(&config)?;
+        if status.primary.as_ref() != Some(&config.node.name) || status.paused.is_some() {
+            return Err(Refusal::refused(
+                "this member is not the primary, or the cluster is paused: see `pgfo status`",
+            ));
+        }
+        record.former.members =
+            config.membership.members().iter().filter(|it| !it.removed).map(Member::listed).collect();
+        // A cluster that was imported from Patroni still uses its slots.
+        record.former.slots = record.former.members.iter().map(|it| Patroni::slot_of(&it.name)).collect();
+    }
+    record.data_dir = config.postgres.as_ref().map(|it| it.data_directory.clone());
+    config.file_text().clone_into(&mut record.imported);
+    record.overrides = config.overrides;
+    Ok(())
+}
+
+/// Records the units and processes of the manager, and finds its command-line program beside them.
+fn find_launchers(record: &mut Migration, instance: &Instance) -> anyhow::Result<()> {
+    let services = starters::candidates(&[])?;
+    let mut found = managers::of(&instance.data_dir, &managers::enabled(&services))?;
+    found.retain(|it| it.manager == record.former.manager);
+    let beside = found
+        .iter()
+        .map(|it| it.program.with_file_name(&record.tool))
+        .chain([instance.bin_dir.join(&record.tool)]);
+    if let Some(tool) = beside.into_iter().find(|it| it.is_absolute() && it.is_file()) {
+        record.tool = tool;
+    }
+    let started = boot::started(&services);
+    let of_unit = |name: String| Launcher::Unit { was_enabled: started.contains(&name), name };
+    for other in found {
+        let launcher = match (other.unit, other.pid) {
+            (Some(unit), _) => of_unit(unit),
+            (None, Some(pid)) => {
+                own_unit(pid)?.map_or_else(|| Launcher::Command(managers::strings(pid, "cmdline")), of_unit)
+            }
+            (None, None) => continue,
+        };
+        if !record.launchers.contains(&launcher) {
+            record.launchers.push(launcher);
+        }
+    }
+    for pid in readers::vip_managers(record)? {
+        record.launchers.extend(own_unit(pid)?.map(of_unit));
+    }
+    Ok(())
+}
+
+/// Returns the permanent unit whose purpose is to run this process. A login session or a supervisor is no such unit.
+fn own_unit(pid: i32) -> anyhow::Result<Option<String>> {
+    let service =
+        service::show(unit_of(pid)?.as_slice())?.pop().filter(|it| it.property("Transient") != "yes");
+    Ok(service
+        .filter(|it| it.property("MainPID") == pid.to_string() || OtherManager::of_service(it).is_some())
+        .map(|it| it.name))
+}
+
+/// Returns Patroni's members: those of the invitation, or else those in its store.
+fn patroni_others(record: &mut Migration, patroni: &Patroni) -> Result<Vec<Another>, Refusal> {
+    let invited = record
+        .former
+        .members
+        .iter()
+        .filter_map(|it| Some((&it.name, network::server_of(it.conninfo.as_deref()?)?)));
+    let mut lines: Vec<String> =
+        invited.map(|(name, (host, port))| format!("{name}=[{host}]:{port}")).collect();
+    if lines.is_empty() {
+        let members = patroni_members(record).map_err(|why| Refusal {
+            exit: Exit::Unreachable,
+            why: format!("could not list Patroni's members: {why:#}"),
+        })?;
+        if patroni.has_citus() || !members.iter().any(|it| it.is_leader()) {
+            return Err(Refusal::refused(
+                "Patroni has no leader, or this is a standby cluster or a Citus group, which pgfo does not support: see `patronictl list`",
+            ));
+        }
+        if let Some(it) = members.iter().find(|it| !it.is_running()) {
+            return Err(Refusal::refused(format!(
+                "Patroni reports {} as {:?}: repair that member, or stop and disable Patroni there and add the host after the migration",
+                it.member, it.state
+            )));
+        }
+        lines = members.iter().map(|it| format!("{}={}", it.member, it.host)).collect();
+        record.former.slots = members.iter().map(|it| Patroni::slot_of(&it.member)).collect();
+    }
+    Ok(lines.iter().map(|line| Another::parse(line)).collect::<Result<_, _>>()?)
+}
+
+/// Reads repmgr's nodes as PostgreSQL's user, whose password file and certificates `conninfo` may need.
+fn repmgr_nodes(instance: &Instance, conninfo: &str) -> Result<Vec<Node>, Refusal> {
+    let mut parameters = ConnInfo::parameters_of(conninfo).context("repmgr's conninfo is invalid")?;
+    let mut psql = Owner::named(USER)?.command(&instance.bin_dir.join("psql"));
+    psql.envs(parameters.remove("password").map(|it| ("PGPASSWORD", it)))
+        .env("PGCONNECT_TIMEOUT", "10")
+        .current_dir("/");
+    psql.args(["-Xqw", "--csv", "-c", "TABLE repmgr.nodes", "-d", &ConnInfo::of_parameters(&parameters)]);
+    let output = psql.output().context("could not run psql")?;
+    if !output.status.success() {
+        let why =
+            format!("could not read repmgr's nodes: {}", String::from_utf8_lossy(&output.stderr).trim());
+        return Err(Refusal { exit: Exit::Unreachable, why });
+    }
+    Ok(nodes_of_text(&String::from_utf8_lossy(&output.stdout)).map_err(|unfit| unfit.why)?)
+}

@@ -1,0 +1,184 @@
+//! Gives a running postmaster to a systemd unit, and takes it away again, without a restart. A temporary drop-in replaces the unit's
+//! commands. It lies below `/run`, so a boot removes one that an interruption has left.
+
+use super::Units;
+use super::drop_in::RUNTIME_UNITS;
+use anyhow::{Context as _, ensure};
+use pgfo_postgres::guard::procs::name_and_parent;
+use pgfo_postgres::guard::protocol::ProcessId;
+use pgfo_set_up::files::{self, Owner};
+use pgfo_set_up::instance::Instance;
+use pgfo_set_up::migration::PostgresUnit;
+use pgfo_set_up::service::same_file;
+use pgfo_set_up::settings::Server;
+use pgfo_set_up::starters::{self, DEBIAN_CLUSTERS, OWN_UNIT, Origin, UNITS};
+use pgfo_set_up::{boot, conf_file, managers, systemd};
+use pgfo_system::os::if_there;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const TEMPLATE: &str = include_str!("../../../dist/postgresql-pgfo.service.in");
+/// systemd deletes a unit's PID file when the unit stops, so this must not be `postmaster.pid`.
+const PID_FILE: &str = "/run/pgfo-adopted.pid";
+/// With these settings, a unit that stops or fails sends no signal to PostgreSQL.
+const HARMLESS: &str = "[Service]\nExecStop=\nExecStopPost=\nKillMode=none\nRestart=no\n";
+
+/// Chooses the unit that runs an instance from now on. It must start the same data with the same configuration file.
+pub fn choose(instance: &Instance, server: &Server) -> anyhow::Result<PostgresUnit> {
+    let units = Units::packaged(&instance.data_dir, &instance.bin_dir);
+    let directory = server.config_file.parent().unwrap_or(&instance.data_dir);
+    let is_inside = same_file(&server.config_file, &instance.data_dir.join("postgresql.conf"));
+    let (name, text, ran_postgres) = if let Origin::Service(owner) = units.origin()?
+        && managers::OtherManager::of_service(&owner).is_none()
+    {
+        (owner.name, None, true)
+    } else if let Ok(cluster) = directory.strip_prefix(DEBIAN_CLUSTERS)
+        && cluster.iter().count() == 2
+        && let Some(line) =
+            conf_file::assignments(&server.config_file)?.iter().rfind(|it| it.name == "data_directory")
+        && same_file(Path::new(&line.value), &instance.data_dir)
+    {
+        (format!("postgresql@{}.service", cluster.to_string_lossy().replace('/', "-")), None, false)
+    } else if let Some(unit) =
+        units.discover()?.into_iter().find(|it| is_inside && boot::start_conf(&it.name).is_none())
+    {
+        (unit.name, None, false)
+    } else {
+        let (name, text) = own_unit(instance, server, is_inside);
+        (name, Some(text), false)
+    };
+    Ok(PostgresUnit {
+        state: systemd::property(&name, "UnitFileState")?,
+        start_mode: boot::start_mode(&name),
+        name,
+        text,
+        ran_postgres,
+    })
+}
+
+/// Returns the name and the text of a new unit. The version is its instance name where possible, because `pgfo upgrade` needs a unit for
+/// the next version.
+fn own_unit(instance: &Instance, server: &Server, is_inside: bool) -> (String, String) {
+    let quoted =
+        |prefix: &str, path: &Path| format!("{:?}", format!("{prefix}{}", path.display())).replace('%', "%%");
+    let (major, program) = (server.major.to_string(), quoted("", &instance.bin_dir.join("postgres")));
+    let (name, program) = match is_inside && program.matches(&major).count() == 1 {
+        true => (format!("{OWN_UNIT}@{major}.service"), program.replace(&major, "%i")),
+        false => (format!("{OWN_UNIT}.service"), program),
+    };
+    let options = if is_inside {
+        String::new()
+    } else {
+        format!(" -c {}", quoted("config_file=", &server.config_file))
+    };
+    let text = TEMPLATE
+        .replace("@MOUNT@", &quoted("", &instance.data_dir))
+        .replace("@PGDATA@", &quoted("PGDATA=", &instance.data_dir));
+    (name, text.replace("@PROGRAM@", &program).replace("@OPTIONS@", &options))
+}
+
+fn unit_file(unit: &PostgresUnit) -> PathBuf {
+    Path::new(UNITS).join(format!("{OWN_UNIT}{}.service", if unit.name.contains('@') { "@" } else { "" }))
+}
+
+/// Enables the unit, and makes it own the postmaster.
+pub fn adopt(unit: &PostgresUnit, instance: &Instance) -> anyhow::Result<()> {
+    let name = &unit.name;
+    if let Some(text) = &unit.text {
+        files::write(&unit_file(unit), text, 0o644, Owner::ROOT)?;
+    }
+    if unit.state.starts_with("masked") {
+        systemd::run(&["unmask", "--", name])?;
+    }
+    let is_owned = || {
+        anyhow::Ok(matches!(starters::origin(instance.pid)?, Origin::Service(owner) if owner.name == *name))
+    };
+    if !is_owned()? || temporary_file(name).exists() {
+        let program = std::env::current_exe().context("could not determine the path of this program")?;
+        let start = format!(
+            "Type=forking\nPIDFile={PID_FILE}\nExecCondition=\nExecStartPre=\nExecStartPost=\nExecStart=\nExecStart=+{} guard --adopt {}\n",
+            program.display(),
+            instance.pid
+        );
+        with_drop_in(name, &start, "restart")?;
+        ensure!(is_owned()?, "{name} has not taken over the running PostgreSQL: see `journalctl -u {name}`");
+    }
+    boot::enable(name)
+}
+
+/// Returns the unit to its former state. PostgreSQL keeps running.
+pub fn release(unit: &PostgresUnit) -> anyhow::Result<()> {
+    let name = &unit.name;
+    if systemd::property(name, "LoadState")? != "loaded" {
+        return Ok(());
+    }
+    // An active unit would run its stop command whenever the other manager restarts PostgreSQL.
+    if !unit.ran_postgres {
+        with_drop_in(name, "", "stop")?;
+    }
+    if unit.state != "enabled" {
+        systemd::run(&["disable", "--", name])?;
+    }
+    unit.start_mode.iter().try_for_each(|mode| boot::set_start_mode(name, mode))?;
+    if unit.text.is_some() {
+        files::remove(&unit_file(unit))?;
+        systemd::run(&["daemon-reload"])?;
+    } else if unit.state == "masked" {
+        systemd::run(&["mask", "--", name])?;
+    }
+    Ok(())
+}
+
+fn temporary_file(unit: &str) -> PathBuf {
+    Path::new(RUNTIME_UNITS).join(format!("{unit}.d/zzz-pgfo-adoption.conf"))
+}
+
+/// Runs a job for the unit while it has the temporary drop-in. The units that depend on it, such as a pooler's, keep running.
+fn with_drop_in(unit: &str, settings: &str, job: &str) -> anyhow::Result<()> {
+    let file = temporary_file(unit);
+    file.parent().map_or(Ok(()), |directory| files::make_dir(directory, 0o755, Owner::ROOT))?;
+    files::write(&file, &format!("{HARMLESS}{settings}"), 0o644, Owner::ROOT)?;
+    let done = systemd::run(&["daemon-reload"]).and_then(|_| {
+        let is_harmless =
+            systemd::property(unit, "KillMode")? == "none" && systemd::property(unit, "ExecStop")?.is_empty();
+        ensure!(
+            is_harmless,
+            "{unit} is masked, or a drop-in overrides {}: `systemctl cat {unit}` shows its files",
+            file.display()
+        );
+        // The job ignores dependencies, so it would not start the unit's slice.
+        systemd::run(&["start", "--", &systemd::property(unit, "Slice")?])?;
+        systemd::run(&[job, "--job-mode=ignore-dependencies", "--", unit])
+    });
+    files::remove(&file)?;
+    systemd::run(&["daemon-reload"]).and(done).map(drop)
+}
+
+/// The temporary start command: moves a postmaster and its children into the control groups of this process.
+pub fn take(postmaster: i32) -> anyhow::Result<()> {
+    let groups = fs::read_to_string("/proc/self/cgroup").context("could not read the control groups")?;
+    let files = groups.lines().filter_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        let mounts = if controllers.is_empty() {
+            vec!["unified", ""]
+        } else {
+            vec![controllers.trim_start_matches("name=")]
+        };
+        mounts
+            .iter()
+            .map(|mount| PathBuf::from(format!("/sys/fs/cgroup/{mount}{path}/cgroup.procs")))
+            .find(|file| file.exists())
+    });
+    let files: Vec<PathBuf> = files.collect();
+    // A process that has been moved creates its next children in the new group.
+    let mut generation = vec![postmaster];
+    while !generation.is_empty() {
+        for (file, pid) in files.iter().flat_map(|file| generation.iter().map(move |pid| (file, pid))) {
+            if_there(fs::write(file, pid.to_string()))
+                .with_context(|| format!("could not move process {pid} to {}", file.display()))?;
+        }
+        let is_child = |pid: &i32| matches!(name_and_parent(ProcessId(*pid)), Ok(Some((_, parent))) if generation.contains(&parent.0));
+        generation = managers::processes()?.filter(is_child).collect();
+    }
+    files::write(Path::new(PID_FILE), &format!("{postmaster}\n"), 0o644, Owner::ROOT)
+}
