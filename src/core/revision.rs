@@ -312,6 +312,8 @@ changes! {
     RegistrationKeepsNewerList = 18,
     /// R4, V8: a heartbeat names the timelines that the sender has opened, and how far its data has the announced history.
     HeartbeatDescribesData = 18,
+    /// Q7: the policy `strict` keeps the count of a setting that pgfo takes over.
+    StrictKeepsInheritedCount = 18,
     /// R4: a fork before the floor protects no WAL if it is the local data that left the floor's timeline there.
     OwnForkIsNotShort = 18,
     /// Q13: a member on a timeline that forked before the floor reports that it cannot be elected.

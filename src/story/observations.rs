@@ -113,6 +113,10 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
                 HistoryCheck::WalRemoved { replayed } => {
                     (Level::Warning, format!("needs the WAL after {replayed}, which the primary has removed"))
                 }
+                HistoryCheck::CommittedAfterStart => (
+                    Level::Info,
+                    "has diverged commits that follow a start of PostgreSQL as a primary".to_owned(),
+                ),
                 HistoryCheck::Reached(mark) => (
                     Level::Info,
                     format!(

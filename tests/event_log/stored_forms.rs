@@ -124,6 +124,7 @@ fn the_fork_from_a_history_file_keeps_its_stored_form() {
 fn the_mark_of_a_timeline_keeps_its_stored_forms() {
     let mark = pgfo_events::TimelineMark { timeline: Timeline(3), begin: Lsn(96), checksum: 17 };
     assert_eq!(bincode::options().serialize(&HistoryCheck::Reached(mark)).unwrap(), [5, 3, 96, 17]);
+    assert_eq!(bincode::options().serialize(&HistoryCheck::CommittedAfterStart).unwrap(), [6]);
     let extensions = pgfo_events::HeartbeatExtensions {
         holds_elections: true,
         known_end: Some(Position {

@@ -11,9 +11,9 @@ use pgfo_events::loss::{
 };
 use pgfo_events::rejoin::RunId;
 use pgfo_events::{
-    Actor, Announcement, Answer, Capabilities, Decision, Event, FenceDate, FenceReason, GuardReport,
-    LogFound, Lsn, Message, Observation, OperatorRequest, Record, SyncRule, SyncState, SystemId, Term,
-    Timeline, for_peer,
+    Actor, Announcement, Answer, Capabilities, Decision, ElectedTimeline, Event, FenceDate, FenceReason,
+    GuardReport, HistoryCheck, LogFound, Lsn, Message, Observation, OperatorRequest, Record, SyncRule,
+    SyncState, SystemId, Term, Timeline, TimelineMark, for_peer,
 };
 use pgfo_replay::{Seq, WallNanos};
 use std::sync::Arc;
@@ -101,6 +101,24 @@ fn only_a_known_small_amount_that_an_elected_primary_wrote_may_be_discarded() {
     ] {
         assert_eq!(protection(&mut a, found), expected, "{found:?}");
     }
+}
+
+#[test]
+fn a_winners_report_of_its_timeline_explains_no_commit_after_a_manual_start() {
+    let mut b = standby();
+    let mark = TimelineMark { timeline: Timeline(2), begin: Lsn(500), checksum: 17 };
+    let found = Divergence { timeline: mark.timeline, timeline_begin: mark.begin, ..small(&b) };
+    b.view.heartbeat_mut(A).extensions.opened_timelines =
+        vec![ElectedTimeline { mark, fork: found.fork, elected_until: WallNanos(i64::MAX) }];
+    b.see(Observation::HistoryChecked(HistoryCheck::Reached(mark)));
+    assert_eq!(protection(&mut b, found), None);
+    b.see(Observation::HistoryChecked(HistoryCheck::CommittedAfterStart));
+    assert_eq!(protection(&mut b, found), Some(Protection::UnelectedTimeline(mark.timeline)));
+
+    let mut a = leads();
+    a.see(Observation::HistoryChecked(HistoryCheck::CommittedAfterStart));
+    let own = small(&a);
+    assert_eq!(protection(&mut a, own), None, "the primary's own lease covers its restarts");
 }
 
 #[test]

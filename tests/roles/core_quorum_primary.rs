@@ -63,6 +63,16 @@ fn a_standby_that_shares_its_name_does_not_strengthen_a_strict_state() {
 }
 
 #[test]
+fn a_first_strict_state_keeps_the_count_of_the_setting_that_it_finds() {
+    let mut a = Host::primary(STRICT);
+    let first = SyncState { rule: ALONE, reached: 0, ..a.state() };
+    a.view.quorum_commit.state = Some(first.into());
+    a.postgres.senders.iter_mut().for_each(|sender| sender.is_ambiguous = true);
+    assert!(!a.beats().contains(&Sets(ALONE)));
+    assert_eq!((a.state().reached, &a.postgres.setting), (1, &both()));
+}
+
+#[test]
 fn a_name_is_removed_from_the_setting_first_and_added_to_the_state_first() {
     let mut a = Host::primary(AVAILABLE);
     let said = a.excludes(C, 60);

@@ -42,6 +42,16 @@ impl MemberView {
         }
     }
 
+    /// Returns whether only another member's report can explain the data's timeline. That report says who opened the timeline, but not
+    /// who was started on it later.
+    pub(crate) fn is_on_reported_timeline(&self) -> bool {
+        let state = &self.data.state;
+        state.mark.is_some_and(|mark| {
+            state.opened_timelines.iter().all(|it| it.mark != mark)
+                && self.lineage().is_none_or(|own| own.timeline < mark.timeline)
+        })
+    }
+
     /// Returns the timelines that this member has opened, while another member may be on one of them.
     pub(crate) fn elected_timelines(&self) -> &[ElectedTimeline] {
         let may_have_followed = |member| {

@@ -151,7 +151,7 @@ impl DataState {
             Transition::FoundForeign { why } => self.foreign_history = Some(why),
             Transition::Replaced => {
                 (self.lineage, self.strayed, self.promotion_ordered) = (None, false, None);
-                (self.foreign_history, self.unannounced) = (None, None);
+                (self.foreign_history, self.unannounced, self.mark) = (None, None, None);
             }
             Transition::RewindBegun { onto } => {
                 self.rewind.get_or_insert(Rewind { onto, is_running: true }).is_running = true

@@ -4,7 +4,7 @@
 
 use super::candidate::Phase;
 use super::{Promoter, decided};
-use crate::{Nanos, Plant, planted};
+use crate::{Change, Nanos, Plant, planted};
 use alloc::sync::Arc;
 use pgfo_events::prelude::*;
 use pgfo_events::{
@@ -167,6 +167,16 @@ impl Promoter {
         // A new process compares the setting with the state before it changes either of them (Q6).
         if view.quorum_commit.setting.report.is_none() {
             return self.check_setting(true);
+        }
+        // Q7: the commits under another manager's setting count too.
+        if view.applies(Change::StrictKeepsInheritedCount)
+            && policy.strict
+            && state.reached == 0
+            && let Some(SyncRule::Any { count, .. }) =
+                view.quorum_commit.setting.report.as_ref().map(|it| &it.setting)
+            && let reached @ 1.. = policy.standbys.min(*count)
+        {
+            return Some(self.propose(term, SyncState { reached, ..(**state).clone() }));
         }
         if planted(Plant::SettingBeforeRecord) && !is_applied {
             return self.change_setting(wanted, is_due);

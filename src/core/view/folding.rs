@@ -232,7 +232,10 @@ impl MemberView {
             HistoryCheck::WalRemoved { replayed } => Transition::WalRemoved { after: *replayed },
             HistoryCheck::Forked(fork) => Transition::ForkRead(*fork),
             HistoryCheck::Reached(mark) => return self.see_mark(*mark),
-            HistoryCheck::Replaced | HistoryCheck::Matches { .. } => return,
+            HistoryCheck::CommittedAfterStart if self.is_on_reported_timeline() => Transition::Strayed,
+            HistoryCheck::Replaced | HistoryCheck::Matches { .. } | HistoryCheck::CommittedAfterStart => {
+                return;
+            }
         };
         self.data.state.apply(transition);
     }

@@ -203,11 +203,22 @@ pub(crate) async fn answer(
                     end(reply, Ok(serde_json::Value::Null));
                 });
             }
-            Request::Divergence { found, limit, gap } => {
+            Request::Divergence { found, limit, gap, committed_after_start } => {
                 let (around, daemon) = (around.clone(), daemon.clone());
                 // The verdict waits for a flush of the event log.
                 actix::spawn(async move {
-                    end(reply, losses::judge(found, limit, gap, around.api.records(), &daemon).await)
+                    end(
+                        reply,
+                        losses::judge(
+                            found,
+                            limit,
+                            gap,
+                            committed_after_start,
+                            around.api.records(),
+                            &daemon,
+                        )
+                        .await,
+                    )
                 });
             }
             Request::Call { member, name, body, timeout_ms } => {

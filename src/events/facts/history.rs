@@ -54,6 +54,8 @@ pub enum HistoryCheck {
     Forked(HistoryFork),
     /// The WAL of the current timeline begins with this record (R4).
     Reached(TimelineMark),
+    /// The diverged WAL has a commit after a start of PostgreSQL as a primary (R4).
+    CommittedAfterStart,
 }
 
 /// The entry of a standby's history file for an earlier timeline (E16).

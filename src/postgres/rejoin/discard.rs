@@ -12,7 +12,7 @@ use super::primary::Primary;
 use super::tools::Tools;
 use crate::end_of_wal;
 use pgfo_events::Lsn;
-use pgfo_events::loss::{DiscardVerdict, Divergence, Interval, Limit, UNKNOWN_FORK};
+use pgfo_events::loss::{DiscardVerdict, Divergence, Limit, UNKNOWN_FORK};
 use pgfo_events::rejoin::Method;
 use pgfo_story::{lost_transactions, protection};
 use pgfo_system::control::{Client, Request};
@@ -70,8 +70,7 @@ pub(super) fn needs_copy(job: &Job, method: Method, diverged: &Diverged) -> Resu
     let found = &diverged.found;
     // A base backup leaves the old data unchanged.
     let limit = job.allowed.limit.filter(|_| method != Method::BaseBackup);
-    let gap = limit.and(diverged.reading.gap());
-    let why = match (record(job, found, limit, gap), limit) {
+    let why = match (record(job, found, limit, &diverged.reading), limit) {
         (Ok(_), None) | (Ok(Some(DiscardVerdict::Allowed)), _) => return Ok(false),
         (Err(why), None) => return Err(why),
         (Ok(Some(DiscardVerdict::Protected(why))), _) => protection(why),
@@ -87,7 +86,7 @@ pub(super) fn record_if_unknown(job: &Job, own: &Own, relation: &HistoryRelation
         return Ok(());
     }
     let found = Divergence { system_id: own.control.system_id, fork: UNKNOWN_FORK, ..Divergence::default() };
-    record(job, &found, None, None).map(drop)
+    record(job, &found, None, &Reading::default()).map(drop)
 }
 
 /// Returns the error that refuses an automatic rejoin, with the operator's two options.
@@ -103,7 +102,7 @@ fn record(
     job: &Job,
     found: &Divergence,
     limit: Option<Limit>,
-    gap: Option<Interval>,
+    reading: &Reading,
 ) -> Result<Option<DiscardVerdict>, RejoinError> {
     let Some(socket) = &job.daemon else { return Ok(None) };
     let unrecorded = |why: String| {
@@ -113,7 +112,12 @@ fn record(
             job.member
         ))
     };
-    let request = Request::Divergence { found: *found, limit, gap };
+    let request = Request::Divergence {
+        found: *found,
+        limit,
+        gap: limit.and(reading.gap()),
+        committed_after_start: reading.committed_after_start,
+    };
     let answer = Client::connect_with(socket, ANSWER_MAX).and_then(|mut client| client.call(&request));
     serde_json::from_value(answer.map_err(|why| unrecorded(why.to_string()))?)
         .map_err(|why| unrecorded(why.to_string()))
@@ -130,7 +134,7 @@ pub fn count_loss(job: &Job) -> Result<(), RejoinError> {
     let theirs = primary.history(primary.position()?.0)?;
     let relation = compare(&own, &primary, job, &theirs)?;
     match measure(&tools, job, &own, &relation)? {
-        Some(diverged) => record(job, &diverged.found, None, None).map(drop),
+        Some(diverged) => record(job, &diverged.found, None, &diverged.reading).map(drop),
         None => record_if_unknown(job, &own, &relation),
     }
 }

@@ -53,6 +53,9 @@ pub(super) struct Reading {
     /// The position up to which the WAL was read. A WAL switch record skips the rest of its segment.
     read_to: Lsn,
     switched: bool,
+    /// A start as a primary follows a shutdown checkpoint, or writes one at the end of crash recovery.
+    has_shutdown_checkpoint: bool,
+    pub(super) committed_after_start: bool,
     transactions: u64,
     first_commit: Option<String>,
     last_commit: Option<String>,
@@ -155,6 +158,7 @@ impl Reading {
             self.read_to = Lsn(begin.0 + length + length / PAGE_BYTES * 40);
         }
         self.switched = manager == "XLOG" && description.starts_with("SWITCH");
+        self.has_shutdown_checkpoint |= manager == "XLOG" && description.starts_with("CHECKPOINT_SHUTDOWN");
         self.blocks += description.matches("blkref #").count() as u64;
         match manager {
             "Heap" | "Heap2" => {
@@ -231,6 +235,7 @@ impl Reading {
         self.gap = parts.chain(new).max_by_key(|gap| gap.length());
         self.commit_times = Some((first.min(at), last.max(at)));
         self.committed_bytes = self.bytes;
+        self.committed_after_start = self.has_shutdown_checkpoint;
     }
 
     /// Returns the loss, with the table names that are known. PostgreSQL's own tables are omitted.
@@ -315,6 +320,22 @@ mod tests {
         (0..200_000).for_each(|number| reading.feed(format!(" base/5/{number}").as_bytes()));
         reading.feed(b"\n");
         assert_eq!((reading.transactions, reading.bytes, reading.deleted.len()), (1, 118, 200_000));
+    }
+
+    #[test]
+    fn only_a_commit_after_a_shutdown_checkpoint_shows_a_start() {
+        let commit = "COMMIT 2026-12-21 13:11:11.1 UTC";
+        let mut reading = Reading::default();
+        for (manager, what, expected) in [
+            ("Transaction", commit, false),
+            ("XLOG", "CHECKPOINT_SHUTDOWN redo 0/10; tli 2", false),
+            ("Transaction", commit, true),
+        ] {
+            reading.record(&format!(
+                "rmgr: {manager} len (rec/tot): 59/ 59, tx: 7, lsn: 0/10, prev 0/8, desc: {what}"
+            ));
+            assert_eq!(reading.committed_after_start, expected, "{what}");
+        }
     }
 
     #[test]

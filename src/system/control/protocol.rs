@@ -64,6 +64,9 @@ pub enum Request {
         /// The longest interval between two commits.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         gap: Option<Interval>,
+        /// Whether a commit follows a start of PostgreSQL as a primary.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        committed_after_start: bool,
     },
     /// Acknowledges the lost commits that the status shows, and lists them (R5).
     AcknowledgeLosses { dry_run: bool },
