@@ -29,7 +29,7 @@ enum Command {
     /// file can be pasted into a terminal. If the member has already joined at that address, the command changes nothing and
     /// prints a file without a key, with which `pgfo join` can be repeated on that host.
     Invite(pgfo_cli::invite::InviteArgs),
-    /// Joins this host to a cluster with an invitation file: copies the data, then starts PostgreSQL and pgfo.
+    /// Joins this host to a cluster with an invitation file. It copies the data unless the host runs a standby, and starts pgfo.
     ///
     /// The command must run as root. It also copies the primary's configuration, checks PostgreSQL's systemd unit as `pgfo
     /// init` does, and gives the member its vote. It refuses an HTTP server whose port is in use, or whose files this host

@@ -5,10 +5,12 @@ use super::host;
 use super::migration::shadow;
 use super::pipe::say;
 use super::report::{Key, Report};
+use pgfo_config::Config;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_operations::dialog::Consent;
 use pgfo_operations::leave;
 use pgfo_set_up::migration::Migration;
+use pgfo_set_up::service::same_file;
 
 const NO_MEMBER: &str = "/etc/pgfo/pgfo.toml does not exist, so this host is not a member: nothing to do";
 
@@ -62,6 +64,13 @@ fn leave(args: &LeaveArgs, consent: Consent, report: &mut Report) -> Result<(), 
         (Some(_), None) if args.hand_back => Err(Refusal::refused(
             "this host was not migrated from another failover manager: omit --hand-back, or use a host that was",
         )),
+        (Some(Config { postgres: Some(now), .. }), Some(Migration { data_dir: Some(then), .. }))
+            if !same_file(&now.data_directory, then) =>
+        {
+            Err(Refusal::refused(
+                "the data directory has changed since the migration, as in a major upgrade: omit --hand-back",
+            ))
+        }
         (Some(config), migration) if args.this_host => leave::this_host(&config, migration, consent, report),
         (Some(config), migration) => leave::all(&config, args.end_routing, migration, consent, report),
     }

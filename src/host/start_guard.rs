@@ -111,10 +111,20 @@ fn require_no_other_primary(config: &Config) -> anyhow::Result<()> {
     let awaited = config.membership.members().iter().filter(|it| !it.removed && !it.has_vote());
     let awaited: Vec<_> =
         awaited.filter_map(|it| Some((it.name.clone(), it.conninfo.as_ref()?.expose().to_owned()))).collect();
-    match sources::inspect(&awaited, &config.node.name)?.heard.iter().find(|it| !it.in_recovery) {
-        Some(other) => anyhow::bail!(
-            "PostgreSQL stays stopped, because {} has become a primary outside pgfo: run `pgfo leave --this-host --hand-back` here",
+    let sources = sources::inspect(&awaited, &config.node.name)?;
+    let way_back = "run `pgfo leave --this-host --hand-back` here";
+    if let Some(other) = sources.heard.iter().find(|it| !it.in_recovery) {
+        anyhow::bail!(
+            "PostgreSQL stays stopped, because {} has become a primary outside pgfo: {way_back}",
             other.name
+        );
+    }
+    let is_only_voter =
+        config.membership.members().iter().all(|it| it.has_vote() == (it.name == config.node.name));
+    match sources.silent.first().filter(|_| is_only_voter) {
+        Some((name, why)) => anyhow::bail!(
+            "PostgreSQL stays stopped, because {name} may have become a primary outside pgfo ({why}): start PostgreSQL there and let the \
+             role pgfo log in, or {way_back}"
         ),
         None => Ok(()),
     }

@@ -5,6 +5,7 @@ use crate::client::wait::{Progress, poll};
 use anyhow::{Context as _, ensure};
 use pgfo_config::PeerAddress;
 use pgfo_config::import::Patroni;
+use pgfo_events::ListedMember;
 use pgfo_host::exit::Refusal;
 use pgfo_set_up::files::{self, Owner, USER};
 use pgfo_set_up::manager_files::{self, DYNAMIC_FILE};
@@ -235,16 +236,19 @@ pub fn register(migration: &Migration, is_primary: bool) -> Result<(), Refusal> 
     insist(migration, &["standby", "register", "--force"])
 }
 
-/// Ends the manager's pause, once pgfo runs on no host, and the manager knows the primary and the members in `expected`.
-pub fn resume(migration: &Migration, expected: usize) -> Result<(), Refusal> {
-    let is_patroni = migration.former.manager == Manager::Patroni;
+/// Returns a data member whose daemon accepts connections.
+pub(crate) fn member_with_pgfo(migration: &Migration) -> Option<&ListedMember> {
     let runs = |address: &str| {
         PeerAddress::parse(address).is_ok_and(|it| network::probe(it.host(), it.port()) == Reach::Open)
     };
+    migration.former.members.iter().find(|it| it.conninfo.is_some() && runs(&it.address))
+}
+
+/// Ends the manager's pause, once pgfo runs on no host, and the manager knows the primary and the members in `expected`.
+pub fn resume(migration: &Migration, expected: usize) -> Result<(), Refusal> {
+    let is_patroni = migration.former.manager == Manager::Patroni;
     poll(ACTS_WITHIN, || {
-        if let Some(member) =
-            migration.former.members.iter().find(|it| it.conninfo.is_some() && runs(&it.address))
-        {
+        if let Some(member) = member_with_pgfo(migration) {
             return Ok(Progress::Pending(format!("pgfo still runs on {}", member.name)));
         }
         let is_ready = match is_patroni {

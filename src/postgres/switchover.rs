@@ -2,6 +2,7 @@
 
 use super::link::Connector;
 use super::outcome::Outcome;
+use super::readiness::is_copied_by_extension;
 use super::receivers::{BEHIND_BYTES_MAX, Receiver};
 use super::session::Session;
 use super::sql::lsn;
@@ -14,7 +15,8 @@ use tokio::time::{Instant, sleep};
 const BURST_MAX: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-const FACTS: &str = "\
+const FACTS: &str = concat!(
+    "\
 SELECT pg_current_wal_flush_lsn() AS written, \
  (SELECT count(*) FROM pg_prepared_xacts) AS prepared, \
  a.open, a.oldest, \
@@ -22,11 +24,16 @@ SELECT pg_current_wal_flush_lsn() AS written, \
   AND pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn) > $1::bigint ORDER BY 1) AS unconfirmed, \
  (SELECT count(*) FROM pg_ls_archive_statusdir() s WHERE s.name LIKE '%.ready') AS unarchived, \
  ARRAY(SELECT s.slot_name::text FROM pg_replication_slots s, to_jsonb(s) AS j WHERE s.slot_type = 'logical' \
-  AND NOT s.temporary AND j ->> 'failover' = 'true' ORDER BY 1) AS failover, \
+  AND NOT s.temporary AND (j ->> 'failover' = 'true' OR ",
+    is_copied_by_extension!(),
+    ") ORDER BY 1) AS failover, \
  ARRAY(SELECT s.slot_name::text FROM pg_replication_slots s, to_jsonb(s) AS j WHERE s.slot_type = 'logical' \
-  AND NOT s.temporary AND j ->> 'failover' IS DISTINCT FROM 'true' ORDER BY 1) AS logical \
+  AND NOT s.temporary AND j ->> 'failover' IS DISTINCT FROM 'true' AND NOT ",
+    is_copied_by_extension!(),
+    " ORDER BY 1) AS logical \
 FROM (SELECT count(*) AS open, extract(epoch FROM max(clock_timestamp() - xact_start))::float8 AS oldest \
-  FROM pg_stat_activity WHERE backend_type = 'client backend' AND xact_start IS NOT NULL AND pid <> pg_backend_pid()) a";
+  FROM pg_stat_activity WHERE backend_type = 'client backend' AND xact_start IS NOT NULL AND pid <> pg_backend_pid()) a"
+);
 
 /// The state of a primary before a switchover.
 #[derive(Clone, Debug, Default, PartialEq)]

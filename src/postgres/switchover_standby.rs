@@ -3,7 +3,7 @@
 
 use super::link::Connector;
 use super::outcome::{OperationError, Outcome};
-use super::readiness::ALIKE;
+use super::readiness::{ALIKE, is_copied_by_extension};
 use super::session::Session;
 use crate::start_options::{MAY_READ_OPTIONS, READ_OPTIONS, has_no_settings};
 use std::collections::BTreeMap;
@@ -11,14 +11,18 @@ use std::path::Path;
 use tokio::time::Instant;
 
 /// A slot that is still temporary is dropped by the promotion.
-const FACTS: &str = "\
+const FACTS: &str = concat!(
+    "\
 SELECT CASE WHEN pg_is_in_recovery() THEN pg_get_wal_replay_pause_state() <> 'not paused' ELSE false END, \
  (SELECT count(*) FROM pg_stat_replication WHERE state <> 'backup' AND sent_lsn IS NOT NULL), \
  ARRAY(SELECT s.slot_name::text FROM pg_replication_slots s, to_jsonb(s) AS j \
-  WHERE j ->> 'synced' = 'true' AND NOT s.temporary AND j ->> 'invalidation_reason' IS NULL), \
+  WHERE (j ->> 'synced' = 'true' OR ",
+    is_copied_by_extension!(),
+    ") AND NOT s.temporary AND j ->> 'invalidation_reason' IS NULL), \
  current_setting('primary_slot_name'), \
  array_remove(regexp_split_to_array(lower(coalesce(current_setting('synchronized_standby_slots', true), '')), '[\\s,\"]+'), ''), \
- ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE slot_type = 'physical' AND active)";
+ ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE slot_type = 'physical' AND active)"
+);
 
 /// PostgreSQL lists only the backups that use the replication protocol. The others are recognized by the session that began
 /// them.

@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 
 /// Only root can read this file, because the manager's environment can hold passwords.
 pub const RECORD: &str = "/etc/pgfo/migration.json";
+/// This empty file shows the daemon that the command on this host has not run to its end.
+pub const UNFINISHED: &str = "/etc/pgfo/migration.unfinished";
 pub const VERSION: u32 = 1;
 
 /// The cluster as the former manager knew it. The invitations contain it too.
@@ -88,6 +90,10 @@ impl Migration {
     }
 
     pub fn save(&self) -> anyhow::Result<()> {
+        match self.is_done {
+            true => files::remove(Path::new(UNFINISHED))?,
+            false => files::write(Path::new(UNFINISHED), "", 0o644, Owner::ROOT)?,
+        }
         files::write(Path::new(RECORD), &serde_json::to_string_pretty(self)?, 0o600, Owner::ROOT)
     }
 

@@ -69,3 +69,49 @@ fn one_host_is_the_witness_of_two_clusters_that_cannot_read_each_other() {
         HEALTHY_WITHIN,
     );
 }
+
+/// Prints the figures of docs/benchmarks.md.
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn twenty_witnesses_share_one_host() {
+    let (dir, nodes) =
+        (tempfile::tempdir().unwrap(), Vec::from_iter((30..50).map(|number| format!("node{number}"))));
+    let names = Vec::from_iter(nodes.iter().map(String::as_str).chain(["witness1"]));
+    let hosts = Hosts::boot(&names, &hosts::package(dir.path(), None));
+    let install = "dpkg -i pgfo_*.deb; rm pgfo_*.deb";
+    hosts.run("witness1", install);
+    for node in &nodes {
+        let (number, init) = (&node[4..], "pgfo init --replication quorum --yes");
+        hosts.run(node, &format!("{install}; {init} --cluster c{number} --address 10.0.0.{number}"));
+        hosts.run(
+            node,
+            &format!(
+                "pgfo invite witness1 --address 10.0.0.9:77{number} --witness --keep-wal > witness1.invite"
+            ),
+        );
+        carry(&hosts, node, "witness1");
+        hosts.run("witness1", "pgfo join witness1.invite");
+    }
+    let sum = |file: &str, program: &str| -> f64 {
+        let script = format!(
+            "for pid in $(pgrep -f '^/usr/bin/pgfo daemon'); do cat /proc/$pid/{file}; done | awk '{program} END {{ print n }}'"
+        );
+        hosts.run("witness1", &script).parse().unwrap()
+    };
+    let seconds = || sum("stat", "{ n += ($14 + $15) / 100 }");
+    let before = seconds();
+    std::thread::sleep(std::time::Duration::from_secs(60));
+    println!(
+        "{:.1} s of CPU time a minute, {:.0} MB",
+        seconds() - before,
+        sum("smaps_rollup", "/^Pss:/ { n += $2 / 1024 }")
+    );
+    for node in &nodes {
+        hosts.await_run(
+            node,
+            "two copies",
+            "pgfo status --json | jq .replication.copies | grep -x 2",
+            HEALTHY_WITHIN,
+        );
+    }
+}

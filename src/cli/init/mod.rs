@@ -307,7 +307,11 @@ fn inspect(args: &InitArgs, former: Option<Former>) -> Result<HostState, Refusal
         let remedy = format!("change it with `pgfo member set {name} address={address}`");
         return Err(Refusal::refused(format!("{name} is set up with the address {now}: {remedy}")));
     }
-    args.vip.map_or(Ok(()), |address| vip::require_usable(address, before.as_ref()))?;
+    if let Some(wanted) = args.vip
+        && !former.as_ref().filter(|_| before.is_none()).map_or(Ok(false), |it| it.holds_address(wanted))?
+    {
+        vip::require_usable(wanted, before.as_ref())?;
+    }
     let configured = before.as_ref().or(imported).and_then(|before| before.postgres.as_ref());
     let data_dir = args.data_directory.as_ref().or(configured.map(|postgres| &postgres.data_directory));
     let instance = instance::chosen(&instance::running()?, data_dir.map(PathBuf::as_path))?;
@@ -571,9 +575,12 @@ impl HostState {
             host::write_config(&home, &text, self.former.is_some())?;
         }
         renew(instance, changes, self.runs || self.former.is_some())?;
-        self.to_enable.iter().try_for_each(|unit| boot::enable(unit))?;
         // This comes after the restart, because `pgfo guard` would make PostgreSQL start read-only while no daemon runs.
         self.units.install_or_refuse()?;
+        self.to_enable
+            .as_deref()
+            .or(self.former.as_ref().and_then(Former::unit))
+            .map_or(Ok(()), boot::enable)?;
         if !self.runs {
             host::start_pgfo(&home)?;
         }

@@ -96,7 +96,8 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     if listed.conninfo.is_some() {
         host::only_with_pidfds()?;
     }
-    let address = own_address(&listed.address)?;
+    let address = own_address(&listed.address)
+        .map_err(|it| Refusal { why: format!("this invitation is for {member}, and {}", it.why), ..it })?;
     host::only_with_systemd()?;
     let home = home_for(&invitation, listed)?;
     let mut former = Former::of_invitation(&invitation, args.manager_config.as_deref(), &home)?;
@@ -228,8 +229,9 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
         // Install before PostgreSQL is stopped: only the running postmaster identifies a unit that starts it with a script.
         place.units().install_or_refuse()?;
         // A migrated standby keeps its data and its configuration.
-        if former.is_none() {
-            bring_data(args, place, &config, &primary)?;
+        match former {
+            Some(_) => boot::enable(&place.unit)?,
+            None => bring_data(args, place, &config, &primary)?,
         }
         place.units().to_enable()?.iter().try_for_each(|unit| boot::enable(unit))?;
     }
@@ -317,9 +319,9 @@ pub(super) fn write_config(
     let Invitation { cluster, member, members, ca, certificate, key, .. } = invitation;
     home.write_certificates(member, ca, certificate, key)?;
     host::store_state(home, cluster, primary.overrides(), Some(members))?;
-    // The member's own vote counts once it has joined.
-    let soon =
-        members.members.iter().map(|m| ListedMember { votes: m.votes || m.name == *member, ..m.clone() });
+    // The member's own vote counts once it has joined, and so do those of the members that a migration has invited with it.
+    let joins = |name: &String| name == member || former.is_some_and(|it| it.names().contains(&name));
+    let soon = members.members.iter().map(|m| ListedMember { votes: m.votes || joins(&m.name), ..m.clone() });
     let text = config_text(home, cluster, member, beside, http, &soon.collect::<Vec<_>>());
     let store = "\n# In quorum mode, this witness keeps the WAL that a data member lacks.\n[wal_store]\nsize_max = \"1GB\"\n";
     primary.write_config(home, &(text + if invitation.keep_wal { store } else { "" }), former)

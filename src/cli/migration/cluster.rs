@@ -1,6 +1,6 @@
 //! The steps of a migration that concern all members: the invitations, and the end after the last data member has joined.
 
-use super::postgres::{STANDBY_NAMES, drop_unused};
+use super::postgres::{STANDBY_NAMES, drop_unused, end_senders};
 use super::{Former, READY_WITHIN};
 use crate::overrides::replication;
 use crate::pipe::say;
@@ -38,7 +38,7 @@ pub(super) fn announce(directory: &Path, invited: &[&ListedMember], report: &mut
     let files: Vec<_> = invited.iter().map(|it| (&it.name, invitation_file(directory, &it.name))).collect();
     if !files.is_empty() {
         say(
-            "Copy each of these files to its host, and run `pgfo join FILE` there, on one host after the other. They contain private keys.",
+            "Copy each of these files to its host, and run `pgfo join FILE` there, on one host after the other. They contain private keys: delete them afterwards.",
         );
     }
     files.iter().for_each(|(_, file)| say(&format!("    {}", file.display())));
@@ -154,16 +154,21 @@ impl Former {
             })
         };
         let awaited: Vec<&str> = data.filter(is_awaited).map(|it| it.name.as_str()).collect();
+        let is_last = awaited.is_empty() && config.postgres.is_some();
         if !awaited.is_empty() {
             say(&format!("Nobody fails over until `pgfo join` has run on {}.", awaited.join(", ")));
-        } else if config.postgres.is_some() {
+        } else if is_last {
             // The reset is the cluster's sign that the migration has ended, so this host must remember the steps after it.
             self.record.is_done = false;
             self.record.save()?;
             self.finish(&config)?;
         }
         self.record.is_done = true;
-        Ok(self.record.save()?)
+        self.record.save()?;
+        if is_last {
+            self.report_health(&config);
+        }
+        Ok(())
     }
 
     fn finish(&self, config: &Config) -> Result<(), Refusal> {
@@ -171,12 +176,12 @@ impl Former {
         let servers: Vec<_> = members
             .filter_map(|it| Some((it.name.clone(), it.conninfo.as_ref()?.expose().to_owned())))
             .collect();
-        // `pgfo status` reports a slot that stays on a member that is down.
-        for source in sources::inspect(&servers, "")?.heard {
-            transfer::Server::open(&source.connector)?.value(&drop_unused(&self.record.former.slots))?;
-        }
+        // The WAL sender of a lost host would keep its slot active until `wal_sender_timeout`.
+        self.local
+            .iter()
+            .try_for_each(|(instance, _)| instance.ask(&end_senders(&self.record.former.slots)).map(drop))?;
         // No standby may be promoted before the election protects the acknowledged commits.
-        // A mode that the operator has chosen in the meantime stays.
+        // A mode that the operator has chosen since an interrupted command stays.
         if migration::is_open(config) || config.overrides.replication.value.is_none() {
             replication::reset(config, IN_FORCE_WITHIN)?;
         }
@@ -193,6 +198,14 @@ impl Former {
                 READY_WITHIN,
             )?;
         }
+        // `pgfo status` reports a slot that stays on a member that is down.
+        for source in sources::inspect(&servers, "")?.heard {
+            transfer::Server::open(&source.connector)?.value(&drop_unused(&self.record.former.slots))?;
+        }
+        Ok(())
+    }
+
+    fn report_health(&self, config: &Config) {
         let is_healthy =
             |status: &StatusReport| status.complaints.is_empty().then_some(()).ok_or_else(String::new);
         let outlook = if config.membership.members().iter().filter(|it| it.has_vote()).count() < 3 {
@@ -203,6 +216,5 @@ impl Former {
             "The cluster is not healthy yet: see `pgfo status`."
         };
         say(&format!("pgfo has replaced {} on all data members. {outlook}", self.manager()));
-        Ok(())
     }
 }

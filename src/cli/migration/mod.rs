@@ -14,7 +14,7 @@ use crate::report::{Change, Report};
 use crate::wait::{Progress, poll};
 use crate::{host, load_file};
 use pgfo_api::status::State;
-use pgfo_config::{Config, Key, Overrides};
+use pgfo_config::{Config, Key, Overrides, VipAddress};
 use pgfo_host::exit::Refusal;
 use pgfo_host::unit::adoption;
 use pgfo_operations::{former_manager, leave};
@@ -88,6 +88,21 @@ impl Former {
     /// Returns the text of a new `pgfo.toml` with those imported keys that `takes` selects.
     pub(super) fn with_settings(&self, text: &str, takes: impl Fn(&Key) -> bool) -> anyhow::Result<String> {
         sections::overlaid(text, &self.record.imported, |key| is_carried_over(key) && takes(key))
+    }
+
+    /// Returns whether vip-manager holds the virtual address, which pgfo then takes over. Refuses any other address beside vip-manager.
+    pub(super) fn holds_address(&self, address: VipAddress) -> Result<bool, Refusal> {
+        if readers::vip_managers(&self.record)?.is_empty() {
+            return Ok(false);
+        }
+        let is_members = self.imported.this_member().address.host() == address.ip.to_string();
+        if is_members || std::net::TcpListener::bind((address.ip, 0)).is_err() {
+            return Err(Refusal::refused(format!(
+                "vip-manager does not hold {} on this host: pass its address with --vip, or stop vip-manager",
+                address.ip
+            )));
+        }
+        Ok(true)
     }
 
     pub(super) fn is_complete(&self, config: &Config) -> bool {
@@ -215,15 +230,29 @@ impl Former {
                 .then_some(())
                 .ok_or_else(|| "the daemon knows no primary".to_owned())
         })?;
-        poll(READY_WITHIN, || {
-            Ok(match config.http.is_none() || systemd::is_active(HTTP_UNIT) {
-                true => Progress::Done(()),
-                false => Progress::Pending("the HTTP server does not start: see `journalctl -u pgfo-http`, and run this command again".to_owned()),
-            })
-        })?;
+        let has_vip = config.vip.is_some() && config.postgres.is_some();
+        for unit in [config.http.as_ref().map(|_| HTTP_UNIT), has_vip.then_some("pgfo-vip.service")]
+            .into_iter()
+            .flatten()
+        {
+            poll(READY_WITHIN, || {
+                Ok(match systemd::is_active(unit) {
+                    true => Progress::Done(()),
+                    false => Progress::Pending(format!(
+                        "{unit} does not start: see `journalctl -u {unit}`, and run this command again"
+                    )),
+                })
+            })?;
+        }
+        if !self.record.launchers.is_empty() {
+            say(&format!("stopping {} on this host …", self.manager()));
+        }
         former_manager::stop(&self.record)?;
         if config.http.is_some() {
             systemd::run(&["reload", HTTP_UNIT])?;
+        }
+        if let Some(vip) = config.vip.as_ref().filter(|_| self.manager() == Manager::Patroni) {
+            readers::release_address(vip.address.ip)?;
         }
         if let Some((instance, server)) = &self.local {
             if let Some(ManagerFile::Patroni(patroni)) = &self.file {

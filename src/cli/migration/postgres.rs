@@ -168,3 +168,11 @@ pub(super) fn drop_unused(slots: &[String]) -> String {
         literal(&slots.join(" "))
     )
 }
+
+/// Returns the statement that ends the WAL senders of these slots.
+pub(super) fn end_senders(slots: &[String]) -> String {
+    format!(
+        "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = ANY (string_to_array({}, ' '))",
+        literal(&slots.join(" "))
+    )
+}

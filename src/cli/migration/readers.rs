@@ -25,6 +25,14 @@ pub(super) fn vip_managers(record: &Migration) -> anyhow::Result<Vec<i32>> {
     processes(record, "vip-manager")
 }
 
+/// Removes the address that vip-manager leaves behind. pgfo then adds it at once, with the lifetime of the lease.
+pub(super) fn release_address(ip: std::net::IpAddr) -> anyhow::Result<()> {
+    let arguments = ["address", "flush", "to", &ip.to_string(), "permanent"];
+    let status = std::process::Command::new("ip").args(arguments).status().context("could not run `ip`")?;
+    anyhow::ensure!(status.success(), "`ip {}` failed: run this command again", arguments.join(" "));
+    Ok(())
+}
+
 /// Refuses while a program would cut the clients off when Patroni's keys expire. A dry run only warns.
 pub(super) fn check(
     record: &Migration,

@@ -120,6 +120,17 @@ pub(crate) fn join(
     dry_run: bool,
     report: &mut Report,
 ) -> Result<(), Refusal> {
+    // The migration's invitation has the same file name, and nobody fails over while the operator takes one for the other.
+    let is_installed = |certificate: String| certificate == invitation.certificate;
+    let file = Path::new(files::TLS_DIR).join(format!("{}.crt", invitation.member));
+    if Migration::exists()
+        || systemd::is_active(UNIT) && pgfo_system::limited::read_to_string(file).is_ok_and(is_installed)
+    {
+        return Err(Refusal::refused(
+            "this invitation is for shadow mode, and this host has joined before: to migrate, copy the invitation that \
+             `pgfo init --from` has written without --shadow",
+        ));
+    }
     invitation.require_current()?;
     if plan(former)?.confirm((dry_run, true), report)? { start(former, invitation) } else { Ok(()) }
 }

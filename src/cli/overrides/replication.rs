@@ -70,6 +70,9 @@ pub fn run(args: &ReplicationArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
     let mut report = Report::new(args.json, args.dry_run, KEYS);
     let done = Replies::collect(&config, None).and_then(|before| match args.mode {
+        Some(_) if pgfo_set_up::migration::is_open(&config) => Err(Refusal::refused(
+            "commits wait as under the former failover manager until the migration has ended: run `pgfo join` on the remaining hosts first",
+        )),
         Some(choice) => change(&config, &before, choice, args, &mut report),
         None => Ok(show(&before, &mut report)),
     });

@@ -20,6 +20,11 @@ fn is_known_better(view: &MemberView, member: MemberId, one: &ReadinessFinding) 
     member == view.me() && matches!(Check::of(one), Check::Guard | Check::Certificate)
 }
 
+/// Returns whether a shadow's finding is about a part of PostgreSQL's setup that the migration replaces.
+fn awaits_migration(view: &MemberView, one: &ReadinessFinding) -> bool {
+    view.settings.is_shadow() && matches!(Check::of(one), Check::Replication | Check::Synchronous)
+}
+
 pub(crate) fn faults(view: &MemberView) -> Vec<HealthFault> {
     let fault = |(one, text)| {
         let check = Check::of(one);
@@ -30,7 +35,10 @@ pub(crate) fn faults(view: &MemberView) -> Vec<HealthFault> {
 
 /// Returns the findings that are only informational.
 pub(crate) fn hints(view: &MemberView) -> Vec<String> {
-    described_findings(view, true).into_iter().map(|(_, text)| text).collect()
+    let awaited = all(view).any(|(_, one)| awaits_migration(view, one)).then(|| {
+        "replication is set up for the other manager, and the migration changes that; `pgfo status --json` lists the findings".to_owned()
+    });
+    described_findings(view, true).into_iter().map(|(_, text)| text).chain(awaited).collect()
 }
 
 /// Returns the findings, each with a sentence that names the affected members. A finding that several members share, such as a
@@ -40,7 +48,7 @@ fn described_findings(view: &MemberView, hints: bool) -> Vec<(&ReadinessFinding,
     // The advice of a member that is down may be outdated, and cannot be followed.
     let is_current = |member| !hints || member == view.me() || view.heartbeat(member).is_some();
     let reports = |(m, one): &(MemberId, &ReadinessFinding)| {
-        one.hint == hints && is_current(*m) && !is_known_better(view, *m, one)
+        one.hint == hints && is_current(*m) && !is_known_better(view, *m, one) && !awaits_migration(view, one)
     };
     for (member, one) in all(view).filter(reports) {
         let name = view.settings.name(member);
@@ -75,7 +83,7 @@ pub(crate) fn refuses_pgfo(view: &MemberView, member: MemberId) -> bool {
 pub(crate) fn role_hint(view: &MemberView, is_repaired: bool) -> Option<String> {
     let is_refusal =
         |one| matches!(Check::of(one), Check::Login | Check::LoginElsewhere | Check::Replication);
-    all(view).find(|(_, one)| is_refusal(one))?;
+    all(view).find(|(_, one)| is_refusal(one) && !view.settings.is_shadow())?;
     let remedy = if is_repaired {
         "wait: the primary repairs them, and a refused login is tried again after a minute"
     } else {

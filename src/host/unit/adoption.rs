@@ -81,7 +81,7 @@ fn unit_file(unit: &PostgresUnit) -> PathBuf {
     Path::new(UNITS).join(format!("{OWN_UNIT}{}.service", if unit.name.contains('@') { "@" } else { "" }))
 }
 
-/// Enables the unit, and makes it own the postmaster.
+/// Makes the unit own the postmaster. It must not be enabled before it has its guard.
 pub fn adopt(unit: &PostgresUnit, instance: &Instance) -> anyhow::Result<()> {
     let name = &unit.name;
     if let Some(text) = &unit.text {
@@ -103,7 +103,7 @@ pub fn adopt(unit: &PostgresUnit, instance: &Instance) -> anyhow::Result<()> {
         with_drop_in(name, &start, "restart")?;
         ensure!(is_owned()?, "{name} has not taken over the running PostgreSQL: see `journalctl -u {name}`");
     }
-    boot::enable(name)
+    Ok(())
 }
 
 /// Returns the unit to its former state. PostgreSQL keeps running.

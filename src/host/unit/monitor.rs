@@ -185,7 +185,8 @@ impl Monitor {
     fn other_managers(&self) -> anyhow::Result<Vec<Finding>> {
         // The daemon reports a file that cannot be loaded.
         if Migration::exists()
-            && Config::load(&self.units.config).is_ok_and(|(config, _)| migration::is_open(&config))
+            && (Path::new(migration::UNFINISHED).exists()
+                || Config::load(&self.units.config).is_ok_and(|(config, _)| migration::is_open(&config)))
         {
             return Ok(vec![finding(
                 "the migration from another failover manager is unfinished, so no standby takes over"

@@ -6,7 +6,7 @@ use pgfo_host::unit::adoption;
 use pgfo_set_up::files;
 use pgfo_set_up::instance::{self, Instance};
 use pgfo_set_up::managers::Manager;
-use pgfo_set_up::migration::{Migration, RECORD};
+use pgfo_set_up::migration::{Migration, RECORD, UNFINISHED};
 use pgfo_set_up::settings::Server;
 use pgfo_set_up::{conf_file, own_settings};
 use std::path::Path;
@@ -28,10 +28,8 @@ pub(super) fn start_manager(migration: &Migration) -> Result<(), Refusal> {
         adoption::release(unit)?;
         let running = instance::chosen(&instance::running()?, migration.data_dir.as_deref())?;
         if let Some(Instance { data_dir, .. }) = running {
-            former_manager::register(
-                migration,
-                !data_dir.join(pgfo_postgres::guard::seal::SEAL_FILE).exists(),
-            )?;
+            let is_primary = !data_dir.join(pgfo_postgres::guard::seal::SEAL_FILE).exists();
+            former_manager::register(migration, is_primary)?;
         }
     }
     former_manager::start(migration)
@@ -40,5 +38,5 @@ pub(super) fn start_manager(migration: &Migration) -> Result<(), Refusal> {
 /// Removes the record, and with it the way back.
 pub(super) fn forget(migration: &Migration) -> anyhow::Result<()> {
     former_manager::unmask(migration)?;
-    files::remove(Path::new(RECORD))
+    [UNFINISHED, RECORD].iter().try_for_each(|file| files::remove(Path::new(file)))
 }

@@ -30,6 +30,7 @@ use std::time::Duration;
 use this_host::Departure;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const STAYS_PAUSED: &str = "This command does not end the former manager's pause: once pgfo has left all hosts, run `patronictl resume` or `repmgr service unpause`.";
 const GONE_WITHIN: Duration = Duration::from_secs(90);
 /// The standbys that stream without a slot of pgfo, once no such slot is left.
 const STREAMING: &str = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' \
@@ -43,8 +44,11 @@ pub fn this_host(
     consent: Consent,
     dialog: &mut dyn Dialog,
 ) -> Result<(), Refusal> {
-    if leave_host(config, hand_back, consent, dialog)? {
-        hand_back.map_or(Ok(()), hand_back::forget)?;
+    if leave_host(config, hand_back, consent, dialog)?
+        && let Some(migration) = hand_back
+    {
+        hand_back::forget(migration)?;
+        dialog.tell(STAYS_PAUSED);
     }
     Ok(())
 }
@@ -68,6 +72,8 @@ pub fn finish_hand_back(
         hand_back::start_manager(migration)?;
         if resumes {
             former_manager::resume(migration, 1)?;
+        } else {
+            dialog.tell(STAYS_PAUSED);
         }
         hand_back::forget(migration)?;
         dialog.tell(&format!("{manager} controls this host again"));
@@ -138,6 +144,16 @@ pub fn all(
     dialog: &mut dyn Dialog,
 ) -> Result<(), Refusal> {
     require_data_member(config)?;
+    // An interrupted command has not enabled the daemon yet, or has disabled it.
+    if let Some(migration) = hand_back
+        && pgfo_set_up::systemd::property("pgfo.service", "UnitFileState")? != "enabled"
+        && former_manager::member_with_pgfo(migration).is_none()
+    {
+        return match leave_host(config, hand_back, consent, dialog)? {
+            true => finish_hand_back(migration, true, Consent { dry_run: false, yes: true }, dialog),
+            false => Ok(()),
+        };
+    }
     claim::hold(config, Operation::Leave, consent.dry_run, |claim| {
         leave_all(config, claim, ends_routing, hand_back, consent, dialog)
     })
@@ -194,8 +210,13 @@ fn leave_all(
     }
     if !routing.is_empty() && !ends_routing {
         return Err(Refusal::refused(format!(
-            "clients may depend on {}, which would end: point them at {primary} itself, and run this command with --end-routing",
-            routing.join(" and ")
+            "clients may depend on {}, which would end: point them at {primary} itself, and run this command with --end-routing{}",
+            routing.join(" and "),
+            if !hands_back && Migration::exists() {
+                "; to return to the former failover manager, use --hand-back"
+            } else {
+                ""
+            }
         )));
     }
     let conninfo = members
@@ -222,6 +243,9 @@ fn leave_all(
             .to_owned(),
     ] {
         plan.add(what, Vec::new());
+    }
+    if hand_back.is_some_and(|it| it.former.manager == Manager::Patroni) {
+        plan.add("Patroni then overwrites the settings and rules that it manages.", Vec::new());
     }
     if !dialog.review(plan.changes, consent)? {
         return Ok(());

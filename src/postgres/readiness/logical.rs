@@ -104,7 +104,7 @@ pub(super) const QUERIES: &[Query] = &[
         concat!(
             "SELECT format('as a standby, this member cannot copy the slot %s, because pg_failover_slots lacks %s', slot_name, name), \
              'see \"pg_failover_slots\" in /usr/share/doc/pgfo/archive-and-slots.md' FROM pg_replication_slots s, pg_settings \
-             WHERE (name = 'hot_standby_feedback' OR name = 'primary_slot_name' AND pg_is_in_recovery()) AND setting IN ('', 'off') \
+             WHERE name IN ('hot_standby_feedback', 'primary_slot_name') AND setting IN ('', 'off') \
              AND {followers} > 0 AND slot_name::text !~ '{expendable}' AND ",
             is_copied_by_extension!()
         ),

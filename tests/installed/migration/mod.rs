@@ -132,7 +132,22 @@ fn an_unfinished_migration_goes_back_or_on_after_a_reboot_or_a_lost_host() {
     cluster.pgfo("node1", "leave --hand-back --yes");
     cluster.await_patroni("node1", false);
 
+    // This one is killed before PostgreSQL has its guard.
+    cluster.hosts.run("node1", "pgfo init --from /etc/patroni.yml --yes & until test -e /etc/pgfo/pgfo.toml; do sleep 0.01; done; kill -9 $!");
+    cluster.hosts.run("node1", "! systemctl is-enabled postgresql-15");
+    cluster.pgfo("node1", "leave --hand-back --yes");
+    cluster.await_patroni("node1", false);
+
     cluster.init("");
+    refused(&cluster.hosts, "node1", "pgfo replication quorum", 5, "run `pgfo join`");
+    cluster.hosts.kill("node1");
+    cluster.hosts.kill("node3");
+    cluster.hosts.boot_one("node1");
+    cluster.until("node1", "journalctl -b -u postgresql-15 | grep -q 'node3 may have become a primary'");
+    cluster.hosts.boot_one("node3");
+    cluster.until("node3", &format!("{PATRONICTL} restart shop node3 --force | grep Success"));
+    cluster.await_write();
+
     cluster.hosts.kill("node1");
     cluster.hosts.run("node2", &format!("{PATRONICTL} resume"));
     cluster.await_write();
@@ -157,6 +172,30 @@ fn an_unfinished_migration_goes_back_or_on_after_a_reboot_or_a_lost_host() {
 
 #[test]
 #[ignore = "takes long: run `make test-long`"]
+fn a_strict_cluster_that_loses_its_synchronous_standby_commits_nothing_alone() {
+    let mut cluster = Former::patroni("debian", &[]);
+    cluster.hosts.run("node1", &format!("{PATRONICTL} edit-config --force -s synchronous_mode_strict=true"));
+    cluster.until("node1", "grep -rq --include patroni.dynamic.json 'strict\": true' /var/lib/postgresql");
+    let names = cluster.sql("node1", "SHOW synchronous_standby_names");
+    let (lost, left) = if names.contains("node2") { ("node2", "node3") } else { ("node3", "node2") };
+    cluster.init("");
+    cluster.join(left);
+    let first = cluster.await_write();
+    cluster.hosts.kill(lost);
+    cluster.pgfo("node1", &format!("member remove {lost}"));
+    cluster.init("");
+    cluster.await_write();
+    assert!(!cluster.hosts.run("app", &format!("tail -n +{first} written")).contains("alone"));
+    assert_eq!(
+        cluster
+            .sql("node1", "SELECT slot_name FROM pg_replication_slots WHERE slot_name LIKE 'node%'")
+            .trim(),
+        ""
+    );
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
 fn a_shadow_and_an_imported_cluster_become_an_ordinary_cluster() {
     let mut cluster = Former::patroni("debian", &[]);
     cluster.migrate("--shadow");
@@ -164,7 +203,8 @@ fn a_shadow_and_an_imported_cluster_become_an_ordinary_cluster() {
         "node2",
         "pgfo status --json | jq '.mode == \"shadow\" and .primary == \"node1\"' | grep -x true",
     );
-    println!("{}", cluster.hosts.run("node2", "pgfo status || true"));
+    cluster.until("node2", "pgfo status");
+    refused(&cluster.hosts, "node2", "pgfo join node2.invite", 5, "is for shadow mode");
     cluster.pgfo("node2", "explain --list");
     cluster.await_patroni("node1", true);
 
@@ -184,4 +224,19 @@ fn a_shadow_and_an_imported_cluster_become_an_ordinary_cluster() {
     cluster.await_healthy();
     cluster.pgfo("node1", "leave --end-routing --dry-run");
     cluster.assert_nothing_lost("node2");
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn the_unit_that_pgfo_has_written_allows_a_major_upgrade() {
+    let mut cluster = Former::patroni("plain", &[]);
+    cluster.migrate("");
+    NODES.iter().for_each(|host| cluster.hosts.run_file(host, "install-version", "16"));
+    cluster.await_healthy();
+    cluster.pgfo("node1", "upgrade --to 16 --yes");
+    refused(&cluster.hosts, "node1", "pgfo leave --hand-back --yes", 5, "major upgrade");
+    cluster.hosts.kill("node2");
+    cluster.hosts.boot_one("node2");
+    cluster.await_healthy();
+    cluster.assert_nothing_lost("node1");
 }
