@@ -233,7 +233,7 @@ fn the_unit_that_pgfo_has_written_allows_a_major_upgrade() {
     cluster.migrate("");
     NODES.iter().for_each(|host| cluster.hosts.run_file(host, "install-version", "16"));
     cluster.await_healthy();
-    cluster.pgfo("node1", "upgrade --to 16 --yes");
+    cluster.pgfo("node1", "upgrade --to 16 --yes --set archive_command=true --set restore_command=false");
     refused(&cluster.hosts, "node1", "pgfo leave --hand-back --yes", 5, "major upgrade");
     cluster.hosts.kill("node2");
     cluster.hosts.boot_one("node2");

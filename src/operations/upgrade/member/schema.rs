@@ -48,7 +48,9 @@ impl Trial<'_> {
     fn run(&self, found: &mut Findings) -> anyhow::Result<()> {
         anyhow::ensure!(found.large_objects <= LARGE_OBJECTS_MAX, "it has too many large objects");
         self.start()?;
-        output(self.reader("pg_dumpall", "template1").args(["--roles-only", "--no-role-passwords"]))?;
+        // The dump creates every role except the current one, and the trial instance has only the bootstrap superuser.
+        let options = ["--roles-only", "--no-role-passwords", "--role", &self.record.carried.superuser];
+        output(self.reader("pg_dumpall", "template1").args(options))?;
         let major = self.record.new.major;
         let rejection = |what: &str, why: String| {
             format!(
