@@ -67,9 +67,9 @@ fn a_first_strict_state_keeps_the_count_of_the_setting_that_it_finds() {
     let mut a = Host::primary(STRICT);
     let first = SyncState { rule: ALONE, reached: 0, ..a.state() };
     a.view.quorum_commit.state = Some(first.into());
-    a.postgres.senders.iter_mut().for_each(|sender| sender.is_ambiguous = true);
+    a.view.quorum_commit.standbys.progress.values_mut().for_each(|it| it.has_failed = true);
     assert!(!a.beats().contains(&Sets(ALONE)));
-    assert_eq!((a.state().reached, &a.postgres.setting), (1, &both()));
+    assert_eq!((a.state().reached, a.postgres.setting.count()), (1, 1));
 }
 
 #[test]

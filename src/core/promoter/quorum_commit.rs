@@ -174,7 +174,8 @@ impl Promoter {
             && state.reached == 0
             && let Some(SyncRule::Any { count, .. }) =
                 view.quorum_commit.setting.report.as_ref().map(|it| &it.setting)
-            && let reached @ 1.. = policy.standbys.min(*count)
+            && let reached = policy.standbys.min(*count)
+            && wanted.count() < reached
         {
             return Some(self.propose(term, SyncState { reached, ..(**state).clone() }));
         }
