@@ -6,7 +6,7 @@ use super::overrides::set;
 use super::pipe::say;
 use super::report::{Change, Key, Report};
 use super::wait::{Progress, poll};
-use super::{Target, init, load, member, require_data_member, rotate};
+use super::{Target, host, load, member, require_data_member, rotate};
 use pgfo_api::call::CallError;
 use pgfo_api::credentials::{AccessState, RestrictRole, UpdateAccess};
 use pgfo_api::operation::Kind;
@@ -70,7 +70,7 @@ fn inspect(config: &Config) -> Result<Vec<(&str, AccessState)>, Refusal> {
 fn harden(args: &HardenArgs, config: &Config, report: &mut Report) -> Result<Exit, Refusal> {
     require_data_member(config)?;
     claim::require_free(config, Kind::Password)?;
-    init::check_networks(&args.networks)?;
+    host::check_networks(&args.networks)?;
     let (wal_witnesses, states) = (set::wal_witnesses(config)?, inspect(config)?);
     let primary = member::members(config).map_err(|why| Refusal::from(&why))?.primary;
     let primary = primary.ok_or_else(|| Refusal::refused("there is no primary: see `pgfo status`"))?;

@@ -3,7 +3,7 @@
 use super::home::Home;
 use super::load_file;
 use anyhow::Context as _;
-use pgfo_config::{Config, ConfigWriter, Http, Overrides, PeerAddress, VipAddress, keep_members};
+use pgfo_config::{Config, ConfigWriter, Http, Overrides, PeerAddress, VipAddress, is_network, keep_members};
 use pgfo_events::{ListedMember, MemberList};
 use pgfo_host::exit::Refusal;
 use pgfo_set_up::files::{self, CONFIG, FIRST_LINE, Owner};
@@ -14,6 +14,15 @@ use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
 pub(super) use pgfo_operations::client::await_status as await_report;
+
+pub(super) fn check_networks(networks: &[String]) -> Result<(), Refusal> {
+    match networks.iter().find(|network| !is_network(network)) {
+        Some(network) => {
+            Err(format!("--network {network:?}: write it as 10.0.0.0/24, samenet or all").into())
+        }
+        None => Ok(()),
+    }
+}
 
 /// Refuses unless this process runs as root.
 pub(super) fn only_root(command: &str) -> Result<(), Refusal> {

@@ -167,9 +167,9 @@ fn patronis_directory_environment_and_dynamic_configuration_have_patronis_preced
     let (config, _) = Config::parse(Path::new("pgfo.toml"), &text(&out.stdout)).unwrap();
     assert_eq!((config.cluster.name.as_str(), config.node.name.as_str()), ("other", "third"));
     assert_eq!((config.failover.priority, config.failover.lag_max.map(|lag| lag.0)), (100, Some(4096)));
-    let first = reported.lines().next().unwrap();
+    let mut warnings = reported.lines().take_while(|line| line.starts_with("warning: "));
     assert!(
-        first.starts_with("warning: ") && first.contains("dynamic.json:1: bootstrap.dcs.synchronous_mode"),
+        warnings.any(|line| line.contains("dynamic.json:1: bootstrap.dcs.synchronous_mode")),
         "{reported}"
     );
     assert!(!reported.contains("pause"), "{reported}");

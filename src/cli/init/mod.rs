@@ -17,7 +17,7 @@ use super::report::{Key, Report};
 use super::{cert, load, vip};
 use anyhow::Context as _;
 use choices::Choices;
-use pgfo_config::{Http, PeerAddress, TomlText, VipAddress, copy_members, is_name, is_network};
+use pgfo_config::{Http, PeerAddress, TomlText, VipAddress, copy_members, is_name};
 use pgfo_events::ListedMember;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::unit::Units;
@@ -252,15 +252,6 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
     Ok(())
 }
 
-pub(super) fn check_networks(networks: &[String]) -> Result<(), Refusal> {
-    match networks.iter().find(|network| !is_network(network)) {
-        Some(network) => {
-            Err(format!("--network {network:?}: write it as 10.0.0.0/24, samenet or all").into())
-        }
-        None => Ok(()),
-    }
-}
-
 fn inspect(args: &InitArgs, former: Option<Former>) -> Result<HostState, Refusal> {
     let imported = former.as_ref().map(|former| &former.imported);
     let listed = imported.map(|it| it.this_member().listed());
@@ -283,7 +274,7 @@ fn inspect(args: &InitArgs, former: Option<Former>) -> Result<HostState, Refusal
             .into());
         }
     }
-    check_networks(&args.networks)?;
+    host::check_networks(&args.networks)?;
     let address = own_address(&with_port(
         args.address.as_ref().or(listed.as_ref().map(|it| &it.address)).map_or("", |it| it),
     ))?;

@@ -75,7 +75,7 @@ impl Former {
         );
         plan.add(
             format!(
-                "Nobody fails over from the pause until the last standby has joined. `pgfo join` takes about 20 s on each of the {} hosts.",
+                "No manager fails over from the pause until the last standby has joined. `pgfo join` takes about 20 s on each of the {} hosts.",
                 self.others().count()
             ),
             vec![format!("Do not resume {manager} in the meantime. Commits keep waiting for their present synchronous standbys.")],
@@ -156,7 +156,7 @@ impl Former {
         let awaited: Vec<&str> = data.filter(is_awaited).map(|it| it.name.as_str()).collect();
         let is_last = awaited.is_empty() && config.postgres.is_some();
         if !awaited.is_empty() {
-            say(&format!("Nobody fails over until `pgfo join` has run on {}.", awaited.join(", ")));
+            say(&format!("No manager fails over until `pgfo join` has run on {}.", awaited.join(", ")));
         } else if is_last {
             // The reset is the cluster's sign that the migration has ended, so this host must remember the steps after it.
             self.record.is_done = false;

@@ -120,7 +120,7 @@ pub(crate) fn join(
     dry_run: bool,
     report: &mut Report,
 ) -> Result<(), Refusal> {
-    // The migration's invitation has the same file name, and nobody fails over while the operator takes one for the other.
+    // The migration's invitation has the same file name, and no manager fails over while the operator takes one for the other.
     let is_installed = |certificate: String| certificate == invitation.certificate;
     let file = Path::new(files::TLS_DIR).join(format!("{}.crt", invitation.member));
     if Migration::exists()

@@ -298,7 +298,9 @@ fn notes_that_affect_safety_come_first() {
         [
             "bootstrap.dcs.synchronous_mode",
             "bootstrap.dcs.pause",
+            "postgresql.authentication.superuser.password",
             "postgresql.parameters",
+            "start_command",
             "replication slots"
         ]
     );
