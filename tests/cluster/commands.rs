@@ -224,8 +224,10 @@ fn a_promotion_after_its_deadline_makes_no_second_primary() {
     let (late, next) = (cluster.node("node2"), cluster.node("node3"));
     // The command reports a failure, but leaves a detached process that promotes PostgreSQL one second after the deadline.
     let promote_late = pg_ctl_promote(&cluster).replace("--wait", "--no-wait");
+    // A starting postmaster deletes the signal file of a promotion.
+    let has_started = r#"grep -q -e ^ready -e ^standby "$PGDATA/postmaster.pid""#;
     let slow = format!(
-        "setsid sh -c 'sleep 7; until {promote_late}; do sleep 0.1; done' >/dev/null 2>&1 &\nexit 1\n"
+        "setsid sh -c 'sleep 7; until {has_started} && {promote_late}; do sleep 0.1; done' >/dev/null 2>&1 &\nexit 1\n"
     );
     script(late, "promote", &slow);
     script(next, "promote", &promote);

@@ -108,8 +108,8 @@ fn a_winners_report_of_its_timeline_explains_no_commit_after_a_manual_start() {
     let mut b = standby();
     let mark = TimelineMark { timeline: Timeline(2), begin: Lsn(500), checksum: 17 };
     let found = Divergence { timeline: mark.timeline, timeline_begin: mark.begin, ..small(&b) };
-    b.view.heartbeat_mut(A).extensions.opened_timelines =
-        vec![ElectedTimeline { mark, fork: found.fork, elected_until: WallNanos(i64::MAX) }];
+    let opened = ElectedTimeline { mark, fork: found.fork, elected_until: WallNanos(i64::MAX) };
+    b.hear_again(A, |it| it.extensions.opened_timelines = vec![opened]);
     b.see(Observation::HistoryChecked(HistoryCheck::Reached(mark)));
     assert_eq!(protection(&mut b, found), None);
     b.see(Observation::HistoryChecked(HistoryCheck::CommittedAfterStart));

@@ -64,10 +64,9 @@ fn a_standby_that_shares_its_name_does_not_strengthen_a_strict_state() {
 
 #[test]
 fn a_first_strict_state_keeps_the_count_of_the_setting_that_it_finds() {
-    let mut a = Host::primary(STRICT);
-    let first = SyncState { rule: ALONE, reached: 0, ..a.state() };
-    a.view.quorum_commit.state = Some(first.into());
-    a.view.quorum_commit.standbys.progress.values_mut().for_each(|it| it.has_failed = true);
+    let mut a = Host::configured(STRICT);
+    a.postgres.setting = any(1, &[B]);
+    a.postgres.senders.iter_mut().for_each(|sender| sender.is_ambiguous = true);
     assert!(!a.beats().contains(&Sets(ALONE)));
     assert_eq!((a.state().reached, a.postgres.setting.count()), (1, 1));
 }
