@@ -153,6 +153,7 @@ fn a_permanent_physical_slot_keeps_its_position_through_a_failover() {
     let position = |node: &Node| {
         node.query_one("SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = 'backup'")
             .map_err(|why| why.to_string())
+            .and_then(|at| if at.is_empty() { Err("the slot does not exist".to_owned()) } else { Ok(at) })
     };
     cluster.wait_until("the slot", within(30), || position(old)).unwrap();
     old.query(
