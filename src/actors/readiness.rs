@@ -368,9 +368,10 @@ fn needs(view: &MemberView) -> Needs {
 /// Finds the settings of quorum commit in a cluster that has never used it, as after the restore of another cluster's backup.
 fn left_settings(view: &MemberView, data_dir: &Path) -> Option<Finding> {
     let is_unused = view.quorum_commit.state.is_none() && !view.settings.extensions.sync_policy.is_quorum();
-    // A migration creates the file before pgfo has written a value.
+    // A migration creates the file without any value.
     let is_written = || {
-        pgfo_postgres::SyncMarker::load(data_dir).map_or(true, |it| it.is_some_and(|it| it.written.is_some()))
+        pgfo_postgres::SyncMarker::load(data_dir)
+            .map_or(true, |it| it.is_some_and(|it| it.written.is_some() || !it.original.is_empty()))
     };
     (is_unused && is_written()).then(|| {
         let what = "this data directory has the settings of an earlier cluster in quorum mode, so commits may wait indefinitely";
