@@ -52,6 +52,8 @@ fn fork_before_the_failover(cluster: &Cluster) -> (&Node, &Node) {
     loser.stop_daemon().unwrap();
     loser.query("SELECT pg_promote()").unwrap();
     loser.query(&assign(1, "loser")).unwrap();
+    // If its daemon starts it before the rejoin, it must not stream the other timeline with the same ID from node1.
+    loser.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
     loser.kill_node().unwrap();
     first.query(&assign(2, "first")).unwrap();
     support::wait_received(cluster, first, primary);
