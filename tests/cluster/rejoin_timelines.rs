@@ -167,3 +167,22 @@ fn a_timeline_that_the_primarys_wal_has_overwritten_is_not_rewound() {
     let (code, lines) = rejoin(loser, &["--dry-run"]);
     assert!(code == 5 && said(&lines, "result")["why"].to_string().contains("overwritten"), "{lines:?}");
 }
+
+#[test]
+fn a_shared_timeline_id_is_recognized_in_the_file_of_a_later_timeline() {
+    let cluster = with_accounts(support::quick_cluster().data(3).setting("wal_keep_size = 64MB"));
+    let old = cluster.node("node1");
+    old.query("SELECT pg_switch_wal()").unwrap();
+    let second = fork_twice(&cluster);
+    old.stop_postgres(StopMode::Fast).unwrap();
+    let third = cluster.data_nodes().skip(1).find(|it| it.name() != second.name()).unwrap();
+    support::wait_followed(&cluster, second, &[third.name()], within(20));
+    second.stop_postgres(StopMode::Fast).unwrap();
+    cluster.wait_primary(Some(second.name()), within(30)).unwrap();
+    let current = third.query_one("SELECT pg_walfile_name(pg_current_wal_lsn())").unwrap();
+    fs::remove_file(third.data_directory().unwrap().join(format!("pg_wal/00000002{}", &current[8..])))
+        .unwrap();
+    old.start_daemon().unwrap();
+    await_notified_of(&cluster, old, third);
+    assert_eq!(assert_rewound(&cluster, third, old)["loss"]["tables"][0]["updated"], 1000);
+}

@@ -62,8 +62,16 @@ pub(super) fn begins_alike(
     if bytes == 0 {
         return Ok(None);
     }
-    let file = file_name(timeline, from, segment_bytes);
-    let Some(theirs) = primary.read_segment(&file, offset, bytes)? else { return Ok(None) };
+    let read = |timeline| primary.read_segment(&file_name(timeline, from, segment_bytes), offset, bytes);
+    let mut theirs = read(timeline)?;
+    if theirs.is_none() {
+        // A member that has fetched this WAL, or was rewound, has it only in the first file of a later timeline.
+        let history = primary.history(primary.position()?.0)?;
+        if history.windows(2).any(|pair| pair[0].timeline == timeline && from.0 + bytes <= pair[1].begin.0) {
+            theirs = read(timeline_of_segment(&history, from.0 / segment_bytes, segment_bytes))?;
+        }
+    }
+    let Some(theirs) = theirs else { return Ok(None) };
     let mut ours = vec![0; usize::try_from(bytes).unwrap_or_default()];
     File::open(path).and_then(|f| f.read_exact_at(&mut ours, offset)).map_err(at("could not read", path))?;
     Ok(Some(ours == theirs))
