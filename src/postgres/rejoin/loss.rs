@@ -178,7 +178,8 @@ impl Reading {
             "Transaction" => self.transaction(transaction, description),
             "Storage" => self.made.extend(made(description)),
             "Database" => self.dropped_databases.extend(dropped_database(description)),
-            "LogicalMessage" if description.contains("prefix \"pgfo\"") => {
+            // A message outside a transaction has the ID 0, as `COMMIT PREPARED` does.
+            "LogicalMessage" if transaction != 0 && description.contains("prefix \"pgfo\"") => {
                 self.proofs.insert(transaction);
             }
             _ => {}
@@ -320,6 +321,20 @@ mod tests {
         (0..200_000).for_each(|number| reading.feed(format!(" base/5/{number}").as_bytes()));
         reading.feed(b"\n");
         assert_eq!((reading.transactions, reading.bytes, reading.deleted.len()), (1, 118, 200_000));
+    }
+
+    #[test]
+    fn a_message_outside_a_transaction_hides_no_prepared_commit() {
+        let mut reading = Reading::default();
+        for (manager, what) in [
+            ("LogicalMessage", "MESSAGE non-transactional, prefix \"pgfo\""),
+            ("Transaction", "COMMIT_PREPARED 766: 2026-12-21 13:11:11.1 UTC"),
+        ] {
+            reading.record(&format!(
+                "rmgr: {manager} len (rec/tot): 59/ 59, tx: 0, lsn: 0/10, prev 0/8, desc: {what}"
+            ));
+        }
+        assert_eq!(reading.transactions, 1);
     }
 
     #[test]
