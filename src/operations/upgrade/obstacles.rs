@@ -5,7 +5,7 @@ use super::next::TOO_FEW_STANDBYS;
 use super::phases::is_kept;
 use crate::dialog;
 use pgfo_api::replication::Policy;
-use pgfo_api::status::{State, StatusReport};
+use pgfo_api::status::{Member, State, StatusReport};
 use pgfo_api::upgrade::{Findings, Plan, Record, Step};
 use pgfo_host::exit::Refusal;
 use pgfo_system::runbook::Heading;
@@ -47,6 +47,17 @@ pub(super) fn check(
         cluster.now.records.keys().filter(|name| **name != plan.primary).cloned().collect();
     if let Some(keep) = plan.keep.as_ref().filter(|keep| !standbys.contains(keep)) {
         return Err(format!("--keep: {keep} is not a standby; see `pgfo status`").into());
+    }
+    let is_passive_copy =
+        |it: &&Member| it.passive && it.state == State::Streaming && standbys.contains(&it.name);
+    if let [only] = Vec::from_iter(status.members.iter().filter(is_passive_copy))[..]
+        && plan.keep.as_ref() == Some(&only.name)
+    {
+        obstacles.push(format!(
+            "{}: it is the only passive standby, so the second site would get no commits until --finish, and could not take over: \
+             keep another standby, or omit --keep",
+            only.name
+        ));
     }
     // Only a standby that streams reaches the primary's last checkpoint.
     let streaming =
