@@ -39,10 +39,11 @@ fn call_members<C: Call<Reply: Send>>(
         .collect()
 }
 
-/// Returns the members that could become the primary. One that was only invited receives the overrides before it gets its vote.
+/// Returns the members that could take over by themselves. An invited or a passive one receives the overrides when it connects.
 pub(super) fn joined_data_members(config: &Config) -> Result<Vec<String>, Refusal> {
-    let members = crate::member::members(config).map_err(|why| Refusal::from(&why))?.members.into_iter();
-    let joined = members.filter(|it| it.registered || it.member.votes).map(|it| it.member);
+    let listed = crate::member::members(config).map_err(|why| Refusal::from(&why))?;
+    let active = listed.members.into_iter().filter(|it| !listed.passive.contains(&it.member.location));
+    let joined = active.filter(|it| it.registered || it.member.votes).map(|it| it.member);
     Ok(joined.filter(|it| !it.removed && it.conninfo.is_some()).map(|it| it.name).collect())
 }
 
