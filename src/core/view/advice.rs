@@ -126,8 +126,11 @@ impl MemberView {
             let has_copy = |it| self.known_end_of(it).is_some_and(|end| end.lineage == newest.lineage);
             // An unfinished promotion may have moved the only copy of the last primary's commits to another timeline.
             let was_only_copy = member == newest.primary && !self.settings.ids().any(has_copy);
+            // The new log may have been registered for that promotion.
+            let has_forgotten = self.has_new_log(member)
+                || was_only_copy && self.obstacle_of(member) == Some(Unelectable::LineageUnknown);
             timeline > newest.lineage.timeline
-                && self.has_new_log(member)
+                && has_forgotten
                 && (was_only_copy || self.has_too_many_new_logs())
         });
         match known.or_else(|| self.presumed_end(timeline, lsn)) {
