@@ -18,6 +18,7 @@ pub(super) mod receiver_password;
 mod replay;
 mod repoint;
 mod restart;
+mod salvage;
 mod saved_upstream;
 pub(super) mod shadow;
 pub(crate) mod slots;
@@ -526,6 +527,7 @@ impl Handler<Perform> for PostgresController {
                 }
                 self.begin_promoting(term, async move { tools.promote(order).await });
             }
+            Effect::Salvage(order) => self.begin(async move { tools.salvage(&order).await }),
             Effect::Replay { term, until } => {
                 self.begin_promoting(term, async move { tools.replay(term, until).await });
             }

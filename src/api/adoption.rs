@@ -50,5 +50,16 @@ impl Call for CheckLossless {
     type Reply = ();
 }
 
+/// Asks a standby which copies of further WAL it could use before a promotion (E20).
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SurveyWal {}
+
+impl Call for SurveyWal {
+    const NAME: &'static str = "survey-wal";
+    const ACCESS: Access = Access::DataMembers;
+    /// One sentence for each source that has more WAL, or could not be asked.
+    type Reply = Vec<String>;
+}
+
 /// The codes of the refusals that clear without intervention.
 pub const TRANSIENT: [&str; 3] = ["postgres-unknown", "too-early", "postgres-not-ready"];

@@ -1,5 +1,6 @@
 //! The locations in `pgfo status --json`, and what the loss of each would cost.
 
+use super::call::{Access, Call};
 use super::words::words;
 use serde::{Deserialize, Serialize};
 
@@ -33,4 +34,22 @@ pub struct Site {
     pub loss_bytes: Option<u64>,
     /// The consequences as a clause for the operator.
     pub cost: String,
+}
+
+/// Asks a member to connect to PostgreSQL through its own virtual address.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TryVip {}
+
+impl Call for TryVip {
+    const NAME: &'static str = "try-vip";
+    const ACCESS: Access = Access::DataMembers;
+    /// `None` if the member has no virtual address.
+    type Reply = Option<VipTried>;
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct VipTried {
+    pub address: std::net::IpAddr,
+    /// Whether this member's host has accepted the connection.
+    pub answers: bool,
 }

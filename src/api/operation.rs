@@ -30,6 +30,7 @@ pub enum Operation {
     },
     Swap,
     Takeover,
+    AbandonTakeover,
     RejoinLocations,
 }
 
@@ -72,13 +73,17 @@ impl Operation {
             Self::RotateAuthority => Kind::Authority,
             Self::Leave => Kind::Leave,
             Self::AddMember => Kind::AddMember,
-            Self::SetLocations { .. } | Self::Swap | Self::Takeover | Self::RejoinLocations => Kind::Location,
+            Self::SetLocations { .. }
+            | Self::Swap
+            | Self::Takeover
+            | Self::AbandonTakeover
+            | Self::RejoinLocations => Kind::Location,
         }
     }
 
     /// Returns whether the operation recovers from a failure. It then runs even if another one has the claim.
     pub const fn is_recovery(self) -> bool {
-        matches!(self, Self::Takeover | Self::RejoinLocations)
+        matches!(self, Self::Takeover | Self::AbandonTakeover | Self::RejoinLocations)
     }
 
     /// Returns the command that continues the operation.
@@ -95,6 +100,7 @@ impl Operation {
             Self::SetLocations { passive: false } => " active LOCATION",
             Self::Swap => " swap LOCATION",
             Self::Takeover => " takeover LOCATION",
+            Self::AbandonTakeover => " abandon LOCATION",
             Self::RejoinLocations => " rejoin LOCATION",
             Self::RotatePassword | Self::RotateAuthority | Self::AddMember => "",
         };

@@ -399,6 +399,9 @@ pub struct Member {
     /// Whether that location is passive.
     #[serde(default)]
     pub passive: bool,
+    /// Whether its standby has WAL that the last primary lacks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub diverged: bool,
     #[serde(default)]
     pub rejoin: Option<RejoinSeen>,
 }

@@ -25,7 +25,7 @@ impl VipSettings {
         let server = config.this_member().conninfo.as_ref().and_then(|conninfo| server_of(conninfo.expose()));
         Some(Self {
             address: vip.address.to_string(),
-            interface: vip.interface.clone(),
+            interface: vip.interface,
             port: server.map(|(_, port)| port),
         })
     }

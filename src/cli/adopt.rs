@@ -10,6 +10,8 @@ use pgfo_api::requests::Primary;
 use pgfo_config::{Config, read_duration};
 use pgfo_core::Nanos;
 use pgfo_host::exit::{Exit, Refusal};
+use pgfo_operations::client::status;
+use pgfo_operations::client::wal_survey::sources_of_wal;
 use pgfo_system::control::{Adoption, Command, Request};
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal as _, Write as _};
@@ -87,6 +89,11 @@ impl AdoptArgs {
 pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
     if !args.is_forced() && !args.dry_run {
+        let is_due = status(&config).is_ok_and(|it| it.primary.is_none() && it.announced.is_some());
+        warn(&Plan {
+            warnings: if is_due { sources_of_wal(&config, &args.name) } else { Vec::new() },
+            ..Plan::default()
+        });
         return adopt(args, &config, None);
     }
     let (request, within) = (Request::Adoption(args.adoption(true)), Duration::from_nanos(args.timeout.0));
@@ -96,10 +103,13 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
         Ok(answer) => answer,
         Err(refusal) => return Ok(refusal.report()),
     };
-    let Answer { term, plan, .. } = serde_json::from_value(answer)
+    let Answer { term, mut plan, .. } = serde_json::from_value(answer)
         .context("the daemon runs a different pgfo version than this command")?;
     if let Some(term) = term {
         return done(args, &config, term, args.deadline(), None, false);
+    }
+    if let Some(plan) = plan.as_mut().filter(|_| !args.replace_history) {
+        plan.warnings.extend(sources_of_wal(&config, &args.name));
     }
     if args.dry_run {
         if args.json {

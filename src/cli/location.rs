@@ -17,7 +17,7 @@ use std::time::Duration;
 /// Arguments of `pgfo location`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit codes: 0 done; 1 a member of the location does not take part, or commits wait; 2 no such location; 5 refused; \
+    after_help = "Exit codes: 0 done; 1 a member of the location does not take part, commits wait, or clients cannot reach the primary; 2 no such location; 5 refused; \
          6 unfinished, run the command again; 7 the daemon is unreachable."
 )]
 pub struct LocationArgs {
@@ -68,6 +68,8 @@ enum LocationCommand {
     },
     /// Continues in this member's location after most voters were lost with theirs. The latest commits may be lost.
     Takeover(Named),
+    /// Gives up the takeover by a location, and its commits, after a drill or a false alarm. Run it where the clients have stayed.
+    Abandon(Named),
     /// Rejoins the standbys of a location that has returned, and reports their lost commits.
     Rejoin(Named),
 }
@@ -93,6 +95,7 @@ pub fn run(args: &LocationArgs) -> anyhow::Result<Exit> {
             (named, Action::Swap { to: to.as_deref(), drain: *drain })
         }
         LocationCommand::Takeover(named) => (named, Action::Takeover),
+        LocationCommand::Abandon(named) => (named, Action::Abandon),
         LocationCommand::Rejoin(named) => (named, Action::Rejoin),
     };
     let (consent, timeout) =

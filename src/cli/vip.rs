@@ -50,7 +50,7 @@ pub(super) fn require_usable(address: VipAddress, existing: Option<&Config>) -> 
             ))),
         };
     }
-    require_free(&Vip { address, interface: None })
+    require_free(&Vip { address, locations: Vec::new(), interface: None })
 }
 
 /// Refuses an address that this host could not serve, or that another host uses.

@@ -167,6 +167,9 @@ table! {
         promote_timeout: Nanos = default("60s"), values::duration, Live, Copied, Settable, Plain, NotToWitness;
         /// Sets how long a standby may go without streaming before the daemon points it at the primary again.
         follow_timeout: Nanos = default("60s"), values::duration, Live, Copied, Settable, Plain, NotToWitness;
+        /// Sets how long a failover that may lose commits waits for [more WAL](guarantees.md#every-copy-is-used) from the archive or
+        /// from a stopped member. `"0s"` turns that search off.
+        salvage_timeout: Nanos = implicit("3s"), values::wait, Live, Copied, Settable, Plain, NotToWitness;
         /// Limits the time for `failover.validation_command`. A timeout counts as a veto. The default and the maximum are half of
         /// `failover.promote_timeout`.
         validation_timeout: Nanos = default("30s"), values::duration, Live, Copied, Settable, Plain, NotToWitness;
@@ -335,6 +338,8 @@ table! {
         /// Sets the IPv4 or IPv6 address with the prefix length of its subnet, such as `"10.0.0.100/24"`. No host may use it
         /// otherwise. It cannot be combined with `fencing.mode = "off"`, which has no lease.
         address: VipAddress = required, vip::address, Live, DataMembers, Settable, Plain, ToWitness;
+        /// Gives [locations](locations.md#clients) their own address instead, as in `["b=10.1.0.100/24"]`.
+        locations: Vec<String> = none, vip::locations, Live, DataMembers, Settable, Plain, NotToWitness;
         /// Names this host's network interface for the address. If it is not set, pgfo uses the interface whose subnet contains
         /// the address. `pgfo join` and `pgfo config sync` do not copy it.
         interface: Option<String> = none, vip::interface, Live, Own, FileOnly, Plain, ToWitness;

@@ -175,8 +175,19 @@ impl Config {
     }
 
     /// Returns the virtual address that this member holds while it is the primary. A witness ignores `[vip]`.
-    pub fn active_vip(&self) -> Option<&Vip> {
-        self.vip.as_ref().filter(|_| self.postgres.is_some())
+    pub fn active_vip(&self) -> Option<Vip> {
+        let vip = self.vip.clone().filter(|_| self.postgres.is_some())?;
+        Some(Vip { address: self.vip_of(&self.node.name)?, ..vip })
+    }
+
+    /// Returns the virtual address of a member's location.
+    pub fn vip_of(&self, member: &str) -> Option<VipAddress> {
+        let vip = self.vip.as_ref()?;
+        let location =
+            self.membership.members().iter().find(|it| it.name == member).map(|it| it.location.as_str());
+        let own =
+            vip.locations.iter().filter_map(|it| vip::of_location(it)).find(|it| Some(it.0) == location);
+        Some(own.map_or(vip.address, |it| it.1))
     }
 
     /// Returns the WAL store of this member. A data member ignores `[wal_store]`.

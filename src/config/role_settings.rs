@@ -44,6 +44,7 @@ impl Config {
                 preferred_locations: self.failover.locations.clone(),
                 sync_policy: self.sync_policy(),
                 nosync: self.is_nosync(),
+                salvage_timeout: self.failover.salvage_timeout,
                 suspend_max: self.fencing.suspend_max,
                 ..SettingsExtensions::default()
             },

@@ -78,12 +78,15 @@ pub(super) fn duration(value: &DeValue<'_>) -> Result<Nanos, ConfigFault> {
     }
 }
 
-/// Reads the limit of a suspension, which may be zero.
+/// Reads a duration that may be zero.
+pub(super) fn wait(value: &DeValue<'_>) -> Result<Nanos, ConfigFault> {
+    let is_zero =
+        value.as_str().and_then(|text| humantime::parse_duration(text).ok()).is_some_and(|it| it.is_zero());
+    if is_zero { Ok(Nanos(0)) } else { duration(value) }
+}
+
 pub(super) fn suspension(value: &DeValue<'_>) -> Result<Nanos, ConfigFault> {
-    if value.as_str().and_then(|text| humantime::parse_duration(text).ok()).is_some_and(|it| it.is_zero()) {
-        return Ok(Nanos(0));
-    }
-    Some(duration(value)?)
+    Some(wait(value)?)
         .filter(|limit| *limit <= pgfo_core::guard::state::ARM_AHEAD_MAX)
         .ok_or_else(|| ConfigFault::new("a suspension cannot last that long", "write at most \"10m\""))
 }

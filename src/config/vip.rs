@@ -98,6 +98,27 @@ pub(super) fn address(value: &DeValue<'_>) -> Result<VipAddress, ConfigFault> {
     parse(values::text(value, ADDRESS_REMEDY)?)
 }
 
+/// Splits an entry of `vip.locations`.
+pub(super) fn of_location(entry: &str) -> Option<(&str, VipAddress)> {
+    let (location, address) = entry.split_once('=')?;
+    Some(location.trim()).filter(|it| values::is_name(it)).zip(parse(address.trim()).ok())
+}
+
+pub(super) fn locations(value: &DeValue<'_>) -> Result<Vec<String>, ConfigFault> {
+    let remedy =
+        "write each location once, with an unused address of its subnet, such as [\"b=10.1.0.100/24\"]";
+    let entries = values::list(value, "addresses", remedy, |entry| {
+        of_location(entry)
+            .is_none()
+            .then_some("is not a location with a usable address and its prefix length")
+    })?;
+    let mut seen = std::collections::BTreeSet::new();
+    if let Some((twice, _)) = entries.iter().filter_map(|it| of_location(it)).find(|it| !seen.insert(it.0)) {
+        return Err(ConfigFault::new(format!("the location {} is listed twice", quote(twice)), remedy));
+    }
+    Ok(entries)
+}
+
 pub(super) fn interface(value: &DeValue<'_>) -> Result<String, ConfigFault> {
     let remedy = "write a name that `ip link` lists, or omit the key to use the interface whose subnet contains the address";
     let name = values::text(value, remedy)?;
@@ -152,6 +173,21 @@ mod tests {
         );
         assert!(config(&format!("{valid}interface = 'eth0:1'")).unwrap_err().contains("`ip link`"));
         assert!(config("[vip]\ninterface = 'eth0'").unwrap_err().contains("the key is missing"));
+    }
+
+    #[test]
+    fn a_location_can_have_its_own_address() {
+        let with = |entries: &str| {
+            config(&format!("vip = {{ address = '10.0.0.100/24', locations = [{entries}] }}"))
+        };
+        let own = |entries| with(entries).unwrap().active_vip().unwrap().address.to_string();
+        assert_eq!(
+            [own("'b=10.1.0.9/24'"), own("'default = 10.1.0.9/24'")],
+            ["10.0.0.100/24", "10.1.0.9/24"]
+        );
+        assert!(with("'b=10.1.0.9'").unwrap_err().contains("prefix length"));
+        assert!(with("'b=10.1.0.9/24', 'b=10.1.0.8/24'").unwrap_err().contains("listed twice"));
+        assert!(with("'default=10.0.0.1/24'").unwrap_err().contains("the member a"));
     }
 
     #[test]

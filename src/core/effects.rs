@@ -64,6 +64,8 @@ pub enum Effect {
         term: Term,
         until: Lsn,
     },
+    /// Copy and replay the WAL that continues the local standby's (E20).
+    Salvage(pgfo_events::SalvageOrder),
     /// Promote (E8).
     Promote {
         term: Term,
@@ -206,6 +208,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::ReachChecked(_)
         | Observation::ArchiveHandled(_)
         | Observation::ReplayCompleted { .. }
+        | Observation::SalvageReported { .. }
         | Observation::SlotsCompared { .. }
         | Observation::StorageChecked { .. }
         | Observation::ShutdownChecked { .. }
@@ -340,6 +343,7 @@ fn decision_urgency(decision: &Decision) -> Urgency {
         | Decision::VotersAwaited(_)
         | Decision::RestartAwaited(_)
         | Decision::ReplayOrdered { .. }
+        | Decision::SalvageOrdered(_)
         | Decision::SwitchoverRefused { .. }
         | Decision::SwitchoverGivenUp { .. }
         | Decision::PauseForwarded { .. }
@@ -545,6 +549,7 @@ pub fn effects(record: &Record, settings: &Settings, process_nonce: u64, out: &m
             out.push(Effect::CatchUp { term: *term, from: *from, until: *until });
         }
         Decision::ReplayOrdered { term, until } => out.push(Effect::Replay { term: *term, until: *until }),
+        Decision::SalvageOrdered(order) => out.push(Effect::Salvage((**order).clone())),
         Decision::VoteRequested(ask) => everybody(Message::VoteRequested(ask.clone()), out),
         Decision::CandidacyClosed { term, nonce } => {
             everybody(Message::CandidacyEnded { term: *term, nonce: *nonce }, out);

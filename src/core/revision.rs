@@ -328,4 +328,8 @@ changes! {
     FailedPromotionPauseIsBounded = 18,
     /// G4: a successor repeats its pre-vote within its head start, however long `rank_delay` is.
     SuccessorRetriesInTime = 18,
+    /// G7: with asynchronous replication, the successor of a primary in a passive location needs all of its WAL.
+    PassivePrimaryIsAwaited = 18,
+    /// O5: a takeover can be abandoned, and no automatic rejoin discards the commits that a takeover has left behind.
+    TakeoverCanBeAbandoned = 18,
 }

@@ -31,10 +31,12 @@ mod quorum_commit;
 pub(super) mod reach;
 mod replay;
 mod requests;
+mod salvage;
 mod serving;
 mod standing;
 mod stored;
 mod switchover;
+mod takeover;
 mod voting;
 mod winners;
 

@@ -91,8 +91,6 @@ impl Publisher {
         let mut reader = (subscriber == Subscriber::Http).then(|| self.member.clone());
         let mut sent: Option<Routing> = None;
         loop {
-            let shares_vip =
-                subscriber == Subscriber::Vip && !config.borrow().sharing.lets_differ("vip.address");
             let (mut routing, interval) = {
                 let view = self.view.borrow();
                 let postmaster = self.data_dir.as_deref().and_then(|dir| search.postmaster(&view, dir));
@@ -102,7 +100,8 @@ impl Publisher {
                     published_at: view.now,
                     reloads: *reloads.borrow(),
                     vip: vip.clone(),
-                    expects_vip_answer: shares_vip && should_be_held_by_other(&view),
+                    expects_vip_answer: subscriber == Subscriber::Vip
+                        && should_be_held_by_other(&view, &config.borrow()),
                     accepts_access: subscriber == Subscriber::Vip,
                     member: reader.as_mut().map(|reader| reader.read(&view)),
                 };

@@ -603,6 +603,8 @@ pub enum Decision {
     },
     /// The pause that was just planned ends if PostgreSQL fails to start (M8).
     RestartAwaited(PauseId),
+    /// Copy the WAL that the promotion would otherwise give up (E20).
+    SalvageOrdered(Box<super::SalvageOrder>),
 }
 
 impl Decision {

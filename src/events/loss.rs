@@ -90,6 +90,8 @@ pub enum Protection {
     },
     /// The primary's history forked before the position with which an election was proven.
     ShortFork,
+    /// A takeover has separated this data from the primary's, so two locations may have served clients.
+    OtherLocation,
 }
 
 /// How many committed transactions were lost.

@@ -341,4 +341,9 @@ pub enum Observation {
     },
     /// The longest interval without a commit in the WAL that a rejoin is about to submit (R4).
     CommitGapMeasured(super::loss::Interval),
+    /// The search for more WAL has advanced or ended (E20).
+    SalvageReported {
+        term: Term,
+        report: super::SalvageReport,
+    },
 }

@@ -190,6 +190,9 @@ ruled! {
     FaultMovesPrimary, "E19", "Every crash moves the primary, although the crashes follow it from host to host.";
     ResumesUnproven, "L14", "A suspended primary is resumed on its own grant alone.";
     ExpiryKills, "L14", "A primary is killed at the end of its lease, although no member can be elected.";
+    PromotesWithoutSalvage, "E20", "A winner ignores the WAL of stopped members and of the archive.";
+    SwapOutrunsPrimary, "G7", "The new voters of a swap replace a primary whose WAL they lack.";
+    AbandonedTakeoverWins, "O5", "An abandoned takeover keeps the higher term.";
 }
 
 /// Whether this build includes the planted bugs.

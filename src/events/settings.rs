@@ -111,6 +111,8 @@ crate::extensions! {
         6 => nosync: bool,
         /// For how long a primary without a lease may stay suspended (L14).
         7 => suspend_max: Nanos,
+        /// How long a failover waits for a source of more WAL, or 0 if it asks none (E20).
+        8 => salvage_timeout: Nanos,
     }
 }
 

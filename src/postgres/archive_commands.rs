@@ -49,6 +49,12 @@ impl Archive {
         !self.restore_command.is_empty() || self.directory().is_some()
     }
 
+    /// Returns the command that copies a file out of the archive. A process, unlike a thread, can be ended when it hangs.
+    pub(super) fn read_command(&self) -> Option<String> {
+        let copy = |dir: PathBuf| format!("cp {}%f %p", shell_quote(&dir.display().to_string()));
+        Some(self.restore_command.clone()).filter(|it| !it.is_empty()).or_else(|| self.directory().map(copy))
+    }
+
     fn directory(&self) -> Option<PathBuf> {
         // Only the last step counts, because a later step may move or compress the file.
         let words = simple_commands(&self.archive_command).pop()?;
@@ -134,11 +140,19 @@ pub async fn archived_history(
 /// Returns what the command has written, unless that is nothing. Some commands leave an empty file if the archive has none, or exit
 /// with 0 then.
 async fn fetch(data_dir: &Path, command: &str, file: &str) -> Result<Option<Fetched>, String> {
+    fetch_within(data_dir, command, file, if is_segment_name(file) { SEGMENT_MAX } else { HISTORY_MAX }).await
+}
+
+pub(super) async fn fetch_within(
+    data_dir: &Path,
+    command: &str,
+    file: &str,
+    within: Duration,
+) -> Result<Option<Fetched>, String> {
     // The file of an earlier fetch is removed in the background.
     static FETCHES: AtomicU64 = AtomicU64::new(0);
     let path = format!("pg_wal/pgfo_probe.{}.{file}", FETCHES.fetch_add(1, Ordering::Relaxed));
     let mut fetched = Fetched { path: data_dir.join(&path), has_succeeded: false };
-    let within = if is_segment_name(file) { SEGMENT_MAX } else { HISTORY_MAX };
     let report = run(data_dir, command, file, &path, within).await;
     let CommandEnd::Exited(code @ 0..=125) = report.end else {
         return Err(failure("restore_command", &report));
@@ -168,8 +182,8 @@ fn failure(setting: &str, report: &CommandReport) -> String {
 }
 
 /// Removes a fetched file, also when the caller is cancelled.
-struct Fetched {
-    path: PathBuf,
+pub(super) struct Fetched {
+    pub(super) path: PathBuf,
     has_succeeded: bool,
 }
 

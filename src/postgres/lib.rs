@@ -5,6 +5,7 @@ mod answer;
 mod archive;
 mod archive_commands;
 mod archive_gap;
+mod archive_reader;
 mod auto_conf;
 mod before_adoption;
 mod certificates;
@@ -87,6 +88,7 @@ pub use answer::{
 };
 pub use archive_commands::{Archive, Found, archived_history};
 pub use archive_gap::ArchiveGap;
+pub use archive_reader::{ArchiveReader, ArchivedSegment, Patience};
 pub use auto_conf::write_raw_bytes;
 pub use before_adoption::{BeforeAdoption, before_adoption};
 pub use client_commit::{ClientCommit, commit_as_client};

@@ -619,6 +619,7 @@ impl World {
                 self.promote(id, term, postmaster_started);
             }
             Effect::Follow { term, primary } => self.follow(id, term, primary),
+            Effect::Salvage(ref order) => self.salvage(id, order),
             Effect::Replay { term, until } => self.replay(id, term, until),
             Effect::CatchUp { term, from, until } => self.catch_up(id, term, from, until),
             Effect::Stop => self.for_daemon(id, Nanos(1_000_000), Happening::DaemonStops),

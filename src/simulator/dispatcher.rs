@@ -71,6 +71,7 @@ impl World {
             | Happening::FollowEnded { turn, .. }
             | Happening::RepointPoll { turn, .. }
             | Happening::ReplayPoll { turn, .. }
+            | Happening::SalvageEnds { turn, .. }
             | Happening::CatchUpPoll { turn, .. }
                 if !self.has_turn(id, turn) => {}
             Happening::FreezeEnded { turn, term, outcome } => {
@@ -95,6 +96,7 @@ impl World {
             Happening::RepointPoll { turn, upstream, started } => {
                 self.repoint_poll(id, turn, upstream, started)
             }
+            Happening::SalvageEnds { term, .. } => self.end_salvage(id, term),
             Happening::ReplayPoll { turn, term, until } => self.replay_poll(id, turn, term, until),
             Happening::RejoinPoll { term, run, started } => self.rejoin_poll(id, term, run, started),
             Happening::SyncPoll { started, session } => self.sync_poll(id, started, session),

@@ -379,6 +379,10 @@ faults! {
     /// The primary's host loses power, and its WAL has a hole before its last page. The hole begins `flushed_bytes` before the end
     /// of the flushed WAL, which is 0 for an intact disk.
     TearWal { flushed_bytes: u64, for_ms: u64 } = AtOnce,
+    /// The primary switches to a new segment, and archives all of its WAL.
+    ArchiveWal = Harmless,
+    /// The operator runs `pgfo location abandon` on a member of the active location.
+    Abandon { at: MemberId } = Harmless,
 }
 
 /// A fault and its start time.

@@ -163,6 +163,14 @@ impl World {
                     self.asked(at, OperatorRequest::ChangeMembers(Arc::new(list)));
                 }
             }
+            Fault::ArchiveWal => self.archive_wal(),
+            Fault::Abandon { at } => {
+                if let Some(view) = self.node(at).view() {
+                    let mut list = passive_request(view, |it| Some(it) != view.settings.location(at));
+                    list.extensions.takeover = view.term_above_takeovers();
+                    self.asked(at, OperatorRequest::ChangeMembers(Arc::new(list)));
+                }
+            }
             Fault::TakeOver { member } => {
                 let location = |id: MemberId| self.node(member).settings.location(id);
                 let is_lost =

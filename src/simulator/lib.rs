@@ -41,6 +41,7 @@ mod replay;
 mod repoint;
 mod role_faults;
 mod run;
+mod salvage;
 mod scenario;
 mod serving;
 mod shared_view;

@@ -121,6 +121,10 @@ pub enum Happening {
     /// The daemon stops cleanly.
     DaemonStops,
     /// A winner checks how far its standby has replayed (E18).
+    SalvageEnds {
+        turn: Turn,
+        term: Term,
+    },
     ReplayPoll {
         turn: Turn,
         term: Term,
@@ -148,6 +152,7 @@ impl Happening {
             | Self::RepointPoll { .. }
             | Self::RejoinPoll { .. }
             | Self::ReplayPoll { .. }
+            | Self::SalvageEnds { .. }
             | Self::CatchUpPoll { .. } => 4,
             Self::PostmasterGone => SOURCE_POSTMASTER,
             Self::DaemonStops => 6,

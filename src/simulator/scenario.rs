@@ -198,6 +198,9 @@ pub struct Scenario {
     /// `fencing.suspend_max`. Without it, the guard kills a primary at the end of its lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suspend_ms: Option<u64>,
+    /// `failover.salvage_timeout`. Without it, a winner does not look for more WAL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub salvage_ms: Option<u64>,
     /// The member whose host does not boot again if it is down at `heal_at_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stays_down: Option<MemberId>,
@@ -241,6 +244,7 @@ impl Default for Scenario {
             slow_is_unreachable: false,
             sweeps_at_once: false,
             suspend_ms: None,
+            salvage_ms: None,
             stays_down: None,
             follows_advice: false,
         }
@@ -296,6 +300,7 @@ impl Scenario {
                 },
                 wal_store: self.wal_store_bytes(me).is_some(),
                 nosync: own.nosync,
+                salvage_timeout: ms(self.salvage_ms.unwrap_or(0)),
                 suspend_max: ms(self.suspend_ms.unwrap_or(0)),
                 ..SettingsExtensions::default()
             },

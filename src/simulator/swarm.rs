@@ -43,6 +43,11 @@ pub fn swarm_asynchronous(seed: u64) -> Scenario {
     swarm_of(seed, None).0
 }
 
+/// Returns `failover.salvage_timeout`. The first seeds, which the tests name, have none.
+pub(super) fn salvage_ms(seed: u64) -> Option<u64> {
+    (seed >= 400).then_some(3_000)
+}
+
 /// Like [`swarm`], but the scenario ends at `end_ms`. The faults continue for as long as that allows.
 pub fn swarm_lasting(seed: u64, end_ms: u64) -> Scenario {
     storm(seed, Some(end_ms)).unwrap_or_else(|| with_quorum_commit(swarm_of(seed, Some(end_ms))))
@@ -109,6 +114,7 @@ fn swarm_of(seed: u64, end_ms: Option<u64>) -> (Scenario, Stage) {
         clogged_probes_time_out: true,
         slow_is_unreachable: false,
         sweeps_at_once: sweeps_at_once(seed),
+        salvage_ms: salvage_ms(seed),
         suspend_ms: s.pick(&[None, Some(5_000), Some(30_000), Some(30_000)]),
     };
     add_partial_faults(&mut scenario, stage);

@@ -68,6 +68,7 @@ pub(super) fn storm(seed: u64, end_ms: Option<u64>) -> Option<Scenario> {
         clogged_probes_time_out: true,
         sweeps_at_once: true,
         suspend_ms: Some(30_000),
+        salvage_ms: super::swarm::salvage_ms(seed),
         ..Scenario::default()
     })
 }

@@ -47,6 +47,7 @@ pub struct World {
     pub(super) past: Past,
     pub network: Network,
     pub histories: Histories,
+    pub(super) salvage: super::salvage::Sources,
     /// Whether every member's log was lost at once.
     pub every_log_lost: bool,
     /// Whether a switchover may fail without an injected fault.
@@ -109,6 +110,7 @@ impl World {
             interruptions: Vec::new(),
             past: Past::new(members),
             network,
+            salvage: super::salvage::Sources::default(),
             histories: Histories::default(),
             every_log_lost: false,
             has_mishaps: true,

@@ -223,6 +223,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, decision: &Decision) -> Descrip
             );
             description(Level::Info, "catch-up ordered", text)
         }
+        Decision::SalvageOrdered(order) => super::salvage::ordered(w, me, order),
         Decision::ReplayOrdered { term, until } => {
             let text = format!("{me} replays its WAL up to {until} before it is promoted in term {term}");
             description(Level::Info, "replay ordered", text)

@@ -19,6 +19,7 @@ mod reach;
 mod rejoin;
 mod requests;
 mod restart;
+mod salvage;
 mod settings;
 mod standby;
 mod switchover;
@@ -156,6 +157,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::AutomaticRejoinCompleted { term, .. }
         | Observation::LossCountCompleted { term, .. }
         | Observation::ReplayCompleted { term, .. }
+        | Observation::SalvageReported { term, .. }
         | Observation::CatchUpCompleted { term, .. } => Some(*term),
         Observation::MessageReceived { message, .. } => heard_term(message),
         Observation::GuardReported(report) => observations::guard_term(report),
@@ -267,6 +269,7 @@ fn heard_term(message: &Message) -> Option<Term> {
 
 fn decided_term(decision: &Decision) -> Option<Term> {
     match decision {
+        Decision::SalvageOrdered(order) => Some(order.term),
         Decision::SuspicionRaised { term, .. }
         | Decision::VerdictChanged { term, .. }
         | Decision::DownConfirmed { term, .. }

@@ -51,6 +51,9 @@ pub fn protection(why: Protection) -> String {
         Protection::ShortFork => {
             "they may have been acknowledged: a standby was promoted before it had replayed them".to_owned()
         }
+        Protection::OtherLocation => {
+            "its location made these commits while a takeover separated it from the primary's".to_owned()
+        }
         Protection::UnknownAmount => "a part of its WAL after the fork point cannot be read".to_owned(),
         Protection::TooLarge { bytes, max } => format!(
             "its commits take {} bytes of WAL, and rejoin.loss_max is {} bytes",

@@ -273,6 +273,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
         }
         Observation::RestartNoticed(notice) => super::restart::noticed(scene, me, notice),
         Observation::ReachChecked(check) => super::reach::checked(scene, check),
+        Observation::SalvageReported { report, .. } => super::salvage::reported(w, me, report),
         Observation::ReplayCompleted { term, outcome } => replayed(me, *term, outcome),
         Observation::SlotsCompared { missing } => {
             let text = match missing {

@@ -35,6 +35,7 @@ pub fn describe_settings_changes(old: &Settings, new: &Settings) -> Vec<String> 
                 wal_store,
                 nosync,
                 suspend_max,
+                salvage_timeout,
                 unknown: _,
             },
     } = new;
@@ -66,6 +67,7 @@ pub fn describe_settings_changes(old: &Settings, new: &Settings) -> Vec<String> 
         ("fencing.reserve", old.fence_reserve, *fence_reserve),
         ("fencing.suspend_max", old.extensions.suspend_max, *suspend_max),
         ("failover.promote_timeout", old.promote_timeout, *promote_timeout),
+        ("failover.salvage_timeout", old.extensions.salvage_timeout, *salvage_timeout),
         ("failover.follow_timeout", old.follow_timeout, *follow_timeout),
     ] {
         changes.add::<Nanos>(name, &before, &after);

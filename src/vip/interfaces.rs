@@ -169,6 +169,7 @@ mod tests {
     fn the_interface_is_chosen_by_subnet_and_each_obstacle_is_named() {
         let host: Interfaces = serde_json::from_str(HOST).unwrap();
         let vip = |address: &str, interface: Option<&str>| Vip {
+            locations: Vec::new(),
             address: address.parse().unwrap(),
             interface: interface.map(str::to_owned),
         };

@@ -79,7 +79,7 @@ async fn serve(
     access: &watch::Sender<ClientAccess>,
 ) -> anyhow::Result<()> {
     let monitor = Monitor::open()?;
-    while let Some((vip, settings)) = config.active_vip().cloned().zip(VipSettings::of(&config)) {
+    while let Some((vip, settings)) = config.active_vip().zip(VipSettings::of(&config)) {
         log(Priority::Info, &format!("{} follows the lease of {}", vip.address.ip, config.node.name));
         let (observed, failure) = (watch::Sender::new(monitor::observe().await), watch::Sender::default());
         // The daemon publishes its role with each heartbeat, and its timing preset may change while this process runs.

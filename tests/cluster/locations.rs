@@ -1,5 +1,6 @@
 //! Zones and a second site, with the commands of `docs/locations.md`.
 
+use crate::histories::eventually;
 use crate::support::delay::Delay;
 use crate::support::watch::never_two_primaries;
 use crate::support::{self, expect, finish, healthy, within};
@@ -12,6 +13,7 @@ use std::time::Instant;
 
 const SITES: &[&str] = &["a", "a", "b", "b", "a", "b"];
 const STRICT: &str = "[replication]\nmode = \"quorum\"\npolicy = \"strict\"\n";
+const REWINDS: &str = "[rejoin]\nmode = \"rewind\"\n";
 
 /// Runs a command that the guide shows.
 #[track_caller]
@@ -82,7 +84,6 @@ fn the_guide_leads_through_a_swap_a_takeover_the_return_and_the_failback() {
     never_two_primaries(&cluster, || {
         moves("location swap b");
         cluster.wait_quorum(2, within(30)).unwrap();
-        // This is also the state after an interrupted swap.
         assert!(moves("switchover --to node1").contains("pgfo location swap a"));
         await_status(&cluster, first, "votes-elsewhere", true);
         moves("location swap a");
@@ -98,7 +99,7 @@ fn the_guide_leads_through_a_swap_a_takeover_the_return_and_the_failback() {
 
         connect_sites(&cluster, true);
         site(&cluster, "a").for_each(boot);
-        await_status(&cluster, primary, "no-heartbeat", false);
+        await_status(&cluster, primary, "not-heard", false);
         let report = follow(primary, "location rejoin a");
         assert!(report.contains("commits are lost"), "{report}");
         expect(primary, "location rejoin b --yes", 0);
@@ -110,7 +111,6 @@ fn the_guide_leads_through_a_swap_a_takeover_the_return_and_the_failback() {
     });
     drop(client);
     finish(&cluster);
-    // The command prints the plans only if the automatic rejoins have not come first.
     for name in ["node1", "node2"] {
         let plans = rejoin_plans(&cluster, name);
         assert!(plans.iter().all(|plan| plan.method != Method::BaseBackup), "{plans:?}");
@@ -141,10 +141,134 @@ fn a_site_that_returns_behind_a_broken_link_serves_until_its_first_contact() {
     cluster
         .wait_until("its fence", within(20), || other().map_or(Ok(()), |it| Err(it.name().to_owned())))
         .unwrap();
-    await_status(&cluster, primary, "no-heartbeat", false);
+    await_status(&cluster, primary, "not-heard", false);
     assert!(follow(primary, "location rejoin a").contains("split_brain"));
     session.query("CREATE TABLE undisturbed ()", support::LONG_ENOUGH).unwrap();
     finish(&cluster);
+}
+
+/// Takes over in `b` behind a broken link while `a` keeps running, and lets each site commit a table.
+fn split_sites(cluster: &Cluster) {
+    let survivor = cluster.node("node3");
+    await_status(cluster, survivor, "if their location is lost", true);
+    follow(survivor, "location takeover b");
+    for name in ["a", "b"] {
+        let primary = site(cluster, name).find(|it| it.is_in_recovery().is_ok_and(|is| !is)).unwrap();
+        primary.query(&format!("CREATE TABLE only_in_{name} AS SELECT 1")).unwrap();
+    }
+}
+
+/// Rejoins `b` as the guide says, and checks that all members have the commits of `a`.
+fn return_to_a(cluster: &Cluster) {
+    let first = cluster.node("node1");
+    for name in ["node3", "node4"] {
+        eventually(cluster, "its divergence", || {
+            support::member_status(first, name).is_ok_and(|it| it["diverged"] == true)
+        });
+    }
+    let report = follow(first, "location rejoin b");
+    assert!(report.contains("only_in_b") && report.contains("commits of location b"), "{report}");
+    expect(first, "acknowledge", 0);
+    for witness in cluster.nodes().iter().filter(|it| it.is_witness()) {
+        pgfo_system::os::if_there(std::fs::remove_dir_all(witness.dir().join("log/wal/set-aside"))).unwrap();
+    }
+    await_status(cluster, first, "\"health\":\"healthy\"", true);
+    cluster.data_nodes().for_each(|node| drop(node.query("TABLE only_in_a").unwrap()));
+}
+
+#[test]
+fn a_drill_leaves_the_sessions_of_the_active_site_alone() {
+    let (cluster, _delay) = two_sites(STRICT);
+    let first = cluster.node("node1");
+    let mut session = first.session().unwrap();
+    assert!(expect(first, "location abandon b --yes", 5).contains("cut the link first"));
+    connect_sites(&cluster, false);
+    await_status(&cluster, first, "not-heard", true);
+    follow(first, "location abandon b");
+    split_sites(&cluster);
+    connect_sites(&cluster, true);
+    return_to_a(&cluster);
+    session.query("CREATE TABLE undisturbed ()", support::LONG_ENOUGH).unwrap();
+    follow(first, "location swap b");
+    finish(&cluster);
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn a_false_alarm_is_abandoned_after_it_has_fenced_the_primary() {
+    for toml in [STRICT, REWINDS] {
+        let (cluster, _delay) = two_sites(toml);
+        let first = cluster.node("node1");
+        connect_sites(&cluster, false);
+        split_sites(&cluster);
+        connect_sites(&cluster, true);
+        await_status(&cluster, first, "`pgfo location abandon b` on node1", true);
+        await_status(&cluster, first, "while a takeover separated it", true);
+        assert!(follow(first, "location abandon b").contains("gives up ALL"));
+        return_to_a(&cluster);
+        finish(&cluster);
+    }
+}
+
+/// Interrupts a swap when the successor's daemon logs each step, and repeats the command.
+fn interrupt_swaps(toml: &str, loses_host: bool) {
+    let (cluster, _delay) = two_sites(toml);
+    let client = support::writing(&cluster);
+    for step in
+        ["the previous voters also count", "is about to switch over", "runs for election", "was promoted"]
+    {
+        let old = cluster.wait_primary(None, within(20)).unwrap();
+        let to = if site(&cluster, "a").any(|it| it.name() == old.name()) { "b" } else { "a" };
+        let new = site(&cluster, to).next().unwrap();
+        let (since, config) = (new.log_mark(), old.config_file());
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                support::pgfo(
+                    old,
+                    &["location", "swap", to, "--timeout", "5s", "--config", config.to_str().unwrap()],
+                )
+            });
+            support::await_said(&cluster, new, since, step);
+            if loses_host { new.power_off().unwrap() } else { connect_sites(&cluster, false) }
+        });
+        await_status(&cluster, old, "not-heard", true);
+        if loses_host {
+            boot(new)
+        } else {
+            connect_sites(&cluster, true)
+        }
+        client.wait_acks(20, within(30)).unwrap();
+        cluster
+            .wait_streaming(
+                cluster.wait_primary(None, within(20)).unwrap(),
+                if toml == REWINDS { 3 } else { 5 },
+                within(30),
+            )
+            .unwrap();
+        follow(old, &format!("location swap {to}"));
+        assert_eq!(client.lost(cluster.wait_primary(None, within(20)).unwrap()).unwrap(), [], "{step}");
+        cluster.wait_healthy(within(30)).unwrap();
+    }
+    drop(client);
+    finish(&cluster);
+    assert!(
+        cluster
+            .data_nodes()
+            .flat_map(|it| rejoin_plans(&cluster, it.name()))
+            .all(|it| it.method != Method::BaseBackup)
+    );
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn an_asynchronous_swap_survives_a_broken_link_at_each_step() {
+    interrupt_swaps(REWINDS, false);
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn a_strict_swap_survives_a_broken_link_and_a_lost_successor_at_each_step() {
+    [false, true].into_iter().for_each(|loses_host| interrupt_swaps(STRICT, loses_host));
 }
 
 #[test]
@@ -163,7 +287,7 @@ fn a_passive_location_becomes_active_only_on_request() {
     second.query("CREATE TABLE marks ()").unwrap();
     witness.start_daemon().unwrap();
     support::boot(first);
-    await_status(&cluster, second, "no-heartbeat", false);
+    await_status(&cluster, second, "not-heard", false);
     follow(second, "location rejoin a");
     follow(second, "location swap a");
     first.query("INSERT INTO marks DEFAULT VALUES").unwrap();

@@ -266,6 +266,7 @@ fn consumers_follow_a_crash_and_a_lost_host_of_an_asynchronous_cluster() {
         let crashed = cluster.node("node1");
         others(crashed).into_iter().for_each(|standby| consumed.await_copies(standby));
         let term = crashed.status().unwrap().term.0;
+        support::without_salvage(crashed);
         write_unreplicated(crashed, "^node");
         crashed.kill_postmaster().unwrap();
         let term = await_primary_above(cluster, term, false, within(30)).term.0;

@@ -68,6 +68,7 @@ mod restart;
 mod role_panics;
 mod rolling_upgrade;
 mod rotation;
+mod salvage;
 mod secrets;
 mod set_settings;
 mod shadow;

@@ -148,6 +148,7 @@ fn a_diverged_primary_says_what_it_needs() {
     let old = cluster.node("node1");
     old.query("CREATE TABLE only_here (id int)").unwrap();
     // No standby receives the last writes.
+    support::without_salvage(old);
     for standby in ["node2", "node3"] {
         cluster.node(standby).query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
         cluster.node(standby).query("SELECT pg_reload_conf()").unwrap();

@@ -163,3 +163,26 @@ fn a_primary_whose_interface_fails_switches_over_to_a_standby_that_clients_can_r
     assert_eq!(cause.kind, Why::InterfaceDown, "{}", cause.words);
     crate::support::finish(&cluster);
 }
+
+#[test]
+fn each_site_has_its_own_address() {
+    use crate::support::{cluster_with_daemons, expect, within};
+    let cluster =
+        cluster_with_daemons().data(2).witness(1).locations(&["a", "b", "a"]).vip(VIP_V4).build().unwrap();
+    let network = VipNetwork::start(&cluster).unwrap();
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    cluster.wait_healthy(within(20)).unwrap();
+    expect(first, "location passive b --yes", 0);
+    expect(first, "set vip.locations=b=10.99.0.201/24", 0);
+    crate::wal_store::await_status(&cluster, first, "10.99.0.201", true);
+    assert!(expect(first, "location swap b --yes", 5).contains("10.99.0.201"));
+    expect(first, "set vip.locations=b=10.77.0.201/25", 0);
+    crate::wal_store::await_status(&cluster, first, "\"check\":\"vip\"", false);
+    assert!(expect(second, "status --connection-string", 0).contains("10.77.0.200,10.77.0.201"));
+    assert!(
+        expect(first, "location swap b --yes", 0)
+            .contains("node2 answers at the virtual address 10.77.0.201")
+    );
+    network.wait_held("node2", "10.77.0.201", within(10)).unwrap();
+    assert!(!network.ip("node1", "address").unwrap().contains("10.77.0.200"));
+}

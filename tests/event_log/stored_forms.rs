@@ -145,3 +145,33 @@ fn the_mark_of_a_timeline_keeps_its_stored_forms() {
         extensions
     );
 }
+
+#[test]
+fn the_search_for_wal_keeps_its_stored_forms() {
+    use pgfo_events::{SalvageOrder, SalvageReport};
+    let order = SalvageOrder {
+        term: Term(7),
+        members: vec![MemberId(2)],
+        timeout: Nanos(9),
+        seeks_timelines: true,
+        abandons: false,
+    };
+    assert_eq!(bincode::options().serialize(&order).unwrap(), [7, 1, 2, 9, 1, 0]);
+    for (report, stored) in [
+        (
+            SalvageReport::Copied { source: None, timeline: Timeline(3), end: Lsn(96), fork: Some(Lsn(80)) },
+            &[0, 0, 3, 96, 1, 80][..],
+        ),
+        (SalvageReport::Skipped { source: Some(MemberId(2)), why: "x".to_owned() }, &[1, 1, 2, 1, b'x']),
+        (SalvageReport::Ended, &[2]),
+    ] {
+        assert_eq!(bincode::options().deserialize::<SalvageReport>(stored).unwrap(), report);
+    }
+    let stored = r#"{"sole_survivor":false,"won":null,"requested_at":null,"changed":null,"salvage":{"ordered":[7,5],"has_ended":true,"is_on_newest":true,"fork":80}}"#;
+    assert_eq!(
+        serde_json::to_string(&serde_json::from_str::<pgfo_core::Adoption>(stored).unwrap()).unwrap(),
+        stored
+    );
+    let list = pgfo_events::ListExtensions { abandons: true, ..pgfo_events::ListExtensions::default() };
+    assert_eq!(bincode::options().serialize(&list).unwrap(), [1, 3, 1, 1]);
+}

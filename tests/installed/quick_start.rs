@@ -81,6 +81,7 @@ fn kill_postmaster(hosts: &Hosts, host: &str) {
 /// Makes the primary write WAL that no standby receives, and then kills it. Returns another host.
 fn past_the_fork(hosts: &Hosts, past: &str) -> &'static str {
     let left: Vec<_> = NODES.into_iter().filter(|node| *node != past).collect();
+    hosts.run(past, "pgfo set failover.salvage_timeout=0s");
     for standby in &left {
         hosts.sql(standby, "alter system set primary_conninfo = ''").unwrap();
         hosts.sql(standby, "select pg_reload_conf()").unwrap();

@@ -185,6 +185,7 @@ impl ClusterModel {
             Effect::CatchUp { term, from, .. } => Task::CatchUp(*term, *from),
             Effect::WatchPrimary(_)
             | Effect::Replay { .. }
+            | Effect::Salvage(_)
             | Effect::KeepSuspended { .. }
             | Effect::Stop
             | Effect::StayRunning

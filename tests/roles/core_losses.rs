@@ -183,6 +183,29 @@ fn commits_before_the_guards_fence_were_written_under_the_lease() {
     }
 }
 
+#[test]
+fn the_guards_fence_also_counts_if_the_successor_is_heard_of_first() {
+    let mut a = leads();
+    let (found, first) = (small(&a), *a.view.announced().unwrap());
+    let began = a.now.plus_nanos(6 * SECOND.unsigned_abs());
+    a.now = a.now.plus_nanos(60 * SECOND.unsigned_abs());
+    a.start(LogFound::Intact);
+    a.see(Observation::PostmasterGone { sealed: true });
+    let lineage = pgfo_events::Lineage { opened: Term(2), timeline: Timeline(2) };
+    let second = Announcement {
+        term: Term(2),
+        primary: B,
+        lineage,
+        forked: Some((first.lineage, found.fork)),
+        ..first
+    };
+    a.hear(B, Message::PrimaryAnnounced(second));
+    assert_eq!(a.view.leadership.tenure, None);
+    a.see(Observation::FenceDated(FenceDate { began, took: Nanos(0), complete: true }));
+    let at = WallNanos(found.commit_times.unwrap().1.0 + 11 * SECOND / 2);
+    assert_eq!(protection(&mut a, Divergence { commit_times: Some((at, at)), ..found }), None);
+}
+
 /// The lease is 4 s, and a power cut can take 3 s of its extensions from the log. Only the first reboot has ended a lease.
 #[test]
 fn a_reboot_allows_once_for_the_extensions_that_the_log_has_lost() {

@@ -130,3 +130,45 @@ fn a_site_that_has_taken_over_keeps_the_primary_when_the_other_returns() {
         assert!(matches!(world.writers()[..], [writer] if writer >= D));
     });
 }
+
+/// G7 and Q3 check the commits, and V1 to V3 the return to one primary.
+#[test]
+fn a_swap_loses_nothing_whenever_the_link_or_a_host_fails() {
+    const VOTES_MS: u64 = 15_000;
+    const SWITCHOVER_MS: u64 = 18_000;
+    let moments = [2, 5, 10, 20, 500, 1_010]
+        .map(|ms| VOTES_MS + ms)
+        .into_iter()
+        .chain((0..12).map(|n| SWITCHOVER_MS + 8 * n * n));
+    for (at_ms, standbys, strict) in moments.flat_map(|at| [(at, 0, false), (at, 1, false), (at, 1, true)]) {
+        let sites = cluster("a a as p p ps", Replication { standbys, strict, other_location: false });
+        let sites = Scenario {
+            live: true,
+            heal_at_ms: 35_000,
+            end_at_ms: 200_000,
+            started_by_pgfo: true,
+            rejoins: true,
+            rejoin_loss_max: Some(16 << 20),
+            salvage_ms: Some(3_000),
+            ..sites
+        };
+        let swap = with(sites, VOTES_MS, [Fault::SetPassive { at: A, locations: vec!["a".to_owned()] }]);
+        let swap = with(swap, SWITCHOVER_MS, [Fault::SwitchOver { at: A, to: Some(D), drain_ms: 1 }]);
+        let (one, other) = swap.ids().partition(|id| *id < D);
+        let cut = Fault::Split { one, other, for_ms: 15_000 };
+        let lose = |member| Fault::KillHost { member, for_ms: 15_000 };
+        for faults in
+            [vec![cut.clone()], vec![lose(A)], vec![lose(D)], vec![cut, lose(MemberId((at_ms % 6) as u8))]]
+        {
+            let mut scenario = with(swap.clone(), at_ms, faults);
+            scenario.faults.sort_by_key(|it| it.at_ms);
+            let outcome = pgfo_simulator::run(&scenario);
+            assert!(
+                outcome.broken.is_none() && outcome.excuse.is_none(),
+                "{:?}: {}",
+                outcome.broken,
+                serde_json::json!(scenario)
+            );
+        }
+    }
+}

@@ -60,7 +60,11 @@ impl Tools {
                 "an earlier order to promote may have taken effect",
             );
         }
-        let restore = matches!(outcome, PromotionOutcome::Promoted { .. });
+        let opened = if let PromotionOutcome::Promoted { timeline, switched_at, .. } = outcome {
+            Some((timeline, switched_at))
+        } else {
+            None
+        };
         match outcome {
             // This must happen before the other members learn of the promotion, because they ask this member for every history
             // file up to its own timeline.
@@ -74,7 +78,12 @@ impl Tools {
         }
         let term = order.term;
         self.observer.report(Observation::PromotionCompleted { term, outcome, commands }).await;
-        if restore {
+        if let Some((timeline, begins)) = opened {
+            let marked =
+                self.session.lock().await.mark_timeline(timeline, begins, self.until(QUERY_TIMEOUT)).await;
+            if let Err(why) = marked {
+                warn!(self.logger, "could not mark the new timeline, so a takeover would not follow it in the archive"; "why" => %why);
+            }
             self.restore_settings().await;
         }
     }

@@ -8,7 +8,7 @@ use pgfo_postgres::{OperationError, Outcome, ReplayState, ReplayWatch, Session, 
 use slog::warn;
 use tokio::time::Instant;
 
-enum Replayed {
+pub(super) enum Replayed {
     /// All WAL before this position was replayed or verified.
     Until(Lsn),
     Vetoed(String),
@@ -33,7 +33,7 @@ impl Tools {
         self.observer.report(observation).await;
     }
 
-    async fn replay_now(&self, until: Lsn) -> Outcome<Replayed> {
+    pub(super) async fn replay_now(&self, until: Lsn) -> Outcome<Replayed> {
         let mut session = self.session.lock().await;
         let mut deadline = self.until(self.config.promote_timeout);
         let (mut watch, mut last, mut checked) = (ReplayWatch::default(), None, None);

@@ -53,6 +53,7 @@ impl PostgresController {
             Effect::StandDownGuard => self.report(Observation::GuardReported(GuardReport::StoodDown)),
             Effect::WatchPrimary(_)
             | Effect::Replay { .. }
+            | Effect::Salvage(_)
             | Effect::ReleaseGuard { .. }
             | Effect::KeepSuspended { .. }
             | Effect::Resume { .. }

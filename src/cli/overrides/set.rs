@@ -139,9 +139,8 @@ pub(crate) fn change(
     super::access::require_same_clients(config, &next)?;
     require_fit_for_all(&preview, &next, &changed)?;
     if let Some(vip) = config
-        .vip
-        .as_ref()
-        .filter(|now| next.vip.as_ref().is_none_or(|next| next.address.ip != now.address.ip))
+        .active_vip()
+        .filter(|now| next.active_vip().is_none_or(|next| next.address.ip != now.address.ip))
     {
         report.warnings.push(format!("clients can no longer connect to {}", vip.address.ip));
     }
@@ -203,8 +202,8 @@ fn require_same_files(preview: &Replies<'_>) -> Result<(), Refusal> {
 
 /// Refuses a new virtual address that this host could not serve, or that is in use. Only root can test that.
 fn require_usable_address(config: &Config, next: &Config) -> Result<(), Refusal> {
-    let is_new = |new: &&Vip| config.vip.as_ref().is_none_or(|old| old.address.ip != new.address.ip);
-    next.vip
+    let is_new = |new: &&Vip| config.active_vip().is_none_or(|old| old.address.ip != new.address.ip);
+    next.active_vip()
         .as_ref()
         .filter(|new| is_new(new) && rustix::process::geteuid().is_root())
         .map_or(Ok(()), vip::require_free)

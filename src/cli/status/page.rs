@@ -264,6 +264,7 @@ mod tests {
         Member {
             location: "default".to_owned(),
             passive: false,
+            diverged: false,
             rejoin: None,
             name: name.to_owned(),
             role,

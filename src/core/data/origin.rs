@@ -18,7 +18,8 @@ pub enum Origin {
 
 impl MemberView {
     pub fn origin(&self) -> Origin {
-        if self.has_strayed() || self.foreign_history().is_some() || self.has_other_data() {
+        let is_abandoned = self.lineage().is_some_and(|own| self.is_abandoned(own.opened));
+        if self.has_strayed() || self.foreign_history().is_some() || self.has_other_data() || is_abandoned {
             return Origin::Diverged;
         }
         match (self.lineage(), self.has_interrupted_promotion()) {

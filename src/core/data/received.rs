@@ -4,7 +4,9 @@ use super::state::Transition;
 use crate::instances::postgres_of;
 use crate::{Change, MemberView};
 use pgfo_events::loss::DiscardVerdict;
-use pgfo_events::{Answer, Decision, Event, FollowOutcome, Lineage, Observation, ProbeReport, Timeline};
+use pgfo_events::{
+    Answer, Decision, Event, FollowOutcome, Lineage, Observation, ProbeReport, SalvageReport, Timeline,
+};
 
 impl MemberView {
     /// Returns whether the data was confirmed on a winner's timeline, or may have got there without writing any WAL itself.
@@ -48,6 +50,9 @@ impl MemberView {
             Event::Observed(CatchUpCompleted { outcome, .. } | FollowCompleted { outcome, .. }) => {
                 return matches!(outcome, FollowOutcome::Streaming { .. });
             }
+            Event::Observed(Observation::SalvageReported {
+                report: SalvageReport::Copied { .. }, ..
+            }) => return true,
             Event::Observed(Observation::ProbeCompleted {
                 target,
                 report: ProbeReport::Answered(answer),

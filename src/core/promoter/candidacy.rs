@@ -94,8 +94,21 @@ impl Promoter {
         self.take_step(term, step, evidence, out);
     }
 
+    /// G7: returns what replaces the request for votes while the candidate lacks WAL of a primary in a passive location.
+    fn step_to_passive_primary(&self, evidence: &Evidence<'_>) -> Option<Step> {
+        let (primary, end) = self.view.wal_of_passive_primary()?;
+        let (own, theirs) = (evidence.copy(self.view.me()).position?, evidence.copy(primary));
+        match theirs.position.map(|it| it.lsn).or(end) {
+            Some(until) if until <= own.lsn => None,
+            Some(until) if theirs.is_source => Some(Step::Fetch { from: primary, until }),
+            _ => Some(Step::GiveUp(NoElection::MayLackCommits { needed: vec![primary] })),
+        }
+    }
+
     fn take_step(&self, term: Term, step: Step, evidence: &Evidence<'_>, out: &mut Vec<Event>) {
-        match step {
+        let first =
+            self.step_to_passive_primary(evidence).filter(|_| matches!(step, Step::RequestVotes { .. }));
+        match first.unwrap_or(step) {
             Step::Wait => {}
             Step::GiveUp(why) => self.abandon(Some(term), why, out),
             Step::Yield { to, position } => {

@@ -174,6 +174,11 @@ impl Candidate {
                 }
             }
             Observation::ProbeCompleted { target, .. } if *target == view.me() => self.see_progress(view),
+            Observation::SalvageReported { .. } => {
+                if let Phase::Promoting { ends_at, .. } = &mut self.phase {
+                    *ends_at = view.after(view.settings.promote_timeout);
+                }
+            }
             Observation::DeadlinePassed(Deadline::ElectionDue) => {
                 if matches!(self.phase, Phase::CatchingUp { ends_at, .. } if view.now >= ends_at) {
                     self.tries.accepts_loss = true;

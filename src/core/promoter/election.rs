@@ -39,6 +39,7 @@ impl Promoter {
                 }
             }
             Observation::ReplayCompleted { term, outcome } => self.after_replay(*term, outcome, out),
+            Observation::SalvageReported { .. } => self.promote_if_due(out),
             Observation::PromotionCompleted { term, outcome, .. } => self.announce(*term, outcome, out),
             Observation::GuardReported(GuardReport::Refused { term }) => self.guard_refused(*term, out),
             Observation::SettingsChanged { .. } => {

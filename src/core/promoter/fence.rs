@@ -74,6 +74,7 @@ impl Orders {
             | Decision::PromotionOrderedOf { .. }
             | Decision::CatchUpOrdered { .. }
             | Decision::ReplayOrdered { .. }
+            | Decision::SalvageOrdered(_)
             | Decision::FollowOrdered { .. } => self.freezing = false,
             _ => {}
         }

@@ -42,6 +42,7 @@ impl Promoter {
     pub(super) fn decide_forced_adoption(&self, event: &Event, out: &mut Vec<Event>) {
         match event {
             Event::Observed(Observation::ProbeCompleted { target, .. }) if *target == self.view.me() => {
+                self.fence_abandoned(out);
                 self.fence_other_data(out);
                 self.run_as_survivor(out);
             }
@@ -54,6 +55,7 @@ impl Promoter {
             }
             Event::Decided(Decision::VerdictChanged { .. }) => self.run_as_survivor(out),
             Event::Decided(Decision::PauseOver(_)) => self.fence_other_data(out),
+            Event::Decided(Decision::MembersAdopted(_)) => self.fence_abandoned(out),
             Event::Decided(_) => {}
         }
     }
@@ -71,7 +73,9 @@ impl Promoter {
             return Ok(());
         }
         self.check_forced(view.may_continue_alone(replace_history), true, accepts_loss, out)?;
-        if !replace_history && self.fetch_before_loss(out) {
+        // E20: a removed member no longer sends its WAL.
+        if !replace_history && (self.fetch_before_loss(out) || view.salvage(view.announced_term(), true, out))
+        {
             return Err(RequestRefusal::Busy);
         }
         let me = view.me();
@@ -109,6 +113,16 @@ impl Promoter {
         list.extensions.takeover = above;
         commit(Roster { number, ..self.view.membership.roster.clone() }, Some(list), out);
         Ok(())
+    }
+
+    /// O5: stops the primary of a takeover that the operator has abandoned.
+    fn fence_abandoned(&self, out: &mut Vec<Event>) {
+        let (view, term) = (&self.view, self.view.takeover_term());
+        if let Some(tenure) = view.leadership.tenure.filter(|it| *it < term && view.is_abandoning())
+            && !out.iter().any(is_fence)
+        {
+            self.release_or_fence(tenure, FenceReason::Superseded { term }, out);
+        }
     }
 
     /// Returns a roster number and a term that the lost members cannot have reached.

@@ -163,6 +163,11 @@ impl Promoter {
         if let Some(needed) = self.view.sync_members_needed() {
             return self.abandon(None, NoElection::MayLackCommits { needed }, out);
         }
+        if let Some((primary, None)) =
+            self.view.wal_of_passive_primary().filter(|it| !self.view.reaches(it.0))
+        {
+            return self.abandon(None, NoElection::MayLackCommits { needed: vec![primary] }, out);
+        }
         if let Some(member) = self.not_back(answers) {
             return self.abandon(None, NoElection::NotAllBack { member }, out);
         }

@@ -204,6 +204,11 @@ impl Promoter {
                 (!self.view.awaits_replay()).then(|| decided(Decision::ReplayOrdered { term, until })),
             );
         }
+        if self.view.may_lose_commits(term)
+            && self.view.salvage(term, self.view.adoption.named_at.is_some(), out)
+        {
+            return;
+        }
         // E11: a process that has just started has not probed PostgreSQL yet. It may find a running primary, and an order to
         // promote would then report that primary's old fork as a new one.
         let Some(answer) = self.view.answer().filter(|_| self.sync_allows_promotion(term)) else { return };
@@ -271,7 +276,10 @@ impl Promoter {
                 let parent = self.parent_line(term).unwrap_or_else(|| self.unknown_parent(term, *timeline));
                 // E16: the history left its parent at the earlier promotion, which was never announced.
                 let fork = self.view.fork_before(term).map_or(*switched_at, |at| at.lsn);
-                (Lineage { opened: term, timeline: *timeline }, Some((parent, fork)))
+                (
+                    Lineage { opened: term, timeline: *timeline },
+                    self.view.salvaged_fork(fork).or(Some((parent, fork))),
+                )
             }
         };
         out.push(self.announcement(Announcement {

@@ -275,8 +275,9 @@ impl Promoter {
             return (is_used && self.was_managed()).then_some(SyncDecision::DiscardOrdered);
         }
         let winner = view.announced().filter(|winner| own.receives_from != Some(winner.term))?;
-        let may_attach =
-            view.registered() && view.voting.freeze.as_ref().is_none_or(|f| f.term <= winner.term);
+        let may_attach = view.registered()
+            && !view.keeps_stored_wal()
+            && view.voting.freeze.as_ref().is_none_or(|f| f.term <= winner.term);
         may_attach.then_some(SyncDecision::ReceivingOrdered(*winner))
     }
 

@@ -228,8 +228,15 @@ impl Promoter {
         }
         let voters: Vec<MemberId> = view.settings.ids().filter(|m| view.settings.votes(*m)).collect();
         let voters_before = if next_voters == voters { Vec::new() } else { voters };
-        let list = MemberList { edition: view.next_edition(), voters_before, ..list.clone() };
+        let mut list = MemberList { edition: view.next_edition(), voters_before, ..list.clone() };
         let mut roster = self.next_roster(list.members.len());
+        // O5: the primary is then elected again above the new term (E9).
+        if planted(Plant::AbandonedTakeoverWins) {
+            list.extensions.takeover = view.takeover_term();
+        } else if list.extensions.takeover > view.takeover_term() {
+            let number = u32::try_from(list.extensions.takeover.0).or(Err(RequestRefusal::InvalidMembers))?;
+            (list.edition, roster.number) = (number, roster.number.max(number));
+        }
         // M1: a returning member has another log, or may have forgotten what it did apart from the other members.
         let returns =
             view.settings.ids().find(|m| view.has_left(*m) && !list.members[usize::from(m.0)].removed);

@@ -1,11 +1,12 @@
-//! Forced adoptions as the view records them (O1 to O4): when the operator may force one, whether a paused primary's data was
+//! Forced adoptions as the view records them (O1 to O3): when the operator may force one, whether a paused primary's data was
 //! replaced, and which data belongs to a history that the operator gave up.
 
 use super::MemberView;
+use super::salvage::Salvage;
 use crate::{BootNanos, Change, Nanos, Plant, Transition, planted};
 use pgfo_events::{
-    Announcement, Answer, CandidacyKind, DataChange, Decision, Lsn, MemberId, MemberList, Message,
-    NoAdoption, Observation, OperatorRequest, ProbeReport, Refusal, Term, Unelectable, Verdict,
+    Announcement, Answer, CandidacyKind, DataChange, Decision, Lsn, MemberId, Message, NoAdoption,
+    Observation, OperatorRequest, ProbeReport, Refusal, Term, Unelectable, Verdict,
 };
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +38,8 @@ pub struct Adoption {
     /// Whether this member has registered all logs for that adoption (E17).
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub has_registered: bool,
+    #[serde(skip_serializing_if = "Salvage::is_default")]
+    pub salvage: Salvage,
 }
 
 impl Adoption {
@@ -242,7 +245,8 @@ impl MemberView {
         match self.leadership.tenure {
             Some(_) => None,
             None if self.has_former_data() => Some(Unelectable::FormerData),
-            None => (requested || self.adoption.sole_survivor).then_some(Unelectable::AdoptionUnderWay),
+            None => (requested || self.adoption.sole_survivor || self.is_abandoning())
+                .then_some(Unelectable::AdoptionUnderWay),
         }
     }
 
@@ -271,59 +275,6 @@ impl MemberView {
             true => Err(NoAdoption::DataChanged),
             false => Ok(()),
         }
-    }
-
-    /// O4: returns whether this member may give the votes to the active locations of `list`.
-    pub fn may_take_over(&self, list: &MemberList) -> Result<(), NoAdoption> {
-        self.may_continue_alone(false)?;
-        let sees_primary = |m| self.heartbeat(m).is_some_and(|h| h.verdict == Verdict::Reachable);
-        if let Some(member) =
-            self.primary().filter(|_| self.settings.others().any(sees_primary) || self.is_writable())
-        {
-            return Err(NoAdoption::PrimaryLives { member });
-        }
-        // A member that has a newer list shares it within a heartbeat.
-        let knows_more = |m| {
-            !self.has_left(m)
-                && self.heartbeat(m).is_some_and(|h| h.roster_number > self.membership.roster.number)
-        };
-        if self.settings.others().any(knows_more) {
-            return Err(NoAdoption::TooEarly);
-        }
-        let voters = list.voters();
-        let able = voters.iter().filter(|m| self.reaches(**m) && self.has_joined(**m)).count();
-        let is_valid = self.registered() && list.may_follow(&self.settings, self.me());
-        if is_valid && able > voters.len() / 2 { Ok(()) } else { Err(NoAdoption::NoQuorum) }
-    }
-
-    /// O4: returns the term above which the elections after the last takeover take place.
-    pub(crate) fn takeover_term(&self) -> Term {
-        self.membership.listed.as_ref().map_or(Term(0), |listed| listed.list.extensions.takeover)
-    }
-
-    /// O4: returns whether a takeover has moved the votes, and no primary has been announced since.
-    pub fn is_taking_over(&self) -> bool {
-        self.takeover_term() > self.announced_term()
-    }
-
-    /// O1, O4: returns whether another member has a forced member list that this one has not received yet. The former voters
-    /// could otherwise win a term above that of the survivors.
-    pub(crate) fn is_overruled(&self) -> bool {
-        let is_forced =
-            |number: u32| number / Adoption::STEP > self.membership.roster.number / Adoption::STEP;
-        let peers = self
-            .settings
-            .others()
-            .filter(|m| self.applies(Change::ForcedListBlocksCandidacy) && !self.has_left(*m));
-        peers.filter_map(|m| self.peer(m)?.heartbeat.as_ref()).any(|h| is_forced(h.roster_number))
-    }
-
-    /// O1, O4: returns whether a forced election has overtaken this member's valid lease. The member then fences at once, because
-    /// its guard would do so later, perhaps after a rejoin.
-    pub(super) fn is_lease_overruled(&self, by: Term) -> bool {
-        let step = u64::from(Adoption::STEP);
-        let is_forced = self.leadership.tenure.is_some_and(|own| own.0 / step < by.0 / step);
-        self.applies(Change::ForcedElectionEndsLease) && is_forced && self.leases() && self.lease_is_valid()
     }
 
     /// O2: returns whether this member may ask the others to accept its data as the cluster's.

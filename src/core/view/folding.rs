@@ -43,6 +43,8 @@ impl MemberView {
             Event::Decided(d) => self.conclude(d),
         }
         self.fold_claim(&record.event);
+        self.fold_salvage(&record.event);
+        self.close_abandoned_losses();
         self.fold_elections(&record.event);
         self.fold_reach(&record.event);
         self.fold_sessions(&record.event);
@@ -542,6 +544,10 @@ impl MemberView {
             Decision::LeaseReleased { term, last_number } => {
                 self.release(self.settings.me, *term, *last_number);
                 if self.leadership.tenure == Some(*term) && !planted(Plant::TenureOutlivesRelease) {
+                    // L8: a slow answer of the fenced instance may arrive after the next start, and is no manual promotion.
+                    if self.applies(Change::SupersededTenureEndsInFence) && self.local.runs == Some(false) {
+                        self.local.superseded = Some(self.local.last_started);
+                    }
                     self.leadership.tenure = None;
                     self.leadership.lease = None;
                 }

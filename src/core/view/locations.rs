@@ -1,9 +1,9 @@
-//! Passive locations (M13), and the forecast for the loss of a whole location.
+//! Passive locations (M13), a primary in one of them (G7), and the forecast for the loss of a whole location.
 
 use super::MemberView;
-use crate::{Plant, planted};
+use crate::{Change, Plant, planted};
 use pgfo_events::prelude::*;
-use pgfo_events::{MemberId, Refusal, SyncObstacle, Unelectable};
+use pgfo_events::{Lsn, MemberId, Refusal, SyncObstacle, Unelectable};
 
 /// What would follow if all members of one location failed now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +46,36 @@ impl MemberView {
             return Some(Unelectable::Passive);
         }
         (self.settings.priority == 0).then_some(Unelectable::PriorityZero)
+    }
+
+    /// G7: returns the primary, if it is replaced automatically only by a standby that has all of its WAL.
+    pub fn passive_primary(&self) -> Option<MemberId> {
+        self.primary().filter(|it| {
+            self.is_passive(*it)
+                && self.applies(Change::PassivePrimaryIsAwaited)
+                && self.binding_sync_state().is_none()
+                && !self.is_taking_over()
+                && !planted(Plant::SwapOutrunsPrimary)
+        })
+    }
+
+    /// G7: returns that primary with the position that its successor needs, which is `None` while it is unknown.
+    pub(crate) fn wal_of_passive_primary(&self) -> Option<(MemberId, Option<Lsn>)> {
+        let primary = self.passive_primary().filter(|it| *it != self.me())?;
+        // It writes nothing after its release, so its last heartbeat stays true when the link fails.
+        let last = self.peer(primary).and_then(|it| it.heartbeat.as_deref());
+        let last = last.filter(|_| self.voting.released >= self.announced_term());
+        let Some(heard) = self.heartbeat(primary).or(last) else { return Some((primary, None)) };
+        let end = match heard.electable {
+            Err(Unelectable::Restarting { wal_end }) => Some(wal_end),
+            Err(Unelectable::Primary | Unelectable::Unsettled) => None,
+            // Data that does not start or has left the history is not awaited.
+            _ if self.heartbeat(primary).is_some() => {
+                Some(self.heard_position(primary, self.announced()?.lineage)?.lsn)
+            }
+            _ => None,
+        };
+        Some((primary, end))
     }
 
     /// Applies the rules of the lease (L1), the election (Q3, E5) and the commits (Q7, Q15) to the members outside a location.
@@ -92,6 +122,7 @@ impl MemberView {
         let reports = |member| standing(member).is_some() && has_usable_wal(member) && can_freeze(member);
         match self.binding_sync_state() {
             Some(state) if !state.is_satisfied(state.floor, reports) => LocationLoss::CommitsNeeded,
+            None if self.passive_primary().is_some() => LocationLoss::CommitsNeeded,
             _ => with(successor, LocationLoss::Failover(successor)),
         }
     }

@@ -25,8 +25,10 @@ impl MemberView {
             self.applies(Change::LosslessForkLiftsSizeLimit) && self.is_lossless_fork(found.fork);
         let limit = if is_unacknowledged { Limit { bytes: u64::MAX, ..limit } } else { limit };
         let is_short = found.committed_bytes > 0 && self.is_short_fork(found);
-        let protection = self
-            .unelected(found)
+        let is_left_behind = found.committed_bytes > 0 && self.predates_takeover();
+        let protection = is_left_behind
+            .then_some(Protection::OtherLocation)
+            .or_else(|| self.unelected(found))
             .or(is_short.then_some(Protection::ShortFork))
             .or_else(|| self.beyond(found, limit));
         protection.map_or(DiscardVerdict::Allowed, DiscardVerdict::Protected)
@@ -120,8 +122,7 @@ impl MemberView {
             }
             Event::Observed(Observation::FenceDated(fence))
                 if self.applies(Change::LateFenceExtendsElectedTime)
-                    && self.leadership.tenure.is_some()
-                    && (!self.applies(Change::RebootCountsAsFence) || self.has_lease_of_this_boot()) =>
+                    && self.has_ended_tenure(fence.ended()) =>
             {
                 let ago = record.boot.nanos_since(fence.ended());
                 self.extend_elected_to_fence(WallNanos(record.wall.0.saturating_sub_unsigned(ago)));
@@ -154,6 +155,15 @@ impl MemberView {
                 | Observation::MessageReceived { message: Message::Losses(losses), .. },
             ) => losses.iter().for_each(|loss| self.merge_loss(*loss)),
             _ => {}
+        }
+    }
+
+    /// Returns whether a guard's fence at this time was the end of this member's last tenure.
+    fn has_ended_tenure(&self, fenced_at: BootNanos) -> bool {
+        match self.leadership.tenure {
+            Some(_) => !self.applies(Change::RebootCountsAsFence) || self.has_lease_of_this_boot(),
+            // A restarted daemon may hear of its successor before it hears from its guard.
+            None => self.local.superseded.is_some() && fenced_at < self.started_at,
         }
     }
 

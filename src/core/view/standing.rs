@@ -171,7 +171,8 @@ impl MemberView {
         // Q13: the other members may not know the winner of that timeline, and would yield to this one.
         let is_superseded = self.applies(Change::SupersededMemberReportsDivergence)
             && self.lineage_on(answer.timeline).is_some_and(|own| self.history().is_superseded(own));
-        if is_superseded || self.diverged() && self.unannounced_promotion().is_none() {
+        if is_superseded || self.is_left_behind() || self.diverged() && self.unannounced_promotion().is_none()
+        {
             return Err(Unelectable::Diverged);
         }
         if self.promotion_failed_lately() {

@@ -26,8 +26,15 @@ impl Voter {
     pub(super) fn accept_members(&self, from: MemberId, listed: &Arc<ListedRoster>, out: &mut Vec<Event>) {
         let view = &self.view;
         let stays = view.membership.listed.as_ref().is_some_and(|own| own.list == listed.list);
-        let follows =
-            stays || listed.list.edition == view.next_edition() || planted(Plant::SettlesWhatItMissed);
+        // O5: an abandonment skips editions, and changes no voter.
+        let abandons = view.applies(Change::TakeoverCanBeAbandoned)
+            && listed.list.extensions.takeover > view.takeover_term()
+            && listed.list.settings() == view.settings.members
+            && view.listed_before().is_empty();
+        let follows = stays
+            || abandons
+            || listed.list.edition == view.next_edition()
+            || planted(Plant::SettlesWhatItMissed);
         if follows && self.may_accept(from, &listed.roster, Some(listed)) {
             let (listed, voted) = (Arc::clone(listed), view.term_seen());
             out.push(Event::Decided(Decision::MembersAccepted { to: from, listed, voted }));

@@ -118,7 +118,7 @@ impl Prospects<'_> {
                 && (ability == Some(Ok(())) && !cannot_freeze(view, member) || is_awaited)
         };
         if view.is_quorum(survives) {
-            let needed = would_await(view, |_| false)?;
+            let needed = would_await(view, |_| false).or_else(|| Some(vec![view.passive_primary()?]))?;
             let needed: Vec<&str> = needed.iter().map(|member| view.settings.name(*member)).collect();
             let what = format!("an acknowledged commit may be only on {}", listed(&needed));
             return blocker(BlockerKind::MemberNeeded, &what);

@@ -7,6 +7,7 @@
 use pgfo_actors::postgres_of;
 use pgfo_api::status::HealthFault;
 use pgfo_core::MemberView;
+use pgfo_core::instances::has_diverged;
 use pgfo_events::{Lsn, MemberId, PostgresState};
 use pgfo_postgres::{Connector, ProbeOutcome, Prober};
 use pgfo_story::grouped;
@@ -49,7 +50,9 @@ fn beyond(view: &MemberView, primary: &PostgresState) -> BTreeMap<MemberId, u64>
         let bytes = position.bytes_since(primary.received?);
         (same_timeline && bytes > 0).then_some((member, bytes))
     };
-    view.settings.ids().filter(|m| !view.has_left(*m)).filter_map(ahead).collect()
+    // O5: both sides of a takeover may have used the same timeline ID.
+    let is_apart = |m| view.takeover_term().0 > 0 && view.is_passive(m) && has_diverged(view, m);
+    view.settings.ids().filter(|m| !view.has_left(*m) && !is_apart(*m)).filter_map(ahead).collect()
 }
 
 /// Returns the fault for a standby that is `bytes` ahead.

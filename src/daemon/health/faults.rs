@@ -12,6 +12,7 @@ use super::renumbered::removed_primary;
 use super::replication::faults::{member_needed, with_primary};
 use super::replication::waiting;
 use super::serving::{refusing_standby, unserved};
+use super::sites::rejoin_advice;
 use pgfo_api::status::{HealthFault, Member, Role, State};
 use pgfo_core::MemberView;
 use pgfo_core::instances::{Diverged, divergence_of, postgres_of};
@@ -447,8 +448,8 @@ fn other_history(view: &MemberView, member: MemberId, state: State) -> Option<St
     };
     let name = view.settings.name(member);
     Some(format!(
-        "{name} cannot follow the primary: its data has diverged from the cluster's history{why}; it needs a rewind \
-         or a new base backup: run `pgfo rejoin {name}`"
+        "{name} cannot follow the primary: its data has diverged from the cluster's history{why}; {}",
+        rejoin_advice(view, member)
     ))
 }
 
@@ -460,7 +461,5 @@ fn cannot_follow(view: &MemberView, member: MemberId) -> Option<String> {
         Diverged::OtherTimeline => "its timeline is not part of the primary's timeline history".to_owned(),
     };
     let (name, primary) = (view.settings.name(member), view.settings.name(winner.primary));
-    Some(format!(
-        "{name} cannot follow {primary}: {why}; it needs a rewind or a new base backup: run `pgfo rejoin {name}`"
-    ))
+    Some(format!("{name} cannot follow {primary}: {why}; {}", rejoin_advice(view, member)))
 }

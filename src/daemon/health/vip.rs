@@ -9,11 +9,13 @@ use pgfo_story::no_switchover;
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::runbook::Heading;
 
-/// Returns whether another member is a running primary that reports no problem with the virtual address.
-pub(crate) fn should_be_held_by_other(view: &MemberView) -> bool {
+/// Returns whether another member is a running primary that reports no problem with this member's virtual address.
+pub(crate) fn should_be_held_by_other(view: &MemberView, config: &Config) -> bool {
     let Some(primary) = view.primary().filter(|primary| *primary != view.me()) else { return false };
     let postgres = view.heartbeat(primary).and_then(|heartbeat| heartbeat.postgres);
     view.primary_status.verdict == Verdict::Reachable
+        && !config.sharing.lets_differ("vip.address")
+        && config.vip_of(view.settings.name(primary)) == config.vip_of(&config.node.name)
         && postgres.is_some_and(|it| it.alive && it.in_recovery == Some(false))
         && view
             .readiness_of(primary)

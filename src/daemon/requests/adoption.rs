@@ -159,7 +159,7 @@ pub(crate) fn missing_wal(view: &MemberView, member: MemberId) -> Option<(u64, S
     let after = if lsn > own_end { " once it has fetched what the reachable members have" } else { "" };
     let text = format!(
         "{name} is {} bytes of WAL behind: its WAL ends at {lsn}{after}, and {holder} had reached {furthest}. The transactions \
-         in between will be lost.",
+         in between will be lost, unless a reachable member or the archive has them.",
         grouped(bytes)
     );
     Some((bytes, text))

@@ -137,7 +137,7 @@ pub(super) fn override_warning(view: &MemberView, member: MemberId) -> Option<St
     let has_gone_back = view.sync_standing_of(member).is_some_and(|standing| standing.obstacle.is_some());
     let (name, known) = (view.settings.name(member), sync_state(&view.settings, state));
     (state.primary != member || has_gone_back).then(|| {
-        format!("Acknowledged commits may be lost: {known}, and {name} can fetch WAL only from running standbys and WAL stores before its promotion.")
+        format!("Acknowledged commits may be lost: {known}, and {name} can fetch WAL only from the reachable members and the archive before its promotion.")
     })
 }
 

@@ -106,9 +106,9 @@ impl Commands {
             }
             Command::AcknowledgeLosses { dry_run } => Ok(acknowledge::acknowledge(dry_run, view)),
             Command::ChangeMember { member, edition } => membership::change(*member, edition, view, config),
-            Command::SetPassive { locations, edition, takes_over, dry_run } => {
+            Command::SetPassive { locations, edition, takes_over, abandons, dry_run } => {
                 membership::require_edition(edition, view)?;
-                locations::set_passive(locations, takes_over, dry_run, view, config).await
+                locations::set_passive(locations, takes_over, abandons, dry_run, view, config).await
             }
             Command::WithdrawChange => membership::withdraw(view, config),
             Command::ExcludeFromSync { name, permanent, dry_run } => {
@@ -164,7 +164,7 @@ impl Commands {
             Goal::Exclusion { member, accepted_at } => {
                 exclusion::exclusion_step(*member, accepted_at, known.delivery, view)
             }
-            Goal::Passive(wanted) => locations::step(wanted, view, config),
+            Goal::Passive(wanted, takeover) => locations::step(wanted, *takeover, view, config),
             Goal::Confirming(member) => exclusion::confirming_step(*member, view, config),
         }
     }

@@ -73,7 +73,7 @@ pub(super) enum Goal {
         accepted_at: Option<BootNanos>,
     },
     Confirming(MemberId),
-    Passive(Vec<String>),
+    Passive(Vec<String>, pgfo_events::Term),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

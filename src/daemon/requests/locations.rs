@@ -4,14 +4,15 @@
 use super::adoption::missing_wal;
 use super::forced_adoption::{query_members, refusal};
 use super::goal::{Goal, Prepared, Step};
-use super::membership::{in_force, keeps_primary, members, possible};
+use super::membership::{in_force, members, possible};
 use crate::health::names;
 use pgfo_api::adoption::{Answer, Plan};
 use pgfo_api::requests::{Done, Receipt};
 use pgfo_config::Config;
 use pgfo_core::MemberView;
+use pgfo_core::instances::{Diverged, divergence_of};
 use pgfo_events::{
-    Capability, ListedMember, MemberId, MemberList, NoAdoption, OperatorRequest, SyncObstacle,
+    Capability, ListedMember, MemberId, MemberList, NoAdoption, OperatorRequest, SyncObstacle, Term,
 };
 use pgfo_system::control::ControlError;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 pub(super) async fn set_passive(
     mut locations: Vec<String>,
     takes_over: bool,
+    abandons: bool,
     dry_run: bool,
     view: &MemberView,
     config: &Config,
@@ -27,13 +29,15 @@ pub(super) async fn set_passive(
     locations.dedup();
     let mut list = view.list_request(in_force(view, config), config.membership_digest());
     list.extensions.passive.clone_from(&locations);
+    if takes_over {
+        list.extensions.abandons = abandons;
+    } else if abandons {
+        (list.extensions.takeover, list.extensions.abandons) = (view.term_above_takeovers(), false);
+    }
+    let goal = Goal::Passive(locations, list.extensions.takeover);
     activate(&mut list, view, |member| takes_over || view.is_passive(member));
     let mut plan = if takes_over { takeover(&list, view, config).await? } else { Plan::default() };
     if !takes_over {
-        // A swap checks its list before the primary moves.
-        if !dry_run {
-            keeps_primary(&list, view)?;
-        }
         possible(&list, view)?;
     }
     if let Some((why, remedy)) = weakened_commits(&list, view) {
@@ -58,11 +62,7 @@ pub(super) async fn set_passive(
     let receipt =
         Receipt::Adoption(Answer { asked: String::new(), primary: false, term: None, plan: Some(plan) });
     let request = if takes_over { OperatorRequest::TakeOver } else { OperatorRequest::ChangeMembers };
-    Ok(if dry_run {
-        Prepared::only(receipt)
-    } else {
-        Prepared::new(receipt, request(Arc::new(list)), Goal::Passive(locations))
-    })
+    Ok(if dry_run { Prepared::only(receipt) } else { Prepared::new(receipt, request(Arc::new(list)), goal) })
 }
 
 /// Restores the votes and the priorities of the members that become active, if the operator had removed all of them.
@@ -142,12 +142,10 @@ async fn takeover(list: &MemberList, view: &MemberView, config: &Config) -> Resu
             format!("{} runs a pgfo release that does not support a takeover", view.settings.name(older));
         return Err(ControlError::new("older-release", why, "upgrade pgfo there first"));
     }
-    let last_commit = query_members(view, config).await?.last_commit;
-    let (missing_bytes, missing) = match pgfo_core::instances::divergence_of(view, view.me()) {
-        Some(_) => (
-            None,
-            Some(format!("{me} has diverged, so ALL transactions since its timeline forked are lost.")),
-        ),
+    let last_commit =
+        if list.extensions.abandons { None } else { query_members(view, config).await?.last_commit };
+    let (missing_bytes, missing) = match divergence_of(view, view.me()).zip(view.primary()) {
+        Some((how, primary)) => (None, Some(whose_commits(view, how, primary))),
         None => missing_wal(view, view.me()).unzip(),
     };
     let replayed = last_commit
@@ -156,16 +154,16 @@ async fn takeover(list: &MemberList, view: &MemberView, config: &Config) -> Resu
     let lost: Vec<MemberId> =
         view.settings.others().filter(|it| view.votes(*it) && view.heartbeat(*it).is_none()).collect();
     let risks = [
-        "Transactions that no reachable member has received are lost, even if they were acknowledged."
-            .to_owned(),
-        format!(
+        (!list.extensions.abandons).then(|| "Transactions that are neither on a reachable member nor in the archive are lost, even if they were acknowledged. Their number is unknown."
+            .to_owned()),
+        (!lost.is_empty()).then(|| format!(
             "If {} still run or return, and cannot reach this location, there will be two primaries (split brain).",
             names(view, &lost)
-        ),
+        )),
     ];
     Ok(Plan {
         lsn: view.answer().and_then(|it| it.lsn()).map(|lsn| lsn.to_string()),
-        warnings: missing.into_iter().chain(replayed).chain(risks).collect(),
+        warnings: missing.into_iter().chain(replayed).chain(risks.into_iter().flatten()).collect(),
         may_lose_commits: true,
         last_commit,
         missing_bytes,
@@ -173,10 +171,23 @@ async fn takeover(list: &MemberList, view: &MemberView, config: &Config) -> Resu
     })
 }
 
+/// Says whose commits survive if this member, which has diverged from `primary`, is promoted.
+fn whose_commits(view: &MemberView, how: Diverged, primary: MemberId) -> String {
+    let (me, other) = (view.settings.name(view.me()), view.settings.name(primary));
+    let [here, there] = [view.me(), primary].map(|it| view.settings.location(it).unwrap_or_default());
+    let own = match how {
+        Diverged::PastFork(_) => format!("the commits of location {here}"),
+        Diverged::OtherTimeline => "the commits on its own timeline".to_owned(),
+    };
+    format!(
+        "{me} has diverged from {other}. Its promotion keeps {own}, and gives up ALL that {other} in location {there} has made since the fork."
+    )
+}
+
 /// A change is done when a quorum of the new voters has it, and the former voters no longer count.
-pub(super) fn step(wanted: &[String], view: &MemberView, config: &Config) -> Step {
+pub(super) fn step(wanted: &[String], takeover: Term, view: &MemberView, config: &Config) -> Step {
     let now = members(view, config);
-    if now.passive == wanted && now.settled {
+    if now.passive == wanted && now.settled && view.takeover_term() >= takeover {
         return Step::done(Done::Members(now));
     }
     Step::Waiting(

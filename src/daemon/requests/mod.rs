@@ -24,3 +24,4 @@ mod socket;
 pub(super) mod switchover;
 mod switchover_checks;
 pub(super) mod switchover_facts;
+pub(super) mod wal_survey;

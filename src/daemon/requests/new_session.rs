@@ -3,13 +3,16 @@
 use super::commands::shadow_refusal;
 use super::restart::{QUERY_TIMEOUT, connector};
 use crate::calls::Calls;
+use pgfo_api::locations::{TryVip, VipTried};
 use pgfo_api::requests::{CheckCommit, CommitChecked, Primary};
 use pgfo_api::restart::{DescribeFailingRun, Run};
+use pgfo_api::vip::VipSettings;
 use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_postgres::commit_as_client;
 use pgfo_system::control::ControlError;
 use std::time::Duration;
+use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -20,6 +23,8 @@ pub(crate) fn serve(calls: &Calls, view: watch::Receiver<MemberView>, config: wa
     calls.serve(move |_, DescribeFailingRun {}| {
         failing_run(known.borrow().clone(), configured.borrow().clone())
     });
+    let configured = config.clone();
+    calls.serve(move |_, TryVip {}| try_vip(configured.borrow().clone()));
     calls.serve(move |_, call| check_commit(call, view.borrow().clone(), config.borrow().clone()));
 }
 
@@ -38,6 +43,19 @@ async fn check_commit(
     let deadline = Instant::now() + Duration::from_millis(call.timeout_ms).min(COMMIT_TIMEOUT_MAX);
     let commit = commit_as_client(&connector(member, &on.primary, &config)?, deadline).await;
     Ok(CommitChecked { on, commit })
+}
+
+async fn try_vip(config: Config) -> Result<Option<VipTried>, ControlError> {
+    let port = VipSettings::of(&config).and_then(|it| it.port);
+    let Some((address, port)) = config.active_vip().map(|it| it.address.ip).zip(port) else {
+        return Ok(None);
+    };
+    let answers = UdpSocket::bind((address, 0)).await.is_ok()
+        && matches!(
+            tokio::time::timeout(QUERY_TIMEOUT, TcpStream::connect((address, port))).await,
+            Ok(Ok(_))
+        );
+    Ok(Some(VipTried { address, answers }))
 }
 
 async fn failing_run(view: MemberView, config: Config) -> Result<Option<Run>, ControlError> {

@@ -38,6 +38,7 @@ pub(super) fn register(parts: &Parts) {
     crate::requests::switchover_facts::serve(&parts.calls, parts.configured.subscribe());
     crate::requests::new_session::serve(&parts.calls, parts.view.clone(), parts.configured.subscribe());
     crate::requests::adoption_loss::serve(&parts.calls, parts.view.clone(), parts.request_feed.clone());
+    crate::requests::wal_survey::serve(&parts.calls, parts.view.clone(), parts.configured.subscribe());
     crate::poolers::serve(&parts.calls, parts.driven.subscribe(), parts.poolers.clone());
     let config = parts.configured.subscribe();
     parts.calls.serve(move |_, QueryLimits { member }| query_limits(member, config.borrow().clone()));

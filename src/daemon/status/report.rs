@@ -103,7 +103,9 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
         log: config.log.directory.display().to_string(),
         members,
         poolers: inputs.poolers.iter().map(pooler).collect(),
-        vip: config.vip.as_ref().map(|vip| vip.address.ip.to_string()),
+        vip: config
+            .vip_of(view.settings.name(view.primary().unwrap_or(view.me())))
+            .map(|vip| vip.ip.to_string()),
         lost_commits: crate::health::losses::seen(view),
         replication: replication::commits::report(view, primary, inputs.sync.refused.as_deref()),
     };
@@ -235,6 +237,9 @@ fn member(view: &MemberView, member: MemberId, primary: Option<MemberId>, inputs
     let postgres = postgres_of(view, member);
     let primary_lsn =
         view.primary_status.primary_lsn.filter(|(t, _)| *t == view.announced_term()).map(|(_, lsn)| lsn);
+    // A primary that is out of reach may have written any amount since its last report.
+    let is_current = view.primary_status.verdict == Verdict::Reachable
+        || view.primary().is_some_and(|it| it == view.me() || view.heartbeat(it).is_some());
     let received = postgres.and_then(|p| p.received);
     let replayed = postgres.and_then(|p| p.replayed);
     let lsn = received.max(replayed);
@@ -263,9 +268,10 @@ fn member(view: &MemberView, member: MemberId, primary: Option<MemberId>, inputs
         replay_lsn: replayed.map(|l| l.to_string()),
         lag_bytes: primary_lsn
             .zip(lsn)
-            .filter(|_| !apart && ahead_bytes.is_none())
+            .filter(|_| is_current && !apart && ahead_bytes.is_none())
             .map(|(p, l)| p.bytes_since(l)),
         ahead_bytes,
+        diverged: apart || pgfo_core::instances::divergence_of(view, member).is_some(),
         replay_backlog_bytes: postgres.as_ref().and_then(backlog),
         priority: preference.filter(|_| !view.settings.is_witness(member)).map(|p| p.priority),
         verdict: verdict_of(view, member).map(SeesPrimary::from),

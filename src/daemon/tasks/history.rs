@@ -150,7 +150,9 @@ impl HistoryWatch {
         }
         // During a pause the operator may replace the primary's data, so it may not be the cluster's history.
         let paused = view.pause_known().is_some();
-        if view.foreign_history().is_none() && !paused && progress.comparison.is_due(situation) {
+        // O5: the mark of a divergence would outlast the abandonment of the takeover, and the event log knows it anyway.
+        let is_known = view.is_left_behind() && view.sender() != Some(winner.primary);
+        if view.foreign_history().is_none() && !paused && !is_known && progress.comparison.is_due(situation) {
             progress.comparison.done(situation, SOON);
             let removed = self.check_removed_wal(view, answer, winner, progress).await;
             self.compare(view, answer, winner, progress).await?;

@@ -4,7 +4,7 @@ use crate::tasks::history::in_thread;
 use pgfo_actors::{StoredWal, sleep_about};
 use pgfo_core::MemberView;
 use pgfo_events::{Answer, Lineage, Lsn, Position, SystemId};
-use pgfo_postgres::{LocalWal, WalDamage};
+use pgfo_postgres::{LocalWal, Remains, WalDamage, end_of_wal};
 use pgfo_system::finding::{Check, Finding, Findings};
 use slog::{Logger, warn};
 use std::cell::{Cell, RefCell};
@@ -38,12 +38,32 @@ impl OwnWal {
         Some((view.answer()?.system_id, view.rough_position()?))
     }
 
+    /// E20: returns the history of the data while PostgreSQL does not respond.
+    fn stopped_position(&self) -> Option<(SystemId, Position)> {
+        let view = self.view.borrow();
+        Some((view.system_id()?, Position { lineage: view.offered_lineage()?, lsn: Lsn(0) }))
+    }
+
     pub(super) async fn describe(&self) -> Result<StoredWal, String> {
-        let (system_id, mut end) =
-            self.position().ok_or("its PostgreSQL does not respond, or has an unknown timeline history")?;
+        let (system_id, mut end) = self
+            .position()
+            .or_else(|| self.stopped_position())
+            .ok_or("its data is not known to be on the cluster's timeline history")?;
         let (dir, lineage, damage) = (self.data_dir.clone(), end.lineage, self.damage.get());
-        let open = move || LocalWal::open(&dir, system_id, lineage.timeline).map(|wal| (wal.describe(), wal));
-        let (layout, wal) = in_thread(open).await?;
+        let is_probed = {
+            let view = self.view.borrow();
+            view.lease_is_valid()
+                || view.hands_off() && view.is_writable()
+                || view.frozen_at().is_some_and(|it| it.lsn == Some(end.lsn))
+        };
+        let open = move || {
+            let wal = LocalWal::open(&dir, system_id, lineage.timeline)?;
+            let remains = if is_probed { None } else { Remains::inspect(&dir)? };
+            let on_disk = remains.map(|it| end_of_wal(&dir, it.checkpoint())).transpose()?.flatten();
+            io::Result::Ok((wal.describe(), wal, on_disk))
+        };
+        let (layout, wal, on_disk) = in_thread(open).await?;
+        end.lsn = end.lsn.max(on_disk.unwrap_or_default());
         self.described.replace(Some((lineage, wal)));
         end.lsn = damage.map_or(end.lsn, |damage| damage.end.max(end.lsn));
         // The caller finds out which WAL is still there when it verifies that WAL.
@@ -52,8 +72,8 @@ impl OwnWal {
 
     /// Returns the WAL that was last described, if it still ends on this lineage. A probe that fails does not end a fetch.
     pub(super) fn described(&self, lineage: Lineage) -> io::Result<LocalWal> {
-        let is_current =
-            !self.view.borrow().diverged() && self.position().is_none_or(|(_, end)| end.lineage == lineage);
+        let is_current = self.view.borrow().offered_lineage().is_some()
+            && self.position().is_none_or(|(_, end)| end.lineage == lineage);
         let described = self.described.borrow().clone().filter(|(of, _)| *of == lineage && is_current);
         described.map(|(_, wal)| wal).ok_or_else(|| io::Error::other("it has switched to another timeline"))
     }

@@ -63,6 +63,8 @@ crate::extensions! {
         1 => passive: Vec<String>,
         /// The terms up to this one may have been used by the voters that the last takeover has replaced (O4).
         2 => takeover: Term,
+        /// Whether the last takeover gives up the timeline of the one before it (O5).
+        3 => abandons: bool,
     }
 }
 

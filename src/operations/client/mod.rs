@@ -7,6 +7,7 @@ pub mod pause;
 pub mod request;
 pub mod switchover;
 pub mod wait;
+pub mod wal_survey;
 
 use anyhow::Context as _;
 use pgfo_api::membership::Members;

@@ -43,7 +43,15 @@ pub(super) fn run(job: &Job<'_>, held: &Held, dialog: &mut dyn Dialog) -> Result
                     it.name, it.database, it.inserted, it.updated, it.deleted
                 ))
             });
-            changes.push(Change { what: rejoin_plan(name, &plan), lines: tables.collect() });
+            let whose = plan
+                .loss
+                .as_ref()
+                .filter(|it| it.first_commit.is_some())
+                .map(|_| format!("These are commits of location {}.", member.location));
+            changes.push(Change {
+                what: rejoin_plan(name, &plan),
+                lines: whose.into_iter().chain(tables).collect(),
+            });
             due.push(name);
         }
     }
@@ -77,6 +85,14 @@ pub(super) fn run(job: &Job<'_>, held: &Held, dialog: &mut dyn Dialog) -> Result
             let late = job
                 .inside(now)
                 .find(|it| !matches!(it.role, Role::Witness | Role::Primary) && it.state != State::Streaming);
+            // O5: a WAL store follows only after the former primary. Each rewind has made the primary write a checkpoint.
+            let rests = |it: &&Member| {
+                before
+                    .replication
+                    .store_of(&it.name)
+                    .is_some_and(|was| now.replication.store_of(&it.name) == Some(was))
+            };
+            let late = late.or_else(|| job.inside(now).find(rests).filter(|_| !outcomes.is_empty()));
             late.map_or(Ok(()), |it| Err(format!("{} does not stream", it.name)))
         })?;
         dialog.conclude(format!("All standbys in location {} stream from the primary.", job.named()));

@@ -1,15 +1,18 @@
-//! The swap: a switchover to another location, followed by one change of the voters (M6). The former voters keep the cluster safe
-//! in between, so the swap may stop there.
+//! The swap (G7): one change of the voters (M6), followed by a switchover to their location. The new primary thus never depends on
+//! the link, and the new voters replace the former one only with all of its commits.
 
-use super::votes::{Job, SETTLES_WITHIN};
+use super::takeover::is_unfinished;
+use super::votes::{Job, Mode, SETTLES_WITHIN};
 use crate::claim::Held;
 use crate::client::switchover::{Request, Switchover};
+use crate::client::wait::{Progress, poll};
 use crate::client::{await_status, status};
 use crate::dialog::{Change, Dialog};
 use pgfo_api::status::{Member, Role, State, StatusReport};
 use pgfo_api::switchover::VOTES_CHECK;
 use pgfo_core::Nanos;
 use pgfo_host::exit::{Exit, Refusal};
+use pgfo_system::runbook::Heading;
 use std::cmp::Reverse;
 
 pub(super) fn run(
@@ -19,6 +22,13 @@ pub(super) fn run(
     held: &Held,
     dialog: &mut dyn Dialog,
 ) -> Result<Exit, Refusal> {
+    // The new voters of an interrupted swap may still be electing a primary.
+    await_status(job.config, job.timeout, |now| {
+        let unfinished = now.faults.iter().find(|it| it.heading() == Some(Heading::VotesElsewhere));
+        unfinished
+            .filter(|_| now.primary.is_none() && !now.out_of_touch)
+            .map_or(Ok(()), |it| Err(it.what.clone()))
+    })?;
     let (seen, before, named) = (job.members()?, status(job.config)?, job.named());
     let others = job.others(&seen)?;
     let moves_votes = job.locations.iter().any(|it| seen.passive.contains(it));
@@ -34,10 +44,16 @@ pub(super) fn run(
             Request { to: Some(to.to_owned()), drain, timeout, dry_run },
         )?)
     };
+    // The checks fail for a moment while the members apply a new list, or reconnect after an interruption.
+    let await_checks = |to: &str| {
+        poll(SETTLES_WITHIN.min(job.timeout), || {
+            Ok(request(to, true).map_or_else(|it| Progress::Pending(it.why), Progress::Done))
+        })
+    };
+    let check = |to: &str| if is_unfinished(&before) { await_checks(to) } else { request(to, true) };
     let (mut changes, mut successor) = (Vec::new(), None);
     if job.primary(&before).is_none_or(|it| to.is_some_and(|to| to != it.primary)) {
-        let mut attempts =
-            candidates(job, &before, to).into_iter().map(|it| Ok((it, request(&it.name, true)?)));
+        let mut attempts = candidates(job, &before, to).into_iter().map(|it| Ok((it, check(&it.name)?)));
         let first: Result<_, Refusal> = attempts.next().ok_or_else(|| {
             let which =
                 to.map_or_else(|| "no running standby".to_owned(), |to| format!("no running standby {to}"));
@@ -53,22 +69,24 @@ pub(super) fn run(
     // The new voters have to confirm commits as soon as the former ones stop doing so.
     let follows =
         |it: &&Member| it.state == State::Streaming || before.replication.store_of(&it.name).is_some();
-    let followers: Vec<&Member> =
-        job.inside(&before).filter(follows).filter(|it| Some(&it.name) != successor).collect();
+    let followers = job.inside(&before).filter(follows).filter(|it| Some(&it.name) != successor).count();
     if moves_votes {
         let commits = before.replication.commits;
         let lines = job.preview(&seen, &others)?;
         if commits.policy == Some(pgfo_api::replication::Policy::Strict)
-            && followers.len() < usize::from(commits.standbys)
+            && followers < usize::from(commits.standbys)
         {
             return Err(Refusal::refused(format!(
                 "commits would wait after the swap, because too few members of {named} stream: start or rejoin them first"
             )));
         }
-        changes.push(Change {
-            what: format!("Make location {named} active, and {} passive.", others.join(",")),
-            lines,
-        });
+        changes.insert(
+            0,
+            Change {
+                what: format!("Make location {named} active, and {} passive.", others.join(",")),
+                lines,
+            },
+        );
     }
     let passive = if moves_votes { &others } else { &seen.passive };
     if !changes.is_empty() && !dialog.review(changes, job.consent_for(&before, passive))? {
@@ -79,23 +97,32 @@ pub(super) fn run(
         return Ok(Exit::Ok);
     }
     let _work = dialog.show_work("swapping");
-    if let Some(to) = successor {
-        held.require()?;
+    let steps = || {
+        if moves_votes || !seen.settled {
+            held.require()?;
+            held.show(&format!("moving the votes to {named}"));
+            job.move_votes(&job.members()?, passive, Mode::Agreed)?;
+        }
+        let Some(to) = successor else { return Ok(()) };
         held.show(&format!("switching over to {to} in {named}"));
-        request(to, false)?.outcome().ok_or_else(|| Refusal::refused("the switchover did not begin"))?.seen?;
-    }
-    if moves_votes || !seen.settled {
-        held.show(&format!("moving the votes to {named}"));
-        let moved = await_status(job.config, SETTLES_WITHIN, |now| has_followed(job, now, &followers))
-            .and_then(|()| {
-                held.require()?;
-                job.move_votes(&job.members()?, passive, false)
-            });
-        moved.map_err(|it| Refusal {
+        await_checks(to)?;
+        held.require()?;
+        request(to, false)?
+            .outcome()
+            .ok_or_else(|| Refusal::refused("the switchover did not begin"))?
+            .seen
+            .map(drop)
+    };
+    steps().map_err(|it: Refusal| match moves_votes {
+        true => Refusal {
             exit: Exit::Unknown,
-            why: format!("{}; `pgfo location swap {named}` continues the swap", it.why),
-        })?;
-    }
+            why: format!(
+                "{}; `pgfo location swap {named}` continues the swap, and `pgfo status` shows the way back",
+                it.why
+            ),
+        },
+        false => it,
+    })?;
     held.show(&format!("checking {named}"));
     job.verify(dialog)
 }
@@ -119,14 +146,4 @@ fn allowed(switchover: Switchover<'_>) -> Result<Switchover<'_>, Refusal> {
     } else {
         Err(Refusal::refused(format!("cannot switch over: {}", reasons.join("; "))))
     }
-}
-
-fn has_followed(job: &Job<'_>, status: &StatusReport, followers: &[&Member]) -> Result<(), String> {
-    let primary = job.inside(status).find(|it| it.role == Role::Primary);
-    let primary = primary.ok_or_else(|| format!("location {} has no primary", job.named()))?;
-    let mut standbys = job
-        .inside(status)
-        .filter(|it| it.role == Role::Standby && followers.iter().any(|known| known.name == it.name));
-    let late = standbys.find(|it| it.state != State::Streaming || it.timeline != primary.timeline);
-    late.map_or(Ok(()), |it| Err(format!("{} does not follow {}", it.name, primary.name)))
 }

@@ -1,9 +1,10 @@
 //! The takeover (O4): the surviving locations take the votes without a quorum, and elect a primary that continues the history.
 
-use super::votes::Job;
+use super::votes::{Job, Mode};
 use crate::claim::Held;
 use crate::client::request::{ask_until_decided, submit};
 use crate::client::wait::{Progress, poll};
+use crate::client::wal_survey::sources_of_wal;
 use crate::client::{await_status, status};
 use crate::dialog::{Change, Dialog};
 use anyhow::Context as _;
@@ -16,12 +17,8 @@ use pgfo_system::control::{Adoption, Command, Request};
 use pgfo_system::runbook::Heading;
 use serde::de::IgnoredAny;
 use std::cmp::Reverse;
-use std::time::{Duration, Instant};
 
-/// The new voters get this long for an election of their own, which compares their WAL, if they can hold one.
-const ELECTION_WITHIN: Duration = Duration::from_secs(15);
-
-pub(super) fn run(job: &Job<'_>, held: &Held, dialog: &mut dyn Dialog) -> Result<Exit, Refusal> {
+pub(super) fn run(job: &Job<'_>, mode: Mode, held: &Held, dialog: &mut dyn Dialog) -> Result<Exit, Refusal> {
     let (seen, before, named) = (job.members()?, status(job.config)?, job.named());
     let others = job.others(&seen)?;
     if !job.inside(&before).any(|it| it.name == before.member) {
@@ -32,13 +29,20 @@ pub(super) fn run(job: &Job<'_>, held: &Held, dialog: &mut dyn Dialog) -> Result
     }
     let has_votes = seen.passive == others && seen.settled;
     if has_votes && job.primary(&before).is_some() {
-        dialog.conclude(format!("Location {named} has the votes and the primary already."));
+        dialog.conclude(format!(
+            "Location {named} has the votes and the primary already. If another one has taken over meanwhile, see `pgfo location abandon`."
+        ));
         return if job.consent.dry_run { Ok(Exit::Ok) } else { job.verify(dialog) };
     }
-    let continues = has_votes && before.faults.iter().any(|it| it.heading() == Some(Heading::VotesElsewhere));
+    let continues = has_votes && is_unfinished(&before);
+    if continues && let Some(primary) = before.primary.as_ref().filter(|_| mode == Mode::Takeover) {
+        return Err(Refusal::refused(format!(
+            "the primary {primary} is working: move it with `pgfo location swap {named}`"
+        )));
+    }
     let mut changes = Vec::new();
     if !continues {
-        let request = Request::Submit { command: Job::command(&seen, &others, true, true), timeout_ms: 0 };
+        let request = Request::Submit { command: Job::command(&seen, &others, mode, true), timeout_ms: 0 };
         let answer = ask_until_decided(job.config, &request, job.timeout, true, |why| {
             dialog.tell(&format!("waiting: {why}"))
         })?;
@@ -50,10 +54,14 @@ pub(super) fn run(job: &Job<'_>, held: &Held, dialog: &mut dyn Dialog) -> Result
             format!("Make location {named} active, and {} passive, without a quorum.", others.join(","));
         changes.push(Change { what, lines: plan.warnings });
     }
-    changes.push(Change {
-        what: format!("Promote a standby in {named}, although it may lack the latest commits."),
-        lines: Vec::new(),
-    });
+    let chosen = last_primary(job, &before)
+        .or_else(|| successor(job, mode, &before))
+        .map_or(&before.member, |it| &it.name);
+    let what = match mode {
+        Mode::TakeBack => format!("Stop the primary in {}, and promote {chosen}.", others.join(",")),
+        _ => format!("Promote a standby in {named}, although it may lack the latest commits."),
+    };
+    changes.push(Change { what, lines: sources_of_wal(job.config, chosen) });
     if !dialog.review(changes, job.consent)? {
         return Ok(Exit::Ok);
     }
@@ -63,40 +71,44 @@ pub(super) fn run(job: &Job<'_>, held: &Held, dialog: &mut dyn Dialog) -> Result
             let down = last_primary(job, now).filter(|it| !matches!(it.role, Role::Standby | Role::Sealed));
             down.map_or(Ok(()), |it| {
                 Err(format!(
-                    "{} has the latest commits: start its PostgreSQL, or stop pgfo there to do without them",
+                    "{} has the latest commits: wait until its PostgreSQL has restarted, start it, or stop pgfo there to do without them",
                     it.name
                 ))
             })
         })?;
         held.show(&format!("moving the votes to {named}"));
-        job.move_votes(&seen, &others, true)?;
+        job.move_votes(&seen, &others, mode)?;
     }
     held.show(&format!("electing a primary in {named}"));
-    elect(job)?;
+    elect(job, Some(chosen).filter(|_| mode == Mode::TakeBack))?;
     held.show(&format!("checking {named}"));
     let exit = job.verify(dialog)?;
     dialog.conclude(format!(
-        "When the lost members are back, run `pgfo location rejoin {}`.",
+        "When location {0} is reachable, `pgfo location rejoin {0}` discards the commits that only it has.",
         others.join(",")
     ));
     Ok(exit)
 }
 
-fn elect(job: &Job<'_>) -> Result<(), Refusal> {
-    let begun = Instant::now();
+/// Returns whether a swap or a takeover has left the votes and the last primary in different locations.
+pub(super) fn is_unfinished(status: &StatusReport) -> bool {
+    status.faults.iter().any(|it| it.heading() == Some(Heading::VotesElsewhere))
+}
+
+pub(super) fn has_diverged(status: &StatusReport, name: &str) -> bool {
+    status.members.iter().any(|it| it.name == name && it.diverged)
+}
+
+fn elect(job: &Job<'_>, chosen: Option<&String>) -> Result<(), Refusal> {
     poll(job.timeout, || {
         let status = status(job.config)?;
         if job.primary(&status).is_some() {
             return Ok(Progress::Done(()));
         }
-        // With quorum commit, an election needs the lost members, and an adoption fetches the survivors' WAL (Q12).
-        let can_elect = !status.replication.commits.is_quorum()
-            && job.inside(&status).any(|it| it.electable == Some(true));
+        let best = || last_primary(job, &status).or_else(|| successor(job, Mode::Takeover, &status));
         let is_promoting = job.inside(&status).any(|it| it.lease_left_ms.is_some());
-        let why = match last_primary(job, &status).or_else(|| successor(job, &status)) {
-            _ if is_promoting || can_elect && begun.elapsed() < ELECTION_WITHIN => {
-                "the election has not ended".to_owned()
-            }
+        let why = match chosen.map_or_else(best, |name| status.members.iter().find(|it| it.name == *name)) {
+            _ if is_promoting => "the election has not ended".to_owned(),
             Some(member) => adopt(job, member, status.paused.is_some())
                 .map_or_else(|it| it.why, |it| format!("{} does not answer", it.primary)),
             None => "no standby is running".to_owned(),
@@ -114,7 +126,7 @@ fn last_primary<'s>(job: &Job<'_>, status: &'s StatusReport) -> Option<&'s Membe
 }
 
 /// Returns the standby to promote. Without quorum commit, the position counts more than the priority.
-fn successor<'s>(job: &Job<'_>, status: &'s StatusReport) -> Option<&'s Member> {
+fn successor<'s>(job: &Job<'_>, mode: Mode, status: &'s StatusReport) -> Option<&'s Member> {
     let end = |it: &Member| {
         [&it.receive_lsn, &it.replay_lsn]
             .into_iter()
@@ -122,13 +134,12 @@ fn successor<'s>(job: &Job<'_>, status: &'s StatusReport) -> Option<&'s Member> 
             .filter_map(|lsn| lsn.parse::<Lsn>().ok())
             .max()
     };
-    // A standby whose data has diverged has no lag.
     job.inside(status).filter(|it| it.role == Role::Standby).max_by_key(|it| {
-        let preference = it.priority.filter(|_| status.replication.commits.is_quorum());
+        let preference = it.priority.filter(|_| status.replication.commits.is_quorum() && !it.diverged);
         (
-            it.electable,
-            it.lag_bytes.is_some(),
-            it.priority > Some(0),
+            it.diverged == (mode == Mode::TakeBack),
+            it.electable.filter(|_| !it.diverged),
+            it.diverged || it.priority > Some(0),
             it.timeline,
             preference,
             end(it),

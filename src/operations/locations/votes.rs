@@ -19,6 +19,19 @@ use std::time::{Duration, Instant};
 /// Within this time after a promotion, the standbys have followed and confirm commits.
 pub(super) const SETTLES_WITHIN: Duration = Duration::from_secs(30);
 
+/// How a change of the passive locations takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// The voters agree to it (M6).
+    Agreed,
+    /// The voters stay, and outrank a takeover of which they have not heard (O5).
+    Outrank,
+    /// The new voters take over from lost ones (O4).
+    Takeover,
+    /// The new voters take the votes back, and keep their own timeline (O5).
+    TakeBack,
+}
+
 pub struct Job<'a> {
     pub config: &'a Config,
     /// The locations that the operator has named.
@@ -61,8 +74,16 @@ impl Job<'_> {
         Ok(all.into_iter().filter(|it| !self.locations.contains(it)).cloned().collect())
     }
 
-    pub(super) fn command(seen: &Members, passive: &[String], takes_over: bool, dry_run: bool) -> Command {
-        Command::SetPassive { locations: passive.to_vec(), edition: seen.edition, takes_over, dry_run }
+    pub(super) fn command(seen: &Members, passive: &[String], mode: Mode, dry_run: bool) -> Command {
+        let (takes_over, abandons) =
+            (matches!(mode, Mode::Takeover | Mode::TakeBack), matches!(mode, Mode::Outrank | Mode::TakeBack));
+        Command::SetPassive {
+            locations: passive.to_vec(),
+            edition: seen.edition,
+            takes_over,
+            abandons,
+            dry_run,
+        }
     }
 
     fn submit(&self, command: Command) -> Result<(Answer, Submission<'_>), Refusal> {
@@ -71,7 +92,7 @@ impl Job<'_> {
 
     /// Checks that the voters can make exactly these locations passive, and returns the consequences.
     pub(super) fn preview(&self, seen: &Members, passive: &[String]) -> Result<Vec<String>, Refusal> {
-        Ok(self.submit(Self::command(seen, passive, false, true))?.0.plan.unwrap_or_default().warnings)
+        Ok(self.submit(Self::command(seen, passive, Mode::Agreed, true))?.0.plan.unwrap_or_default().warnings)
     }
 
     /// A planned change asks only if it leaves too few voters for a failover.
@@ -86,9 +107,9 @@ impl Job<'_> {
         &self,
         seen: &Members,
         passive: &[String],
-        takes_over: bool,
+        mode: Mode,
     ) -> Result<Members, Refusal> {
-        self.submit(Self::command(seen, passive, takes_over, false))?.1.outcome()
+        self.submit(Self::command(seen, passive, mode, false))?.1.outcome()
     }
 
     /// Makes the named locations passive or active.
@@ -123,9 +144,9 @@ impl Job<'_> {
                 return Ok(Exit::Ok);
             }
             held.show(&format!("making {named} {word}"));
-            self.move_votes(&seen, &passive, false)?;
+            self.move_votes(&seen, &passive, Mode::Agreed)?;
         } else if !seen.settled && !self.consent.dry_run {
-            self.move_votes(&seen, &passive, false)?;
+            self.move_votes(&seen, &passive, Mode::Agreed)?;
         }
         dialog.conclude(format!("Location {named} is {word}."));
         Ok(Exit::Ok)
@@ -180,6 +201,7 @@ impl Job<'_> {
             .blocked
             .into_iter()
             .chain(settled.map_or_else(|it| vec![it.why], |()| absent.collect()))
+            .chain(super::clients::check(self, &primary, dialog)?)
             .collect();
         let exit = if problems.is_empty() { Exit::Ok } else { Exit::Degraded };
         problems.into_iter().for_each(|problem| dialog.warn(problem));

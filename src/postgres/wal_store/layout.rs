@@ -102,6 +102,15 @@ impl WalLayout {
         self.timelines.windows(2).find(|pair| pair[0].timeline == timeline).map(|pair| pair[1].begins)
     }
 
+    /// Returns whether this history contains the history `own` up to `end`.
+    pub fn continues(&self, own: &Self, end: Lsn) -> bool {
+        let spans =
+            |it: &Self| it.timelines.iter().map(|span| (span.timeline, span.begins)).collect::<Vec<_>>();
+        (self.system_id, self.segment_bytes) == (own.system_id, own.segment_bytes)
+            && spans(self).starts_with(&spans(own))
+            && self.timelines.get(own.timelines.len()).is_none_or(|next| end <= next.begins)
+    }
+
     /// Returns the position of WAL that ends at `end`. WAL of a timeline whose term is unknown does not count (E3).
     pub(super) fn position(&self, mut end: Lsn) -> Option<Position> {
         for span in self.timelines.iter().rev() {

@@ -8,11 +8,13 @@ mod e14_stale;
 mod e18_replayed;
 mod e19_recurrence;
 mod e1_sees;
+mod e20_salvaged;
 mod e2_frozen;
 mod e3_spoilt;
 mod e5_awaited;
 mod g4_successor;
 mod g6_reachable;
+mod g7_swap;
 mod h1_false_failover;
 mod h2_one_per_cause;
 mod h3_ping_pong;
@@ -40,6 +42,7 @@ mod o1_survivor;
 mod o2_former_data;
 mod o3_changed_data;
 mod o4_takeover;
+mod o5_abandoned;
 mod q10_on_history;
 mod q11_stall;
 mod q12_fetched;
@@ -134,6 +137,9 @@ fn is_live(world: &World) -> bool {
 pub(super) fn registry() -> Vec<Invariant> {
     vec![
         o4_takeover::invariant(),
+        o5_abandoned::invariant(),
+        g7_swap::invariant(),
+        e20_salvaged::invariant(),
         s1_one_winner::invariant(),
         s2_one_writer::invariant(),
         s3_terms::invariant(),

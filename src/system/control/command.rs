@@ -38,7 +38,15 @@ pub enum Command {
     AwaitConfirming { name: String },
     /// Makes exactly these locations passive (M13). With `takes_over`, it does so without a quorum (O4). With `dry_run`, only returns
     /// the consequences.
-    SetPassive { locations: Vec<String>, edition: u32, takes_over: bool, dry_run: bool },
+    SetPassive {
+        locations: Vec<String>,
+        edition: u32,
+        takes_over: bool,
+        /// Whether the commits that the passive locations have made since their takeover are given up (O5).
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        abandons: bool,
+        dry_run: bool,
+    },
 }
 
 /// The options of `pgfo adopt`.

@@ -360,3 +360,8 @@ pub(crate) fn finish_but(cluster: impl std::borrow::Borrow<Cluster>, forgetful: 
         assert_eq!(outcome.exit_code, 0, "the log of {} replays:\n{}", outcome.node, outcome.output);
     }
 }
+
+/// Lets a failover give up the WAL of a killed primary, as it does if the primary's host is lost (E20).
+pub(crate) fn without_salvage(node: &Node) {
+    expect(node, "set failover.salvage_timeout=0s", 0);
+}

@@ -13,6 +13,7 @@ pub(crate) fn past_the_fork<'a>(cluster: &'a Cluster, lost: &str) -> &'a Node {
 
 /// Does the same for any primary `old` and its standbys.
 pub(crate) fn leave_behind<'a>(cluster: &'a Cluster, standbys: &[&Node], old: &Node, lost: &str) -> &'a Node {
+    super::without_salvage(old);
     for standby in standbys {
         standby.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
         standby.query("SELECT pg_reload_conf()").unwrap();

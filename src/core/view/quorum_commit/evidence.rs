@@ -159,6 +159,10 @@ impl MemberView {
             Decision::FreezePromised { candidate, .. } if *candidate == self.me() => {
                 self.quorum_commit.evidence.end_fetch();
             }
+            // E20: other candidates could interrupt this fetch forever, and the winner asks the source again.
+            Decision::FreezePromised { .. } if self.settings.extensions.salvage_timeout.0 > 0 => {
+                self.quorum_commit.evidence.end_fetch()
+            }
             Decision::FreezePromised { .. } => self.quorum_commit.evidence.fetching = None,
             Decision::PrimaryAnnounced(_) | Decision::AnnouncementAdopted(_) => {
                 self.quorum_commit.evidence.tried.clear();

@@ -71,6 +71,8 @@ pub(super) fn measure(bench: &Bench, runs: u32, megabytes: u64) -> anyhow::Resul
         .data(2)
         .witness(1)
         .toml("[rejoin]\nmode = \"rewind\"\nloss_max = \"1TB\"\nloss_span_max = \"1h\"\n")
+        // The successor would otherwise copy the WAL that the rejoin is meant to discard.
+        .toml("[failover]\nsalvage_timeout = \"0s\"")
         .pgfo(&bench.pgfo)
         .sandbox(bench.sandbox.clone());
     let mut faults = RejoinFault::ALL.to_vec();
