@@ -332,4 +332,6 @@ changes! {
     PassivePrimaryIsAwaited = 18,
     /// O5: a takeover can be abandoned, and no automatic rejoin discards the commits that a takeover has left behind.
     TakeoverCanBeAbandoned = 18,
+    /// M5: a planned pause does not take effect while the primary is being fenced.
+    FenceExcludesPause = 18,
 }

@@ -3,7 +3,7 @@
 //! this member holds too.
 
 use super::{Promoter, decided, guard_said, heard};
-use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Deadline, Decision, Event, GuardReport, MemberId, Message, Observation, OperatorRequest, PauseId,
@@ -275,6 +275,10 @@ impl Promoter {
         else {
             return;
         };
+        // M5: a fence that is in progress ends the tenure, and with it the pause.
+        if p.stays && self.orders.fencing && self.view.applies(Change::FenceExcludesPause) {
+            return;
+        }
         let agreed: Vec<MemberId> = p.agreed.iter().copied().filter(|m| self.view.votes(*m)).collect();
         if self.view.is_quorum(|m| agreed.contains(&m)) && self.view.pauses.paused == Some(p.pause) {
             out.push(decided(Decision::PauseConfirmed { pause: p.pause, agreed }));

@@ -16,9 +16,7 @@ impl MemberView {
     pub fn may_take_over(&self, list: &MemberList) -> Result<(), NoAdoption> {
         if list.extensions.abandons {
             // O5: the primary of the other location is fenced when it receives the list.
-            self.answer()
-                .filter(|it| it.in_recovery && self.settled())
-                .ok_or(NoAdoption::PostgresNotReady)?;
+            self.answer().filter(|it| it.in_recovery).ok_or(NoAdoption::PostgresNotReady)?;
             if !self.is_passive(self.me()) || self.takeover_term() == Term(0) {
                 return Err(NoAdoption::QuorumReachable);
             }
