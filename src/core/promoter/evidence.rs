@@ -3,6 +3,7 @@
 use super::Promoter;
 use super::candidate::FreezeAnswer;
 use crate::choice::{Attempt, Evidence, History, WalCopy};
+use crate::instances::has_diverged;
 use crate::{Change, Plant, planted};
 use alloc::collections::BTreeMap;
 use pgfo_events::prelude::*;
@@ -109,7 +110,10 @@ impl Promoter {
         };
         let can_confirm = |member: &MemberId| {
             let has_wal = view.sync_standing_of(*member).is_some_and(|it| match it.obstacle {
-                None => view.primary() != Some(*member),
+                None => {
+                    view.primary() != Some(*member)
+                        || view.applies(Change::RejoiningMemberAllowsSkip) && has_diverged(view, *member)
+                }
                 // Only a primary can end these obstacles.
                 Some(SyncObstacle::Diverged | SyncObstacle::MayHaveGoneBack) => {
                     view.applies(Change::RejoiningMemberAllowsSkip)
