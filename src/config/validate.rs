@@ -33,7 +33,7 @@ pub(super) fn validate(config: &Config, members: &[Member], findings: &mut Findi
     secrets(config, members, findings);
     super::http::validate(config.http.as_ref(), daemon_port(config, members), findings);
     pooler::validate(&config.poolers, findings);
-    if let Some(vip) = &config.active_vip() {
+    if let Some(vip) = config.vip.as_ref().filter(|_| config.postgres.is_some()) {
         validate_vip::validate(vip, config.fencing.mode, members, findings);
     }
     if let Some(store) = &config.wal_store {

@@ -11,7 +11,19 @@ pub(super) fn validate(vip: &Vip, fencing: FencingMode, members: &[Member], find
     if !findings.are_sound(&[KEY]) {
         return;
     }
-    let is_vip = |host: &str| host.parse::<IpAddr>() == Ok(vip.address.ip);
+    require_unused(KEY, vip.address.ip, members, findings);
+    for (_, address) in vip.locations.iter().filter_map(|it| super::vip::of_location(it)) {
+        require_unused("vip.locations", address.ip, members, findings);
+    }
+    if fencing == FencingMode::Off {
+        let problem = "a virtual address follows the lease, but there is none with fencing.mode = \"off\", so two \
+                       members could hold the address";
+        findings.error(KEY, ConfigFault::new(problem, "remove fencing.mode, or remove the section [vip]"));
+    }
+}
+
+fn require_unused(key: &str, ip: IpAddr, members: &[Member], findings: &mut Findings<'_>) {
+    let is_vip = |host: &str| host.parse::<IpAddr>() == Ok(ip);
     let owner = members.iter().find(|member| {
         let given = member.conninfo.as_ref().and_then(|it| ConnInfo::parameters_of(it.expose()).ok());
         let names_vip =
@@ -19,12 +31,8 @@ pub(super) fn validate(vip: &Vip, fencing: FencingMode, members: &[Member], find
         is_vip(member.address.host()) || ["host", "hostaddr"].iter().any(names_vip)
     });
     if let Some(owner) = owner {
-        let problem = format!("{} is the address of the member {}", vip.address.ip, owner.name);
+        let problem = format!("{ip} is the address of the member {}", owner.name);
         let remedy = "choose an address that no host uses: it moves between the members, and each member needs one that stays";
-        findings.error(KEY, ConfigFault::new(problem, remedy));
-    } else if fencing == FencingMode::Off {
-        let problem = "a virtual address follows the lease, but there is none with fencing.mode = \"off\", so two \
-                       members could hold the address";
-        findings.error(KEY, ConfigFault::new(problem, "remove fencing.mode, or remove the section [vip]"));
+        findings.error(key, ConfigFault::new(problem, remedy));
     }
 }
