@@ -274,6 +274,7 @@ fn a_daemon_without_a_priority_gets_ahead_of_an_overloaded_instance() {
 fn a_commit_that_a_delayed_standby_has_only_received_counts_as_lost() {
     let cluster = healthy(support::quick_cluster().data(3).setting("wal_keep_size = 96MB"));
     let [first, second, third] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+    support::without_salvage(first);
     first.query("CREATE TABLE marks ()").unwrap();
     let await_true = |sql: &str| {
         let seen = || match third.query_one(sql) {

@@ -116,6 +116,8 @@ async fn an_adoption_whose_daemon_is_lost_meanwhile_has_an_unknown_end() {
     let (dir, path) = place();
     let (_server, mut incoming) = ControlServer::start(&path).unwrap();
     let adopting = command(dir.path(), &["adopt", "n1", "--timeout", "300ms"]);
+    // The plan is optional, so the command goes on without a status.
+    assert_eq!(incoming.recv().await.unwrap().request, Request::Status);
     let Incoming { request, reply, .. } = incoming.recv().await.unwrap();
     assert!(matches!(request, Request::Submit { .. }), "{request:?}");
     // The next connection finds no daemon.

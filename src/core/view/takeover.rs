@@ -78,7 +78,7 @@ impl MemberView {
         self.is_taking_over() && self.membership.listed.as_ref().is_some_and(|it| it.list.extensions.abandons)
     }
 
-    /// O5: returns the term at which the voters continue, so that they outrank up to two takeovers of which they have not heard.
+    /// O5: returns the term at which the voters continue, so that they outrank up to two takeovers that are unknown to them.
     pub fn term_above_takeovers(&self) -> Term {
         let step = u64::from(Adoption::STEP);
         Term((self.term_heard().0.max(u64::from(self.next_edition())) / step + 3).saturating_mul(step))

@@ -1,11 +1,11 @@
 //! Checks that clients can follow the primary to another location.
 
-use super::votes::Job;
 use crate::client::call::call;
 use crate::client::status;
 use crate::client::wait::{Progress, poll};
 use crate::dialog::Dialog;
 use pgfo_api::locations::{TryVip, VipTried};
+use pgfo_config::Config;
 use pgfo_host::exit::Refusal;
 use pgfo_system::finding::Check;
 use std::time::Duration;
@@ -17,9 +17,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const ROUTES: [Check; 4] = [Check::Vip, Check::Http, Check::Pooler, Check::Hook];
 
 /// Says how clients reach the primary, and returns what keeps them from doing so.
-pub(super) fn check(job: &Job<'_>, primary: &str, dialog: &mut dyn Dialog) -> Result<Vec<String>, Refusal> {
+pub(super) fn check(config: &Config, primary: &str, dialog: &mut dyn Dialog) -> Result<Vec<String>, Refusal> {
     let route = poll(ANSWERS_WITHIN, || {
-        Ok(match call(job.config, primary, &TryVip {}, CALL_TIMEOUT)? {
+        Ok(match call(config, primary, &TryVip {}, CALL_TIMEOUT)? {
             Ok(None) => Progress::Done(format!(
                 "{primary} has no virtual address, so the clients or their proxy must know its host."
             )),
@@ -34,7 +34,7 @@ pub(super) fn check(job: &Job<'_>, primary: &str, dialog: &mut dyn Dialog) -> Re
         })
     });
     let unanswered = route.map(|it| dialog.conclude(it)).err().map(|it| it.why);
-    let findings = status(job.config)?.findings.into_iter();
+    let findings = status(config)?.findings.into_iter();
     let broken = findings
         .filter(|it| it.member == primary && !it.hint && ROUTES.iter().any(|route| route.name() == it.check));
     Ok(unanswered

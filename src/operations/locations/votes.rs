@@ -24,7 +24,7 @@ pub(super) const SETTLES_WITHIN: Duration = Duration::from_secs(30);
 pub(super) enum Mode {
     /// The voters agree to it (M6).
     Agreed,
-    /// The voters stay, and outrank a takeover of which they have not heard (O5).
+    /// The voters stay, and outrank a takeover that is unknown to them (O5).
     Outrank,
     /// The new voters take over from lost ones (O4).
     Takeover,
@@ -201,7 +201,7 @@ impl Job<'_> {
             .blocked
             .into_iter()
             .chain(settled.map_or_else(|it| vec![it.why], |()| absent.collect()))
-            .chain(super::clients::check(self, &primary, dialog)?)
+            .chain(super::clients::check(self.config, &primary, dialog)?)
             .collect();
         let exit = if problems.is_empty() { Exit::Ok } else { Exit::Degraded };
         problems.into_iter().for_each(|problem| dialog.warn(problem));
