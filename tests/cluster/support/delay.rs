@@ -37,7 +37,9 @@ impl Delay {
 
 impl Drop for Delay {
     fn drop(&mut self) {
-        // This closes the input first.
-        self.0.wait().unwrap();
+        // This closes the input first. The process has its own session, so the testbed may reap it like an orphan.
+        if let Err(why) = self.0.wait() {
+            assert_eq!(why.raw_os_error(), Some(rustix::io::Errno::CHILD.raw_os_error()), "{why}");
+        }
     }
 }
