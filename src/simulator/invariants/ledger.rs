@@ -1,5 +1,5 @@
-//! Tracks the commits that quorum commit has to preserve, and the exceptions to that guarantee (`docs/protocol.md`, "What is not
-//! checked"). A commit stands for all earlier commits of its history, so one position per branch is enough.
+//! Tracks the commits that quorum commit has to preserve, and the exceptions to that guarantee (`docs/testing.md` lists
+//! them). A commit stands for all earlier commits of its history, so one position per branch is enough.
 
 use super::s2_one_writer::is_excepted;
 use super::{Fact, Fault, World};
