@@ -334,4 +334,12 @@ changes! {
     TakeoverCanBeAbandoned = 18,
     /// M5: a planned pause does not take effect while the primary is being fenced.
     FenceExcludesPause = 18,
+    /// R4: after a lossless fork, the limit on the span is at least the time that the replacement of a primary can take.
+    SpanCoversReplacement = 18,
+    /// Q11: a listed standby that has just lost its connection does not show that the primary still replicates.
+    DisconnectedStandbyStallsToo = 18,
+    /// E12: an outage of silent links begins with the silence, and not when the connections time out.
+    OutageBeginsWithSilence = 18,
+    /// E3: a detached standby whose primary has won again is probed before it is frozen.
+    ReattachmentIsProbed = 18,
 }

@@ -61,7 +61,7 @@ pub fn protection(why: Protection) -> String {
             grouped(max)
         ),
         Protection::TooLong { span, max } => format!(
-            "its commits span {} ms, and rejoin.loss_span_max is {} ms",
+            "its commits span {} ms, and the limit (rejoin.loss_span_max) is {} ms",
             grouped(span.as_millis()),
             grouped(max.as_millis())
         ),

@@ -417,6 +417,26 @@ fn a_fork_before_the_proven_position_is_a_loss_also_after_the_next_election() {
     }
 }
 
+#[test]
+fn commits_may_span_the_replacement_of_their_primary_only_after_a_lossless_fork() {
+    let mut b = standby();
+    b.probe_own(Answer { streaming: true, receiver: true, ..answer(true, 1) });
+    let found = small(&b);
+    let last = found.commit_times.unwrap().1;
+    let spanning = |span: Nanos| Divergence {
+        commit_times: Some((WallNanos(last.0.saturating_sub_unsigned(span.0)), last)),
+        ..found
+    };
+    let max = Nanos(10 * b.view.settings.lease_duration.0).max(Nanos::from_millis(30_000));
+    let forked = Some((lineage(1, 1), found.fork));
+    b.hear(C, Message::PrimaryAnnounced(Announcement { forked, ..announcement(2, C, lineage(2, 2)) }));
+    assert_eq!(protection(&mut b, spanning(max)), Some(Protection::TooLong { span: max, max: LIMIT.span }));
+    b.learns(SyncState { floor: Some(at(500)), ..state(2, 3, C, SyncRule::Blocked) });
+    assert_eq!(protection(&mut b, spanning(max)), None);
+    let span = Nanos(max.0 + 1);
+    assert_eq!(protection(&mut b, spanning(span)), Some(Protection::TooLong { span, max }));
+}
+
 /// Returns a commit of this moment on a timeline that begins at `begin`.
 fn on_timeline(member: &Member, timeline: u32, begin: u64) -> Divergence {
     Divergence { timeline: Timeline(timeline), timeline_begin: Lsn(begin), ..small(member) }

@@ -185,9 +185,18 @@ impl Promoter {
     }
 
     pub(super) fn answer_follow(&self, decision: &Decision, out: &mut Vec<Event>) {
-        if let Decision::AnnouncementAdopted(_) = decision {
+        if matches!(decision, Decision::AnnouncementAdopted(_)) && !self.may_have_reattached() {
             self.follow(out);
         }
+    }
+
+    /// E3: a standby reconnects by itself to a primary that has won again. A freeze before the next probe would remove the evidence
+    /// of where its new timeline came from.
+    fn may_have_reattached(&self) -> bool {
+        self.view.applies(Change::ReattachmentIsProbed)
+            && self.follower.unattached_since.is_some()
+            && self.view.voting.freeze.is_none()
+            && matches!(&self.view.winners.history[..], [.., before, last] if before.primary == last.primary)
     }
 
     /// E8: the other members follow a winner only after its announcement.

@@ -2,7 +2,7 @@
 
 use super::Promoter;
 use super::candidate::Answers;
-use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
 use pgfo_events::{
     Decision, MemberId, Observation, PreVoteResponse, ProbeReport, Refusal, Unelectable, Verdict,
 };
@@ -26,13 +26,15 @@ pub(super) struct Reunion {
 
 impl Reunion {
     pub(super) fn observe(&mut self, view: &MemberView, observation: &Observation) {
-        if !matches!(observation, Observation::PeerConnected { .. } | Observation::PeerDisconnected { .. }) {
+        let (Observation::PeerConnected { member, .. } | Observation::PeerDisconnected { member, .. }) =
+            observation
+        else {
             return;
-        }
+        };
         // Without this interval, a flapping link would make the other members wait for a lost host indefinitely.
         let rest = REUNIONS_APART_LEASES * view.settings.lease_duration.0;
         if !view.hears_quorum() {
-            self.apart_since = self.apart_since.or(Some(view.now));
+            self.apart_since = self.apart_since.or(silent_since(view, *member)).or(Some(view.now));
         } else if let Some(since) = self.apart_since.take()
             && (view.now.nanos_since(since) > view.settings.heartbeat_interval.0 || was_down(view, since))
             && view.primary_status.verdict != Verdict::Reachable
@@ -50,6 +52,13 @@ impl Reunion {
             self.reunited_at = None;
         }
     }
+}
+
+/// Returns when a member's last heartbeat arrived, if it has missed the next one.
+fn silent_since(view: &MemberView, member: MemberId) -> Option<BootNanos> {
+    let peer = view.peer(member).filter(|_| view.applies(Change::OutageBeginsWithSilence))?;
+    Some(peer.heard_at.max(peer.connected_at))
+        .filter(|at| view.now.nanos_since(*at) > 2 * view.settings.heartbeat_interval.0)
 }
 
 /// Returns whether this process has just started and its PostgreSQL instance is not running either. All hosts may then have

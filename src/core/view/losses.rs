@@ -20,10 +20,7 @@ const UNFLUSHED_MAX: Nanos = Nanos::from_millis(2_000);
 impl MemberView {
     /// R4: decides whether an automatic rejoin may discard this WAL.
     pub fn discard_verdict(&self, found: &Divergence, limit: Limit) -> DiscardVerdict {
-        // The limit on the size protects acknowledged commits. The limit on the time span also reveals writes that did not wait.
-        let is_unacknowledged =
-            self.applies(Change::LosslessForkLiftsSizeLimit) && self.is_lossless_fork(found.fork);
-        let limit = if is_unacknowledged { Limit { bytes: u64::MAX, ..limit } } else { limit };
+        let limit = self.limit_after(found.fork, limit);
         let is_short = found.committed_bytes > 0 && self.is_short_fork(found);
         let is_left_behind = found.committed_bytes > 0 && self.predates_takeover();
         let protection = is_left_behind
@@ -32,6 +29,17 @@ impl MemberView {
             .or(is_short.then_some(Protection::ShortFork))
             .or_else(|| self.beyond(found, limit));
         protection.map_or(DiscardVerdict::Allowed, DiscardVerdict::Protected)
+    }
+
+    /// After a lossless fork, a client has only been told of commits that did not wait for a standby. The WAL does not show which
+    /// those are, so the span still bounds them. It must cover the commits that wait while a primary is being replaced (Q11).
+    fn limit_after(&self, fork: Lsn, limit: Limit) -> Limit {
+        if !self.applies(Change::LosslessForkLiftsSizeLimit) || !self.is_lossless_fork(fork) {
+            return limit;
+        }
+        let waited =
+            if self.applies(Change::SpanCoversReplacement) { self.replacement_max() } else { Nanos(0) };
+        Limit { bytes: u64::MAX, span: limit.span.max(waited) }
     }
 
     /// Returns the reason if this log does not show that an elected primary wrote all of the WAL.

@@ -11,6 +11,8 @@ const UNIT_MIN: Nanos = Nanos::from_millis(3_000);
 const FENCE_UNITS: u64 = 3;
 /// A primary that the other voters cannot query waits this many units for them to take over.
 const TAKEOVER_UNITS: u64 = 6;
+/// The longest wait, the fence and the election together take at most this many units.
+const REPLACEMENT_UNITS: u64 = 10;
 
 /// A stall of all synchronous standbys.
 struct Stall {
@@ -30,13 +32,23 @@ impl MemberView {
             progress.stuck_since.filter(|_| is_connected && self.is_healthy_standby(*member))
         };
         let stalls: Vec<BootNanos> = listed.standbys().iter().filter_map(stuck_since).collect();
-        let since = stalls.iter().max().filter(|_| self.confirming_standbys(state).is_empty())?;
+        let is_disconnected = |member: &MemberId| {
+            self.applies(Change::DisconnectedStandbyStallsToo)
+                && self.quorum_commit.standbys.progress.get(member).is_some_and(|it| it.flushed.is_none())
+        };
+        let since =
+            stalls.iter().max().filter(|_| self.confirming_standbys(state).iter().all(is_disconnected))?;
         let lasted_units = self.now.nanos_since(*since) / self.stall_unit().0;
         Some(Stall { healthy: stalls.len() as u64, lasted_units })
     }
 
     pub(in crate::view) fn stall_unit(&self) -> Nanos {
         self.settings.lease_duration.max(UNIT_MIN)
+    }
+
+    /// Returns how long commits can wait on a primary before a standby that is ready has replaced it.
+    pub(in crate::view) fn replacement_max(&self) -> Nanos {
+        Nanos(REPLACEMENT_UNITS * self.stall_unit().0)
     }
 
     /// Returns whether a member's daemon has just responded, and knows no reason why the member should not confirm commits.
