@@ -342,4 +342,6 @@ changes! {
     OutageBeginsWithSilence = 18,
     /// E3: a detached standby whose primary has won again is probed before it is frozen.
     ReattachmentIsProbed = 18,
+    /// E3, Q12: data that no log explains is compared with the primary's before it follows, and no adoption streams from it.
+    UnexplainedDataIsCompared = 18,
 }

@@ -225,9 +225,7 @@ impl World {
         if id == target && matches!(report, ProbeReport::Answered(_)) {
             self.read_history_file(id);
             self.read_first_record(id);
-            if self.histories.has_stray() {
-                self.check_history(id);
-            }
+            self.check_history(id);
         }
         if id == target
             && kind == ProbeKind::Heartbeat

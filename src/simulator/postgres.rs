@@ -80,11 +80,6 @@ impl Histories {
         forks.map(|(parent, at)| (self.get(parent).timeline, at)).collect()
     }
 
-    /// Returns whether the archive has a stray timeline.
-    pub fn has_stray(&self) -> bool {
-        self.0.iter().any(|branch| branch.stray)
-    }
-
     /// Returns the timeline that the daemon reads for data on a branch.
     pub fn timeline_read(&self, branch: BranchId) -> Timeline {
         match self.get(branch) {
@@ -219,6 +214,8 @@ pub struct Postgres {
     pub orphans_until: SimNanos,
     /// Whether the data is corrupt because the instance streamed from another history with the same timeline number.
     pub spoilt: bool,
+    /// The branch on which a comparison has found that the primary's timeline of the same ID is another one.
+    pub marked: Option<BranchId>,
     /// Whether an instance of another cluster answers in place of this one.
     pub of_other_system: bool,
     /// The divergence that an automatic rejoin has submitted to the core (R4).

@@ -5,6 +5,7 @@ use super::fact::Fact;
 use super::postgres::{Postgres, Process};
 use super::queue::Event;
 use super::world::World;
+use crate::postgres::Fit;
 use pgfo_core::{Nanos, Plant, planted};
 use pgfo_events::{Actor, HistoryCheck, Lsn, MemberId, Observation, TimelineMark};
 
@@ -74,19 +75,33 @@ impl World {
             return;
         };
         let stray = self.histories.get(p.branch).stray && !planted(Plant::TimelineOfReceiverOnly);
+        let is_awaited = view.awaits_comparison();
+        if !stray && !is_awaited && view.foreign_history().is_none() {
+            return;
+        }
         let primary = view.primary().filter(|primary| self.writers().contains(primary));
         let primary = primary.filter(|primary| self.network.both_ways(id, *primary));
         let theirs = primary.and_then(|primary| self.node(primary).postgres.as_ref());
         let differs =
             stray && theirs.is_some_and(|theirs| self.histories.shared(p.branch, theirs.branch).is_none());
+        let fit =
+            theirs.filter(|_| is_awaited).map(|it| self.histories.fit(p.branch, Lsn(0), it.branch, it.lsn));
+        let is_twin = fit == Some(Fit::StreamsWrongly);
         let check = match view.foreign_history() {
+            None if is_twin => {
+                HistoryCheck::Foreign { why: "the primary has another timeline with this ID".to_owned() }
+            }
             None if differs => {
                 HistoryCheck::Foreign { why: "the standby has replayed a stray timeline".to_owned() }
             }
-            Some(_) if !stray => HistoryCheck::Replaced,
+            None if fit.is_some() => HistoryCheck::NoDifference { term: view.announced_term() },
+            Some(_) if !stray && p.marked != Some(p.branch) => HistoryCheck::Replaced,
             None | Some(_) => return,
         };
-        if differs {
+        if is_twin {
+            self.at_postgres(id, |p| p.marked = Some(p.branch));
+        }
+        if differs || is_twin {
             self.plan_rebuild(id);
         }
         self.observe(id, Actor::PostgresController, Observation::HistoryChecked(check));

@@ -113,6 +113,9 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
                 HistoryCheck::WalRemoved { replayed } => {
                     (Level::Warning, format!("needs the WAL after {replayed}, which the primary has removed"))
                 }
+                HistoryCheck::NoDifference { term } => {
+                    (Level::Info, format!("shows no difference from that of the primary of term {}", term.0))
+                }
                 HistoryCheck::CommittedAfterStart => (
                     Level::Info,
                     "has diverged commits that follow a start of PostgreSQL as a primary".to_owned(),

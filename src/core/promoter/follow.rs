@@ -54,7 +54,7 @@ impl Follower {
                 if *target == view.me() =>
             {
                 let since = self.doubt_since.or(self.is_heard(view).then_some(view.now));
-                self.doubt_since = since.filter(|_| view.in_doubt());
+                self.doubt_since = since.filter(|_| view.in_doubt() || view.awaits_comparison());
                 let since = self.unattached_since.unwrap_or(view.now);
                 self.unattached_since = (a.in_recovery && !a.receiver).then_some(since);
             }
@@ -126,6 +126,9 @@ impl Promoter {
                 }
             }
             Observation::DeadlinePassed(Deadline::FollowDue) => self.follow(out),
+            Observation::HistoryChecked(HistoryCheck::NoDifference { term }) => {
+                self.follow_if_known(*term == self.view.announced_term(), out);
+            }
             // R3: the stream is the only evidence for the new history, and may end before the next probe.
             Observation::RejoinReported(report)
                 if report.has_rejoined() && self.view.applies(Change::RejoinConfirmsLineage) =>
@@ -201,6 +204,11 @@ impl Promoter {
 
     /// E8: the other members follow a winner only after its announcement.
     fn follow(&self, out: &mut Vec<Event>) {
+        self.follow_if_known(false, out);
+    }
+
+    /// `is_compared` says that a comparison with the winner has just found no difference.
+    fn follow_if_known(&self, is_compared: bool, out: &mut Vec<Event>) {
         let view = &self.view;
         let Some(winner) = view.announced().filter(|a| a.primary != view.me()) else { return };
         let Some(answer) = view.answer().filter(|a| a.in_recovery && a.system_id == winner.system_id) else {
@@ -256,7 +264,7 @@ impl Promoter {
             return;
         }
         // E3: the point where the data diverged cannot be determined yet.
-        if view.past_fork_bytes().is_none() && self.waits_in_doubt() {
+        if view.past_fork_bytes().is_none() && self.waits_in_doubt(is_compared) {
             return;
         }
         // E3: the WAL receiver may have received more since the last probe, possibly from a member that was promoted and never
@@ -311,11 +319,11 @@ impl Promoter {
         self.follower.unattached_since.is_some_and(|since| self.now().nanos_since(since) < patience)
     }
 
-    /// Returns whether to keep waiting because announcements are missing and were requested, or because a winner is about to be
-    /// announced. A member that has the information may respond later, or never.
-    fn waits_in_doubt(&self) -> bool {
+    /// Returns whether to keep waiting because announcements are missing and were requested, because a winner is about to be
+    /// announced, or because the comparison is pending. A member that has the information may respond later, or never.
+    fn waits_in_doubt(&self, is_compared: bool) -> bool {
         let patience = (DOUBT_HEARTBEATS * self.settings().heartbeat_interval.0).max(DOUBT_MIN.0);
-        self.view.in_doubt()
+        (self.view.in_doubt() || self.view.awaits_comparison() && !is_compared)
             && self.follower.doubt_since.is_none_or(|since| self.now().nanos_since(since) < patience)
     }
 

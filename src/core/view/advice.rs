@@ -75,6 +75,8 @@ impl MemberView {
         } else {
             has_forgotten || self.has_forgotten_rosters()
         };
+        // E3: data that is placed only by its timeline ID may go further than its primary's because it is another timeline.
+        let may_be_twin = timeline > Timeline(1) && self.known_end_of(member).is_none();
         let has_no_proof = is_unproven
             || self.lacks_positions()
             || ends_pause
@@ -89,6 +91,10 @@ impl MemberView {
             is_unverified: choices().any(|other| {
                 is_forgotten && other.end != (timeline, lsn)
                     || other.kept == Kept::Foreign && other.end.1 > lsn
+                    || may_be_twin
+                        && Some(other.member) == self.primary()
+                        && other.end.0 == timeline
+                        && other.end.1 < lsn
             }),
         })
     }

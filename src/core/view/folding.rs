@@ -235,7 +235,10 @@ impl MemberView {
             HistoryCheck::Forked(fork) => Transition::ForkRead(*fork),
             HistoryCheck::Reached(mark) => return self.see_mark(*mark),
             HistoryCheck::CommittedAfterStart if self.is_on_reported_timeline() => Transition::Strayed,
-            HistoryCheck::Replaced | HistoryCheck::Matches { .. } | HistoryCheck::CommittedAfterStart => {
+            HistoryCheck::Replaced
+            | HistoryCheck::Matches { .. }
+            | HistoryCheck::NoDifference { .. }
+            | HistoryCheck::CommittedAfterStart => {
                 return;
             }
         };

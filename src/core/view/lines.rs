@@ -178,6 +178,16 @@ impl MemberView {
         false
     }
 
+    /// E3: returns whether only the WAL can show that the frozen standby may follow. Promotions that no log remembers may have used
+    /// its timeline ID twice.
+    pub fn awaits_comparison(&self) -> bool {
+        self.applies(Change::UnexplainedDataIsCompared)
+            && self.frozen_at().is_some_and(|it| it.timeline > Some(Timeline(1)))
+            && self.lineage().is_none()
+            && !self.diverged()
+            && self.before_any_fork()
+    }
+
     /// Returns whether the local data is on a timeline whose number no promotion under pgfo can have used a second time.
     pub fn before_any_fork(&self) -> bool {
         let frozen = self.frozen_at().and_then(|f| f.timeline);

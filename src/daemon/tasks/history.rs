@@ -34,6 +34,7 @@ struct Situation {
     streams: bool,
     term: Term,
     needs_mark: bool,
+    awaits_comparison: bool,
 }
 
 impl Situation {
@@ -44,6 +45,7 @@ impl Situation {
             streams: answer.streaming,
             term: view.announced_term(),
             needs_mark: view.timeline_to_identify().is_some(),
+            awaits_comparison: view.awaits_comparison(),
         }
     }
 }
@@ -273,6 +275,7 @@ impl HistoryWatch {
                 .map_err(|refusal| refusal.why)?
         };
         let logged = view.lineage().map(|lineage| lineage.timeline);
+        let awaited = view.awaits_comparison().then_some(HistoryCheck::NoDifference { term: winner.term });
         let (check, unwritten) = in_thread(move || {
             compare_history(&job, &winner, logged).map(|compared| match compared {
                 Compared::Diverged(divergence) => {
@@ -281,7 +284,7 @@ impl HistoryWatch {
                     (Some(HistoryCheck::Foreign { why: divergence.why }), unwritten)
                 }
                 Compared::Matches => (Some(HistoryCheck::Matches { term: winner.term }), None),
-                Compared::Inconclusive => (None, None),
+                Compared::Inconclusive => (awaited, None),
             })
         })
         .await?;

@@ -56,6 +56,8 @@ pub enum HistoryCheck {
     Reached(TimelineMark),
     /// The diverged WAL has a commit after a start of PostgreSQL as a primary (R4).
     CommittedAfterStart,
+    /// A comparison with the primary of this term has found no difference, but does not prove the timeline history (E3).
+    NoDifference { term: Term },
 }
 
 /// The entry of a standby's history file for an earlier timeline (E16).

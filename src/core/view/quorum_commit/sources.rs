@@ -119,6 +119,16 @@ impl MemberView {
         })
     }
 
+    /// E3: returns whether a standby's reason not to be electable may hide that no log explains its timeline. Its WAL is left to the
+    /// search before the promotion (E20), which verifies each record.
+    fn may_be_unexplained(&self, member: MemberId) -> bool {
+        self.heartbeat(member).filter(|_| self.applies(Change::UnexplainedDataIsCompared)).is_some_and(|it| {
+            it.extensions.sync.obstacle == Some(SyncObstacle::MayHaveGoneBack)
+                && matches!(it.electable, Err(Unelectable::NotRegistered | Unelectable::AdoptionUnderWay))
+                && it.postgres.is_some_and(|postgres| postgres.timeline > Some(Timeline(1)))
+        })
+    }
+
     /// Returns the member from which an adoption fetches next. A member is tried again only if the local WAL has grown since.
     pub(crate) fn next_wal_source(&self) -> Option<(MemberId, Lsn)> {
         let (tried, own) = (&self.quorum_commit.evidence.tried, self.standby_lsn()?);
@@ -126,6 +136,9 @@ impl MemberView {
             |(member, _): &(MemberId, Lsn)| !tried.iter().any(|(by, at)| by == member && *at >= own);
         // WAL past the fork of the newest timeline would keep this member from fetching that timeline.
         let is_newest = |member| self.settings.is_witness(member) || self.offers_newest_timeline(member);
-        self.members_ahead().filter(is_fresh).max_by_key(|(member, end)| (is_newest(*member), *end))
+        self.members_ahead()
+            .filter(is_fresh)
+            .filter(|(member, _)| !self.may_be_unexplained(*member))
+            .max_by_key(|(member, end)| (is_newest(*member), *end))
     }
 }
