@@ -57,8 +57,17 @@ pub struct SurveyWal {}
 impl Call for SurveyWal {
     const NAME: &'static str = "survey-wal";
     const ACCESS: Access = Access::DataMembers;
+    type Reply = Survey;
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Survey {
     /// One sentence for each source that has more WAL, or could not be asked.
-    type Reply = Vec<String>;
+    pub lines: Vec<String>,
+    /// Whether the WAL archive has delivered a file to this standby.
+    pub reads_archive: bool,
+    /// Whether the standby would archive its new timeline.
+    pub writes_archive: bool,
 }
 
 /// The codes of the refusals that clear without intervention.

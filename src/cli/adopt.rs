@@ -91,7 +91,7 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
     if !args.is_forced() && !args.dry_run {
         let is_due = status(&config).is_ok_and(|it| it.primary.is_none() && it.announced.is_some());
         warn(&Plan {
-            warnings: if is_due { sources_of_wal(&config, &args.name) } else { Vec::new() },
+            warnings: if is_due { sources_of_wal(&config, &args.name).lines } else { Vec::new() },
             ..Plan::default()
         });
         return adopt(args, &config, None);
@@ -109,7 +109,7 @@ pub fn run(args: &AdoptArgs) -> anyhow::Result<Exit> {
         return done(args, &config, term, args.deadline(), None, false);
     }
     if let Some(plan) = plan.as_mut().filter(|_| !args.replace_history) {
-        plan.warnings.extend(sources_of_wal(&config, &args.name));
+        plan.warnings.extend(sources_of_wal(&config, &args.name).lines);
     }
     if args.dry_run {
         if args.json {

@@ -55,6 +55,13 @@ impl Session {
         self.row(MARK, &[&mark_of(timeline, begins)], deadline).await.map(drop)
     }
 
+    /// Returns whether the instance would archive its WAL as a primary.
+    pub async fn would_archive(&mut self, deadline: Instant) -> Outcome<bool> {
+        const ARCHIVES: &str = "SELECT (current_setting('archive_mode') <> 'off' AND concat(current_setting('archive_library', true), \
+            current_setting('archive_command')) !~ '^((/usr)?/bin/)?true$')::text";
+        Ok(super::sql::text(&self.row(ARCHIVES, &[], deadline).await?, 0)? == "true")
+    }
+
     /// Returns a reader of the archive, or `None` if this host has no command for that.
     pub async fn archive_reader(
         &mut self,

@@ -132,3 +132,21 @@ fn a_takeover_ignores_a_timeline_that_pgfo_has_not_opened() {
     assert!(expect(new, "location takeover b --yes", 0).contains("may come from a restore"));
     assert_eq!(new.query_one(ROWS).unwrap(), "50000");
 }
+
+#[test]
+fn a_takeover_promotes_the_standby_that_can_read_the_archive() {
+    let archive = archive();
+    let builder = support::quick_cluster().data(3).locations(&["a", "b", "b"]).small_wal_segments();
+    let cluster = healthy(archiving(builder, archive.path()));
+    let [old, blind, reader] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+    expect(old, "location passive b --yes", 0);
+    blind.query("ALTER SYSTEM SET archive_command = '/bin/true'").unwrap();
+    [reader, blind].iter().for_each(|node| detach(&cluster, node));
+    write_late(old);
+    archive_all(&cluster, old, archive.path());
+    old.kill_node().unwrap();
+    crate::wal_store::await_status(&cluster, blind, "if their location is lost", true);
+    assert!(expect(blind, "location takeover b --yes", 0).contains("node3 will archive its new timeline"));
+    assert!(!reader.is_in_recovery().unwrap());
+    assert_eq!(reader.query_one(ROWS).unwrap(), "50000");
+}

@@ -11,12 +11,13 @@ use std::cell::Cell;
 use std::cmp::Reverse;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// A member gets this share of the timeout to describe its WAL, and earns it again with each part.
 const REPLY_SHARE: u32 = 6;
 /// The WAL of a member is replayed and reported in batches of this size.
 const BATCH_BYTES: u64 = 4 << 20;
+const SOURCE_RETRY: Duration = Duration::from_millis(500);
 
 impl Tools {
     pub(super) async fn salvage(&self, order: &SalvageOrder) {
@@ -67,10 +68,26 @@ impl Search<'_> {
         self.has_grown.set(false);
         self.report_failure(None, self.copy_archive().await).await;
         // The archive may have had the WAL that a member has already removed.
+        let until = Instant::now() + self.timeout;
         for (member, offer, why) in failed {
-            let copied = if self.has_grown.get() { self.copy_member(member, &offer).await } else { Err(why) };
+            let has_returned = self.order.seeks_timelines && self.await_source(member, until).await;
+            let copied = if has_returned || self.has_grown.get() {
+                self.copy_member(member, &offer).await
+            } else {
+                Err(why)
+            };
             self.report_failure(Some(member), copied).await;
         }
+    }
+
+    /// Waits for a member that was lost during the copy, because the operator has consented to a plan with its WAL.
+    async fn await_source(&self, member: MemberId, until: Instant) -> bool {
+        let asking = async {
+            while (self.tools.fetcher.describe)(member).await.is_err() {
+                sleep(SOURCE_RETRY).await;
+            }
+        };
+        timeout_at(until, asking).await.is_ok()
     }
 
     async fn report(&self, report: SalvageReport) {

@@ -5,7 +5,7 @@ use crate::calls::Calls;
 use crate::tasks::history::in_thread;
 use crate::wal_store::fetcher;
 use pgfo_actors::WalFetcher;
-use pgfo_api::adoption::SurveyWal;
+use pgfo_api::adoption::{Survey, SurveyWal};
 use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_events::{Lsn, MemberId};
@@ -24,15 +24,16 @@ pub(crate) fn serve(calls: &Calls, view: watch::Receiver<MemberView>, config: wa
     });
 }
 
-async fn survey(fetcher: WalFetcher, view: MemberView, config: Config) -> Result<Vec<String>, ControlError> {
+async fn survey(fetcher: WalFetcher, view: MemberView, config: Config) -> Result<Survey, ControlError> {
     let standby = view.answer().copied().filter(|it| it.in_recovery && view.announced().is_some());
     let (Some(answer), Some(postgres), me) = (standby, &config.postgres, &config.node.name) else {
-        return Ok(Vec::new());
+        return Ok(Survey::default());
     };
     if config.failover.salvage_timeout.0 == 0 {
-        return Ok(vec![format!(
+        let lines = vec![format!(
             "{me} asks neither stopped members nor the archive, because failover.salvage_timeout is 0."
-        )]);
+        )];
+        return Ok(Survey { lines, ..Survey::default() });
     }
     let unreadable = |why: String| ControlError::new("no-wal", why, "see `pgfo status`");
     let (dir, mut session) = (
@@ -69,8 +70,14 @@ async fn survey(fetcher: WalFetcher, view: MemberView, config: Config) -> Result
         });
     }
     let archive = ask_archive(&mut session, me, wal.layout(), end).await;
-    lines.extend(archive.unwrap_or_else(|why| vec![format!("The WAL archive could not be asked: {why}.")]));
-    Ok(lines)
+    let reads_archive = matches!(archive, Ok(Some(_)));
+    lines.extend(match archive {
+        Ok(Some(found)) => found,
+        Ok(None) => vec![format!("{me} asks no WAL archive, because it has no restore_command.")],
+        Err(why) => vec![format!("The WAL archive could not be asked: {why}.")],
+    });
+    let writes = session.would_archive(Instant::now() + ARCHIVE_TIMEOUT).await;
+    Ok(Survey { lines, reads_archive, writes_archive: writes.map_err(|why| unreadable(why.to_string()))? })
 }
 
 fn may_have_wal(view: &MemberView, member: MemberId) -> bool {
@@ -84,13 +91,13 @@ async fn ask_archive(
     me: &str,
     own: &WalLayout,
     end: Lsn,
-) -> Result<Vec<String>, String> {
+) -> Result<Option<Vec<String>>, String> {
     let reader = session
         .archive_reader(ARCHIVE_TIMEOUT, Instant::now() + ARCHIVE_TIMEOUT)
         .await
         .map_err(|why| why.to_string())?;
     let Some(mut reader) = reader else {
-        return Ok(vec![format!("{me} asks no WAL archive, because it has no restore_command.")]);
+        return Ok(None);
     };
     let mut lines = Vec::new();
     for later in reader.later_timelines(own, end).await? {
@@ -109,12 +116,12 @@ async fn ask_archive(
     if reader.segment(&next).await?.is_some() {
         lines.push(format!("{me} first replays the WAL archive from segment {next} on."));
     } else if lines.is_empty() {
-        // A command fails in the same way for a missing file and for an unreachable archive.
+        // Most commands fail in the same way for a missing file and for an unreachable archive.
         reader
             .segment(&previous)
             .await?
             .ok_or_else(|| format!("it delivers neither {next} nor the segment before it"))?;
         lines.push(format!("The WAL archive has nothing that {me} lacks."));
     }
-    Ok(lines)
+    Ok(Some(lines))
 }

@@ -42,6 +42,9 @@ pub(super) fn run(job: &Job<'_>, held: &Held, dialog: &mut dyn Dialog) -> Result
         "The commits that location {named} makes by itself are given up, and those of {} are kept.",
         staying.named()
     )];
+    lines.push(format!(
+        "If the sites share a WAL archive, keep the timeline of {named} out of it, or delete it there. A restore would follow that timeline."
+    ));
     lines.extend(
         reachable
             .map(|it| format!("{} is reachable, so a takeover that begins later is NOT covered.", it.name)),

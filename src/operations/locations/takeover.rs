@@ -8,7 +8,7 @@ use crate::client::wal_survey::sources_of_wal;
 use crate::client::{await_status, status};
 use crate::dialog::{Change, Dialog};
 use anyhow::Context as _;
-use pgfo_api::adoption::Answer;
+use pgfo_api::adoption::{Answer, Survey};
 use pgfo_api::requests::{Primary, Submitted};
 use pgfo_api::status::{Member, Role, State, StatusReport};
 use pgfo_events::Lsn;
@@ -17,6 +17,9 @@ use pgfo_system::control::{Adoption, Command, Request};
 use pgfo_system::runbook::Heading;
 use serde::de::IgnoredAny;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+type Surveys = BTreeMap<String, Survey>;
 
 pub(super) fn run(job: &Job<'_>, mode: Mode, held: &Held, dialog: &mut dyn Dialog) -> Result<Exit, Refusal> {
     let (seen, before, named) = (job.members()?, status(job.config)?, job.named());
@@ -54,14 +57,25 @@ pub(super) fn run(job: &Job<'_>, mode: Mode, held: &Held, dialog: &mut dyn Dialo
             format!("Make location {named} active, and {} passive, without a quorum.", others.join(","));
         changes.push(Change { what, lines: plan.warnings });
     }
+    let surveys = survey_standbys(job, &before);
     let chosen = last_primary(job, &before)
-        .or_else(|| successor(job, mode, &before))
+        .or_else(|| successor(job, mode, &before, &surveys))
         .map_or(&before.member, |it| &it.name);
     let what = match mode {
         Mode::TakeBack => format!("Stop the primary in {}, and promote {chosen}.", others.join(",")),
         _ => format!("Promote a standby in {named}, although it may lack the latest commits."),
     };
-    changes.push(Change { what, lines: sources_of_wal(job.config, chosen) });
+    let survey = surveys.get(chosen).cloned().unwrap_or_else(|| sources_of_wal(job.config, chosen));
+    let archives = (survey.writes_archive && mode == Mode::Takeover).then(|| {
+        format!(
+            "{chosen} will archive its new timeline, and restores will follow it. In a DRILL with a shared archive, stop here, and first \
+             set archive_command to '/bin/true' in {named}."
+        )
+    });
+    changes.push(Change { what, lines: survey.lines.into_iter().chain(archives).collect() });
+    changes.extend(
+        before.paused.as_ref().map(|_| Change { what: "End the pause.".to_owned(), lines: Vec::new() }),
+    );
     if !dialog.review(changes, job.consent)? {
         return Ok(Exit::Ok);
     }
@@ -80,14 +94,32 @@ pub(super) fn run(job: &Job<'_>, mode: Mode, held: &Held, dialog: &mut dyn Dialo
         job.move_votes(&seen, &others, mode)?;
     }
     held.show(&format!("electing a primary in {named}"));
-    elect(job, Some(chosen).filter(|_| mode == Mode::TakeBack))?;
+    elect(job, Some(chosen).filter(|_| mode == Mode::TakeBack), &surveys)?;
     held.show(&format!("checking {named}"));
+    warn_of_lost_sources(job, &before, dialog)?;
     let exit = job.verify(dialog)?;
     dialog.conclude(format!(
         "When location {0} is reachable, `pgfo location rejoin {0}` discards the commits that only it has.",
         others.join(",")
     ));
     Ok(exit)
+}
+
+fn warn_of_lost_sources(
+    job: &Job<'_>,
+    before: &StatusReport,
+    dialog: &mut dyn Dialog,
+) -> Result<(), Refusal> {
+    let now = status(job.config)?;
+    for lost in job.inside(&now).filter(|it| it.state == State::NoHeartbeat) {
+        if before.members.iter().any(|it| it.name == lost.name && it.state != State::NoHeartbeat) {
+            dialog.warn(format!(
+                "{} was lost during the takeover, so the new primary may lack commits that only it has; check `pgfo status` when it is back",
+                lost.name
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a swap or a takeover has left the votes and the last primary in different locations.
@@ -99,13 +131,27 @@ pub(super) fn has_diverged(status: &StatusReport, name: &str) -> bool {
     status.members.iter().any(|it| it.name == name && it.diverged)
 }
 
-fn elect(job: &Job<'_>, chosen: Option<&String>) -> Result<(), Refusal> {
+/// Asks all standbys at once, because each may wait for a hanging archive.
+fn survey_standbys(job: &Job<'_>, status: &StatusReport) -> Surveys {
+    let (config, standbys) = (job.config, job.inside(status).filter(|it| it.role == Role::Standby));
+    std::thread::scope(|scope| {
+        let asked: Vec<_> = standbys
+            .map(|it| scope.spawn(move || (it.name.clone(), sources_of_wal(config, &it.name))))
+            .collect();
+        asked
+            .into_iter()
+            .map(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .collect()
+    })
+}
+
+fn elect(job: &Job<'_>, chosen: Option<&String>, surveys: &Surveys) -> Result<(), Refusal> {
     poll(job.timeout, || {
         let status = status(job.config)?;
         if job.primary(&status).is_some() {
             return Ok(Progress::Done(()));
         }
-        let best = || last_primary(job, &status).or_else(|| successor(job, Mode::Takeover, &status));
+        let best = || last_primary(job, &status).or_else(|| successor(job, Mode::Takeover, &status, surveys));
         let is_promoting = job.inside(&status).any(|it| it.lease_left_ms.is_some());
         let why = match chosen.map_or_else(best, |name| status.members.iter().find(|it| it.name == *name)) {
             _ if is_promoting => "the election has not ended".to_owned(),
@@ -126,7 +172,12 @@ fn last_primary<'s>(job: &Job<'_>, status: &'s StatusReport) -> Option<&'s Membe
 }
 
 /// Returns the standby to promote. Without quorum commit, the position counts more than the priority.
-fn successor<'s>(job: &Job<'_>, mode: Mode, status: &'s StatusReport) -> Option<&'s Member> {
+fn successor<'s>(
+    job: &Job<'_>,
+    mode: Mode,
+    status: &'s StatusReport,
+    surveys: &Surveys,
+) -> Option<&'s Member> {
     let end = |it: &Member| {
         [&it.receive_lsn, &it.replay_lsn]
             .into_iter()
@@ -141,6 +192,8 @@ fn successor<'s>(job: &Job<'_>, mode: Mode, status: &'s StatusReport) -> Option<
             it.electable.filter(|_| !it.diverged),
             it.diverged || it.priority > Some(0),
             it.timeline,
+            // A standby can copy the WAL of the others, but cannot use their access to the archive.
+            !it.diverged && surveys.get(&it.name).is_some_and(|it| it.reads_archive),
             preference,
             end(it),
             it.priority,

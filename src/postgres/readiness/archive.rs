@@ -5,7 +5,7 @@ use pgfo_system::finding::Check;
 
 pub(super) const QUERIES: &[Query] = &[Query::new(
     Check::ArchiveTimeline,
-    "SELECT 'the WAL archive has a timeline that the cluster never had, for example from a trial restore; pgfo limits this \
+    "SELECT 'the WAL archive has a timeline that the cluster never had, for example from a trial restore or a drill; pgfo limits this \
       standby''s restore_command to the cluster''s timelines', \
      'set archive_mode = off in trial restores, and delete that timeline''s files from the archive; until then, a restore \
       needs the cluster''s timeline in recovery_target_timeline' \
