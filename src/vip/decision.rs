@@ -14,6 +14,8 @@ pub(super) struct Facts {
     /// Whether clients may be routed to this member as the primary.
     pub(super) is_primary: bool,
     pub(super) lease: Option<LeaseEnd>,
+    /// Whether the postmaster exists. It may be suspended.
+    pub(super) is_running: bool,
     /// Whether the daemon is connected and has published the role recently.
     pub(super) is_role_current: bool,
     /// Whether the running PostgreSQL has answered that it is in recovery.
@@ -36,6 +38,8 @@ pub(super) enum Decision {
     },
     /// Leave the address to its lifetime, which the previous process derived from the lease.
     Wait,
+    /// Remove the address but keep its connections, because a suspended primary may resume (L14).
+    Withdraw,
     Remove,
 }
 
@@ -51,6 +55,7 @@ pub(super) fn decide(facts: &Facts) -> Decision {
             Decision::Keep { until: paused_until }
         }
         _ if facts.is_starting => Decision::Wait,
+        Some(LeaseEnd::At(_)) if facts.is_running => Decision::Withdraw,
         _ => Decision::Remove,
     }
 }
@@ -77,6 +82,7 @@ mod tests {
         now: at(1000),
         is_primary: true,
         lease: Some(LeaseEnd::At(at(4500))),
+        is_running: true,
         is_role_current: true,
         is_read_only: false,
         is_sole_holder: true,
@@ -88,8 +94,8 @@ mod tests {
         let serve = Decision::Serve { until: at(4500) };
         assert_eq!(decide(&PRIMARY), serve);
         assert_eq!(decide(&Facts { is_role_current: false, is_sole_holder: false, ..PRIMARY }), serve);
-        assert_eq!(decide(&Facts { now: at(4500), ..PRIMARY }), Decision::Remove);
-        assert_eq!(decide(&Facts { is_primary: false, ..PRIMARY }), Decision::Remove);
+        assert_eq!(decide(&Facts { now: at(4500), ..PRIMARY }), Decision::Withdraw);
+        assert_eq!(decide(&Facts { is_primary: false, is_running: false, ..PRIMARY }), Decision::Remove);
         assert_eq!(decide(&Facts { is_primary: false, lease: None, ..PRIMARY }), Decision::Remove);
         assert_eq!(decide(&Facts { is_primary: false, is_starting: true, ..PRIMARY }), Decision::Wait);
     }

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 pub(super) type Mac = [u8; 6];
 
+const ETHERNET_BYTES: usize = 14;
 const ARP: [u8; 2] = [0x08, 0x06];
 const IPV4: [u8; 2] = [0x08, 0x00];
 const IPV6: [u8; 2] = [0x86, 0xdd];
@@ -71,8 +72,15 @@ pub(super) fn claimant(frame: &[u8], ip: IpAddr) -> Option<Mac> {
     field(frame, 6).filter(|_| claims)
 }
 
+/// The connections that a host without the address refuses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Refused {
+    New,
+    All,
+}
+
 /// Returns the reset that answers a TCP segment for `ip`, if the frame was sent to `mac`. The frame may be cut off after the headers.
-pub(super) fn reset(frame: &[u8], mac: Mac, ip: IpAddr) -> Option<Vec<u8>> {
+pub(super) fn reset(frame: &[u8], mac: Mac, ip: IpAddr, refused: Refused) -> Option<Vec<u8>> {
     let length = |at| field(frame, at).map(|bytes| usize::from(u16::from_be_bytes(bytes)));
     let (client, start, length) = match ip {
         IpAddr::V4(ip) => {
@@ -90,7 +98,7 @@ pub(super) fn reset(frame: &[u8], mac: Mac, ip: IpAddr) -> Option<Vec<u8>> {
     };
     let tcp: [u8; 14] = field(frame, start)?;
     let has = |flag: u8| tcp[13] & flag != 0;
-    if field(frame, 0)? != mac || has(RST) {
+    if field(frame, 0)? != mac || has(RST) || refused == Refused::New && !has(SYN) {
         return None;
     }
     let (sequence, acknowledged, flags) = if has(ACK) {
@@ -104,7 +112,7 @@ pub(super) fn reset(frame: &[u8], mac: Mac, ip: IpAddr) -> Option<Vec<u8>> {
     Some(packet((mac, ip), (field(frame, 6)?, client), TCP, header.concat()))
 }
 
-/// Returns a TCP segment, without the lower headers, that acknowledges nothing.
+/// Returns an IP packet with a TCP segment that acknowledges nothing.
 pub(super) fn tickle(server: SocketAddr, client: SocketAddr) -> Vec<u8> {
     // The window is not zero, because a live connection must not be slowed down.
     let parts: [&[u8]; 5] = [
@@ -114,7 +122,7 @@ pub(super) fn tickle(server: SocketAddr, client: SocketAddr) -> Vec<u8> {
         &[5 << 4, ACK, 0xff, 0xff],
         &[0; 4],
     ];
-    with_checksum(&addresses(server.ip(), client.ip()), TCP, parts.concat())
+    packet((BROADCAST, server.ip()), (BROADCAST, client.ip()), TCP, parts.concat()).split_off(ETHERNET_BYTES)
 }
 
 fn field<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
@@ -197,6 +205,7 @@ mod tests {
     /// The tests in network namespaces show that Linux accepts the frames. This one covers the frames that must be ignored.
     #[test]
     fn only_frames_for_the_address_are_answered() {
+        let reset = |frame: &[u8], mac, ip| reset(frame, mac, ip, Refused::All);
         for pair in [["10.0.0.100", "10.0.0.9"], ["fd00::100", "fd00::9"]] {
             let [ip, client] = pair.map(|ip| ip.parse::<IpAddr>().unwrap());
             for frame in announcement(OTHER, ip) {

@@ -5,7 +5,9 @@ use super::interfaces::{Interface, Interfaces};
 use super::iproute;
 use super::link::{self, Link};
 use super::monitor::Observed;
-use super::{readable, tickle};
+use super::readable;
+use super::tickle::{self, Connection};
+use super::withdrawal::{self, Withdrawal};
 use pgfo_config::Vip;
 use pgfo_core::routing::LeaseEnd;
 use pgfo_core::{BootNanos, Nanos};
@@ -14,12 +16,12 @@ use pgfo_system::control::SubscriberProblem;
 use pgfo_system::journal::{self, Priority};
 use pgfo_system::os::boot_now;
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// The delays between the first announcements, in milliseconds. A frame can be lost, and a switch port can start forwarding late.
 const ANNOUNCEMENT_DELAYS: [u64; 8] = [20, 80, 200, 700, 1000, 1000, 1000, 1000];
@@ -28,8 +30,6 @@ const ANNOUNCEMENT_INTERVAL: u64 = 10_000;
 /// The announcements after which the former holder's clients are tickled. Linux answers a tickle at most twice per second, and the
 /// answer is lost unless the client has learned the new holder.
 const TICKLES: [usize; 5] = [1, 3, 4, 5, 7];
-/// How long a former holder refuses connections. The next holder has announced the address by then, or clients must wait anyway.
-const REFUSAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Nanos = Nanos::from_millis(1000);
 
 /// The state of an address that this process has added.
@@ -59,6 +59,9 @@ pub(super) struct Holder<'a> {
     /// just configured on a running primary may belong to another machine.
     may_take: bool,
     refusing: JoinSet<()>,
+    withdrawal: Option<Withdrawal>,
+    /// The connections of the last withdrawal that did not end in a resumption. Their clients may have been unreachable then.
+    abandoned: Vec<Connection>,
 }
 
 impl<'a> Holder<'a> {
@@ -84,6 +87,8 @@ impl<'a> Holder<'a> {
             is_contested,
             may_take: is_assigned,
             refusing,
+            withdrawal: None,
+            abandoned: Vec::new(),
         }
     }
 
@@ -96,6 +101,10 @@ impl<'a> Holder<'a> {
                 Decision::Serve { until } => Some(self.serve(until).await.min(until)),
                 Decision::Keep { until } => Some(self.keep(until).await),
                 Decision::Wait => None,
+                Decision::Withdraw => {
+                    self.withdraw(reason(&role, self.is_contested)).await;
+                    self.is_assigned.then(retry_time)
+                }
                 Decision::Remove => {
                     self.release(reason(&role, self.is_contested)).await;
                     self.is_assigned.then(retry_time)
@@ -107,9 +116,16 @@ impl<'a> Holder<'a> {
                     None => std::future::pending().await,
                 }
             };
+            let claimed = async {
+                match &self.withdrawal {
+                    Some(withdrawal) => withdrawal.is_claimed().await,
+                    None => std::future::pending().await,
+                }
+            };
             tokio::select! {
                 () = due => {}
-                () = postmaster_exit(&role), if facts.is_primary => {}
+                () = claimed => self.release("another host answers for it").await,
+                () = postmaster_exit(&role), if facts.is_primary || facts.is_running && self.withdrawal.is_some() => {}
                 Ok(()) = self.role.changed() => {}
                 Ok(()) = self.observed.changed() => self.compare_with_host(),
             }
@@ -121,6 +137,7 @@ impl<'a> Holder<'a> {
         Facts {
             now,
             is_primary,
+            is_running: role.postgres_is_running(),
             lease: role.lease().map(|lease| lease.end),
             is_role_current: role.is_connected()
                 && routing.is_some_and(|it| now.0.saturating_sub(it.published_at.0) < self.role_age_max.0),
@@ -155,7 +172,7 @@ impl<'a> Holder<'a> {
     /// Holds and announces the address. Returns when there is more to do.
     async fn serve(&mut self, until: BootNanos) -> BootNanos {
         self.refusing.abort_all();
-        self.is_contested = false;
+        (self.is_contested, self.withdrawal) = (false, None);
         if !self.may_take {
             self.may_take = self.interface().is_some() && !self.has_rival().await;
             // The probe took time, so the decision is made again.
@@ -176,14 +193,14 @@ impl<'a> Holder<'a> {
                 log(Priority::Warning, &format!("could not announce {ip}: {why:#}"));
             }
             if let Some((port, file)) = tickled {
+                let abandoned = self.abandoned.clone();
                 // Thousands of clients must not delay the next renewal.
                 tokio::task::spawn_blocking(move || {
-                    if let Err(why) = tickle::send(SocketAddr::new(ip, port), &file) {
-                        log(
-                            Priority::Warning,
-                            &format!("could not end the former connections to {ip}: {why:#}"),
-                        );
-                    }
+                    let listed = tickle::listed(SocketAddr::new(ip, port), &file);
+                    warn_unless_reset(
+                        ip,
+                        listed.and_then(|listed| tickle::send(&[listed, abandoned].concat())),
+                    );
                 });
             }
         }
@@ -237,31 +254,40 @@ impl<'a> Holder<'a> {
         self.held = Some(Held { renew_at: renewal(now, until), ..held });
     }
 
+    /// Removes the address, and lets its connections wait.
+    async fn withdraw(&mut self, reason: &str) {
+        let (ip, held) = (self.vip.address.ip, self.held.take());
+        self.remove(reason).await;
+        let host = self.observed.borrow().clone().ok();
+        if let Some((host, held)) = host.zip(held) {
+            let begun = Withdrawal::begin(host, held.interface, ip).await;
+            warn_unless_reset(ip, begun.map(|withdrawal| self.withdrawal = Some(withdrawal)));
+        }
+    }
+
     /// Removes the address, and makes the clients that still send to this host fail at once.
     pub(super) async fn release(&mut self, reason: &str) {
-        let (ip, held) = (self.vip.address.ip, self.held.take());
-        if !self.is_assigned {
-            return;
+        let (ip, held) = (self.vip.address.ip, self.held.take().filter(|_| self.is_assigned));
+        let withdrawn = self.withdrawal.take().map(|it| (it.interface, it.connections));
+        let mut results = Vec::new();
+        if let Some((interface, waiting)) = withdrawn.or(held.map(|it| (it.interface, Vec::new()))) {
+            self.abandoned.clone_from(&waiting);
+            while self.refusing.try_join_next().is_some() {}
+            results.push(Link::for_connections(&interface, ip).map(|link| {
+                self.refusing
+                    .spawn(async move { warn_unless_reset(ip, withdrawal::refuse(link, ip, waiting).await) });
+            }));
+            results.push(iproute::reset_connections(ip).await);
         }
-        let mut failures = Vec::new();
-        if let Some(held) = held {
-            match Link::for_connections(&held.interface, ip) {
-                Ok(link) => {
-                    while self.refusing.try_join_next().is_some() {}
-                    // The socket fails if the link goes down, and then no client reaches this host.
-                    self.refusing
-                        .spawn(async move { drop(timeout(REFUSAL, link.refuse_connections(ip)).await) });
-                }
-                Err(why) => failures.push(why),
-            }
-            failures.extend(iproute::reset_connections(ip).await.err());
-        }
-        if self.record("remove", iproute::remove(ip).await) {
+        self.remove(reason).await;
+        results.into_iter().for_each(|result| warn_unless_reset(ip, result));
+    }
+
+    async fn remove(&mut self, reason: &str) {
+        let ip = self.vip.address.ip;
+        if self.is_assigned && self.record("remove", iproute::remove(ip).await) {
             self.is_assigned = false;
             log(Priority::Info, &format!("removed {ip}, because {reason}"));
-        }
-        for why in failures {
-            log(Priority::Warning, &format!("could not reset the connections to {ip}: {why:#}"));
         }
     }
 
@@ -274,6 +300,12 @@ impl<'a> Holder<'a> {
         let succeeded = failure.is_none();
         self.failure.send_replace(failure);
         succeeded
+    }
+}
+
+fn warn_unless_reset(ip: IpAddr, result: anyhow::Result<()>) {
+    if let Err(why) = result {
+        log(Priority::Warning, &format!("could not reset the connections to {ip}: {why:#}"));
     }
 }
 

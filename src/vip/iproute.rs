@@ -1,8 +1,9 @@
 //! Runs the programs of iproute2, without a shell and with a deadline.
 
 use super::interfaces::Interfaces;
+use super::tickle::Connection;
 use anyhow::{Context as _, anyhow, ensure};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::Command;
@@ -45,9 +46,23 @@ pub(super) async fn remove(ip: IpAddr) -> anyhow::Result<()> {
 /// Resets the TCP connections to the address. Once the address is gone, the kernel could not tell a waiting client that its
 /// connection has ended.
 pub(super) async fn reset_connections(ip: IpAddr) -> anyhow::Result<()> {
+    sockets(ip, "--kill", SS_TIMEOUT).await.map(drop)
+}
+
+/// Lists the TCP connections to the address, which this host may no longer have.
+pub(super) async fn connections(ip: IpAddr) -> anyhow::Result<Vec<Connection>> {
+    let output = sockets(ip, "--no-header", IP_TIMEOUT).await?;
+    let ends = |line: &str| {
+        let ends = line.split_whitespace().filter_map(|word| word.parse::<SocketAddr>().ok());
+        let mut ends = ends.map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
+        ends.next().zip(ends.next())
+    };
+    Ok(String::from_utf8_lossy(&output).lines().filter_map(ends).collect())
+}
+
+async fn sockets(ip: IpAddr, option: &str, within: Duration) -> anyhow::Result<Vec<u8>> {
     let source = if ip.is_ipv4() { ip.to_string() } else { format!("[{ip}]") };
-    let arguments = ["--kill", "--tcp", "--numeric", "state", "connected", "src", &source];
-    run("ss", &arguments, SS_TIMEOUT).await.map(drop)
+    run("ss", &[option, "--tcp", "--numeric", "state", "connected", "src", &source], within).await
 }
 
 fn without_subnet(ip: IpAddr) -> String {

@@ -14,6 +14,7 @@ mod link;
 mod monitor;
 mod readable;
 mod tickle;
+mod withdrawal;
 
 use anyhow::Context as _;
 use checks::Checks;

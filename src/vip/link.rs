@@ -1,6 +1,6 @@
 //! Sends and receives the frames for the virtual address on one interface. It needs `CAP_NET_RAW`.
 
-use super::frames::{self, Mac};
+use super::frames::{self, Mac, Refused};
 use super::interfaces::{Interface, Interfaces};
 use super::readable;
 use anyhow::Context as _;
@@ -21,7 +21,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(200);
 /// Only the headers of a frame are read.
 const HEADER_BYTES: usize = 128;
 
-/// A packet socket that sends on one interface, and receives the frames of one protocol. A failover binds none of these sockets,
+/// A packet socket that sends on one interface, and receives the frames of one protocol. A new primary binds none of these sockets,
 /// because the kernel then waits for several milliseconds.
 pub(super) struct Link {
     socket: AsyncFd<OwnedFd>,
@@ -33,6 +33,14 @@ impl Link {
     /// Opens a socket for ARP or for neighbor discovery.
     fn for_neighbors(interface: &Interface, ip: IpAddr) -> anyhow::Result<Self> {
         Self::open(interface, if ip.is_ipv4() { eth::ARP } else { eth::IPV6 })
+    }
+
+    /// Opens a socket for [`Self::claimant`].
+    pub(super) fn for_claims(interface: &Interface, ip: IpAddr) -> anyhow::Result<Self> {
+        let link = Self::for_neighbors(interface, ip)?;
+        // The same address can be in use on an unrelated network. The socket keeps its protocol, because the interface names none.
+        bind(link.socket.as_raw_fd(), &link.interface).context("could not bind a packet socket")?;
+        Ok(link)
     }
 
     /// Opens a socket for [`Self::refuse_connections`]. It queues frames from now on.
@@ -65,14 +73,26 @@ impl Link {
         Ok(&buffer[..length])
     }
 
-    /// Answers each TCP segment that still reaches this host for `ip` with a reset.
+    /// Waits until another host claims `ip`.
+    pub(super) async fn claimant(&self, host: &Interfaces, ip: IpAddr) -> io::Result<Mac> {
+        let mut buffer = [0; HEADER_BYTES];
+        loop {
+            // Another interface of this host can be on the same network, and then it answers too.
+            let claimant = frames::claimant(self.receive(&mut buffer).await?, ip);
+            if let Some(mac) = claimant.filter(|mac| !host.has_mac(*mac)) {
+                return Ok(mac);
+            }
+        }
+    }
+
+    /// Answers the TCP segments that still reach this host for `ip` with a reset.
     ///
     /// Until the next primary announces the address, clients send to this host. The kernel drops their packets silently, and a client
     /// repeats a lost SYN only after a second, which is several times as long as a failover takes.
-    pub(super) async fn refuse_connections(&self, ip: IpAddr) -> io::Result<Infallible> {
+    pub(super) async fn refuse_connections(&self, ip: IpAddr, refused: Refused) -> io::Result<Infallible> {
         let mut buffer = [0; HEADER_BYTES];
         loop {
-            if let Some(reset) = frames::reset(self.receive(&mut buffer).await?, self.mac, ip) {
+            if let Some(reset) = frames::reset(self.receive(&mut buffer).await?, self.mac, ip, refused) {
                 // If the reset is lost, the client repeats its segment.
                 let _lost = self.send(&reset);
             }
@@ -92,22 +112,13 @@ pub(super) async fn other_holder(
     interface: &Interface,
     vip: VipAddress,
 ) -> anyhow::Result<Option<Mac>> {
-    let link = Link::for_neighbors(interface, vip.ip)?;
-    // The same address can be in use on an unrelated network. The socket keeps its protocol, because the interface names none.
-    bind(link.socket.as_raw_fd(), &link.interface).context("could not bind a packet socket")?;
+    let link = Link::for_claims(interface, vip.ip)?;
     let own = interface.own_address(vip).map(|(own, _)| own);
     let answer = async {
         link.send(
             &frames::probe(link.mac, own, vip.ip).context("the interface has no address in the subnet")?,
         )?;
-        let mut buffer = [0; HEADER_BYTES];
-        loop {
-            // Another interface of this host can be on the same network, and then it answers too.
-            let claimant = frames::claimant(link.receive(&mut buffer).await?, vip.ip);
-            if let Some(mac) = claimant.filter(|mac| !host.has_mac(*mac)) {
-                return anyhow::Ok(mac);
-            }
-        }
+        anyhow::Ok(link.claimant(host, vip.ip).await?)
     };
     timeout(ANSWER_TIMEOUT, answer).await.ok().transpose()
 }

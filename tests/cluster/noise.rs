@@ -6,7 +6,10 @@ use std::process::Command;
 #[test]
 fn a_blip_is_compared_with_plain_postgresql() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_pgfo"));
-    command.args("bench noise --json --disturbances all-links --lengths 1s --runs 1".split(' '));
+    command.args(
+        "bench noise --json --disturbances all-links --lengths 1s --runs 1 --through vip,pgbouncer"
+            .split(' '),
+    );
     let output =
         command.env("PGFO_CLUSTER_SLOTS", crate::slots::clusters_max().to_string()).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);

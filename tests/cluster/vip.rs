@@ -114,6 +114,53 @@ fn the_next_holder_resets_the_idle_connections_to_a_lost_host() {
     }
 }
 
+/// L14. The clients' network works throughout.
+#[test]
+fn sessions_outlast_a_suspension_and_are_reset_if_the_primary_does_not_resume() {
+    use crate::support::{LONG_ENOUGH, cluster_with_daemons, within};
+    for (vip, has_successor) in [(VIP_V4, false), (VIP_V6, true)] {
+        let address = vip.split_once('/').unwrap().0;
+        let cluster = cluster_with_daemons().data(2).witness(1).vip(vip).build().unwrap();
+        let network = VipNetwork::start(&cluster).unwrap();
+        let server = SocketAddr::new(address.parse().unwrap(), SHARED_PORT);
+        let connect = || network.on_client(|| Ok(TcpStream::connect_timeout(&server, LONG_ENOUGH))).unwrap();
+        let await_removal = || {
+            crate::histories::eventually(&cluster, "the removal of the address", || {
+                network.ip("node1", &format!("address show to {address}")).unwrap().is_empty()
+            });
+        };
+        let members = ["node1", "node2"];
+        cluster.wait_healthy(within(20)).unwrap();
+        network.wait_held("node1", address, within(20)).unwrap();
+        let conninfo = application::conninfo(address, SHARED_PORT);
+        let mut session = network.on_client(|| Session::open("client", &conninfo, LONG_ENOUGH)).unwrap();
+        session.query("BEGIN; CREATE TABLE kept ()", LONG_ENOUGH).unwrap();
+        members.iter().for_each(|it| cluster.isolate(it).unwrap());
+        await_removal();
+        let commit = std::thread::spawn(move || session.query("COMMIT", LONG_ENOUGH));
+        assert_eq!(connect().unwrap_err().kind(), ErrorKind::ConnectionRefused);
+        // The standby stays away, so that it cannot win an election.
+        cluster.restore_link("node1", cluster.nodes()[2].name()).unwrap();
+        commit.join().unwrap().unwrap();
+        cluster.reconnect("node2").unwrap();
+        cluster.wait_healthy(within(20)).unwrap();
+
+        // No other member learns of this client, which sends nothing.
+        members.iter().for_each(|it| cluster.isolate(it).unwrap());
+        let mut silent = connect().unwrap();
+        await_removal();
+        if has_successor {
+            cluster.restore_link("node2", cluster.nodes()[2].name()).unwrap();
+            network.wait_held("node2", address, within(20)).unwrap();
+        } else {
+            cluster.node("node1").kill_postmaster().unwrap();
+        }
+        silent.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        let ended = silent.read(&mut [0]).map_err(|why| why.kind());
+        assert_eq!(ended, Err(ErrorKind::ConnectionReset), "{}", network.output());
+    }
+}
+
 /// G6. The members' own network works throughout.
 #[test]
 fn a_primary_whose_interface_fails_switches_over_to_a_standby_that_clients_can_reach() {

@@ -111,7 +111,7 @@ fn one_run(bench: &Bench, ways: &[Through]) -> anyhow::Result<Run> {
     })
 }
 
-fn address() -> &'static str {
+pub(super) fn address() -> &'static str {
     VIP_V4.split('/').next().unwrap_or_default()
 }
 
@@ -129,7 +129,7 @@ fn parameters(primary: &Node) -> anyhow::Result<String> {
 }
 
 /// Returns how a client connects in this way, and the proxy that it needs. Only the connection string has timeouts or keepalives.
-fn route(
+pub(super) fn route(
     way: Through,
     cluster: &Cluster,
     primary: &Node,

@@ -91,7 +91,8 @@ pub struct BenchArgs {
     /// number of clients that measure the throughput, 8 by default.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=500))]
     clients: u16,
-    /// In the outage benchmark, compares a client that connects in these ways with one that connects directly.
+    /// In the outage benchmark, compares a client that connects in these ways with one that connects directly. In the noise
+    /// benchmark, adds a session for each way.
     #[arg(long, value_enum, value_name = "WAY", value_delimiter = ',')]
     through: Vec<through::Through>,
     /// With --through, cuts the power of the primary's host instead of killing its postmaster, and uses libpq; requires root.
@@ -170,8 +171,8 @@ impl BenchArgs {
                 "--new-postgres-bin applies only to `pgfo bench upgrade`",
             ),
             (
-                !self.through.is_empty() && what != What::Outage,
-                "--through applies only to `pgfo bench outage`",
+                !self.through.is_empty() && what != What::Outage && (what != What::Noise || self.lose_host),
+                "--through applies only to `pgfo bench outage`, and without --lose-host to `noise`",
             ),
             (
                 self.http && ![What::Idle, What::All].contains(&what),
@@ -332,7 +333,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
     let takeovers = (!kinds.is_empty() && args.through.is_empty())
         .then(|| outage::measure(&bench, runs, args.clients, &kinds, &modes))
         .transpose()?;
-    let through = (!args.through.is_empty())
+    let through = (!args.through.is_empty() && args.what == What::Outage)
         .then(|| match args.lose_host {
             true => lost_host::measure(&bench, runs, &args.through),
             false => through::measure(&bench, runs, args.clients, &args.through),
@@ -353,6 +354,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
         .transpose()?;
     let plan = noise::Plan {
         rotation: length,
+        ways: &args.through,
         kinds: &args.disturbances,
         lengths: &args.lengths,
         runs: args.runs,

@@ -6,10 +6,12 @@ mod kinds;
 mod pair;
 mod report;
 mod rotation;
+mod routes;
 
 pub(super) use kinds::Kind;
 
 use super::members::Replication;
+use super::through::Through;
 use super::{Bench, Measured, RUNS};
 use crate::ordered_parallel::all_in_order;
 use crate::testbed::networks_possible;
@@ -34,6 +36,7 @@ pub(super) struct Plan<'a> {
     pub(super) rotation: Option<Duration>,
     pub(super) kinds: &'a [Kind],
     pub(super) lengths: &'a [Nanos],
+    pub(super) ways: &'a [Through],
     pub(super) runs: Option<u32>,
     /// The replication mode in the comparison.
     pub(super) replication: Replication,
@@ -45,7 +48,7 @@ pub(super) fn measure(bench: &Bench, plan: Plan<'_>) -> Result<Measured> {
         networks_possible(),
         "could not create a network namespace; run the benchmark as root, with iproute2 installed"
     );
-    let selects_comparison = !plan.kinds.is_empty() || !plan.lengths.is_empty();
+    let selects_comparison = !plan.kinds.is_empty() || !plan.lengths.is_empty() || !plan.ways.is_empty();
     let mut measured = match plan.rotation.or((!selects_comparison).then_some(ROTATION)) {
         Some(length) => rotation::measure(bench, length, plan.with)?,
         None => Measured { json: json!({}), text: String::new(), reached: true },
@@ -99,7 +102,7 @@ fn play(bench: &Bench, plan: Plan<'_>, kind: Kind, with: &str) -> Result<Vec<Row
         [] => LENGTHS_SECS.map(Duration::from_secs).into(),
         given => given.iter().map(|length| Duration::from_nanos(length.0)).collect(),
     };
-    let build = || Pair::build(bench, kind, with, plan.replication);
+    let build = || Pair::build(bench, kind, with, plan.replication, plan.ways);
     let first = build()?;
     let (tolerance, mut unharmed, mut rows) = (first.tolerance, Some(first), Vec::new());
     for length in lengths {

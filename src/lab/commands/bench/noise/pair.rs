@@ -2,8 +2,11 @@
 
 use super::inject::disturb;
 use super::kinds::{Kind, Seen, Tolerance};
+use super::routes::Routes;
 use crate::commands::bench::members::{AUTOMATIC_REJOIN, Members, Replication, lease_of};
+use crate::commands::bench::through::Through;
 use crate::commands::bench::{Bench, HEALTHY_WITHIN_SECS};
+use crate::testbed::vip::VIP_V4;
 use crate::testbed::{Client, ClientOptions, Cluster, Deadline, Node, Session};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use std::path::PathBuf;
@@ -17,6 +20,7 @@ const COMMITS_A_HEARTBEAT: usize = 20;
 const RESUMED_WITHIN: Duration = Duration::from_secs(130);
 
 pub(super) struct Pair {
+    routes: Option<Routes>,
     managed: Cluster,
     plain: Cluster,
     replication: Replication,
@@ -24,12 +28,19 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    pub(super) fn build(bench: &Bench, kind: Kind, with: &str, replication: Replication) -> Result<Self> {
+    pub(super) fn build(
+        bench: &Bench,
+        kind: Kind,
+        with: &str,
+        replication: Replication,
+        ways: &[Through],
+    ) -> Result<Self> {
         let builder = Cluster::builder().data(2).networks().as_installed().sandbox(bench.sandbox.clone());
         let builder = builder.small_wal_segments().setting("wal_keep_size = 32MB");
         let builder = if kind.needs_disks() { builder.own_hosts() } else { builder };
         let toml = Members { with: with.to_owned(), ..bench.members }.toml(AUTOMATIC_REJOIN, replication);
         let managed = builder.clone().witness(1).toml(&toml).pgfo(&bench.pgfo);
+        let managed = if ways.is_empty() { managed } else { managed.vip(VIP_V4).http() };
         let is_quorum = replication == Replication::Quorum;
         let managed = if is_quorum { managed.wal_store("") } else { managed }.build()?;
         // The two clusters share one slot, or the second could wait for the first forever.
@@ -40,7 +51,8 @@ impl Pair {
         }
         let stall = pgfo_cli::load(&managed.nodes()[0].config_file())?.tolerated_stall();
         let tolerance = Tolerance { lease: lease_of(&managed)?, stall: Duration::from_nanos(stall.0) };
-        let pair = Self { managed, plain, replication, tolerance };
+        let routes = (!ways.is_empty()).then(|| Routes::start(&managed, ways)).transpose()?;
+        let pair = Self { routes, managed, plain, replication, tolerance };
         pair.wait_healthy()?;
         Ok(pair)
     }
@@ -49,6 +61,7 @@ impl Pair {
     pub(super) fn play(&self, kind: Kind, length: Duration) -> Result<(Seen, Seen)> {
         let (managed, plain) =
             (Observer::start(&self.managed, length)?, Observer::start(&self.plain, length)?);
+        let routed = self.routes.as_ref().map(|it| it.begin(length + RESUMED_WITHIN)).transpose()?;
         // The disturbances begin at different times between two heartbeats.
         managed.wait_commits(rand::random_range(1..=COMMITS_A_HEARTBEAT))?;
         let begun = Instant::now();
@@ -63,7 +76,10 @@ impl Pair {
             managed.wait_commits(COMMITS_A_HEARTBEAT)?;
             std::thread::sleep(self.tolerance.lease.saturating_sub(begun.elapsed()));
             self.wait_healthy()?;
-            let pgfo = managed.finish(begun)?;
+            let mut pgfo = managed.finish(begun)?;
+            for transaction in routed.into_iter().flatten() {
+                pgfo.sessions_survived &= transaction.has_survived()?;
+            }
             let plain = plain.join().map_err(|_| anyhow!("a thread panicked"))?;
             anyhow::Ok((pgfo, plain.context("the cluster without pgfo failed")?))
         })?;
