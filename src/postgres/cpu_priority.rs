@@ -7,9 +7,9 @@ use rustix::process::{Pid, getpriority_process, setpriority_process};
 use std::io;
 use std::path::Path;
 
-/// Gives all processes of the instance at least this nice value if `runnable_min` of them compete for the CPU. Returns their number in
+/// Gives all processes of the instance at least this nice value if `runnable_min` of them compete for the CPU. Returns the postmaster in
 /// that case. The processes keep equal priorities, so that no query gets ahead of a WAL sender.
-pub fn renice_if_overloaded(data_dir: &Path, nice: i32, runnable_min: usize) -> io::Result<Option<usize>> {
+pub fn renice_if_overloaded(data_dir: &Path, nice: i32, runnable_min: usize) -> io::Result<Option<i32>> {
     // A starting postmaster has not written its file yet.
     let Ok(Some(postmaster)) = postmaster_pid(data_dir) else { return Ok(None) };
     if open_member(data_dir, postmaster)?.is_none() || !is_ahead_of(postmaster, nice)? {
@@ -30,7 +30,7 @@ pub fn renice_if_overloaded(data_dir: &Path, nice: i32, runnable_min: usize) -> 
     }
     // The postmaster may have started further processes before its own priority changed.
     children(postmaster)?.into_iter().try_for_each(|child| renice(child, nice))?;
-    Ok(Some(runnable))
+    Ok(Some(postmaster))
 }
 
 fn is_ahead_of(pid: i32, nice: i32) -> io::Result<bool> {

@@ -50,6 +50,13 @@ impl Default for PgCtlCommands {
     }
 }
 
+/// Returns the variable with which only the postmaster inherits this process's protection from the out-of-memory killer.
+fn oom_adjustment() -> Option<(&'static str, &'static str)> {
+    const FILE: &str = "/proc/self/oom_score_adj";
+    let is_protected = pgfo_system::limited::read_to_string(FILE).is_ok_and(|it| it.starts_with('-'));
+    is_protected.then_some(("PG_OOM_ADJUST_FILE", FILE))
+}
+
 /// Why a command was not run.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
@@ -89,7 +96,8 @@ impl PgCtl {
             false => String::new(),
         };
         let line = self.expand(&self.commands.start, StopMode::Fast, seconds_until(deadline), &options)?;
-        let starting = run_command(&line, &[(STARTED_BY_PGFO, "1")], deadline);
+        let environment: Vec<_> = oom_adjustment().into_iter().chain([(STARTED_BY_PGFO, "1")]).collect();
+        let starting = run_command(&line, &environment, deadline);
         let held = limits::hold_during(&self.bin_dir, &self.data_dir, starting).await;
         held.map_err(|why| ControlError::Limits(why.to_string()))
     }

@@ -268,6 +268,15 @@ fn a_daemon_without_a_priority_gets_ahead_of_an_overloaded_instance() {
         }
     });
     assert_eq!((nice(first), nice(second)), (before + 10, before));
+    await_status(&cluster, second, "has lowered PostgreSQL's CPU priority", true);
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn a_starved_daemon_is_reported() {
+    let cluster = healthy(support::quick_cluster().data(2).witness(1));
+    let _limit = ControlGroup::new(Limit::Cpu(1)).unwrap().confine(&cluster.nodes()[2]).unwrap();
+    await_status(&cluster, cluster.node("node1"), "waiting for a CPU", true);
 }
 
 #[test]

@@ -43,12 +43,13 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
-/// Connects to the guard and watches the postmaster. A witness has neither.
+/// Watches the CPU time, connects to the guard and watches the postmaster. A witness has only the first.
 pub(super) async fn watch_postgres(
     parts: &Parts,
     config: &Config,
     inputs: PostgresInputs,
 ) -> anyhow::Result<()> {
+    maintain(parts, |_| cpu_priority::PriorityWatch::default());
     let (Some(operator), Some(postgres)) = (&parts.operator, &config.postgres) else { return Ok(()) };
     let (logger, seen) = (&parts.logger, parts.observer(Actor::PostgresController));
     if config.shadow {
@@ -65,7 +66,11 @@ pub(super) async fn watch_postgres(
             logger.clone(),
         )
         .await?;
-        cpu_priority::start(postgres.data_directory.clone(), logger.clone())?;
+        cpu_priority::start(
+            postgres.data_directory.clone(),
+            config.node.run_directory.clone(),
+            logger.clone(),
+        )?;
     }
     let data_dir = postgres.data_directory.clone();
     let watching = watch_postmaster(data_dir, inputs.unit, seen, inputs.postmaster, logger.clone());

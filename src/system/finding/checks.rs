@@ -188,6 +188,7 @@ checks! {
     Members = "members", Fault, FailoverWouldFail, NoSwitchover;
     DuplicateMember = "duplicate-member", Fault, DuplicateMember, NoSwitchover;
     PeerOrigins = "peer-origins", Hint, FailoverWouldFail, Ignored;
+    CpuPriority = "cpu-priority", Hint, FailoverWouldFail, Ignored;
     Certificate = "certificate", Fault, CertificateExpires, NoSwitchover;
     Rotation = "rotation", Fault, RotationUnfinished, NoSwitchover;
     Upgrade = "upgrade", Fault, UpgradeUnfinished, Noted;
