@@ -145,6 +145,9 @@ table! {
         /// set, there is no limit; `pgfo init` and `pgfo join` write `"16MB"`. A lower value loses fewer commits when a host is
         /// lost, but leaves the cluster without a primary more often.
         lag_max: Option<ByteCount> = none, values::size, Live, DataMembers, Settable, Plain, NotToWitness;
+        /// Makes the members [read archived WAL back](archive-and-slots.md#missing-and-damaged-files) to verify it. A failover uses the
+        /// archive either way.
+        verify_archive: bool = implicit(true), values::boolean, Live, Copied, Settable, Plain, NotToWitness;
         /// Makes the [failover slots](archive-and-slots.md#logical-replication) of PostgreSQL 17 and later survive a failover. pgfo
         /// then sets up their synchronization, and manages `synchronized_standby_slots`.
         synchronize_slots: bool = implicit(false), values::boolean, Live, DataMembers, Settable, Plain, NotToWitness;
@@ -196,7 +199,8 @@ table! {
         /// that an isolated primary keeps running.
         loss_max: ByteCount = default("16MB"), values::size, Live, DataMembers, Settable, Plain, NotToWitness;
         /// Limits the time between the first and the last commit that an automatic rejoin discards. On a quiet database,
-        /// `rejoin.loss_max` alone could cover days of work. The time for which the primary's host was frozen does not count.
+        /// `rejoin.loss_max` alone could cover days of work. The time for which the primary's host was frozen does not count. After an election that
+        /// is proven to have lost no acknowledged commit, the limit is at least ten leases and 30 s.
         loss_span_max: Nanos = default("10s"), values::duration, Live, DataMembers, Settable, Plain, NotToWitness;
     }
 

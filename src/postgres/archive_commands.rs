@@ -5,6 +5,7 @@ use super::command::{CommandEnd, CommandReport, run_command};
 use super::expand::shell_quote;
 use super::format::shell::simple_commands;
 use super::promotion::{parse_history, read_history};
+use super::restore_tool::{NO_PREFETCH, for_one_file, has_failed};
 use super::sql::timeline_of_file;
 use super::timelines::{history_name, is_segment_name};
 use super::wal_store::LocalWal;
@@ -68,7 +69,7 @@ impl Archive {
     /// Reads a file of the archive, and verifies its content.
     ///
     /// # Errors
-    /// Returns an error if the command timed out or could not be run, or the file could not be read.
+    /// Returns an error if the command timed out, could not be run or did not reach the archive, or the file could not be read.
     pub async fn look_up(&self, name: &str) -> Result<Found, String> {
         if self.restore_command.is_empty() {
             let Some(directory) = self.directory() else { return Ok(Found::Unknown) };
@@ -122,7 +123,7 @@ impl Archive {
 /// Returns the entries of a timeline's history file in the WAL archive, or `None` if the archive does not have the file.
 ///
 /// # Errors
-/// Returns an error if the command timed out or could not be run. The result is then unknown.
+/// Returns an error if the command timed out, could not be run or did not reach the archive. The result is then unknown.
 pub async fn archived_history(
     data_dir: &Path,
     restore_command: &str,
@@ -153,10 +154,19 @@ pub(super) async fn fetch_within(
     static FETCHES: AtomicU64 = AtomicU64::new(0);
     let path = format!("pg_wal/pgfo_probe.{}.{file}", FETCHES.fetch_add(1, Ordering::Relaxed));
     let mut fetched = Fetched { path: data_dir.join(&path), has_succeeded: false };
+    let (command, begun) = (&for_one_file(command), Instant::now());
     let report = run(data_dir, command, file, &path, within).await;
     let CommandEnd::Exited(code @ 0..=125) = report.end else {
         return Err(failure("restore_command", &report));
     };
+    if has_failed(command, code) {
+        let no_file = history_name(Timeline(u32::MAX));
+        if file == no_file {
+            return Err(failure("restore_command", &report));
+        }
+        // If the archive answers another request, the failure is due to this file.
+        Box::pin(fetch_within(data_dir, command, &no_file, within.saturating_sub(begun.elapsed()))).await?;
+    }
     fetched.has_succeeded = code == 0;
     let found = if_there(std::fs::metadata(&fetched.path)).map_err(|why| why.to_string())?;
     Ok(found.is_some_and(|file| file.len() > 0).then_some(fetched))
@@ -167,7 +177,7 @@ async fn run(data_dir: &Path, command: &str, file: &str, path: &str, within: Dur
     let command = command.split("%%").map(expand).collect::<Vec<_>>().join("%");
     let directory = data_dir.display().to_string();
     let line = format!("cd {} || exit 126\n{command}", shell_quote(&directory));
-    run_command(&line, &[("PGDATA", &directory)], Instant::now() + within).await
+    run_command(&line, &[("PGDATA", &directory), NO_PREFETCH], Instant::now() + within).await
 }
 
 fn failure(setting: &str, report: &CommandReport) -> String {

@@ -189,6 +189,11 @@ impl ArchiveGap {
             failures.into_iter().find(|(name, _)| self.missing.contains(name)).map(|(_, failed)| failed.why);
     }
 
+    /// Returns whether a file belongs to a later timeline than the primary's, such as that of a drill. It must stay out of the archive.
+    pub fn is_abandoned(name: &str, primary: Timeline) -> bool {
+        timeline_of_file(name) > Some(primary)
+    }
+
     /// Forgets the missing files, and returns them.
     pub fn dismiss(&mut self) -> Vec<String> {
         self.dismissed = self.missing.iter().chain(&self.inherited).chain(&self.dismissed).max().cloned();

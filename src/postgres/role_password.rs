@@ -10,6 +10,10 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// Keeps a superuser's statements out of the server's log. pgaudit redacts a password by itself, but only if no other statement is
+/// sent with it.
+pub const NO_STATEMENT_LOG: &str = "SET log_statement = none; SET log_min_duration_statement = -1; \
+    SET log_min_duration_sample = -1; SET log_transaction_sample_rate = 0; SET log_min_error_statement = panic;";
 /// How long the standbys get to receive the change. New logins fail until the members have the new password.
 const STANDBYS_WAIT_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -23,15 +27,13 @@ pub async fn set_role_password(
 ) -> Outcome<()> {
     let link = connector.open(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
     // Only a superuser may keep the verifier out of the server's log.
-    let _unprivileged = link
-        .rows("SET log_statement = none; SET log_min_duration_statement = -1; SET log_min_error_statement = panic", deadline)
-        .await;
+    let _unprivileged = link.rows(NO_STATEMENT_LOG, deadline).await;
+    link.rows("SET synchronous_commit = local", deadline)
+        .await
+        .map_err(|e| OperationError::before_sending(&e))?;
     let verifier = postgres_protocol::password::scram_sha_256(password.as_bytes());
-    let statements = format!(
-        "SET synchronous_commit = local; ALTER ROLE \"{}\" PASSWORD '{verifier}'",
-        role.replace('"', "\"\"")
-    );
-    link.rows(&statements, deadline).await.map_err(|e| match e.outcome {
+    let statement = format!("ALTER ROLE \"{}\" PASSWORD '{verifier}'", role.replace('"', "\"\""));
+    link.rows(&statement, deadline).await.map_err(|e| match e.outcome {
         ProbeOutcome::OtherServerError(_) => OperationError::Failed(format!("ALTER ROLE was refused: {e}")),
         _ => OperationError::Unknown(format!("ALTER ROLE got no response: {e}")),
     })?;

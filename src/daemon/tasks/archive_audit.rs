@@ -37,6 +37,11 @@ impl Audit {
         if !are_histories_due && visible.is_none() {
             return Ok(None);
         }
+        if !context.config.borrow().failover.verify_archive {
+            *self = Self { histories: Some((situation(view), Instant::now())), ..Self::default() };
+            // The segments of this period may have expired when the verification is switched on again.
+            return watch.save(ArchiveGap { verified_before: None, ..watch.load().await? }).await.map(Some);
+        }
         let archive = watch.settings(context, view).await?.1;
         self.is_unreadable = !archive.is_readable();
         if self.is_unreadable {

@@ -124,6 +124,13 @@ impl ArchiveWatch {
                 self.record(ArchiveAction::GapFound { segments: run.gap.missing.len() as u64 }).await;
             }
         }
+        if let Some(winner) = view.announced().filter(|it| it.primary != view.me() && !is_leading) {
+            let mut gap = run.gap.clone();
+            gap.missing.retain(|name| !ArchiveGap::is_abandoned(name, winner.lineage.timeline));
+            if gap != run.gap {
+                run.gap = self.save(gap).await?;
+            }
+        }
         if !run.gap.missing.is_empty() && run.fill.is_due() {
             self.fill(context, view, run).await?;
         }

@@ -6,7 +6,7 @@ use super::history::{copy_if, leading};
 use super::runner::{Context, Task, blocking};
 use pgfo_core::MemberView;
 use pgfo_events::MemberId;
-use pgfo_postgres::{Archive, Found};
+use pgfo_postgres::{Archive, ArchiveGap, Found};
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::os::{if_there, write_whole};
 use std::time::Duration;
@@ -51,8 +51,14 @@ impl Task for ProofTask {
     }
 
     async fn round(&mut self, context: &Context) -> anyhow::Result<Vec<Finding>> {
-        if self.proven.is_none() {
-            self.watch.unfetched().await?;
+        let primary = context.view.borrow().announced().map(|it| it.lineage.timeline);
+        let is_abandoned = |name: &str| primary.is_some_and(|it| ArchiveGap::is_abandoned(name, it));
+        self.missing.take_if(|(name, _)| is_abandoned(name));
+        if self.proven.is_none() && self.watch.unfetched().await?.is_some_and(|name| is_abandoned(&name)) {
+            self.watch.set_unfetched(None).await?;
+        }
+        if !context.config.borrow().failover.verify_archive {
+            return Ok(Vec::new());
         }
         let is_proven = |view: &MemberView| {
             self.proven.is_some_and(|(of, at)| of == situation(view) && at.elapsed() < VERIFIED_FOR)

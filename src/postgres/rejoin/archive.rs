@@ -3,6 +3,7 @@
 
 use super::error::{RejoinError, at};
 use super::tools::Tools;
+use crate::restore_tool::{NO_PREFETCH, for_one_file};
 use crate::{CommandEnd, StartOptions, run_command, shell_quote};
 use pgfo_system::restore_command::{hides_other, is_pgfos, original};
 use std::path::{Path, PathBuf};
@@ -49,10 +50,12 @@ impl Archive {
     /// Fetches one file, and returns whether the file arrived. An exit status of 0 without a file does not count.
     pub(super) fn fetch(&self, tools: &Tools, file: &str, into: &Path) -> bool {
         let path = shell_quote(&into.display().to_string());
-        let line = self.command.replace("%%", "\u{1}").replace("%f", file).replace("%p", &path);
+        let line =
+            for_one_file(&self.command).replace("%%", "\u{1}").replace("%f", file).replace("%p", &path);
         let line = line.replace("%r", "000000010000000000000000").replace('\u{1}', "%");
         let line = format!("cd {} || exit; {line}", shell_quote(&self.data_dir.display().to_string()));
-        let report = tools.wait(async { run_command(&line, &[], Instant::now() + FILE_MAX).await });
+        let report =
+            tools.wait(async { run_command(&line, &[NO_PREFETCH], Instant::now() + FILE_MAX).await });
         let came = report.end == CommandEnd::Exited(0) && std::fs::metadata(into).is_ok_and(|m| m.len() > 0);
         if !came {
             let _half = std::fs::remove_file(into);

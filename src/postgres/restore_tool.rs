@@ -1,0 +1,66 @@
+//! What pgfo knows about the backup tools that a `restore_command` may run.
+
+use super::format::shell::simple_commands;
+
+/// Keeps WAL-G from prefetching into `pg_wal` in the background, where that would break `pg_rewind`.
+pub(super) const NO_PREFETCH: (&str, &str) = ("WALG_DOWNLOAD_CONCURRENCY", "1");
+const BARMAN: &str = "barman-wal-restore";
+
+/// Returns the words of the step that determines the exit code, without directories.
+fn last_step(command: &str) -> Vec<String> {
+    let words = simple_commands(command).pop().unwrap_or_default();
+    words.iter().filter_map(|word| word.rsplit('/').next()).map(str::to_owned).collect()
+}
+
+/// Returns whether the exit code shows a failure rather than an absent file. That is unknown for other programs.
+pub(super) fn has_failed(command: &str, code: i32) -> bool {
+    let words = last_step(command);
+    let has = |name: &str| words.iter().any(|it| it == name);
+    let absent = if has("pgbackrest") && has("archive-get") || has(BARMAN) || has("barman-cloud-wal-restore")
+    {
+        1
+    } else if has("wal-fetch") && !has("wal-e") && words.iter().any(|it| it.starts_with("wal-g")) {
+        74
+    } else {
+        return false;
+    };
+    code != 0 && code != absent
+}
+
+/// Returns a command that fetches only the requested file. Barman would keep the following ones until they are requested.
+pub(super) fn for_one_file(command: &str) -> String {
+    let single = format!("{} --parallel=0", command.trim_end());
+    let words = last_step(&single);
+    let is_barman = words.iter().any(|it| it == BARMAN) && !words.iter().any(|it| it == "--");
+    if is_barman { single } else { command.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_exit_codes_of_known_programs_are_judged() {
+        for (command, failures) in [
+            ("/usr/bin/pgbackrest --stanza=main archive-get %f \"%p\"", &[2, 74][..]),
+            (". /etc/wal-g/env && envdir /etc/wal-g wal-g-pg wal-fetch %f %p", &[1, 2]),
+            ("barman-wal-restore -p 8 backup main %f %p", &[2, 74]),
+            ("wal-g wal-fetch %f %p || cp /spare/%f %p", &[]),
+            ("envdir /etc/wal-g wal-e wal-fetch %f %p", &[]),
+            ("cp /var/lib/pgbackrest/%f %p", &[]),
+        ] {
+            let failed: Vec<i32> = [0, 1, 2, 74].into_iter().filter(|it| has_failed(command, *it)).collect();
+            assert_eq!(failed, failures, "{command}");
+        }
+    }
+
+    #[test]
+    fn only_barman_gets_the_option() {
+        assert!(
+            for_one_file("nice barman-wal-restore -p 8 a b %f %p 2>/dev/null").ends_with(" --parallel=0")
+        );
+        for kept in ["cp /a/%f %p", "barman-wal-restore a b %f %p;", "(barman-wal-restore a b %f %p)"] {
+            assert_eq!(for_one_file(kept), kept);
+        }
+    }
+}
