@@ -1,5 +1,6 @@
 //! The database roles of the members, and their passwords.
 
+use pgfo_postgres::NO_STATEMENT_LOG;
 use pgfo_postgres::inventory::digest;
 use rand::seq::IndexedRandom as _;
 
@@ -11,9 +12,8 @@ pub const LOCAL_ROLE: &str = "pgfo_local";
 pub const WITNESSES: &str = "pgfo_witnesses";
 /// The comment on the roles. An undo drops a role only if its comment begins like this.
 pub const COMMENT: &str = "made by pgfo init";
-/// Keeps a password's verifier out of the server's log, and the commit from waiting for a standby.
-const BEGIN: &str = "SET log_statement = none; SET log_min_duration_statement = -1; SET log_min_error_statement = panic; \
-    BEGIN; SET LOCAL synchronous_commit = local;";
+/// Keeps the commit from waiting for a standby.
+const BEGIN: &str = "BEGIN; SET LOCAL synchronous_commit = local;";
 const LETTERS: &[u8] = b"abcdefghijkmnpqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789";
 /// The password length, which gives 185 bits of entropy.
 const LENGTH: usize = 32;
@@ -93,14 +93,15 @@ pub fn mark(role: &str) -> String {
     format!("COMMENT ON ROLE \"{role}\" IS '{COMMENT}';")
 }
 
-/// Returns a script that runs the statements in one transaction.
-pub fn script(statements: impl IntoIterator<Item = String>) -> String {
-    [BEGIN.to_owned()]
+/// Returns the requests that run these lines in one transaction. Each must be sent by itself, so that no log gets a verifier.
+pub fn script(lines: &[String]) -> Vec<String> {
+    let statements = lines.split_inclusive(|line| line.ends_with(';')).map(|lines| lines.join("\n"));
+    [NO_STATEMENT_LOG, BEGIN]
+        .map(str::to_owned)
         .into_iter()
         .chain(statements)
         .chain(["COMMIT;".to_owned()])
-        .collect::<Vec<_>>()
-        .join("\n")
+        .collect()
 }
 
 #[cfg(test)]

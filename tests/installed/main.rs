@@ -1,6 +1,7 @@
 //! Tests of the packages and of the documented setup commands, on hosts with systemd, and of the supervisor.
 
 mod ansible;
+mod audit;
 mod backups;
 mod containers;
 mod credentials_and_leave;

@@ -66,6 +66,6 @@ impl Roles {
                 .flat_map(|it| [role::set_password(role::LOCAL_ROLE, it), role::mark(role::LOCAL_ROLE)]),
         );
         home.write_passwords(role::ROLE, &password, local.as_deref())?;
-        instance.ask(&role::script(statements)).map(drop)
+        instance.ask(&role::script(&statements).join("\n")).map(drop)
     }
 }

@@ -38,10 +38,12 @@ impl Session {
 
     /// Runs the statements in one transaction, which waits for no standby.
     pub(super) async fn change(&self, statements: Vec<String>) -> anyhow::Result<()> {
-        let outcome = self.rows(&pgfo_set_up::role::script(statements)).await;
-        if outcome.is_err() {
-            self.rows("ROLLBACK").await?;
+        for request in pgfo_set_up::role::script(&statements) {
+            if let Err(why) = self.rows(&request).await {
+                self.rows("ROLLBACK").await?;
+                return Err(why);
+            }
         }
-        outcome.map(drop)
+        Ok(())
     }
 }
