@@ -54,6 +54,40 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    #[ignore = "needs root and Barman: run `make verify`"]
+    async fn as_root_barman_prefetches_nothing_and_its_outage_is_no_missing_file() {
+        let home = tempfile::tempdir().unwrap();
+        let dir = home.path().display();
+        let write = |name: &str, text: &str| {
+            std::fs::create_dir_all(home.path().join(name).parent().unwrap()).unwrap();
+            pgfo_system::os::write_whole(&home.path().join(name), text.as_bytes(), 0o755).unwrap();
+        };
+        let segment = |number: u8| format!("00000001000000000000000{number}");
+        (1..4).for_each(|number| write(&format!("main/wals/0000000100000000/{}", segment(number)), "WAL"));
+        write("pg_wal/empty", "");
+        write(
+            "barman.conf",
+            &format!(
+                "[barman]\nbarman_user=root\nbarman_home={dir}\nlog_file={dir}/log\n[main]\nconninfo=host={dir}\nbackup_method=postgres\narchiver=on\n"
+            ),
+        );
+        // This `ssh` runs Barman on the same host.
+        write("ssh", "#!/bin/sh\nwhile [ \"$1\" != barman ]; do shift; done\nexec sh -c \"$*\"\n");
+        let command =
+            format!("PATH={dir}:$PATH {BARMAN} -c barman.conf -p 4 --spool-dir spool localhost main %f %p");
+        let has = async |number| {
+            let (name, within) = (segment(number), std::time::Duration::from_secs(60));
+            crate::archive_commands::fetch_within(home.path(), &command, &name, within)
+                .await
+                .map(|it| it.is_some())
+        };
+        assert_eq!((has(1).await, has(9).await), (Ok(true), Ok(false)));
+        assert!(!home.path().join("spool").exists());
+        write("ssh", "#!/bin/sh\nexit 255\n");
+        assert_eq!(has(1).await, Err("restore_command exited with 2".to_owned()));
+    }
+
     #[test]
     fn only_barman_gets_the_option() {
         assert!(

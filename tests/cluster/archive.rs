@@ -418,8 +418,6 @@ mv new.conf barman.conf"
     await_stored(&["main", "streamed"], &[&missing[..], &[switch_wal(new), switch_wal(new)]].concat());
     eventually(&cluster, "no gap to be reported", || !status_has(new, GAP));
 
-    assert_barman_is_read_correctly(new, home.path(), &missing[0]);
-
     shell(&cluster, &format!("{barman} backup --wait main"));
     switch_wal(new);
     old.start_daemon().unwrap();
@@ -433,32 +431,6 @@ mv new.conf barman.conf"
     );
     support::wait_received(&cluster, new, old);
     finish(&cluster);
-}
-
-/// Asserts that a read prefetches nothing, and that a failure of SSH is not taken for a missing file.
-fn assert_barman_is_read_correctly(primary: &Node, home: &std::path::Path, segment: &str) {
-    use pgfo_postgres::{Archive, Found};
-    let command = primary.query_one("SHOW restore_command").unwrap().replace("/spool", "/unused");
-    let system_id = primary.query_one("SELECT system_identifier FROM pg_control_system()").unwrap();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let look_up = |restore_command: String, name: &str| {
-        let archive = Archive {
-            data_dir: primary.data_directory().unwrap().to_path_buf(),
-            archive_command: String::new(),
-            restore_command,
-            system_id: pgfo_events::SystemId(system_id.parse().unwrap()),
-            timeline: pgfo_events::Timeline(2),
-        };
-        runtime.block_on(archive.look_up(name))
-    };
-    assert_eq!(look_up(command.clone(), segment), Ok(Found::Intact));
-    assert_eq!(look_up(command.clone(), "000000020000009900000001"), Ok(Found::Absent));
-    assert!(!home.join("unused").exists());
-    let down = home.join("down");
-    fs::create_dir(&down).unwrap();
-    pgfo_system::os::write_whole(&down.join("ssh"), b"#!/bin/sh\nexit 255\n", 0o755).unwrap();
-    let unreachable = command.replace("PATH=", &format!("PATH={}:", down.display()));
-    assert_eq!(look_up(unreachable, segment), Err("restore_command exited with 2".to_owned()));
 }
 
 #[test]

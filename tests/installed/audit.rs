@@ -47,5 +47,8 @@ fn the_audit_log_has_no_verifier_and_stays_small_with_the_documented_exemption()
     let megabytes = minute.len() * 1440 / 1_000_000;
     println!("an idle primary logs {megabytes} MB a day");
     assert!(megabytes < 50, "{minute}");
-    hosts.run("node1", &format!("pgfo switchover --to node2; grep -q 'AUDIT.*ALTER SYSTEM' {LOG}"));
+    hosts.run(
+        "node2",
+        &format!("truncate -s 0 {LOG}; pgfo switchover --to node2; grep -q 'AUDIT.*ALTER SYSTEM' {LOG}"),
+    );
 }

@@ -421,6 +421,7 @@ fn a_fork_before_the_proven_position_is_a_loss_also_after_the_next_election() {
 fn commits_may_span_the_replacement_of_their_primary_only_after_a_lossless_fork() {
     let mut b = standby();
     b.probe_own(Answer { streaming: true, receiver: true, ..answer(true, 1) });
+    b.flushed();
     let found = small(&b);
     let last = found.commit_times.unwrap().1;
     let spanning = |span: Nanos| Divergence {

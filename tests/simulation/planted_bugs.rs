@@ -345,7 +345,7 @@ fn cases() -> Vec<Case> {
             scenario(three(), vec![(20_000, Fault::TornRecord { bytes: 1_000_000 })])
         }),
         case(Plant::FencedStaysDown, 0, &["E12"], all_apart()),
-        case(Plant::ReturnedPassedOver, 15, &["E12"], kept("320_old_primary_returns_before_the_vote")),
+        case(Plant::ReturnedPassedOver, 10, &["E12"], kept("967_old_primary_returns_after_a_second_outage")),
         case(Plant::StaleStandbyTakesOver, 0, &["E14"], kept("322_stale_standby_beside_a_crashed_primary")),
         case(Plant::MissingPassedOver, 0, &["E12"], all_apart()),
         case(Plant::PositionNotCompared, 0, &["S6"], {

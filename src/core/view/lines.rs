@@ -186,6 +186,7 @@ impl MemberView {
             && self.lineage().is_none()
             && !self.diverged()
             && self.before_any_fork()
+            && !planted(Plant::TimelineNumberTrusted)
     }
 
     /// Returns whether the local data is on a timeline whose number no promotion under pgfo can have used a second time.
