@@ -1,17 +1,28 @@
 //! C3: finds the directories that would be lost with their container.
 
 use anyhow::Context as _;
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use rustix::fs::{Mode, OFlags, open};
+use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
 /// Returns the kind of storage that holds `directory`, if it ends with the container. The directory need not exist yet.
 pub(super) fn temporary_storage(directory: &Path) -> anyhow::Result<Option<&'static str>> {
     let existing = directory.ancestors().find(|it| it.exists()).unwrap_or(directory);
-    let found = statx(CWD, existing, AtFlags::empty(), StatxFlags::MNT_ID);
-    let id = found.with_context(|| format!("could not examine {}", existing.display()))?.stx_mnt_id;
+    let id = mount_id(existing).with_context(|| format!("could not examine {}", existing.display()))?;
     let mounts = std::fs::read("/proc/self/mountinfo").context("could not read the list of mounts")?;
     let (mounts, start) = (String::from_utf8_lossy(&mounts), format!("{id} "));
     Ok(mounts.lines().find(|line| line.starts_with(&start)).and_then(kind_of))
+}
+
+/// Returns the ID of the mount that holds `path`. `statx` reports it only since Linux 5.8.
+fn mount_id(path: &Path) -> anyhow::Result<u64> {
+    let file = open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+    let details = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd()))?;
+    let id = details.lines().find_map(|line| line.strip_prefix("mnt_id:"));
+    Ok(id
+        .context("the kernel does not name its mount; set PGFO_REQUIRE_VOLUME=false to omit this check")?
+        .trim()
+        .parse()?)
 }
 
 /// Classifies a line of `mountinfo`. An engine names an anonymous volume with 64 hexadecimal digits.
