@@ -174,6 +174,14 @@ def rolling_update(cluster: Kubernetes) -> None:
     expect(cluster.query("SHOW max_connections") == ["100"], "the limit was not lowered")
 
 
+def updater(_: Kubernetes) -> None:
+    """Some providers name the API server by its host name. `timeout` returns the updater's own exit code after SIGTERM."""
+    command = "KUBERNETES_SERVICE_HOST=kubernetes.default.svc timeout --preserve-status 15 pgfo supervise --update-pods db 2>&1"
+    said = kubectl("exec", "deployment/db-updater", "--", "sh", "-c", command)
+    expect("every pod is up to date" in said, said)
+    kubectl("exec", "db-0", "--", "touch", "/tmp/file")
+
+
 def failed_update(cluster: Kubernetes) -> None:
     """An update with which PostgreSQL cannot start has to stop at the first pod, and a rollback has to repair that pod."""
     cluster.move_primary("db-0")
@@ -381,5 +389,5 @@ def argo_cd(cluster: Kubernetes) -> None:
 
 
 # The last case leaves a cluster that Helm does not know.
-CASES = [deleted_pod, rolling_update, failed_update, drain, member_down, restart_all, lost_volume, scaling, refused_scaling, options,
-         upgrade_and_restore, earlier_release, argo_cd]
+CASES = [deleted_pod, rolling_update, updater, failed_update, drain, member_down, restart_all, lost_volume, scaling, refused_scaling,
+         options, upgrade_and_restore, earlier_release, argo_cd]

@@ -177,8 +177,13 @@ spec:
             {{- if $hasOwnSource }}
             - {name: restore, mountPath: /restore, readOnly: true}
             {{- end }}
+            {{- $hasTmp := false }}
             {{- range .Values.extraVolumeMounts }}
+            {{- $hasTmp = or $hasTmp (eq (clean .mountPath) "/tmp") }}
             - {{ toJson . }}
+            {{- end }}
+            {{- if not $hasTmp }}
+            - {name: pgfo-tmp, mountPath: /tmp}
             {{- end }}
         {{- range .Values.sidecars }}
         - {{ toJson . }}
@@ -188,6 +193,8 @@ spec:
           secret: {secretName: {{ include "pgfo.secretName" . | quote }}, defaultMode: 0440}
         - name: shm
           emptyDir: {medium: Memory}
+        - name: pgfo-tmp
+          emptyDir: {}
         - name: init
           configMap: {name: {{ .Release.Name }}-init}
         {{- if .Values.postgres.rules }}

@@ -35,6 +35,8 @@ metadata:
   {{- include "pgfo.metadata" . | nindent 2 }}
 spec:
   replicas: 1
+  # The pod is ready only when the update has ended, however long that takes. This value switches the deadline off.
+  progressDeadlineSeconds: 2147483647
   strategy: {type: Recreate}
   selector:
     matchLabels:

@@ -5,6 +5,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use pgfo_config::PeerAddress;
 use pgfo_system::limited;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -23,7 +24,7 @@ const MEMBER_WITHIN: Duration = Duration::from_secs(3);
 const BODY_BYTES_MAX: usize = 4 << 20;
 
 pub(super) struct Api {
-    address: SocketAddr,
+    address: PeerAddress,
     connector: tokio_rustls::TlsConnector,
     namespace: String,
 }
@@ -38,10 +39,9 @@ impl Api {
     pub(super) fn of_pod() -> anyhow::Result<Self> {
         let variable =
             |name| std::env::var(name).with_context(|| format!("{name} is not set: run this in a pod"));
-        let address = SocketAddr::new(
-            variable("KUBERNETES_SERVICE_HOST")?.parse()?,
-            variable("KUBERNETES_SERVICE_PORT")?.parse()?,
-        );
+        let (host, port) =
+            (variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?.parse()?);
+        let address = crate::servers::address(&host, port).context("KUBERNETES_SERVICE_HOST is invalid")?;
         let mut roots = rustls::RootCertStore::empty();
         for certificate in CertificateDer::pem_slice_iter(of_account("ca.crt")?.as_bytes()) {
             roots.add(certificate?)?;
@@ -68,9 +68,10 @@ impl Api {
             .header("Authorization", format!("Bearer {}", of_account("token")?.trim()))
             .header("Content-Type", "application/json");
         let exchanging = async {
-            let stream = TcpStream::connect(self.address).await?;
-            let stream = self.connector.connect(ServerName::from(self.address.ip()), stream).await?;
-            exchange(stream, self.address, request, body.map(|it| it.to_string()).unwrap_or_default()).await
+            let stream = TcpStream::connect(self.address.to_string()).await?;
+            let stream =
+                self.connector.connect(ServerName::try_from(self.address.host().to_owned())?, stream).await?;
+            exchange(stream, &self.address, request, body.map(|it| it.to_string()).unwrap_or_default()).await
         };
         let (status, body) =
             timeout(API_WITHIN, exchanging).await?.context("could not reach the API server")?;
@@ -115,7 +116,7 @@ pub(super) async fn ask_member(address: SocketAddr, path: &str) -> Answer {
 
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    address: SocketAddr,
+    address: impl ToString,
     request: hyper::http::request::Builder,
     body: String,
 ) -> anyhow::Result<(StatusCode, Bytes)> {

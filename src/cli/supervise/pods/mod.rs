@@ -30,6 +30,13 @@ const COMPLETE: &str = "/dev/shm/complete";
 
 /// Runs until the process is terminated.
 pub(super) fn update(args: &SuperviseArgs, set: &str) -> Result<(), Refusal> {
+    // The updater keeps no state, so it can exit at any point.
+    signal_hook::flag::register_conditional_shutdown(
+        signal_hook::consts::SIGTERM,
+        0,
+        std::sync::Arc::new(true.into()),
+    )
+    .context("could not install a signal handler")?;
     let (api, runtime) = (Api::of_pod()?, keys::runtime()?);
     let mut last: Option<(Step, Instant)> = None;
     loop {
