@@ -9,7 +9,6 @@ use pgfo_host::exit::Refusal;
 use pgfo_set_up::files::{self, CONFIG, FIRST_LINE, Owner};
 use pgfo_set_up::managers::{self, Manager};
 use pgfo_set_up::{starters, systemd};
-use pgfo_system::links;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
@@ -209,9 +208,7 @@ pub(super) fn store_state(
         .transpose()
         .context("could not write the member list")?;
     for file in overrides.into_iter().chain(members.flatten()) {
-        let changed = links::resolve(&file, links::Purpose::Entry)
-            .and_then(|file| std::os::unix::fs::lchown(&file.held, Some(owner.uid), Some(owner.gid)));
-        changed.with_context(|| format!("could not change the owner of {}", file.display()))?;
+        files::give_file(&file, owner)?;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! `pgfo import`: reads the input files, queries repmgr's database if necessary, and writes the resulting configuration.
 
-use super::{member, pipe};
+use super::{member_hosts, pipe};
 use anyhow::Context as _;
 use pgfo_config::import::{
     Another, Host, Imported, Node, Note, QUERY, REMEDY, Unfit, nodes_of_rows, nodes_of_text,
@@ -60,7 +60,7 @@ fn imported(args: &ImportArgs) -> Result<Imported, Refusal> {
         ManagerFile::Patroni(_) if args.nodes.is_some() => {
             Err("--nodes applies only to a repmgr.conf: specify Patroni's members with --member".to_owned().into())
         }
-        ManagerFile::Patroni(file) => on_this_host(&args.file, member::PORT, |host| file.import(&args.members, host)),
+        ManagerFile::Patroni(file) => on_this_host(&args.file, member_hosts::PORT, |host| file.import(&args.members, host)),
         ManagerFile::Repmgr(_) if !args.members.is_empty() => {
             Err("--member applies only to a Patroni configuration: repmgr's nodes come from its database or from --nodes".to_owned().into())
         }
@@ -69,7 +69,7 @@ fn imported(args: &ImportArgs) -> Result<Imported, Refusal> {
                 Some(path) => nodes_of_text(&read(path)?).map_err(|unfit| describe(&unfit, path))?,
                 None => ask(file.conninfo().map_err(|unfit| describe(&unfit, &args.file))?)?,
             };
-            let mut imported = on_this_host(&args.file, member::PORT, |host| file.import(&nodes, host))?;
+            let mut imported = on_this_host(&args.file, member_hosts::PORT, |host| file.import(&nodes, host))?;
             let note = |path: &PathBuf| format!("the nodes were read from {}; the database was not queried", path.display());
             imported.notes.extend(args.nodes.iter().map(|path| Note::overall("--nodes", note(path))));
             Ok(imported)

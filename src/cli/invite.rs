@@ -2,7 +2,8 @@
 
 use super::call::call;
 use super::home::Home;
-use super::member::{self, with_port};
+use super::member;
+use super::member_hosts::with_port;
 use super::overrides::set;
 use super::report::{Key, Report};
 use super::wait::{Progress, poll};

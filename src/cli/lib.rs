@@ -33,6 +33,7 @@ pub mod leave;
 pub mod location;
 pub mod member;
 mod member_hosts;
+mod member_move;
 mod member_trial;
 mod migration;
 pub mod overrides;

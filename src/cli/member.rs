@@ -1,6 +1,8 @@
 //! `pgfo member`: lists the members and changes them while the cluster runs.
 
 use super::exclusion::{Absence, Exclusion};
+use super::member_hosts::{MemberHost, MemberHosts, with_port};
+use super::member_move;
 use super::member_trial::Trial;
 use super::request::submit;
 use super::{host, keys, load, pipe};
@@ -14,14 +16,12 @@ use pgfo_events::ListedMember;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_operations::claim;
 use pgfo_peer::unix_now;
-use pgfo_system::control::Command;
+use pgfo_system::control::{Command, Request};
 use pgfo_system::text::closest;
 use serde::de::IgnoredAny;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-/// The default port on which members listen.
-pub(crate) const PORT: u16 = 7654;
 pub(crate) const DEFAULT_LOCATION: &str = "default";
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
 /// A daemon that is not part of the quorum may apply a change this much later than the others.
@@ -72,6 +72,16 @@ enum MemberCommand {
         changes: Vec<String>,
         /// Accepts an address or a connection string at which nothing answers yet. By default, the other members must reach the
         /// member there.
+        #[arg(long)]
+        allow_unreachable: bool,
+    },
+    /// Gives members new addresses, also if they no longer reach each other. In that case, run it on every host, and then again on a
+    /// data member.
+    Move {
+        /// The members and their new addresses. The default port is 7654.
+        #[arg(required = true, value_name = "NAME=HOST[:PORT]")]
+        hosts: Vec<MemberHosts>,
+        /// Records an address at which nothing answers yet.
         #[arg(long)]
         allow_unreachable: bool,
     },
@@ -139,7 +149,7 @@ fn unaware_of_key(command: &MemberCommand, members: &Members) -> Option<Refusal>
 }
 
 fn changed(args: &MemberArgs, config: &Config, members: Members) -> Result<Members, Refusal> {
-    if !matches!(args.command, MemberCommand::List) {
+    if !matches!(args.command, MemberCommand::List | MemberCommand::Move { .. }) {
         crate::require_data_member(config)?;
     }
     let tried = |wanted: ListedMember, allow_unreachable| {
@@ -149,6 +159,16 @@ fn changed(args: &MemberArgs, config: &Config, members: Members) -> Result<Membe
     let wanted = match &args.command {
         MemberCommand::List => return Ok(members),
         MemberCommand::Withdraw => return withdraw(config, members, Duration::from_nanos(args.timeout.0)),
+        MemberCommand::Move { hosts, allow_unreachable } => {
+            let hosts: Vec<_> = hosts.iter().flat_map(|it| it.0.clone()).collect();
+            return move_all(
+                config,
+                members,
+                &hosts,
+                *allow_unreachable,
+                Duration::from_nanos(args.timeout.0),
+            );
+        }
         // A member is added before its daemon starts. It is tried again when it gets its vote.
         MemberCommand::Add(add) => {
             claim::require_free(config, Kind::AddMember)?;
@@ -200,6 +220,57 @@ fn changed(args: &MemberArgs, config: &Config, members: Members) -> Result<Membe
         None => listed,
     };
     Ok(Members { members: now.members.into_iter().map(with_key).collect(), ..now })
+}
+
+fn moved(host: &MemberHost, members: &Members) -> Result<ListedMember, Refusal> {
+    Ok(member_move::moved(&known(&host.name, members)?.member, &host.address)?)
+}
+
+/// Records new addresses in the member list if that is possible, and otherwise uses them on this host.
+fn move_all(
+    config: &Config,
+    mut members: Members,
+    hosts: &[MemberHost],
+    allow_unreachable: bool,
+    timeout: Duration,
+) -> Result<Members, Refusal> {
+    let wanted = hosts.iter().map(|host| moved(host, &members)).collect::<Result<Vec<_>, _>>()?;
+    if can_record(config)? {
+        record_moves(config, hosts, allow_unreachable, timeout)?;
+        return self::members(config).map_err(|why| Refusal::from(&why));
+    }
+    member_move::use_locally(config, &wanted)?;
+    anstream::eprintln!(
+        "this host now uses these addresses: run the same command on the other hosts, and again on a data member when there is a primary"
+    );
+    for Listed { member, .. } in &mut members.members {
+        *member = wanted.iter().rfind(|it| it.name == member.name).unwrap_or(member).clone();
+    }
+    Ok(members)
+}
+
+/// Returns whether this member can change the member list now.
+pub(crate) fn can_record(config: &Config) -> Result<bool, Refusal> {
+    let reply = crate::ask(config, &Request::Status).map_err(|why| Refusal::from(&why))?;
+    let status: StatusReport = serde_json::from_value(reply).map_err(anyhow::Error::from)?;
+    Ok(config.postgres.is_some() && status.primary.is_some() && !status.out_of_touch)
+}
+
+/// Tries and commits one new address after the other.
+pub(crate) fn record_moves(
+    config: &Config,
+    hosts: &[MemberHost],
+    allow_unreachable: bool,
+    timeout: Duration,
+) -> Result<(), Refusal> {
+    for host in hosts {
+        let members = &members(config).map_err(|why| Refusal::from(&why))?;
+        let wanted = moved(host, members)?;
+        Trial { config, members, wanted: &wanted, allow_unreachable }.run()?;
+        change(config, members, wanted, timeout)?;
+        await_votes(config, timeout);
+    }
+    Ok(())
 }
 
 /// Q1: returns whether a change keeps a member from confirming commits. Only a voter that streams from the primary does that.
@@ -280,20 +351,6 @@ fn known<'a>(name: &str, members: &'a Members) -> Result<&'a Listed, Refusal> {
         let near = closest(name, names).map_or_else(String::new, |near| format!("; did you mean {near}?"));
         Refusal { exit: Exit::Usage, why: format!("there is no member {name}{near}") }
     })
-}
-
-/// Appends the default port to an address that has none.
-pub(crate) fn with_port(address: &str) -> String {
-    let has_port = match address.rfind(']') {
-        Some(end) => address[end..].contains(':'),
-        // An IPv6 address without brackets contains more than one colon.
-        None => address.matches(':').count() == 1,
-    };
-    match has_port {
-        true => address.to_owned(),
-        false if address.contains(':') && !address.starts_with('[') => format!("[{address}]:{PORT}"),
-        false => format!("{address}:{PORT}"),
-    }
 }
 
 fn added(add: &AddArgs, members: &Members) -> Result<ListedMember, Refusal> {

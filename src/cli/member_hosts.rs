@@ -1,8 +1,24 @@
 //! A list of members and their hosts, as a container's environment gives it.
 
-use super::member::with_port;
 use pgfo_config::{PeerAddress, is_name};
 use std::str::FromStr;
+
+/// The default port on which members listen.
+pub(crate) const PORT: u16 = 7654;
+
+/// Appends the default port to an address that has none.
+pub(crate) fn with_port(address: &str) -> String {
+    let has_port = match address.rfind(']') {
+        Some(end) => address[end..].contains(':'),
+        // An IPv6 address without brackets contains more than one colon.
+        None => address.matches(':').count() == 1,
+    };
+    match has_port {
+        true => address.to_owned(),
+        false if address.contains(':') && !address.starts_with('[') => format!("[{address}]:{PORT}"),
+        false => format!("{address}:{PORT}"),
+    }
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MemberHost {

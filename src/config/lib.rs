@@ -22,6 +22,8 @@ mod last_valid;
 mod layers;
 mod listed;
 mod membership;
+mod moves;
+mod near_log;
 mod overrides;
 mod peer_address;
 mod pooler;
@@ -65,6 +67,7 @@ pub use keys::{
 pub use last_valid::last_valid_places;
 pub use listed::{copy_members, keep_members, members_file, members_stored_at, read_members};
 pub use membership::{MEMBERS_MAX, Membership};
+pub use moves::Moves;
 pub use overrides::{FileChoices, Override, Overrides, TomlText};
 pub use peer_address::PeerAddress;
 pub use preset::{Preset, STALL_SECONDS};
@@ -209,6 +212,12 @@ fn in_force(
     let listed = read_members(&config.log.directory).and_then(|found| match (&found, &config.postgres) {
         (None, Some(postgres)) => listed::read_copy(&postgres.data_directory, config.this_member()),
         _ => Ok(found),
+    });
+    let listed = listed.and_then(|list| {
+        if list.is_some() {
+            config.membership.moves = Moves::read(&config.log.directory)?;
+        }
+        Ok(list)
     });
     let listed = listed.map_err(|e| e.to_string());
     match listed.and_then(|list| list.map(|list| config.with_members(Some(&list))).transpose()) {

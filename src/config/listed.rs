@@ -4,27 +4,16 @@
 use super::conninfo::Conninfo;
 use super::keys::Member;
 use super::membership::Membership;
+use super::near_log::{places, read_near_log, remove, store_near_log};
 use super::peer_address::PeerAddress;
 use super::words::MemberRole;
 use pgfo_events::{ListedMember, MemberList};
-use pgfo_system::links;
 use pgfo_system::os::write_whole;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 const FILE: &str = "members.json";
-
-/// Returns the possible locations of a file. The preferred one is next to the log directory, because operators move that
-/// directory away, and a member without its log still needs to know the other members. If that location is not writable, the
-/// file goes inside the log directory.
-fn places(directory: &Path, name: &str) -> [PathBuf; 2] {
-    let mut beside = directory.as_os_str().to_owned();
-    beside.push(format!(".{name}"));
-    [PathBuf::from(beside), directory.join(name)]
-}
 
 /// Returns the preferred location of the file.
 pub fn members_file(directory: &Path) -> PathBuf {
@@ -38,20 +27,6 @@ pub fn read_members(directory: &Path) -> io::Result<Option<MemberList>> {
     read_near_log(directory, FILE)
 }
 
-/// Reads a JSON file that [`store_near_log`] has written.
-pub(super) fn read_near_log<T: DeserializeOwned>(directory: &Path, name: &str) -> io::Result<Option<T>> {
-    // The file inside the directory exists only if the file next to it could not be written.
-    for path in places(directory, name).into_iter().rev() {
-        match pgfo_system::limited::read(&path) {
-            Ok(text) => return Ok(Some(serde_json::from_slice(&text)?)),
-            // Code that needs the directory reports that it is missing.
-            Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
-            Err(e) => return Err(io::Error::new(e.kind(), format!("{}: {e}", path.display()))),
-        }
-    }
-    Ok(None)
-}
-
 /// Returns when the list of the log in this directory was last stored, if that is known.
 pub fn members_stored_at(directory: &Path) -> Option<SystemTime> {
     places(directory, FILE)
@@ -63,24 +38,6 @@ pub fn members_stored_at(directory: &Path) -> Option<SystemTime> {
 /// Stores the list and returns its path. Removes the stored list if `list` is `None`.
 pub fn keep_members(directory: &Path, list: Option<&MemberList>) -> io::Result<Option<PathBuf>> {
     store_near_log(directory, FILE, list)
-}
-
-/// Stores a value as JSON next to the log directory or in it, and returns its path. Removes the file if `value` is `None`.
-pub(super) fn store_near_log<T: Serialize>(
-    directory: &Path,
-    name: &str,
-    value: Option<&T>,
-) -> io::Result<Option<PathBuf>> {
-    let [beside, within] = places(directory, name);
-    let Some(value) = value else { return remove(&beside).and_then(|()| remove(&within)).map(|()| None) };
-    let text = serde_json::to_vec_pretty(value)?;
-    match write_whole(&beside, &text, 0o600) {
-        Ok(()) => remove(&within).map(|()| Some(beside)),
-        Err(e) if matches!(e.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) => {
-            write_whole(&within, &text, 0o600).map(|()| Some(within))
-        }
-        Err(e) => Err(e),
-    }
 }
 
 /// A copy of the list in PostgreSQL's data directory, in case the operator deletes all of pgfo's own files. Without the copy, a
@@ -116,17 +73,6 @@ pub fn copy_members(data: &Path, list: Option<&MemberList>) -> io::Result<()> {
     write_whole(&path, &text, 0o600)
 }
 
-fn remove(path: &Path) -> io::Result<()> {
-    // On a read-only file system, even removing a file that does not exist fails.
-    if path.symlink_metadata().is_err_and(|e| e.kind() == io::ErrorKind::NotFound) {
-        return Ok(());
-    }
-    match links::resolve(path, links::Purpose::Entry).and_then(|path| std::fs::remove_file(&path.held)) {
-        Err(e) if !matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Err(e),
-        _ => Ok(()),
-    }
-}
-
 impl Member {
     /// Builds a member from a list entry. `configured` is the member's section in the configuration file, if there is one. The
     /// password in that section is preserved.
@@ -159,13 +105,15 @@ impl Membership {
     pub fn of_list(list: MemberList, configured: &Self) -> Result<Self, String> {
         let me = &configured.this_member().name;
         let section = |name: &str| configured.members().iter().find(|m| m.name == name);
-        let members = list.members.iter().map(|m| Member::of_list(m, list.is_passive(m), section(&m.name)));
+        let moves = configured.moves.pending(&list.members);
+        let moved = moves.applied(&list.members);
+        let members = moved.iter().map(|m| Member::of_list(m, list.is_passive(m), section(&m.name)));
         let members = members.collect::<Result<Vec<_>, _>>()?;
         let place = members.iter().position(|m| m.name == *me);
         let Some(place) = place.and_then(|place| u8::try_from(place).ok()) else {
             return Err(format!("{me} is not in the current member list"));
         };
-        Ok(Self::in_force(members, place, list))
+        Ok(Self::in_force(members, place, list, moves))
     }
 }
 

@@ -5,6 +5,7 @@
 
 use super::conninfo::Conninfo;
 use super::keys::Member;
+use super::moves::Moves;
 use super::words::word_of;
 use pgfo_events::{ListedMember, MemberId, MemberList};
 use sha2::{Digest, Sha256};
@@ -23,6 +24,8 @@ pub struct Membership {
     list: Option<Arc<MemberList>>,
     /// The differences between the file and that list.
     contradictions: Vec<String>,
+    /// The addresses that take precedence over those of a list.
+    pub moves: Moves,
 }
 
 impl Membership {
@@ -33,11 +36,11 @@ impl Membership {
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let place = (0..=u8::MAX).zip(&members).find(|(_, member)| member.name == me).map(|(id, _)| id);
         assert!(place.is_some(), "validation ensures that this member is listed");
-        Self { members, me: MemberId(place.unwrap_or_default()), list: None, contradictions: Vec::new() }
+        Self { members, me: MemberId(place.unwrap_or_default()), ..Self::empty() }
     }
 
-    pub(super) fn in_force(members: Vec<Member>, me: u8, list: MemberList) -> Self {
-        Self { members, me: MemberId(me), list: Some(Arc::new(list)), contradictions: Vec::new() }
+    pub(super) fn in_force(members: Vec<Member>, me: u8, list: MemberList, moves: Moves) -> Self {
+        Self { members, me: MemberId(me), list: Some(Arc::new(list)), contradictions: Vec::new(), moves }
     }
 
     /// Replaces the configured membership, and records the differences.
@@ -63,7 +66,13 @@ impl Membership {
 
     /// Returns a placeholder for use while the file is being read.
     pub(super) const fn empty() -> Self {
-        Self { members: Vec::new(), me: MemberId(0), list: None, contradictions: Vec::new() }
+        Self {
+            members: Vec::new(),
+            me: MemberId(0),
+            list: None,
+            contradictions: Vec::new(),
+            moves: Moves::NONE,
+        }
     }
 
     /// Returns the members. The member at index `i` has `MemberId(i)`.

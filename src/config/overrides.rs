@@ -2,7 +2,7 @@
 //! configuration file, so each member stores them next to its event log. They take precedence over the file.
 
 use super::keys::{Member, Replication};
-use super::listed::{read_near_log, store_near_log};
+use super::near_log::{read_near_log, store_near_log};
 use super::preset::Preset;
 use super::reader::is_set;
 use super::table::{Key, Sent};

@@ -2,7 +2,7 @@
 //! and for other commands.
 
 use anyhow::Context as _;
-use pgfo_config::{Config, Membership, copy_members, keep_members, read_members};
+use pgfo_config::{Config, Membership, Moves, copy_members, keep_members, read_members};
 use pgfo_core::MemberView;
 use pgfo_events::MemberList;
 use pgfo_peer::KnownMembers;
@@ -47,6 +47,11 @@ pub(crate) fn store(config: &Config, logger: &Logger) -> anyhow::Result<()> {
     // A damaged file is replaced.
     if !read_members(log).is_ok_and(|stored| stored.as_ref() == list) {
         keep_members(log, list).with_context(|| format!("could not store it in {}", log.display()))?;
+    }
+    let moves = Moves::read(log)?;
+    let pending = moves.pending(list.map_or(&[], |list| &list.members));
+    if pending != moves {
+        pending.store(log).context("could not remove the moves that it has completed")?;
     }
     let Some(postgres) = config.postgres.as_ref().filter(|_| !config.shadow) else { return Ok(()) };
     match copy_members(&postgres.data_directory, list) {

@@ -120,6 +120,13 @@ pub fn make_dirs(path: &Path, owner: Owner) -> anyhow::Result<()> {
     make_dir(path, 0o700, owner)
 }
 
+/// Changes the owner of a file, and follows no link in its place.
+pub fn give_file(path: &Path, owner: Owner) -> anyhow::Result<()> {
+    links::resolve(path, Purpose::Entry)
+        .and_then(|file| std::os::unix::fs::lchown(&file.held, Some(owner.uid), Some(owner.gid)))
+        .with_context(|| format!("could not change the owner of {}", path.display()))
+}
+
 /// Makes an existing directory private to `owner`, as PostgreSQL requires. A new mount point belongs to root.
 pub fn hand_over(path: &Path, owner: Owner) -> anyhow::Result<()> {
     links::resolve(path, Purpose::Change)

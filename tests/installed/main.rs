@@ -12,6 +12,7 @@ mod joining;
 mod least_privilege;
 mod major_upgrade;
 mod migration;
+mod new_addresses;
 mod observed;
 #[path = "../shared/once.rs"]
 mod once;

@@ -8,7 +8,8 @@ use super::consent::{self, Consent};
 use super::home::Home;
 use super::host::{self, Beside, config_text, own_address};
 use super::http_option::{self, HttpOption};
-use super::member::{self, with_port};
+use super::member;
+use super::member_hosts::with_port;
 use super::migration::{Former, shadow};
 use super::overrides::set;
 use super::pipe::say;
@@ -63,7 +64,7 @@ pub struct InitArgs {
     #[arg(long, value_name = "DIR", default_value = ".", requires = "from")]
     invitations: PathBuf,
     /// With --from: port on which the daemons listen.
-    #[arg(long, value_name = "PORT", default_value_t = member::PORT, requires = "from")]
+    #[arg(long, value_name = "PORT", default_value_t = super::member_hosts::PORT, requires = "from")]
     port: u16,
     /// Address at which other hosts reach this host.
     #[arg(long, value_name = "HOST[:PORT]", required_unless_present_any = ["undo", "from"])]

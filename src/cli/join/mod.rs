@@ -319,8 +319,10 @@ pub(super) fn write_config(
     let Invitation { cluster, member, members, ca, certificate, key, .. } = invitation;
     home.write_certificates(member, ca, certificate, key)?;
     host::store_state(home, cluster, primary.overrides(), Some(members))?;
-    // The member's own vote counts once it has joined, and so do those of the members that a migration has invited with it.
-    let joins = |name: &String| name == member || former.is_some_and(|it| it.names().contains(&name));
+    // The member's own vote counts once it has joined, and so do those of the members that a migration or a supervisor adds with it.
+    let joins = |name: &String| {
+        name == member || home.supervised.is_some() || former.is_some_and(|it| it.names().contains(&name))
+    };
     let soon = members.members.iter().map(|m| ListedMember { votes: m.votes || joins(&m.name), ..m.clone() });
     let text = config_text(home, cluster, member, beside, http, &soon.collect::<Vec<_>>());
     let store = "\n# In quorum mode, this witness keeps the WAL that a data member lacks.\n[wal_store]\nsize_max = \"1GB\"\n";

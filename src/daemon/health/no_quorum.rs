@@ -75,7 +75,8 @@ pub(crate) fn last_known(view: &MemberView) -> String {
     };
     format!(
         "{me} cannot reach a quorum and does not know the current primary ({}): {knew}, and another member may have \
-         taken over since; run `pgfo status` on the other members; if their daemons are down, start them{if_lost}",
+         taken over since; run `pgfo status` on the other members; if their daemons are down, start them; if their \
+         addresses have changed, run `pgfo member move`{if_lost}",
         silent.join(", ")
     )
 }

@@ -138,7 +138,9 @@ pub(super) fn change(
     require_edition(seen, view)?;
     let mut members = in_force(view, config);
     let before = members.iter().position(|m| m.name == wanted.name);
-    usable(&wanted, &members).map_err(|(problem, remedy)| ControlError::new("no-member", problem, remedy))?;
+    // Members that have exchanged their addresses are recorded one after the other.
+    usable(&wanted, &config.membership.moves.applied(&members))
+        .map_err(|(problem, remedy)| ControlError::new("no-member", problem, remedy))?;
     usable_here(&wanted, before.map(|place| &members[place]), config)?;
     if before.is_none() && (config.replication.is_quorum() || view.sync_state().is_some()) {
         pgfo_config::check_synchronous_name(&wanted.name)

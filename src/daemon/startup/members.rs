@@ -8,7 +8,7 @@ use super::retiming;
 use crate::{listen, member_list, settings};
 use anyhow::Context as _;
 use pgfo_actors::{ChangeTargets, end_at_once};
-use pgfo_config::{Config, Member, PeerAddress};
+use pgfo_config::{Config, Member, Moves, PeerAddress};
 use pgfo_events::MemberList;
 use pgfo_system::finding::{Check, Finding};
 use slog::{info, warn};
@@ -67,6 +67,21 @@ impl<'a> MemberChanges<'a> {
         self.apply(config).await
     }
 
+    /// Applies the addresses that `pgfo member move` has stored.
+    pub(super) async fn follow_moves(&mut self, config: &mut Config) -> anyhow::Result<()> {
+        match Moves::read(&config.log.directory) {
+            Ok(moves) if moves != config.membership.moves => {
+                let mut moved = config.clone();
+                moved.membership.moves = moves;
+                moved.with_members(self.wanted.as_ref()).map_err(anyhow::Error::msg)?;
+                // Storing the list removes the moves that it has overtaken.
+                (*config, self.is_stored) = (moved, false);
+                self.apply(config).await
+            }
+            read => Ok(read.map(drop)?),
+        }
+    }
+
     /// Completes when [`Self::apply`] has to be repeated.
     pub(super) async fn retry_is_due(&self) {
         match &self.failure {
@@ -86,7 +101,7 @@ impl<'a> MemberChanges<'a> {
                 "this member has another number in the configuration file than in the discarded member list"
             );
         }
-        let is_new = !config.membership.is_by(self.wanted.as_ref());
+        let is_new = !config.membership.is_by(self.wanted.as_ref()) || addresses(&new) != addresses(config);
         // The record comes first, because it gives the events the names of new members.
         if self.failure.is_none() {
             self.record(&new).await;

@@ -62,6 +62,9 @@ impl Running<'_> {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
                 request = async { tokio::select! { _ = hang_up.recv() => None, Some(it) = reloads.recv() => Some(it) } } => {
+                    if let Err(why) = members.follow_moves(&mut config).await {
+                        warn!(logger, "could not apply the new addresses: {:#}", why);
+                    }
                     let result = self.reload_all(&mut config, logger).await;
                     if let Some(request) = request {
                         let records = self.parts.request_feed.records.subscribe();
@@ -246,6 +249,7 @@ impl Running<'_> {
         let mut new = new.replacing(old);
         // The list in effect stays so, even if its file is outdated or lost.
         if let Some(list) = old.membership.list() {
+            new.membership.moves.clone_from(&old.membership.moves);
             new = new.with_members(Some(list)).map_err(anyhow::Error::msg)?;
         }
         let changes = reload_changes(old, &new)?;

@@ -146,7 +146,13 @@ fn members_hints(view: &MemberView, config: &Config) -> Vec<String> {
     let awaited = view.settings.ids().filter(|m| view.is_awaited(*m) && !view.reaches(*m));
     let awaited = awaited.map(|m| format!("{} was added, but has not joined yet", view.settings.name(m)));
     let contradicted = config.membership.contradictions().join(", ");
-    let contradicted = (!contradicted.is_empty()).then(|| {
+    let moved = config.membership.moves.command().map(|command| {
+        format!("the member list lacks the new addresses: run `{command}` on every host, and then again on a data member")
+    });
+    // A supervisor writes the sections, and completes a move by itself.
+    let is_manual = crate::health::expected::of_supervisor().is_empty();
+    let awaited = awaited.chain(moved.filter(|_| is_manual));
+    let contradicted = (is_manual && !contradicted.is_empty()).then(|| {
         format!("the [[member]] sections of the local configuration are out of date and are ignored: {contradicted}; `pgfo \
              member list` shows the current members")
     });

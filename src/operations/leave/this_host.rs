@@ -6,7 +6,9 @@ use crate::client::wait::{Progress, poll};
 use crate::dialog::{Consent, Dialog, Plan};
 use anyhow::Context as _;
 use pgfo_api::check::CHECK_DIRECTORY;
-use pgfo_config::{Config, Overrides, Postgres, copy_members, keep_members, last_valid_places, read_members};
+use pgfo_config::{
+    Config, Moves, Overrides, Postgres, copy_members, keep_members, last_valid_places, read_members,
+};
 use pgfo_host::credential_files::{KEYS, PASSWORD, acceptance_file, places};
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::http_lock::HttpLock;
@@ -238,6 +240,7 @@ fn forget(config: &Config, file: &Path) -> anyhow::Result<()> {
         moved.with_context(|| format!("could not move {}", log.display()))?;
     }
     keep_members(log, None).context("could not remove the member list")?;
+    Moves::default().store(log).context("could not remove the new addresses")?;
     Overrides::default().store(log).context("could not remove the overrides")?;
     let state = [KEYS, PASSWORD].into_iter().flat_map(|name| places(log, name));
     let of_config = last_valid_places(file).into_iter().chain([acceptance_file(file)]);
