@@ -25,9 +25,10 @@ use std::path::{Path, PathBuf};
 /// `initdb` chooses the system identifier within this time after its start.
 const BOOTSTRAP_SECONDS_MAX: u64 = 20;
 
-/// Runs the files of a directory by the rules of the official image, whose function `docker_process_sql` some scripts call.
+/// Runs the files of a directory by the rules of the official image, whose `docker_process_sql` and array `psql` some scripts use.
 const SCRIPTS: &str = r#"set -eo pipefail
 docker_process_sql() { psql -v ON_ERROR_STOP=1 --no-password --no-psqlrc --username "$POSTGRES_USER" --dbname "$POSTGRES_DB" "$@"; }
+psql=(docker_process_sql)
 shopt -s nullglob
 for pgfo_script in "$1"/*; do
   case $pgfo_script in *.sh | *.sql | *.sql.gz | *.sql.xz | *.sql.zst) echo "running $pgfo_script" ;; esac
@@ -121,6 +122,12 @@ pub(super) fn run(supervisor: &Supervisor, server: &Server) -> Result<(), Refusa
     let found =
         instance::chosen(&instance::running()?, Some(&server.data_dir))?.context("PostgreSQL has stopped")?;
     let instance = Instance { superuser: Some(database.user.clone()), ..found };
+    instance.ask("SELECT 1").with_context(|| {
+        format!(
+            "set POSTGRES_USER to the superuser of this database, because the login as {} failed",
+            database.user
+        )
+    })?;
     if is_new {
         fill(supervisor, server, &database, &instance)?;
     }

@@ -1,9 +1,11 @@
 //! `pgfo supervise`: runs a whole member in the foreground, without root or systemd. It sets the member up with the steps of `pgfo
 //! init` and `pgfo join`, and decides nothing about failover.
 
+mod addresses;
 mod create;
 mod exchange;
 mod identity;
+mod import;
 mod instance;
 mod mounts;
 mod note;
@@ -47,10 +49,11 @@ enum Event {
 
 /// Runs the command.
 pub fn run(args: &SuperviseArgs) -> Exit {
-    let done = match &args.update_pods {
-        Some(set) => pods::update(args, set),
-        None if args.prune => prune(args),
-        None => supervise(args),
+    let done = match (&args.update_pods, &args.import) {
+        (Some(set), _) => pods::update(args, set),
+        (None, Some(from)) => import::run(args, from),
+        (None, None) if args.prune => prune(args),
+        (None, None) => supervise(args),
     };
     done.map_or_else(|refusal| refusal.report(), |()| Exit::Ok)
 }

@@ -109,6 +109,9 @@ pub struct SuperviseArgs {
     /// Runs no member. Replaces the outdated pods of this StatefulSet, one member at a time. The Helm chart runs this.
     #[arg(long, value_name = "NAME", conflicts_with = "prune")]
     pub(super) update_pods: Option<String>,
+    /// Runs no member. Copies the stopped database in this directory, or in this volume of the official image, into the first member's empty volume.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["prune", "update_pods"])]
+    pub(super) import: Option<PathBuf>,
     /// Runs no member. Asks the running members to remove every member that is not listed, after a switchover if necessary.
     #[arg(long)]
     pub(super) prune: bool,

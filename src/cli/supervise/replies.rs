@@ -117,7 +117,7 @@ fn admit(
     {
         let kind = if known.conninfo.is_none() { "witness" } else { "data member" };
         return Err(Refusal::refused(format!(
-            "{name} is a {kind} at {}: list it like that, or run `pgfo member remove {name}` and delete its volume",
+            "{name} is a {kind} at {}: list it like that, give every member its new address, or run `pgfo member remove {name}` and delete its volume",
             known.address
         )));
     }

@@ -25,7 +25,7 @@ const LABEL: &str = "backup_label";
 /// This file records the options of the restore with which this member has created its cluster.
 const ORIGIN: &str = "origin.json";
 /// The directory in which a backup is recovered. It holds only a copy, so an unfinished one can be discarded.
-const STAGING: &str = "restoring";
+pub(super) const STAGING: &str = "restoring";
 /// The files that tie data to its former cluster.
 const TIES: [&str; 8] = [
     seal::SEAL_FILE,
@@ -80,8 +80,13 @@ pub(super) fn from_backup(supervisor: &Supervisor, server: &Server, from: &Path)
     }
     create_private(&staging)?;
     take_over(supervisor, &Server { data_dir: staging.clone(), ..server.clone() })?;
+    put_in_place(&staging, &server)
+}
+
+/// Makes a complete copy the data directory.
+pub(super) fn put_in_place(staging: &Path, server: &Server) -> Result<(), Refusal> {
     create_private(&server.data_dir)?;
-    let moved = std::fs::rename(&staging, &server.data_dir);
+    let moved = std::fs::rename(staging, &server.data_dir);
     Ok(moved.with_context(|| {
         format!(
             "could not move the restored data to {}, which must be empty and no mount point",

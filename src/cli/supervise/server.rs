@@ -31,6 +31,13 @@ pub(super) fn version_in(directory: &Path) -> Option<u32> {
     text.trim().split('.').next()?.parse().ok()
 }
 
+/// Returns the directories of a volume in which users of the official image keep their data.
+pub(super) fn places_in(volume: &Path) -> anyhow::Result<impl Iterator<Item = PathBuf> + use<>> {
+    Ok(entries(volume)?
+        .flat_map(|dir| [dir.join("docker"), dir.join("pgdata"), dir])
+        .chain([volume.to_owned()]))
+}
+
 fn usual_place(volume: &Path, major: u32) -> PathBuf {
     volume.join(major.to_string()).join("docker")
 }
@@ -88,8 +95,7 @@ impl Server {
 
     /// Returns the server for the data that a new member's volume has. An empty cluster would hide data in another place.
     pub(super) fn of_data(&self, volume: &Path) -> Result<Self, Refusal> {
-        let usual = entries(volume)?.flat_map(|dir| [dir.join("docker"), dir.join("pgdata"), dir]);
-        let mut places = std::iter::once(self.data_dir.clone()).chain(usual).chain([volume.to_owned()]);
+        let mut places = std::iter::once(self.data_dir.clone()).chain(places_in(volume)?);
         let Some((major, dir)) = places.find_map(|dir| Some((version_in(&dir)?, dir))) else {
             return Ok(self.clone());
         };
@@ -98,7 +104,7 @@ impl Server {
             return Ok(server);
         }
         Err(Refusal::refused(format!(
-            "the volume has data in {}, but the data directory is {}: move the data there, as \"Move a database from the official \
+            "the volume has data in {}, but the data directory is {}: import the data into an empty volume, as \"Move a database from the official \
              image\" in containers.md shows",
             dir.display(),
             server.data_dir.display()

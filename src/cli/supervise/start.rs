@@ -1,6 +1,7 @@
 //! Brings the member up: creates the cluster or joins it, and starts the daemon and PostgreSQL. Each step continues after an
 //! interruption.
 
+use super::addresses;
 use super::create;
 use super::exchange::{Question, Reply};
 use super::note::note;
@@ -25,6 +26,7 @@ use pgfo_system::finding::Check;
 use pgfo_system::limited::read_to_string;
 use pgfo_system::os::if_there;
 use rustix::process::Signal;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// This file exists from a member's invitation until it has its vote.
@@ -38,14 +40,15 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 /// How long one attempt waits for a daemon or a standby.
 const ATTEMPT_MAX: Duration = Duration::from_secs(60);
 
-pub(super) fn run(supervisor: &Supervisor) -> Result<(), Refusal> {
+pub(super) fn run(supervisor: &Arc<Supervisor>) -> Result<(), Refusal> {
     let (home, identity) = (&supervisor.home, &supervisor.peers.identity);
     let existing = supervisor.config()?;
     existing.iter().try_for_each(|config| require_same(supervisor, config))?;
     accept_secret(supervisor, existing.is_some())?;
     home.write_certificates(&supervisor.me.name, &identity.ca, &identity.certificate, &identity.key)?;
-    if existing.is_none() {
-        set_up(supervisor)?;
+    match &existing {
+        Some(config) => addresses::update_listeners(supervisor, config)?,
+        None => set_up(supervisor)?,
     }
     let (config, joining) = (crate::load(&home.config)?, home.state.join(JOINING));
     let server = supervisor.server()?;
@@ -57,6 +60,11 @@ pub(super) fn run(supervisor: &Supervisor) -> Result<(), Refusal> {
     retry(true, || configure(supervisor))?;
     supervisor.processes.start_daemon();
     retry(true, || host::await_report(&config, ATTEMPT_MAX, |_| Ok(())))?;
+    // A rejoin may wait for the new addresses, and recording them needs a primary. No failure of a move stops the member.
+    let shared = Arc::clone(supervisor);
+    std::thread::spawn(move || {
+        retry(true, || addresses::follow(&shared).map_err(|it| Refusal::refused(it.why)))
+    });
     retry(true, || start_postgres(supervisor, &config))?;
     // The daemon's log shows why it cannot reach the others.
     retry(false, || renew_membership(supervisor, &config))?;

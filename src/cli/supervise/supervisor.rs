@@ -21,6 +21,7 @@ use pgfo_set_up::access::Access;
 use pgfo_set_up::{files, instance, role};
 use pgfo_system::control::{CONTROL_SOCKET, Client, Request};
 use pgfo_system::finding::{Check, Finding};
+use rustix::process::Signal;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -118,19 +119,28 @@ impl Supervisor {
         found: impl IntoIterator<Item = (String, &'static str)>,
     ) -> anyhow::Result<()> {
         let mut findings = self.findings.lock().unwrap_or_else(PoisonError::into_inner);
-        findings.retain(|it| it.check != check);
-        findings.extend(
-            found.into_iter().map(|(what, remedy)| Finding::new(check, what, remedy)).inspect(|it| note(it)),
-        );
+        let known: Vec<_> = findings.extract_if(.., |it| it.check == check).collect();
+        findings.extend(found.into_iter().map(|(what, remedy)| Finding::new(check, what, remedy)).inspect(
+            |it| {
+                if !known.contains(it) {
+                    note(it);
+                }
+            },
+        ));
         let (file, listed) = (
             self.run_directory.join(SUPERVISOR_FINDINGS),
             findings.iter().cloned().map(ReadinessFinding::from),
         );
         if findings.is_empty() {
-            files::remove(&file)
+            files::remove(&file)?;
         } else {
-            pgfo_host::upgrade::write(&file, &listed.collect::<Vec<_>>(), 0o600)
+            pgfo_host::upgrade::write(&file, &listed.collect::<Vec<_>>(), 0o600)?;
         }
+        // The daemon would otherwise read the file only with its next readiness checks.
+        if !findings.iter().filter(|it| it.check == check).eq(&known) {
+            self.processes.signal_daemon(Signal::HUP);
+        }
+        Ok(())
     }
 
     /// C1: returns whether the volume has no trace of a cluster.

@@ -73,7 +73,7 @@ impl Volume {
         let archive =
             archive.map(|what| (what, "mount a volume for the WAL archive that all data members share"));
         supervisor.report(Check::Volume, temporary.map(|what| (what, remedy)).into_iter().chain(archive))?;
-        // The image keeps the temporary files of pgfo's commands here if /tmp is read-only.
+        // The image keeps the temporary files of pgfo's commands here.
         files::remove(&state.join("tmp"))?;
         create_private(&state.join("tmp"))?;
         if let Some(server) = supervisor.server()? {
