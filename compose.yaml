@@ -13,6 +13,7 @@ x-member: &member
   <<: *container
   restart: unless-stopped
   shm_size: 256mb
+  tmpfs: [/tmp]
   stop_grace_period: 30s
   depends_on:
     secret: { condition: service_completed_successfully }
@@ -22,6 +23,12 @@ x-member: &member
     PGFO_SECRET_FILE: /run/secrets/pgfo/secret
     PGFO_STOP_TIMEOUT: 25s
     POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:-postgres}
+    # Under their own names, these variables would hide those of an `env_file`.
+    PGFO_DEFAULT_POSTGRES_USER: ${POSTGRES_USER:-}
+    PGFO_DEFAULT_POSTGRES_DB: ${POSTGRES_DB:-}
+    PGFO_DEFAULT_POSTGRES_INITDB_ARGS: ${POSTGRES_INITDB_ARGS:-}
+    PGFO_DEFAULT_POSTGRES_INITDB_WALDIR: ${POSTGRES_INITDB_WALDIR:-}
+    PGFO_DEFAULT_POSTGRES_HOST_AUTH_METHOD: ${POSTGRES_HOST_AUTH_METHOD:-}
     # These variables apply only while all volumes are empty.
     PGFO_RESTORE_FROM: ${PGFO_RESTORE_FROM:-}
     PGFO_RESTORE_TO: ${PGFO_RESTORE_TO:-}

@@ -186,8 +186,12 @@ def own_files(cluster: Compose) -> None:
     expect(cluster.query(shown) == ["7s2hreject"], f"the files are not in effect: {cluster.query(shown)}")
     with cluster.step("reload an edited file", NONE):
         (directory / "more.conf").write_text("lock_timeout = 8s")
-        cluster.compose("kill", "--signal", "HUP", "node1", "node2")
+        for member in ("node1", "node2"):
+            cluster.compose("exec", member, "entrypoint", "reload")
         eventually(lambda: expect(cluster.query(shown) == ["8s2hreject"], "the edit is not in effect"))
+    with cluster.step("crash after the reload") as primary:
+        run("kill", "-KILL", cluster.inspect(primary, ".State.Pid"))
+        eventually(lambda: expect(cluster.inspect(primary, ".RestartCount") == "1", "Docker does not restart the member"))
     with cluster.step("rebuild the standby, and switch over to it") as primary:
         standby = "node2" if primary == "node1" else "node1"
         cluster.pgfo(standby, "rejoin", "--rebuild")

@@ -10,6 +10,7 @@ import psycopg2
 
 import compose
 import guide
+import hosts
 import kubernetes
 import official
 from harness import Client, Cluster, Failure, run
@@ -20,6 +21,7 @@ PARTS: dict[str, tuple[Callable[[], Cluster | Project], list[Case]]] = {
     "guide": (Project, guide.CASES),
     "image": (Project, official.CASES),
     "compose": (compose.Compose, compose.CASES),
+    "hosts": (hosts.Hosts, hosts.CASES),
     "podman": (compose.Podman, compose.PODMAN_CASES),
     "kubernetes": (kubernetes.Kubernetes, kubernetes.CASES),
 }

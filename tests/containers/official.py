@@ -72,12 +72,47 @@ def bind_mount_of_root(project: Project) -> None:
 
 def existing_volume(project: Project) -> None:
     """The official image of version 17 has its data at the top of the volume."""
+    images.with_docker()
     images.build("pgfo", "BASE=postgres:17-trixie")
-    create = "initdb && pg_ctl start && psql -h /tmp -c 'CREATE TABLE t AS SELECT 42' && pg_ctl stop"
-    run("docker", "run", "--rm", "--user", "postgres", "-v", f"pgdata:{HOME}/data", "postgres:17-trixie", "sh", "-c", create)
-    expect("move the data there" in refusal(IMAGE, f"-v pgdata:{HOME}"), "the data was not found")
-    shell(commands_of("docs/containers.md", "Move a database from the official image"), project.directory)
-    expect("42" in project.compose("exec", "node2", "psql", "--command", "TABLE t").stdout, "the standby lacks the data")
+    old = f"docker run -d --name old --user postgres -v pgdata:{HOME}/data postgres:17-trixie"
+    shell(f"{old} sh -c 'test -e $PGDATA/PG_VERSION || initdb -N -U app; exec postgres'")
+    query = "docker exec old psql -h /tmp -U app postgres -c"
+    eventually(lambda: shell(f"{query} 'CREATE TABLE t AS SELECT 42'"))
+    expect("import the data" in refusal(IMAGE, f"-v pgdata:{HOME}"), "the data was not found")
+    mounted = f"-v new:{HOME} -v pgdata:/old:ro"
+    expect("docker stop" in refusal(IMAGE, mounted, "--import", "/old"), "a running database was copied")
+    shell(f"""{query} 'SET allow_in_place_tablespaces = on' -c "CREATE TABLESPACE s LOCATION ''" && docker stop -t 600 old""")
+    expect("tablespaces" in refusal(IMAGE, mounted, "--import", "/old"), "the tablespace was not found")
+    eventually(lambda: shell(f"docker start old && {query} 'DROP TABLESPACE s' && docker stop -t 600 old"))
+    expect("PG_VERSION" in refusal(IMAGE, mounted, "--import", "/backup"), "an empty directory was copied")
+    expect("for node0" in refusal(IMAGE, f"{mounted} -e PGFO_MEMBERS=node0,node1", "--import", "/old"), "a second member got the data")
+
+    # The volumes of the quick start are refused, whether or not their members run.
+    move = commands_of("docs/containers.md", "Move a database from the official image")
+    for command in ("up --wait", "down"):
+        project.compose(*command.split())
+        said = run("bash", "-ec", move, cwd=project.directory, check=False).stderr
+        expect("COMPOSE_PROJECT_NAME" in said, said)
+    (project.directory / ".env").write_text("COMPOSE_PROJECT_NAME=moved\n")
+    shell(move.replace("--wait", "--detach"), project.directory)
+    eventually(lambda: expect("set POSTGRES_USER" in project.logs(), "the wrong superuser was not reported"), 60)
+    shell("echo POSTGRES_USER=app >>.env && docker compose up --wait", project.directory)
+    expect("42" in project.compose("exec", "node2", "psql", "-U", "app", "postgres", "-c", "TABLE t").stdout, "the standby lacks the data")
+    project.destroy()
+
+
+def initialization(project: Project) -> None:
+    """The script of the PostGIS image uses the array `psql`, also with another database."""
+    images.with_docker()
+    shell("mkdir -p init && echo from-file >init/password", project.directory)
+    script = """echo 'CREATE TABLE t ()' >/tmp/sql; "${psql[@]}" </tmp/sql; "${psql[@]}" --dbname=postgres </tmp/sql"""
+    (project.directory / "init/10.sh").write_text(script)
+    (project.directory / ".env").write_text(f"PGFO_IMAGE={IMAGE}\nPOSTGRES_USER=app\nPOSTGRES_DB=shop\n")
+    project.override({"services": {"node1": {"volumes": ["./init:/docker-entrypoint-initdb.d:ro"],
+                                             "environment": {"POSTGRES_PASSWORD_FILE": "/docker-entrypoint-initdb.d/password"}}}})
+    project.compose("up", "--wait")
+    for database in ("shop", "postgres"):
+        project.compose("exec", "proxy", "psql", f"postgresql://app:from-file@localhost/{database}", "-c", "TABLE t")
     project.destroy()
 
 
@@ -104,4 +139,4 @@ def incomplete_restores(project: Project) -> None:
     project.destroy()
 
 
-CASES = [version, mounts, bind_mount_of_root, existing_volume, incomplete_restores]
+CASES = [version, mounts, bind_mount_of_root, existing_volume, initialization, incomplete_restores]
