@@ -582,3 +582,12 @@ fn every_bug_that_can_be_planted_has_a_case() {
     assert_eq!(plants.len(), cases.len());
     assert!(cases.iter().all(|c| !c.by.is_empty()));
 }
+
+#[test]
+fn a_standby_that_skips_the_comparison_after_the_loss_of_all_logs_is_caught() {
+    let scenario = Scenario {
+        planted: Some(Plant::TimelineNumberTrusted),
+        ..kept("965_twin_timelines_and_all_logs_lost")
+    };
+    assert_eq!(run(&scenario).broken.map(|it| it.id), Some("E3"));
+}

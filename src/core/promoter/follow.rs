@@ -54,7 +54,10 @@ impl Follower {
                 if *target == view.me() =>
             {
                 let since = self.doubt_since.or(self.is_heard(view).then_some(view.now));
-                self.doubt_since = since.filter(|_| view.in_doubt() || view.awaits_comparison());
+                // The time for a comparison counts only while the winner can be queried.
+                let can_compare =
+                    view.awaits_comparison() && self.seen_writing == Some(view.announced_term());
+                self.doubt_since = since.filter(|_| view.in_doubt() || can_compare);
                 let since = self.unattached_since.unwrap_or(view.now);
                 self.unattached_since = (a.in_recovery && !a.receiver).then_some(since);
             }

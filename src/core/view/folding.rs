@@ -548,7 +548,9 @@ impl MemberView {
                 self.release(self.settings.me, *term, *last_number);
                 if self.leadership.tenure == Some(*term) && !planted(Plant::TenureOutlivesRelease) {
                     // L8: a slow answer of the fenced instance may arrive after the next start, and is no manual promotion.
-                    if self.applies(Change::SupersededTenureEndsInFence) && self.local.runs == Some(false) {
+                    let has_ended = self.local.runs == Some(false)
+                        || self.local.started_since_fence && self.answer().is_none();
+                    if self.applies(Change::SupersededTenureEndsInFence) && has_ended {
                         self.local.superseded = Some(self.local.last_started);
                     }
                     self.leadership.tenure = None;

@@ -177,6 +177,17 @@ fn never_adopted(view: &MemberView) -> String {
             advised_command(view, false)
         );
     }
+    let is_standby = |member| {
+        pgfo_core::instances::postgres_of(view, member).is_some_and(|it| it.in_recovery == Some(true))
+    };
+    if !view.settings.is_shadow()
+        && view.settings.ids().filter(|it| !view.settings.is_witness(*it)).all(is_standby)
+    {
+        return format!(
+            "no primary was ever adopted, and every PostgreSQL instance is a standby: run {}",
+            advised_command(view, false)
+        );
+    }
     match view.settings.is_shadow() {
         true => {
             "no primary is known yet: all shadow daemons must run, and one PostgreSQL instance must accept writes"

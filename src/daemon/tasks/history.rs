@@ -150,8 +150,9 @@ impl HistoryWatch {
                 progress.archive.done(situation, if streams { ROUND } else { SOON });
             }
         }
-        // During a pause the operator may replace the primary's data, so it may not be the cluster's history.
-        let paused = view.pause_known().is_some();
+        // During a pause the operator may replace the primary's data, so it may not be the cluster's history. A standby that is
+        // about to follow is compared all the same, because its stream would overwrite the evidence.
+        let paused = view.pause_known().is_some() && !view.awaits_comparison();
         // O5: the mark of a divergence would outlast the abandonment of the takeover, and the event log knows it anyway.
         let is_known = view.is_left_behind() && view.sender() != Some(winner.primary);
         if view.foreign_history().is_none() && !paused && !is_known && progress.comparison.is_due(situation) {
