@@ -60,6 +60,8 @@ pub(super) struct Holder<'a> {
     may_take: bool,
     refusing: JoinSet<()>,
     withdrawal: Option<Withdrawal>,
+    /// Whether the previous process may have left connections waiting.
+    may_inherit_clients: bool,
     /// The connections of the last withdrawal that did not end in a resumption. Their clients may have been unreachable then.
     abandoned: Vec<Connection>,
 }
@@ -88,6 +90,7 @@ impl<'a> Holder<'a> {
             may_take: is_assigned,
             refusing,
             withdrawal: None,
+            may_inherit_clients: true,
             abandoned: Vec::new(),
         }
     }
@@ -258,9 +261,9 @@ impl<'a> Holder<'a> {
     async fn withdraw(&mut self, reason: &str) {
         let (ip, held) = (self.vip.address.ip, self.held.take());
         self.remove(reason).await;
-        let host = self.observed.borrow().clone().ok();
-        if let Some((host, held)) = host.zip(held) {
-            let begun = Withdrawal::begin(host, held.interface, ip).await;
+        let may_have_clients = std::mem::take(&mut self.may_inherit_clients) || held.is_some();
+        if let Some((host, interface)) = self.interface().filter(|_| may_have_clients) {
+            let begun = Withdrawal::begin(host, &interface, ip).await;
             warn_unless_reset(ip, begun.map(|withdrawal| self.withdrawal = Some(withdrawal)));
         }
     }
@@ -268,17 +271,18 @@ impl<'a> Holder<'a> {
     /// Removes the address, and makes the clients that still send to this host fail at once.
     pub(super) async fn release(&mut self, reason: &str) {
         let (ip, held) = (self.vip.address.ip, self.held.take().filter(|_| self.is_assigned));
-        let withdrawn = self.withdrawal.take().map(|it| (it.interface, it.connections));
+        while self.refusing.try_join_next().is_some() {}
         let mut results = Vec::new();
-        if let Some((interface, waiting)) = withdrawn.or(held.map(|it| (it.interface, Vec::new()))) {
-            self.abandoned.clone_from(&waiting);
-            while self.refusing.try_join_next().is_some() {}
-            results.push(Link::for_connections(&interface, ip).map(|link| {
-                self.refusing
-                    .spawn(async move { warn_unless_reset(ip, withdrawal::refuse(link, ip, waiting).await) });
-            }));
+        if let Some(withdrawal) = self.withdrawal.take() {
+            self.abandoned.clone_from(&withdrawal.connections);
+            self.refusing.spawn(async move { warn_unless_reset(ip, withdrawal.end().await) });
+            results.push(iproute::reset_connections(ip).await);
+        } else if let Some(held) = held {
+            let link = Link::for_connections(&held.interface, ip);
+            results.push(link.map(|link| drop(self.refusing.spawn(withdrawal::refuse(link, ip)))));
             results.push(iproute::reset_connections(ip).await);
         }
+        self.may_inherit_clients = false;
         self.remove(reason).await;
         results.into_iter().for_each(|result| warn_unless_reset(ip, result));
     }

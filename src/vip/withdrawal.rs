@@ -15,10 +15,11 @@ const REFUSAL: Duration = Duration::from_secs(5);
 /// Linux answers a tickle at most twice per second.
 const TICKLES_APART: Duration = Duration::from_millis(600);
 const TICKLES: usize = 3;
+/// How long the next holder is awaited. That of another site never claims this address.
+const CLAIM_WITHIN: Duration = Duration::from_secs(3600);
 
 /// The connections that wait for this host to get the address back.
 pub(super) struct Withdrawal {
-    pub(super) interface: Interface,
     pub(super) connections: Vec<Connection>,
     ip: IpAddr,
     host: Interfaces,
@@ -27,9 +28,9 @@ pub(super) struct Withdrawal {
 }
 
 impl Withdrawal {
-    pub(super) async fn begin(host: Interfaces, interface: Interface, ip: IpAddr) -> anyhow::Result<Self> {
-        let (segments, claims) = (Link::for_connections(&interface, ip)?, Link::for_claims(&interface, ip)?);
-        Ok(Self { interface, connections: iproute::connections(ip).await?, ip, host, segments, claims })
+    pub(super) async fn begin(host: Interfaces, interface: &Interface, ip: IpAddr) -> anyhow::Result<Self> {
+        let (segments, claims) = (Link::for_connections(interface, ip)?, Link::for_claims(interface, ip)?);
+        Ok(Self { connections: iproute::connections(ip).await?, ip, host, segments, claims })
     }
 
     /// Refuses new connections until another host claims the address.
@@ -41,18 +42,31 @@ impl Withdrawal {
             else => std::future::pending().await,
         }
     }
+
+    /// Resets the connections. Without the address, the kernel cannot reach the clients, so they are made to send.
+    pub(super) async fn end(self) -> anyhow::Result<()> {
+        let Self { connections, ip, host, segments, claims } = self;
+        let tickled = tokio::join!(tickle_repeatedly(&connections), refuse(segments, ip)).0;
+        // A client that has forgotten this host's link-layer address can only answer to the next holder.
+        if !connections.is_empty()
+            && matches!(timeout(CLAIM_WITHIN, claims.claimant(&host, ip)).await, Ok(Ok(_)))
+        {
+            return tickle_repeatedly(&connections).await;
+        }
+        tickled
+    }
 }
 
-/// Resets the connections whose clients still send to this host. Without the address, the kernel cannot reach the `waiting` clients,
-/// so they are made to send.
-pub(super) async fn refuse(link: Link, ip: IpAddr, waiting: Vec<Connection>) -> anyhow::Result<()> {
-    let tickling = async {
-        for connections in std::iter::repeat_n(waiting, TICKLES).filter(|it| !it.is_empty()) {
-            tokio::task::spawn_blocking(move || tickle::send(&connections)).await??;
-            sleep(TICKLES_APART).await;
-        }
-        Ok(())
-    };
+async fn tickle_repeatedly(connections: &[Connection]) -> anyhow::Result<()> {
+    for connections in std::iter::repeat_n(connections.to_vec(), TICKLES) {
+        tokio::task::spawn_blocking(move || tickle::send(&connections)).await??;
+        sleep(TICKLES_APART).await;
+    }
+    Ok(())
+}
+
+/// Resets the connections whose clients still send to this host.
+pub(super) async fn refuse(link: Link, ip: IpAddr) {
     // The socket fails if the link goes down, and then no client reaches this host.
-    tokio::join!(tickling, timeout(REFUSAL, link.refuse_connections(ip, Refused::All))).0
+    drop(timeout(REFUSAL, link.refuse_connections(ip, Refused::All)).await);
 }
