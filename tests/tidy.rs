@@ -338,7 +338,7 @@ fn a_test_that_needs_root_is_named_so() {
             let needs_root = line.trim_start().starts_with("#[ignore = \"needs root");
             assert_eq!(
                 needs_root,
-                next.trim_start().starts_with("fn as_root_"),
+                next.trim_start().trim_start_matches("async ").starts_with("fn as_root_"),
                 "{}: {next}",
                 path.display()
             );

@@ -20,6 +20,7 @@ mod packages;
 mod quick_start;
 mod repairs;
 mod rolling_upgrade;
+mod second_site;
 #[path = "../shared/slots.rs"]
 mod slots;
 mod supervisor;

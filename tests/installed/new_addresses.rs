@@ -6,6 +6,7 @@ use crate::support::{HEALTHY_WITHIN, NODES, await_healthy, invite, refused};
 const MOVE: &str = "pgfo member move node1=10.1.0.1 node2=10.1.0.2 node3=10.1.0.3";
 
 #[test]
+#[ignore = "takes minutes: run `make test-long`"]
 fn all_members_move_to_new_addresses_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let hosts = Hosts::boot(&NODES, &hosts::package(dir.path(), None));
