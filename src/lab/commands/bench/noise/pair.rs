@@ -77,6 +77,10 @@ impl Pair {
             std::thread::sleep(self.tolerance.lease.saturating_sub(begun.elapsed()));
             self.wait_healthy()?;
             let mut pgfo = managed.finish(begun)?;
+            // The clients tell the members apart by their ports, which are all the same with a virtual address.
+            if routed.is_some() {
+                pgfo.failovers = self.promotions()?;
+            }
             for transaction in routed.into_iter().flatten() {
                 pgfo.sessions_survived &= transaction.has_survived()?;
             }
@@ -94,6 +98,12 @@ impl Pair {
         self.managed.nodes().iter().try_for_each(Node::freeze_node)?;
         self.managed.nodes().iter().try_for_each(Node::unpack_disk)?;
         Ok(self.managed.sandbox().root().to_path_buf())
+    }
+
+    fn promotions(&self) -> Result<u64> {
+        let primary = self.managed.wait_primary(None, Deadline::secs(HEALTHY_WITHIN_SECS))?;
+        let timeline = primary.query_one("SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)")?;
+        Ok(u64::from_str_radix(&timeline, 16)? - 1)
     }
 
     fn wait_healthy(&self) -> Result<()> {
