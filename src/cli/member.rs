@@ -3,7 +3,7 @@
 use super::exclusion::{Absence, Exclusion};
 use super::member_hosts::{MemberHost, MemberHosts, with_port};
 use super::member_move;
-use super::member_trial::Trial;
+use super::member_trial::{Trial, require_departed};
 use super::request::submit;
 use super::{host, keys, load, pipe};
 use pgfo_api::membership::{Listed, Members};
@@ -239,6 +239,7 @@ fn move_all(
         record_moves(config, hosts, allow_unreachable, timeout)?;
         return self::members(config).map_err(|why| Refusal::from(&why));
     }
+    require_departed(config, &wanted)?;
     member_move::use_locally(config, &wanted)?;
     anstream::eprintln!(
         "this host now uses these addresses: run the same command on the other hosts, and again on a data member when there is a primary"

@@ -1,6 +1,6 @@
 //! Tries a member's new address or connection string from the other members, before `pgfo member` changes the member list.
 
-use super::call::{Replies, call, call_all};
+use super::call::{Replies, call, call_all, concurrently};
 use pgfo_api::call::CallError;
 use pgfo_api::membership::Members;
 use pgfo_api::trial::{OfferAddress, OwnInstance, Tried, TryAddress, TryConninfo};
@@ -123,6 +123,30 @@ impl<'a> Trial<'a> {
         );
         Ok(())
     }
+}
+
+/// Refuses new addresses for members that still answer at their present ones. Copied hosts would otherwise form a second cluster beside
+/// their originals.
+pub(super) fn require_departed(config: &Config, wanted: &[ListedMember]) -> Result<(), Refusal> {
+    let me = &config.node.name;
+    let trials = Vec::from_iter(config.membership.members().iter().filter_map(|it| {
+        let (member, address) = (it.name.clone(), it.address.to_string());
+        let moves = wanted.iter().any(|new| new.name == member && new.address != address);
+        (moves && !it.removed && member != *me).then_some(TryAddress { member, address, token: None })
+    }));
+    let replies = concurrently(&Vec::from_iter(&trials), |trial| call(config, me, trial, REPLY_MAX));
+    for (TryAddress { member, address, .. }, reply) in trials.iter().zip(replies) {
+        let why = match reply? {
+            Ok(Tried::Wrong(_) | Tried::Unreachable(_)) => continue,
+            Ok(Tried::Right) => format!(
+                "{member} still answers at {address}. If you have copied the hosts, shut down the originals first. Otherwise omit \
+                 {member}, and move it from a data member when there is a primary"
+            ),
+            Err(why) => format!("the address {address} could not be tried ({why}): repeat the command"),
+        };
+        return Err(Refusal::refused(format!("nothing was changed, because {why}")));
+    }
+    Ok(())
 }
 
 /// Decides whether `found` is the instance of `member`. `known` has the instances that the members report as their own, and

@@ -185,6 +185,19 @@ fn running_daemons_move_to_new_addresses_and_follow_a_new_member() {
     assert_eq!(client.lost(three).unwrap(), []);
 }
 
+#[test]
+fn a_host_takes_a_new_address_by_itself_only_if_the_old_one_is_silent() {
+    let cluster = support::healthy(support::quick_cluster().data(2).witness(1));
+    let [one, two, witness] = ["node1", "node2", "witness1"].map(|name| cluster.node(name));
+    let since = witness.log_mark();
+    done(one, &["member", "set", "node2", "priority=7"]);
+    support::await_said(&cluster, witness, since, "applied the new member list");
+    let moved = format!("node2=127.0.0.1:{}", cluster.sandbox().port().unwrap());
+    refused(witness, &["member", "move", &moved], "node2 still answers");
+    two.kill_node().unwrap();
+    assert!(done(witness, &["member", "move", &moved]).contains("this host now uses"));
+}
+
 /// Configuration files are maintained by hand, so one file may use different locations and addresses. The member with that file
 /// may also be down while the membership changes.
 #[test]
