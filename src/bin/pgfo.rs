@@ -106,12 +106,12 @@ enum Command {
     Replication(pgfo_cli::overrides::replication::ReplicationArgs),
     /// Shows the timing preset, or changes it on all members while the cluster runs.
     ///
-    /// Every data member and a majority of the voters must be reachable. `reset` requires that the members' files agree.
+    /// Every active data member and a majority of the voters must be reachable. `reset` requires that the members' files agree.
     Timing(pgfo_cli::overrides::timing::TimingArgs),
     /// Sets the virtual address, the HTTP server, hooks, poolers and other keys of pgfo.toml for the whole cluster.
     ///
     /// The keys are those of the sections vip, http, hooks, failover, rejoin and access, `config.may_differ`, and `pooler` with a list
-    /// of addresses. They take precedence over the files. Every data member and a majority of the voters must be reachable.
+    /// of addresses. They take precedence over the files. Every active data member and a majority of the voters must be reachable.
     /// A key that names a command needs `config.accept_changes` on every data member.
     Set(pgfo_cli::overrides::set::SetArgs),
     /// Reduces the privileges of a cluster that an earlier release has set up, while it runs.

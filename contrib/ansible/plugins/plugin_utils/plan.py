@@ -189,8 +189,8 @@ class Planner:
         for host in self.configured:
             self.change_member(host, down + stopped)
 
-        if down_data:
-            why = f"{are_down(down_data)}, and could take over without the change"
+        if down_active := [name for name in down_data if self.listed[name].get("location") not in self.passive]:
+            why = f"{are_down(down_active)}, and could take over without the change"
             if wanted["timing"]:
                 self.leave("timing", "pgfo_timing was not applied", why)
             keys = [key for key in ("settings", "http_port") if wanted[key]] + ["pgbouncer_port"] * bool(plan.poolers)
