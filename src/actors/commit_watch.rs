@@ -13,6 +13,8 @@ use tokio::time::Instant;
 
 /// The least time between two queries, and therefore the shortest wait that is reported. It is below the default heartbeat interval.
 const INTERVAL_MIN: Duration = Duration::from_millis(750);
+/// The time between two queries while the probes show neither new WAL nor another number of standbys.
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 /// A result is outdated after this many intervals.
 const VALID_FOR_INTERVALS: u32 = 3;
 
@@ -32,6 +34,7 @@ struct Sample {
     primary: MemberId,
     at: Instant,
     valid_until: Instant,
+    standbys: u32,
     queue: CommitQueue,
     waiting: Option<CommitsWaiting>,
 }
@@ -65,6 +68,15 @@ impl CommitWatch {
         if self.0.borrow().as_ref().is_some_and(|last| last.primary == primary && is_needless(last)) {
             return;
         }
+        let valid_until = at + interval.max(INTERVAL_MIN) * VALID_FOR_INTERVALS;
+        if let Some(last) = self.0.borrow_mut().as_mut()
+            && (last.primary, last.standbys) == (primary, answer.standbys)
+            && at - last.at < IDLE_INTERVAL
+            && last.queue.stays_empty_at(answer)
+        {
+            last.valid_until = valid_until;
+            return;
+        }
         // The next probe needs the connection.
         let Some(queue) = kept.lock().await.commit_queue(at + interval / 2).await else { return };
         let earlier = self.0.take().filter(|last| last.primary == primary && at < last.valid_until);
@@ -81,7 +93,6 @@ impl CommitWatch {
                 }
             })
         });
-        let valid_until = at + interval.max(INTERVAL_MIN) * VALID_FOR_INTERVALS;
-        self.0.replace(Some(Sample { primary, at, valid_until, queue, waiting }));
+        self.0.replace(Some(Sample { primary, at, valid_until, standbys: answer.standbys, queue, waiting }));
     }
 }

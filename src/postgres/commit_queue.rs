@@ -1,9 +1,11 @@
 //! Reads from a primary which commits wait for synchronous replication, and what the WAL senders have confirmed. It does not
 //! matter who manages `synchronous_standby_names`. This module changes nothing.
 
+use super::answer::Answer;
 use super::link::Link;
 use super::probe::Prober;
 use super::readiness::{quorum, synchronous_words};
+use super::sql;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -63,6 +65,15 @@ impl CommitQueue {
         self.setting.is_empty() && self.sessions == 0 && self.is_checkpointer_idle
     }
 
+    /// Returns whether no commit can wait at the time of a later probe: the standbys had replayed all WAL that exists by then.
+    pub fn stays_empty_at(&self, probe: &Answer) -> bool {
+        let has_all = |it: &Sender| probe.write_lsn.is_some_and(|end| end.0 <= it.flushed.min(it.replayed));
+        self.sessions == 0
+            && self.setting == probe.synchronous_standby_names
+            && quorum(&self.setting, &[]).is_some_and(|it| self.senders.len() >= it.needed)
+            && self.senders.iter().all(has_all)
+    }
+
     /// Returns whether every commit would wait, because fewer standbys stream than the setting requires.
     pub fn lacks_standbys(&self) -> bool {
         self.is_requested && quorum(&self.setting, &[]).is_some_and(|it| self.senders.len() < it.needed)
@@ -98,7 +109,7 @@ impl Prober {
 
 impl Link {
     pub(super) async fn commit_queue(&self, deadline: Instant) -> Option<CommitQueue> {
-        let rows = self.rows(QUEUE, deadline).await.ok()?;
-        serde_json::from_str(rows.first()?.first()?.as_deref()?).ok()
+        let rows = self.prepared_rows(QUEUE, deadline).await.ok()?;
+        serde_json::from_str(&sql::text(rows.first()?, 0).ok()?).ok()
     }
 }

@@ -445,6 +445,7 @@ pub struct Link {
     is_sql_ascii: bool,
     /// Present if the session runs through a WAL sender.
     relay: Option<Relay>,
+    statements: std::sync::Mutex<std::collections::BTreeMap<&'static str, tokio_postgres::Statement>>,
 }
 
 impl Drop for Link {
@@ -471,7 +472,16 @@ impl Link {
             };
             sender.send_replace(Some(reason));
         });
-        Self { client, driver, end, opened: Instant::now(), major, is_sql_ascii, relay: None }
+        Self {
+            client,
+            driver,
+            end,
+            opened: Instant::now(),
+            major,
+            is_sql_ascii,
+            relay: None,
+            statements: Default::default(),
+        }
     }
 
     /// Returns whether the session occupies a WAL sender instead of an ordinary connection.

@@ -7,7 +7,6 @@ use super::sql;
 use pgfo_core::Nanos;
 use std::time::Duration;
 use tokio::time::Instant;
-use tokio_postgres::Statement;
 
 /// The server itself cancels a probe after this time, which is longer than any probe's deadline.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,13 +35,12 @@ pub struct Prober {
     renew_after: Duration,
     is_needed: bool,
     link: Option<Link>,
-    statement: Option<Statement>,
 }
 
 impl Prober {
     /// Returns a prober that renews its connection once it is `renew_after` old.
     pub fn new(connector: Connector, renew_after: Duration) -> Self {
-        Self { connector: connector.probing(), renew_after, is_needed: false, link: None, statement: None }
+        Self { connector: connector.probing(), renew_after, is_needed: false, link: None }
     }
 
     /// Returns the prober for a daemon's own instance. If it has no connection and gets no ordinary one, it uses a WAL sender.
@@ -101,7 +99,6 @@ impl Prober {
     /// Drops the persistent connection. The next probe opens a new one.
     pub fn disconnect(&mut self) {
         self.link = None;
-        self.statement = None;
     }
 
     async fn probe_on_new_connection(&mut self, deadline: Instant) -> Result<ProbeOutcome, LinkError> {
@@ -116,7 +113,6 @@ impl Prober {
         };
         let outcome = decode(&rows?)?;
         self.link = Some(link);
-        self.statement = None;
         Ok(outcome)
     }
 
@@ -132,17 +128,11 @@ impl Prober {
         result
     }
 
-    async fn ask_kept(&mut self, deadline: Instant) -> Result<ProbeOutcome, LinkError> {
+    async fn ask_kept(&self, deadline: Instant) -> Result<ProbeOutcome, LinkError> {
         let Some(link) = &self.link else {
             return Err(LinkError::new(ProbeOutcome::Closed, "no connection"));
         };
-        let statement = match &self.statement {
-            Some(statement) => statement.clone(),
-            None => link.within(link.client.prepare(sql::PROBE), deadline).await?,
-        };
-        let rows = link.within(link.client.query(&statement, &[]), deadline).await;
-        self.statement = Some(statement);
-        decode(&rows?)
+        decode(&link.prepared_rows(sql::PROBE, deadline).await?)
     }
 }
 

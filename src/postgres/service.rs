@@ -53,7 +53,7 @@ impl Prober {
     /// Returns how far WAL is flushed if a process is waiting for a write of WAL. The same answer twice suggests a stalled disk.
     pub async fn wal_wait(&self, deadline: Instant) -> Option<String> {
         let link = self.link()?;
-        let rows = link.within(link.client.query_typed(WAITS_FOR_WAL, &[]), deadline).await.ok()?;
+        let rows = link.prepared_rows(WAITS_FOR_WAL, deadline).await.ok()?;
         rows.first()?.try_get(0).ok()
     }
 

@@ -7,11 +7,12 @@ use super::format::values::literal;
 use super::link::{Connector, Link, LinkError};
 use super::outcome::{OperationError, Outcome};
 use super::sql;
-use super::statements::{PROMOTION, RECOVERY_TARGET, UPSTREAM_SETTINGS, WHILE_PAUSED};
+use super::statements::{
+    NAMING, PROMOTION, RECOVERY_TARGET, SLOT_NAME, UPSTREAM_IS_FIXED, UPSTREAM_SETTINGS, WHILE_PAUSED,
+};
 use pgfo_core::Nanos;
 use pgfo_events::{Lsn, Timeline};
 use pgfo_system::raw_text;
-use std::collections::HashMap;
 use std::future::poll_fn;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,8 +21,8 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
-use tokio_postgres::{Row, Statement};
 
 /// How often a fast operation checks whether it has taken effect. The interval is short compared with the milliseconds that the
 /// operation takes, and long compared with the quarter of a millisecond that a check costs.
@@ -112,13 +113,12 @@ pub struct Session {
     connector: Connector,
     data_dir: PathBuf,
     link: Option<Link>,
-    statements: HashMap<&'static str, Statement>,
 }
 
 impl Session {
     /// Returns a session, not yet open, for the PostgreSQL instance whose data directory on this host is `data_dir`.
     pub fn new(connector: Connector, data_dir: &Path) -> Self {
-        Self { connector, data_dir: data_dir.to_path_buf(), link: None, statements: HashMap::new() }
+        Self { connector, data_dir: data_dir.to_path_buf(), link: None }
     }
 
     pub fn data_dir(&self) -> &Path {
@@ -157,12 +157,19 @@ impl Session {
     /// its caches, which costs milliseconds that a failover should not have to spend.
     async fn warm_up(&mut self, deadline: Instant) -> Result<(), LinkError> {
         for query in PROMOTION {
-            self.statement(query, deadline).await?;
+            self.link()?.prepare(query, deadline).await?;
         }
-        for query in [STATE_QUERY, sql::PROBE, UPSTREAM_SETTINGS, RECOVERY_TARGET, WHILE_PAUSED] {
-            let statement = self.statement(query, deadline).await?;
-            let Some(link) = &self.link else { return Ok(()) };
-            let warmed = link.within(link.client.query(&statement, &[]), deadline).await;
+        for query in [
+            STATE_QUERY,
+            sql::PROBE,
+            UPSTREAM_SETTINGS,
+            RECOVERY_TARGET,
+            WHILE_PAUSED,
+            SLOT_NAME,
+            NAMING,
+            UPSTREAM_IS_FIXED,
+        ] {
+            let warmed = self.link()?.prepared_rows(query, deadline).await;
             // A server error is reported later, by the operation that needs the query.
             if let Some(error) = warmed.err().filter(|e| !e.by_server) {
                 return Err(error);
@@ -174,7 +181,6 @@ impl Session {
     /// Closes the session. The next operation opens it again.
     pub fn close(&mut self) {
         self.link = None;
-        self.statements.clear();
     }
 
     /// Waits until the session is lost. Without a session, this function waits forever.
@@ -283,18 +289,12 @@ impl Session {
         parameters: &[&(dyn ToSql + Sync)],
         deadline: Instant,
     ) -> Result<Row, LinkError> {
-        let statement = self.statement(query, deadline).await?;
-        let link = self.link.as_ref().ok_or_else(|| LinkError::timed_out(super::Step::Query))?;
-        link.within(link.client.query_one(&statement, parameters), deadline).await
+        let link = self.link()?;
+        link.within(link.client.query_one(&link.prepare(query, deadline).await?, parameters), deadline).await
     }
 
     pub(super) async fn rows(&mut self, query: &'static str, deadline: Instant) -> Outcome<Vec<Row>> {
-        let result = async {
-            let statement = self.statement(query, deadline).await?;
-            let link = self.link.as_ref().ok_or_else(|| LinkError::timed_out(super::Step::Query))?;
-            link.within(link.client.query(&statement, &[]), deadline).await
-        }
-        .await;
+        let result = async { self.link()?.prepared_rows(query, deadline).await }.await;
         self.checked(result, query)
     }
 
@@ -308,14 +308,8 @@ impl Session {
         })
     }
 
-    async fn statement(&mut self, query: &'static str, deadline: Instant) -> Result<Statement, LinkError> {
-        if let Some(statement) = self.statements.get(query) {
-            return Ok(statement.clone());
-        }
-        let link = self.link.as_ref().ok_or_else(|| LinkError::timed_out(super::Step::Query))?;
-        let statement = link.within(link.client.prepare(query), deadline).await?;
-        self.statements.insert(query, statement.clone());
-        Ok(statement)
+    fn link(&self) -> Result<&Link, LinkError> {
+        self.link.as_ref().ok_or_else(|| LinkError::timed_out(super::Step::Query))
     }
 }
 

@@ -5,14 +5,11 @@ use super::freeze::{NO_SLOT, RETRY_INTERVAL};
 use super::outcome::{OperationError, Outcome};
 use super::session::{Session, alter_reset, alter_set};
 use super::sql;
-use super::statements::UPSTREAM_SETTINGS;
+use super::statements::{UPSTREAM_IS_FIXED, UPSTREAM_SETTINGS};
 use pgfo_events::Timeline;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use tokio::time::Instant;
-
-/// ALTER SYSTEM cannot override a setting from the command line.
-const FIXED: &str = "SELECT source = 'command line' FROM pg_settings WHERE name = 'primary_conninfo'";
 
 /// The command that `postgresql.auto.conf` overrides.
 const COMMAND_OF_FILES: &str = "SELECT setting FROM pg_file_settings WHERE lower(name) = 'restore_command' \
@@ -143,7 +140,7 @@ impl Session {
     /// Returns whether `primary_conninfo` comes from PostgreSQL's command line. The standby can then stream only from the
     /// server named there.
     pub(super) async fn upstream_is_fixed(&mut self, deadline: Instant) -> Outcome<bool> {
-        Ok(self.row(FIXED, &[], deadline).await?.try_get(0)?)
+        Ok(self.row(UPSTREAM_IS_FIXED, &[], deadline).await?.try_get(0)?)
     }
 
     pub(super) async fn command_of_files(&mut self, deadline: Instant) -> Outcome<Option<String>> {

@@ -5,13 +5,13 @@ use super::link::{Connector, Link, LinkError};
 use super::outcome::{OperationError, Outcome};
 use super::session::{Session, pause};
 use super::standby_name::is_default_name;
+use super::statements::SLOT_NAME;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_postgres::types::ToSql;
 
 /// A WAL sender notices within a millisecond that its receiver has closed the connection.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-const SLOT_NAME: &str = "SELECT current_setting('primary_slot_name')";
 const DROP: &str = "SELECT pg_drop_replication_slot($1)";
 const DROP_IDLE: &str = "WITH dropped AS MATERIALIZED (SELECT pg_drop_replication_slot(slot_name) \
  FROM pg_replication_slots WHERE slot_name = $1 AND slot_type = 'physical' AND NOT active) \

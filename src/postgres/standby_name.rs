@@ -6,6 +6,7 @@ use super::readiness::lists;
 use super::session::{Session, alter_set};
 use super::settings::UpstreamSettings;
 use super::sql;
+use super::statements::NAMING;
 use super::synchronous::BLOCKED;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
@@ -57,8 +58,7 @@ impl Session {
     /// Returns the settings that this server's name as a standby depends on.
     pub async fn naming(&mut self, deadline: Instant) -> Outcome<Naming> {
         self.open(deadline).await?;
-        let query = "SELECT current_setting('cluster_name'), current_setting('synchronous_standby_names')";
-        let row = self.row(query, &[], deadline).await?;
+        let row = self.row(NAMING, &[], deadline).await?;
         Ok(Naming { cluster_name: row.try_get(0)?, synchronous_standby_names: sql::text(&row, 1)? })
     }
 

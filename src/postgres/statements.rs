@@ -56,3 +56,12 @@ pub(super) const WHILE_PAUSED: &str = "\
 SELECT s.name, s.setting::bigint FROM pg_settings s WHERE s.name IN ('max_connections', 'max_worker_processes', \
  'max_wal_senders', 'max_prepared_transactions', 'max_locks_per_transaction') \
  AND CASE WHEN pg_is_in_recovery() THEN pg_get_wal_replay_pause_state() = 'paused' ELSE false END";
+
+pub(super) const SLOT_NAME: &str = "SELECT current_setting('primary_slot_name')";
+
+pub(super) const NAMING: &str =
+    "SELECT current_setting('cluster_name'), current_setting('synchronous_standby_names')";
+
+/// ALTER SYSTEM cannot override a setting from the command line.
+pub(super) const UPSTREAM_IS_FIXED: &str =
+    "SELECT source = 'command line' FROM pg_settings WHERE name = 'primary_conninfo'";

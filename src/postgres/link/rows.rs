@@ -1,11 +1,12 @@
-//! Reads the rows of statements as text. PostgreSQL returns the bytes of its configuration files unchecked, so a value may not be
+//! Reads the rows of statements. PostgreSQL returns the bytes of its configuration files unchecked, so a value may not be
 //! UTF-8.
 
 use super::{Link, LinkError};
 use pgfo_system::raw_text;
 use std::collections::BTreeMap;
+use std::sync::PoisonError;
 use tokio::time::Instant;
-use tokio_postgres::{SimpleColumn, SimpleQueryMessage, SimpleQueryRow};
+use tokio_postgres::{Row, SimpleColumn, SimpleQueryMessage, SimpleQueryRow, Statement};
 
 /// The values of one row. `None` is NULL.
 type Cells = Vec<Option<String>>;
@@ -14,6 +15,30 @@ type Cells = Vec<Option<String>>;
 const UNREADABLE: &str = "\u{fffd}";
 
 impl Link {
+    /// Prepares a query once for this connection. Planning costs the server more than running it.
+    pub(crate) async fn prepare(
+        &self,
+        query: &'static str,
+        deadline: Instant,
+    ) -> Result<Statement, LinkError> {
+        let statements = || self.statements.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(statement) = statements().get(query) {
+            return Ok(statement.clone());
+        }
+        let statement = self.within(self.client.prepare(query), deadline).await?;
+        statements().insert(query, statement.clone());
+        Ok(statement)
+    }
+
+    /// Runs a query that this connection will repeat.
+    pub(crate) async fn prepared_rows(
+        &self,
+        query: &'static str,
+        deadline: Instant,
+    ) -> Result<Vec<Row>, LinkError> {
+        self.within(self.client.query(&self.prepare(query, deadline).await?, &[]), deadline).await
+    }
+
     /// Runs statements, and returns their rows as text. A single query runs a second time if a value is not UTF-8.
     pub async fn rows(&self, sql: &str, deadline: Instant) -> Result<Vec<Cells>, LinkError> {
         self.read(sql, |_, cells| cells, deadline).await
