@@ -1,5 +1,6 @@
-//! Flushes the first WAL segment of a new timeline while PostgreSQL writes it. A promotion copies a whole segment and only then
-//! waits for the disk, which takes most of its time. Flushing early lets the disk work during the copy.
+//! Flushes the first WAL segment of a new timeline while PostgreSQL writes it. A promotion copies a whole segment, and a
+//! standby that follows fills one with zeros before it confirms the first commit. Both wait for the disk only at the end, which takes
+//! most of their time. Flushing early lets the disk work meanwhile.
 //!
 //! Correctness does not depend on this: PostgreSQL flushes the file itself, and Linux reports a failed write to every
 //! descriptor that was open.
@@ -13,12 +14,14 @@ use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// PostgreSQL writes the segment under this name plus its PID, and renames the file after flushing it.
 const TEMPORARY: &str = "xlogtemp.";
 /// The polling interval. Copying a segment takes at least ten times as long.
 const POLL_INTERVAL: Duration = Duration::from_micros(500);
+/// A standby may need hours to follow, and a few milliseconds matter only at the beginning.
+const WATCHED_MAX: Duration = Duration::from_secs(5);
 /// A smaller amount is not worth a flush. PostgreSQL writes a timeline history file under the same name.
 const FLUSHED_BYTES_MIN: u64 = 256 * 1024;
 
@@ -38,13 +41,17 @@ impl FirstSegment {
         Ok(Self { wal_dir, created })
     }
 
-    /// Flushes the segment as it grows, until the sender of `promoting` is dropped, and returns the number of bytes flushed.
+    /// Flushes the segment as it grows, until the sender of `operation` is dropped, and returns the number of bytes flushed.
     /// Blocks the thread.
-    pub fn flush_while(self, promoting: &Receiver<()>) -> io::Result<u64> {
+    pub fn flush_while(self, operation: &Receiver<()>) -> io::Result<u64> {
         let (mut segment, mut flushed_bytes) = (None, 0);
+        let began = Instant::now();
         loop {
-            if segment.is_none() {
-                segment = self.open()?;
+            // A WAL receiver writes the history file first.
+            while flushed_bytes == 0
+                && let Some(newer) = self.open()?
+            {
+                segment = Some(newer);
             }
             if let Some(segment) = &segment {
                 let written_bytes = segment.metadata()?.len();
@@ -54,7 +61,9 @@ impl FirstSegment {
                     continue;
                 }
             }
-            if promoting.recv_timeout(POLL_INTERVAL) != Err(RecvTimeoutError::Timeout) {
+            if operation.recv_timeout(POLL_INTERVAL) != Err(RecvTimeoutError::Timeout)
+                || began.elapsed() > WATCHED_MAX
+            {
                 return Ok(flushed_bytes);
             }
         }
@@ -95,5 +104,6 @@ mod tests {
         assert_eq!(flushed_of(&[("RECOVERYXLOG", 2 << 20), ("xlogtemp.17", 1 << 20)]), 1 << 20);
         assert_eq!(flushed_of(&[]), 0, "a file that a crash left behind is ignored");
         assert_eq!(flushed_of(&[("xlogtemp.18", 42)]), 0, "a history file is not flushed");
+        assert_eq!(flushed_of(&[("xlogtemp.19", 42), ("xlogtemp.20", 1 << 20)]), 1 << 20);
     }
 }

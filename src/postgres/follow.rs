@@ -98,10 +98,11 @@ impl Session {
         let mut settled = self.read_upstream_settings(deadline).await?;
         settled.keep_where_untied(old.unwrap_or(&UpstreamSettings::default()));
         let [restore_command, retry_interval] = restoring(&settled);
+        let mut changes = vec![alter_set("primary_conninfo", &target.primary_conninfo)];
         // Until the standby follows, it retries as fast as during a freeze, because the new primary may not be ready yet.
-        let fast_retries = alter_set("wal_retrieve_retry_interval", RETRY_INTERVAL);
-        let primary_conninfo = alter_set("primary_conninfo", &target.primary_conninfo);
-        let mut changes = vec![fast_retries, primary_conninfo];
+        if before.retry_interval != RETRY_INTERVAL {
+            changes.insert(0, alter_set("wal_retrieve_retry_interval", RETRY_INTERVAL));
+        }
         if !archive::is_untied(&before.restore_command) {
             changes.insert(0, alter_set("restore_command", &archive::frozen(&before.restore_command)));
         }

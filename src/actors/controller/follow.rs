@@ -79,7 +79,9 @@ impl Tools {
             };
         }
         let slot = self.provide_slot(primary).await;
+        let following = self.flush_first_segment();
         let outcome = self.point_at(primary, timeline, &slot, false, deadline).await;
+        drop(following);
         // The WAL receiver fails in the same way if the data is merely too old.
         if matches!(outcome, FollowOutcome::Diverged { .. })
             && let Some(replayed) = self.removed_wal(primary).await

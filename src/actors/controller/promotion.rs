@@ -88,8 +88,8 @@ impl Tools {
         }
     }
 
-    /// Flushes the new timeline's first WAL segment to speed up the upcoming promotion, until the returned sender is dropped.
-    fn flush_first_segment(&self) -> mpsc::Sender<()> {
+    /// Flushes the new timeline's first WAL segment while PostgreSQL creates it, until the returned sender is dropped.
+    pub(super) fn flush_first_segment(&self) -> mpsc::Sender<()> {
         let (promoting, over) = mpsc::channel();
         let (dir, logger) = (self.config.data_dir.clone(), self.logger.clone());
         tokio::task::spawn_blocking(move || {
