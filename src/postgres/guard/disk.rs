@@ -102,6 +102,11 @@ impl Disk {
         self.mark.store(true, Ordering::Relaxed);
     }
 
+    /// Returns whether no request for the marker file is outstanding.
+    pub(super) fn is_marked(&self) -> bool {
+        !self.mark.load(Ordering::Relaxed)
+    }
+
     /// Requests a check, unless one is already pending.
     pub(super) fn request_check(&mut self) {
         if !self.check_pending {

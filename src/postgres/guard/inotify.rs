@@ -38,6 +38,7 @@ impl DirWatch {
             | WatchFlags::DELETE
             | WatchFlags::MOVED_TO
             | WatchFlags::MOVED_FROM
+            | WatchFlags::MOVE_SELF
             | WatchFlags::CLOSE_WRITE
             | WatchFlags::ONLYDIR;
         // If the watch fails, the periodic tick still checks the directory.

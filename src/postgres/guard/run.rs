@@ -39,6 +39,9 @@ use suspension::{VERIFY_INTERVAL, failed};
 const TICK_GUARDING: Nanos = Nanos::from_millis(200);
 /// The same interval while nothing is guarded. inotify reports changes, so this is only a safety net.
 const TICK_IDLE: Nanos = Nanos::from_millis(2_000);
+/// The interval between two checks of the data directory while the primary runs under its lease. Its postmaster is watched then, and
+/// no seal can be lost.
+const CHECK_WHILE_ARMED: Nanos = Nanos::from_millis(2_000);
 /// The delay after a failed poll, so that a failing system call does not cause a busy loop.
 const POLL_FAILED_PAUSE: Duration = Duration::from_millis(10);
 /// Descriptors polled besides the clients: timer, disk, postmaster, inotify, listener, signal.
@@ -82,6 +85,8 @@ pub(super) struct Loop {
     changes: DirWatch,
     clocks: Option<Reading>,
     tick_at: BootNanos,
+    /// When a tick last requested a check of the data directory.
+    checked_at: BootNanos,
     log: Log,
     /// The log lines of this pass. They are written after everything else is done.
     lines: Vec<(Priority, String)>,
@@ -134,6 +139,7 @@ impl Loop {
             postmaster_ended: false,
             clocks: Reading::take(),
             tick_at: BootNanos(0),
+            checked_at: BootNanos(0),
             log,
             lines: Vec::new(),
             last_refusal: String::new(),
@@ -290,7 +296,14 @@ impl Loop {
                 if self.renews {
                     self.renew();
                 }
-                self.disk.request_check();
+                let is_steady = matches!(self.machine.state(), GuardState::Armed { .. })
+                    && self.watched.is_some()
+                    && self.stopped.is_none()
+                    && self.disk.is_marked();
+                if !is_steady || now.nanos_since(self.checked_at) >= CHECK_WHILE_ARMED.0 {
+                    self.checked_at = now;
+                    self.disk.request_check();
+                }
             }
             self.tick_at = now.plus_nanos(tick.0);
         }
