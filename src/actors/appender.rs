@@ -33,7 +33,8 @@ pub(super) struct Waiting {
 /// The batches that are held back, and the timer that releases them if no heartbeat does.
 #[derive(Default)]
 struct Held {
-    batches: Vec<Vec<Record>>,
+    records: Vec<Record>,
+    batches: usize,
     /// Their total size as a single batch.
     bytes: usize,
     timer: Option<tokio::task::JoinHandle<()>>,
@@ -63,50 +64,41 @@ impl Appender {
         ordered: Vec<Effect>,
         doom: Doom,
     ) {
-        if durability == Durability::Buffered && ordered.is_empty() && !doom.is_requested() {
-            self.hold(batch);
-            return;
-        }
-        self.release();
-        let receipt = self.submit(batch, durability);
-        self.wait_for(Waiting { receipt, effects: ordered, doom });
-    }
-
-    fn hold(&self, batch: Vec<Record>) {
         let bytes = batch.iter().map(frame_bytes).fold(0, usize::saturating_add);
         if self.held.borrow().bytes.saturating_add(bytes) > BATCH_BYTES_MAX {
             self.release();
         }
-        let full = {
-            let mut held = self.held.borrow_mut();
-            held.batches.push(batch);
-            held.bytes = held.bytes.saturating_add(bytes);
-            if held.timer.is_none() {
-                let this = self.clone();
-                held.timer = Some(actix::spawn(async move {
-                    tokio::time::sleep(HOLD_MAX).await;
-                    this.release();
-                }));
-            }
-            held.batches.len() >= HELD_MAX
-        };
-        if full {
-            self.release();
+        let mut held = self.held.borrow_mut();
+        held.records.extend(batch);
+        (held.batches, held.bytes) = (held.batches + 1, held.bytes.saturating_add(bytes));
+        let may_wait = durability == Durability::Buffered && ordered.is_empty() && !doom.is_requested();
+        if !may_wait || held.batches >= HELD_MAX {
+            drop(held);
+            return self.pass_on(durability, ordered, doom);
+        }
+        if held.timer.is_none() {
+            let this = self.clone();
+            held.timer = Some(actix::spawn(async move {
+                tokio::time::sleep(HOLD_MAX).await;
+                this.release();
+            }));
         }
     }
 
     /// Passes the batches that are held back to the log.
     pub(super) fn release(&self) {
-        let Held { batches, timer, bytes: _ } = self.held.take();
+        if self.held.borrow().batches > 0 {
+            self.pass_on(Durability::Buffered, Vec::new(), Doom::of(&[]));
+        }
+    }
+
+    /// Submits the batches as one, so that the log's thread wakes only once.
+    fn pass_on(&self, durability: Durability, effects: Vec<Effect>, doom: Doom) {
+        let Held { records, timer, .. } = self.held.take();
         if let Some(timer) = timer {
             timer.abort();
         }
-        if batches.is_empty() {
-            return;
-        }
-        // The batches are concatenated, so that the log's thread wakes only once.
-        let receipt = self.submit(batches.concat(), Durability::Buffered);
-        self.wait_for(Waiting { receipt, effects: Vec::new(), doom: Doom::of(&[]) });
+        self.wait_for(Waiting { receipt: self.submit(records, durability), effects, doom });
     }
 
     fn submit(&self, batch: Vec<Record>, durability: Durability) -> Receipt {

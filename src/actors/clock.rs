@@ -3,7 +3,7 @@
 //! decide what a deadline means.
 
 use super::observer::Observer;
-use super::periodic::{note_heartbeat, sleep_about};
+use super::periodic::{note_heartbeat, sleep_about, until_next_heartbeat};
 use super::prober::{Beat, HeartbeatProber};
 use actix::Addr;
 use pgfo_core::{DEADLINE_AGAIN, Nanos};
@@ -13,7 +13,7 @@ use pgfo_replay::BootNanos;
 use pgfo_system::os;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -101,8 +101,10 @@ impl Clock {
 }
 
 /// Reports each heartbeat. The timer is re-armed manually, so that a stall is followed by one tick rather than a burst. The
-/// prober probes at the same instants, so an idle member wakes once for both.
+/// prober probes at the same instants, so an idle member wakes once for both. `phase` is the same on all members, and keeps
+/// different clusters apart.
 pub async fn beat(
+    phase: u32,
     mut interval: watch::Receiver<Nanos>,
     log: Arc<EventLog<Event>>,
     observer: Observer,
@@ -113,11 +115,13 @@ pub async fn beat(
         // A timer always fires slightly late. Ignoring that keeps the heartbeats from drifting away from the periodic checks.
         let begun = if due.elapsed() < TIMER_SLACK { due } else { Instant::now() };
         let period = Duration::from_nanos(interval.borrow_and_update().0);
-        note_heartbeat(begun, period);
+        let wall =
+            SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(begun.elapsed());
+        due = begun + until_next_heartbeat(wall + Duration::from_micros(phase.into()), period);
+        note_heartbeat(due.checked_sub(period).unwrap_or(begun), period);
         // A full mailbox means that the prober is behind. The prober reports that itself (D4).
         let _ = prober.try_send(Beat);
         observer.report(Observation::HeartbeatDue { flushed: log.flushed() }).await;
-        due = begun + period;
         tokio::select! {
             () = tokio::time::sleep_until(due) => {}
             // The other members may already expect the heartbeats at the new interval.

@@ -162,7 +162,7 @@ impl PostgresController {
                 tools: Tools {
                     damage: Rc::default(),
                     wal_trouble: Rc::new(Complaint::new(logger.clone())),
-                    config,
+                    config: Rc::new(config),
                     session: Rc::new(Mutex::new(session)),
                     upstream: Rc::new(RefCell::new(upstream)),
                     saved: Rc::default(),
@@ -396,7 +396,7 @@ impl Handler<Reconfigure> for PostgresController {
             self.tools.notes.borrow_mut().remove("promote_command");
         }
         self.reconfigured.send_replace(config.clone());
-        self.tools.config = config;
+        self.tools.config = Rc::new(config);
     }
 }
 

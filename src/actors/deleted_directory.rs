@@ -23,7 +23,7 @@ pub(super) async fn stop_if_directory_deleted(pid: ProcessId, held: &Held, logge
     let mut reported = 0;
     loop {
         sleep_about(POLL_INTERVAL).await;
-        if !is_directory_deleted(pid) || held.may_lead() {
+        if held.may_lead() || !is_directory_deleted(pid) {
             continue;
         }
         // The PID belongs to the postmaster only if the postmaster is still running after that check.

@@ -1,9 +1,13 @@
 //! Aligns the daemon's periodic checks with its heartbeat. Most of an idle daemon's CPU time is the cost of waking up, so the
-//! checks share the heartbeat's wake-up instead of causing their own.
+//! checks share the heartbeat's wake-up instead of causing their own. For the same reason, the members of a cluster send their
+//! heartbeats at the same instants of the wall clock. A wrong clock costs only those additional wake-ups.
 
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
+
+/// The resolution of the timers.
+const PHASE_NOISE: Duration = Duration::from_millis(1);
 
 thread_local! {
     /// The instant of a recent heartbeat and the heartbeat interval. All actors run on one thread.
@@ -13,6 +17,14 @@ thread_local! {
 /// Records that a heartbeat was due at `due`, and that the following ones are `interval` apart.
 pub(super) fn note_heartbeat(due: Instant, interval: Duration) {
     HEARTBEAT.set(Some((due, interval)));
+}
+
+/// Returns the time from a heartbeat to the next one. `shared` is its instant on a clock that all members share. The result is never
+/// longer than `interval`, on which the lease depends, and at most a tenth shorter.
+pub(super) fn until_next_heartbeat(shared: Duration, interval: Duration) -> Duration {
+    let past = shared.as_nanos().checked_rem(interval.as_nanos()).unwrap_or(0);
+    let late = Duration::from_nanos(u64::try_from(past).unwrap_or(0));
+    if late.min(interval - late) < PHASE_NOISE { interval } else { interval - late.min(interval / 10) }
 }
 
 /// Sleeps for about `period`: until the nearest heartbeat, unless heartbeats are further apart than that.
@@ -32,6 +44,19 @@ fn aligned(now: Instant, period: Duration, heartbeat: Option<(Instant, Duration)
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn heartbeats_reach_the_shared_instants_without_a_longer_interval() {
+        for first_ms in (0..1_000).step_by(7) {
+            let mut at = Duration::from_millis(first_ms);
+            for beat in 0..12 {
+                let pause = until_next_heartbeat(at, Duration::from_secs(1));
+                at += pause;
+                assert!((900..=1_000).contains(&pause.as_millis()), "{first_ms}: {pause:?}");
+                assert!(beat < 9 || at.subsec_millis() == 0, "{first_ms}: {at:?}");
+            }
+        }
+    }
 
     #[test]
     fn a_period_ends_at_the_nearest_heartbeat() {

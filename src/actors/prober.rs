@@ -84,7 +84,7 @@ struct Target {
 
 /// The actor that probes PostgreSQL instances.
 pub struct HeartbeatProber {
-    targets: ProbeTargets,
+    targets: Rc<ProbeTargets>,
     observer: Observer,
     watch: Watch,
     kept: BTreeMap<MemberId, Target>,
@@ -119,7 +119,7 @@ impl HeartbeatProber {
         Supervisor::start(move |_| Self {
             service: service_of(&targets, &observer, &findings, &logger),
             findings,
-            targets,
+            targets: Rc::new(targets),
             observer,
             watch: Watch::new(winner),
             kept: BTreeMap::new(),
@@ -151,12 +151,11 @@ impl HeartbeatProber {
     }
 
     fn heartbeat(&mut self, target: MemberId, stalled: Nanos, ctx: &mut Context<Self>) {
-        let Some(connector) = self.targets.connectors.get(&target).cloned() else { return };
+        let Some(asked) = self.targets.connectors.get(&target).cloned() else { return };
         let renew_after = self.targets.renew_after;
-        let asked = connector.clone();
         let own = target == self.targets.me;
         let kept = self.kept.entry(target).or_insert_with(|| {
-            let prober = Prober::new(connector, renew_after);
+            let prober = Prober::new(asked.clone(), renew_after);
             Target {
                 prober: Arc::new(Mutex::new(if own { prober.needed() } else { prober })),
                 distrusted: false,
@@ -336,7 +335,7 @@ impl Handler<Retime> for HeartbeatProber {
         if let Some((new, earlier)) = self.service.as_ref().zip(earlier) {
             new.continue_from(&earlier);
         }
-        self.targets = targets;
+        self.targets = Rc::new(targets);
         self.kept.clear();
     }
 }
@@ -348,7 +347,7 @@ impl Handler<ChangeTargets> for HeartbeatProber {
         let old = &self.targets.connectors;
         self.kept
             .retain(|id, _| old.get(id).map(Connector::conninfo) == new.get(id).map(Connector::conninfo));
-        self.targets.connectors = new;
+        Rc::make_mut(&mut self.targets).connectors = new;
     }
 }
 

@@ -56,7 +56,7 @@ impl Tools {
             self.open_archive(&mut session).await;
             let ended = session.ended();
             drop(session);
-            self.config = config.borrow_and_update().clone();
+            self.config = config.borrow_and_update().clone().into();
             self.drop_left_slots().await;
             tokio::select! {
                 ended = tokio::time::timeout(TIDY_INTERVAL, ended) => if ended.is_ok() { return },

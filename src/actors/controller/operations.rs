@@ -36,7 +36,7 @@ pub type Notes = Rc<RefCell<BTreeMap<&'static str, String>>>;
 /// The state that an operation needs. Consecutive operations share it.
 #[derive(Clone)]
 pub(super) struct Tools {
-    pub(super) config: ControllerConfig,
+    pub(super) config: Rc<ControllerConfig>,
     pub(super) session: Rc<Mutex<Session>>,
     pub(super) upstream: Rc<RefCell<Option<UpstreamSettings>>>,
     /// The settings that this process has saved next to the event log.

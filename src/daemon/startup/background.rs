@@ -39,6 +39,7 @@ use pgfo_events::rejoin::RejoinRequest;
 use pgfo_events::{Actor, MemberId};
 use pgfo_log::retention::Keeper;
 use pgfo_postgres::WalFiles;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -66,11 +67,7 @@ pub(super) async fn watch_postgres(
             logger.clone(),
         )
         .await?;
-        cpu_priority::start(
-            postgres.data_directory.clone(),
-            config.node.run_directory.clone(),
-            logger.clone(),
-        )?;
+        cpu_priority::start(postgres.data_directory.clone(), parts.configured.subscribe(), logger.clone())?;
     }
     let data_dir = postgres.data_directory.clone();
     let watching = watch_postmaster(data_dir, inputs.unit, seen, inputs.postmaster, logger.clone());
@@ -82,7 +79,9 @@ pub(super) async fn watch_postgres(
 pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     let (logger, ticking) = (&parts.logger, parts.observer(Actor::Clock));
     spawn_vital("clock", logger, sources.clock.run(ticking.clone()));
-    let beating = beat(parts.interval.subscribe(), parts.log.clone(), ticking, parts.prober.clone());
+    let first = config.membership.members().first().map(|it| it.address.to_string());
+    let phase = BuildHasherDefault::<DefaultHasher>::default().hash_one(first) as u32;
+    let beating = beat(phase, parts.interval.subscribe(), parts.log.clone(), ticking, parts.prober.clone());
     spawn_vital("heartbeat", logger, beating);
     let heard = parts.observer(Actor::PeerLink);
     let calls = parts.calls.clone();

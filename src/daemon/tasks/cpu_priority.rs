@@ -3,6 +3,7 @@
 
 use super::runner::{Context, Task, blocking};
 use anyhow::Context as _;
+use pgfo_config::Config;
 use pgfo_postgres::renice_if_overloaded;
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::{limited, os};
@@ -12,8 +13,11 @@ use std::io;
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use tokio::sync::watch::Receiver;
 
-const INTERVAL: Duration = Duration::from_millis(250);
+/// The monitor wakes this often per lease, but not more often than its minimum interval allows.
+const CHECKS_PER_LEASE: u64 = 6;
+const INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// A thread that wakes up this late has waited for the CPU.
 const DELAY_MAX: Duration = Duration::from_millis(30);
 /// With fewer runnable processes, PostgreSQL is not the cause of such a delay.
@@ -28,23 +32,26 @@ const STARVATION_SHOWN_FOR: Duration = Duration::from_secs(600);
 const REMEDY: &str = "give the daemon and the guard the nice values and CPU weights of their packaged units, or give the host more CPU time";
 
 /// Starts the monitor on a thread of its own, because the scheduler prefers a thread that has used little CPU time.
-pub(crate) fn start(data_dir: PathBuf, run_dir: PathBuf, logger: Logger) -> io::Result<()> {
+pub(crate) fn start(data_dir: PathBuf, config: Receiver<Config>, logger: Logger) -> io::Result<()> {
     let own = getpriority_process(None)?;
     let watching = move || {
         // Under the packaged unit, neither a new thread nor PostgreSQL inherits the raised priority.
         if !getpriority_process(None).is_ok_and(|inherited| inherited > own) {
-            watch(&data_dir, &run_dir.join(LOWERED), (own + NICE_STEP).min(NICE_MAX), &logger);
+            watch(&data_dir, &config, (own + NICE_STEP).min(NICE_MAX), &logger);
         }
     };
     std::thread::Builder::new().name("cpu-priority".to_owned()).spawn(watching).map(drop)
 }
 
-fn watch(data_dir: &Path, lowered: &Path, nice: i32, logger: &Logger) {
+fn watch(data_dir: &Path, config: &Receiver<Config>, nice: i32, logger: &Logger) {
+    let lowered = &config.borrow().node.run_directory.join(LOWERED);
     let mut has_failed = false;
     loop {
+        let interval =
+            INTERVAL_MIN.max(Duration::from_nanos(config.borrow().lease.duration.0 / CHECKS_PER_LEASE));
         let began = Instant::now();
-        std::thread::sleep(INTERVAL);
-        if began.elapsed() < INTERVAL + DELAY_MAX {
+        std::thread::sleep(interval);
+        if began.elapsed() < interval + DELAY_MAX {
             continue;
         }
         // The number reflects the current CPU quota.

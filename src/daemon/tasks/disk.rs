@@ -1,7 +1,7 @@
 //! Monitors the event log's disk and reports when it accepts no records, because of an error or a call that does not return. It
 //! decides nothing. Meanwhile the roles neither vote nor run for election, but keep their lease.
 
-use pgfo_actors::Observer;
+use pgfo_actors::{Observer, sleep_about};
 use pgfo_events::{Event, Observation};
 use pgfo_log::{EventLog, LogCondition};
 use slog::{Logger, crit, info, warn};
@@ -50,7 +50,13 @@ pub(crate) async fn watch_the_disk(
 ) {
     let mut disk = Disk::default();
     loop {
-        let until_check = next_check(log.busy_for());
+        let until_check = async {
+            match next_check(log.busy_for()) {
+                // The nearest heartbeat is at most half of this period later.
+                HUNG_AFTER => sleep_about(HUNG_AFTER * 2 / 3).await,
+                left => tokio::time::sleep(left).await,
+            }
+        };
         let reported = tokio::select! {
             condition = conditions.recv() => match condition {
                 None => return,
@@ -61,7 +67,7 @@ pub(crate) async fn watch_the_disk(
                     None
                 }
             },
-            () = tokio::time::sleep(until_check) => {
+            () = until_check => {
                 let hung = log.busy_for() >= HUNG_AFTER;
                 disk.change(|d| d.hung = hung)
             }
