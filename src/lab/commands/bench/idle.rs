@@ -74,12 +74,13 @@ pub(super) fn measure(bench: &Bench, length: Duration, http: bool) -> anyhow::Re
         "idle for {seconds:.0} s{:>28}{:>13}{:>14}{:>12}{:>9}\n",
         "CPU s/min", "private MB", "resident MB", "wakeups/s", "threads"
     );
-    let (mut processes, mut reached) = (Vec::new(), true);
+    let (mut processes, mut reached, mut cpu_total) = (Vec::new(), true, 0.0);
     let together = proportional_mb(&watched)?;
     for Watched { member, role, process, pid, before } in watched {
         let now = count(pid)?;
         let cpu_s = (now.cpu_ticks - before.cpu_ticks) as f64 / TICKS_A_SECOND;
         let (cpu_s_a_minute, resident_mb) = (cpu_s * 60.0 / seconds, now.resident_kib as f64 * 1024.0 / 1e6);
+        cpu_total += cpu_s_a_minute;
         let private_mb = now.private_kib as f64 * 1024.0 / 1e6;
         // How often the threads of the process yielded the processor voluntarily.
         let wakeups_a_second = now.switches.saturating_sub(before.switches) as f64 / seconds;
@@ -96,6 +97,7 @@ pub(super) fn measure(bench: &Bench, length: Duration, http: bool) -> anyhow::Re
             "threads": now.threads,
         }));
     }
+    text += &format!("{:<30}{cpu_total:>10.3}\n", "all processes");
     let ended = os::boot_now();
     // The rate of the fastest-growing event log.
     let mut records_a_day = 0;
@@ -115,7 +117,7 @@ pub(super) fn measure(bench: &Bench, length: Duration, http: bool) -> anyhow::Re
     }
     text += &format!("the event log grows by {records_a_day} records per day\n");
     let json = json!({
-        "seconds": seconds, "processes": processes,
+        "seconds": seconds, "processes": processes, "cpu_s_a_minute": cpu_total,
         "private_max_mb": if http { WITH_HTTP_MAX_MB } else { PRIVATE_MAX_MB },
         // Scripts for earlier releases read these two keys. The result does not depend on them.
         "cpu_max": 0.1, "resident_max_mb": if http { 25.0 } else { 20.0 },

@@ -35,7 +35,7 @@ pub(super) const SWITCHOVER: Kind =
     Kind { key: "switchover", name: "switchover", fault: TakeoverFault::Switchover, over_max_ms: 200 };
 
 /// How much longer a takeover may take in quorum mode, in milliseconds. The first commit waits until a standby follows.
-const QUORUM_OVER_MAX_MS: f64 = 100.0;
+const QUORUM_OVER_MAX_MS: f64 = 60.0;
 /// The maximum outage after the loss of a node or a host with the fast timing preset, in milliseconds.
 const FAST_MAX_MS: f64 = 1_000.0;
 
