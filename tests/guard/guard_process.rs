@@ -186,6 +186,22 @@ async fn a_guard_frozen_past_the_deadline_fences_at_once_on_thaw() {
     assert!(matches!(state, GuardState::Fenced { term: Term(1), .. }), "{state:?}");
 }
 
+#[tokio::test]
+async fn a_fence_follows_a_link_that_was_repointed_just_before() {
+    let (bed, copy) = (Bed::with_postgres(), Bed::with_postgres());
+    let (link, real) = (bed.data_dir(), bed.data_dir().with_file_name("real"));
+    std::fs::rename(&link, &real).and_then(|()| std::os::unix::fs::symlink(&real, &link)).unwrap();
+    let (daemon, _events) = Daemon::start(&bed, 1).await;
+    assert_eq!(daemon.arm(1, now().plus_nanos(60_000_000_000)).await, Reply::Ok);
+    while status(&daemon.client).await.postmaster.is_none() {
+        tokio::task::yield_now().await;
+    }
+    std::fs::remove_file(&link).and_then(|()| std::os::unix::fs::symlink(copy.data_dir(), &link)).unwrap();
+    let fenced = ask(&daemon.client, Request::Fence { why: "a test".to_owned() }).await;
+    assert!(matches!(fenced, Ok(Reply::Fenced(outcome)) if outcome.is_complete()));
+    assert!(copy.processes().is_empty() && bed.try_sql("select 1").is_err());
+}
+
 /// A bed whose run directory is in memory, as `/run` is. That must outlive the bed, which finds its guard there.
 fn bed_with_memory() -> (tempfile::TempDir, Bed) {
     let (bed, memory) = (Bed::with_postgres(), tempfile::tempdir_in("/dev/shm").unwrap());

@@ -147,7 +147,7 @@ impl Disk {
         self.check_now(within).is_some()
     }
 
-    fn check_now(&mut self, within: Duration) -> Option<Sight> {
+    pub(super) fn check_now(&mut self, within: Duration) -> Option<Sight> {
         let until = Instant::now() + within;
         // An earlier check may still be pending. Its result must not be mistaken for the result of this one.
         if self.check_pending {

@@ -42,6 +42,9 @@ const TICK_IDLE: Nanos = Nanos::from_millis(2_000);
 /// The interval between two checks of the data directory while the primary runs under its lease. Its postmaster is watched then, and
 /// no seal can be lost.
 const CHECK_WHILE_ARMED: Nanos = Nanos::from_millis(2_000);
+/// Every tick checks the directory once the planned fence is this near, because that fence has no time to wait for the disk. An
+/// earlier fence checks the directory itself.
+const FENCE_NEAR: Nanos = Nanos::from_millis(1_000);
 /// The delay after a failed poll, so that a failing system call does not cause a busy loop.
 const POLL_FAILED_PAUSE: Duration = Duration::from_millis(10);
 /// Descriptors polled besides the clients: timer, disk, postmaster, inotify, listener, signal.
@@ -297,6 +300,7 @@ impl Loop {
                     self.renew();
                 }
                 let is_steady = matches!(self.machine.state(), GuardState::Armed { .. })
+                    && self.machine.wake_at().is_some_and(|at| at.nanos_since(now) > FENCE_NEAR.0)
                     && self.watched.is_some()
                     && self.stopped.is_none()
                     && self.disk.is_marked();
@@ -463,6 +467,15 @@ impl Loop {
                 // Store the fence first, so that it continues even if this guard is killed.
                 self.keep_deadline();
                 self.clients.flush();
+                // The seal goes where the path leads now, so the fence must find the processes there too.
+                let left = by.map_or(0, |by| by.nanos_since(boot_now()));
+                if left > FENCE_NEAR.0 / 2
+                    && let Some(sight) =
+                        self.disk.check_now(Duration::from_nanos(SEAL_WAIT_MAX.0.min(left / 16)))
+                    && self.dir.apply_check(sight.real, sight.inode)
+                {
+                    self.disk.mark();
+                }
                 let head = match &self.watched {
                     // The pidfd shows the exit before the loop has processed it.
                     Some(watched) if watched.has_ended() => Head::Gone,
