@@ -48,7 +48,7 @@ impl FirstSegment {
         let began = Instant::now();
         loop {
             // A WAL receiver writes the history file first.
-            while flushed_bytes == 0
+            if flushed_bytes == 0
                 && let Some(newer) = self.open()?
             {
                 segment = Some(newer);
@@ -69,17 +69,19 @@ impl FirstSegment {
         }
     }
 
+    /// Opens the newest temporary file that was created since the last call.
     fn open(&self) -> io::Result<Option<File>> {
         let mut buffer = [MaybeUninit::uninit(); 1024];
         let mut events = inotify::Reader::new(&self.created, &mut buffer);
+        let mut newest = None;
         loop {
             let event = match events.next() {
-                Err(Errno::AGAIN) => return Ok(None),
+                Err(Errno::AGAIN) => return Ok(newest),
                 event => event?,
             };
             let name = event.file_name().and_then(|name| name.to_str().ok());
             if let Some(name) = name.filter(|name| name.starts_with(TEMPORARY)) {
-                return if_there(File::open(self.wal_dir.join(name)));
+                newest = if_there(File::open(self.wal_dir.join(name)))?;
             }
         }
     }
