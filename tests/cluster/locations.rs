@@ -5,10 +5,11 @@ use crate::support::delay::Delay;
 use crate::support::watch::never_two_primaries;
 use crate::support::{self, expect, finish, healthy, within};
 use crate::wal_store::await_status;
+use pgfo_api::status::State;
 use pgfo_events::rejoin::{Method, News, Plan};
 use pgfo_events::{Event, Observation, Record};
 use pgfo_lab::testbed::{Cluster, Node};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::time::Instant;
 
 const SITES: &[&str] = &["a", "a", "b", "b", "a", "b"];
@@ -207,6 +208,54 @@ fn a_false_alarm_is_abandoned_after_it_has_fenced_the_primary() {
         assert!(follow(first, "location abandon b").contains("gives up ALL"));
         return_to_a(&cluster);
         finish(&cluster);
+    }
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn another_host_finishes_a_takeover_whose_host_is_lost() {
+    for step in ["applied the new member list", "runs for election", "was promoted"] {
+        let (cluster, _delay) = two_sites(STRICT);
+        let [first, lost, other] = ["node1", "node3", "node4"].map(|name| cluster.node(name));
+        first.query("CREATE TABLE replicated AS SELECT 1").unwrap();
+        eventually(&cluster, "the table", || {
+            [lost, other].iter().all(|it| it.query("TABLE replicated").is_ok())
+        });
+        site(&cluster, "a").for_each(|node| node.freeze_node().unwrap());
+        site(&cluster, "a").for_each(|node| node.power_off().unwrap());
+        await_status(&cluster, lost, "if their location is lost", true);
+        let take_over = |node: &Node| {
+            let config = node.config_file();
+            support::pgfo(
+                node,
+                &["location", "takeover", "b", "--yes", "--timeout", "20s", "-c", config.to_str().unwrap()],
+            )
+        };
+        never_two_primaries(&cluster, || {
+            let since = lost.log_mark();
+            std::thread::scope(|scope| {
+                scope.spawn(|| take_over(lost));
+                support::await_said(&cluster, lost, since, step);
+                lost.power_off().unwrap();
+            });
+            eventually(&cluster, "the silence of node3", || {
+                support::member_status(other, "node3")
+                    .is_ok_and(|it| it["state"] == json!(State::NoHeartbeat))
+            });
+            let (code, text) = take_over(other);
+            // Once the promotion was announced, the takeover is complete, and this is the loss of a primary.
+            if code == 5 && step == "was promoted" {
+                assert!(text.contains("`pgfo adopt node4`"), "{text}");
+                await_status(&cluster, other, "--accept-data-loss", true);
+                expect(other, "adopt node4 --accept-data-loss --yes", 0);
+            } else {
+                assert!(code <= 1, "{step}: {code}: {text}");
+            }
+            other.query("INSERT INTO replicated VALUES (2)").unwrap();
+            boot(lost);
+            eventually(&cluster, "its standby", || lost.is_in_recovery().is_ok_and(|is| is));
+            assert_eq!(other.query_one("SELECT sum(x) FROM replicated t (x)").unwrap(), "3");
+        });
     }
 }
 

@@ -9,6 +9,7 @@ use crate::client::{await_status, status};
 use crate::dialog::{Change, Dialog};
 use anyhow::Context as _;
 use pgfo_api::adoption::{Answer, Survey};
+use pgfo_api::membership::Members;
 use pgfo_api::requests::{Primary, Submitted};
 use pgfo_api::status::{Member, Role, State, StatusReport};
 use pgfo_events::Lsn;
@@ -18,11 +19,12 @@ use pgfo_system::runbook::Heading;
 use serde::de::IgnoredAny;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 type Surveys = BTreeMap<String, Survey>;
 
 pub(super) fn run(job: &Job<'_>, mode: Mode, held: &Held, dialog: &mut dyn Dialog) -> Result<Exit, Refusal> {
-    let (seen, before, named) = (job.members()?, status(job.config)?, job.named());
+    let (seen, before, named) = (settled_members(job)?, status(job.config)?, job.named());
     let others = job.others(&seen)?;
     if !job.inside(&before).any(|it| it.name == before.member) {
         return Err(Refusal::refused(format!(
@@ -103,6 +105,20 @@ pub(super) fn run(job: &Job<'_>, mode: Mode, held: &Held, dialog: &mut dyn Dialo
         others.join(",")
     ));
     Ok(exit)
+}
+
+/// Waits briefly for votes that an interrupted command has just moved. Those of an interrupted swap may never settle.
+fn settled_members(job: &Job<'_>) -> Result<Members, Refusal> {
+    let until = Instant::now() + Duration::from_nanos(job.config.lease.duration.0).min(job.timeout);
+    poll(job.timeout, || {
+        let seen = job.members()?;
+        let is_settling = !seen.settled && seen.passive == job.others(&seen)? && Instant::now() < until;
+        Ok(if is_settling {
+            Progress::Pending("the votes are still moving; repeat the command".to_owned())
+        } else {
+            Progress::Done(seen)
+        })
+    })
 }
 
 fn warn_of_lost_sources(
