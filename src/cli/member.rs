@@ -235,6 +235,14 @@ fn move_all(
     timeout: Duration,
 ) -> Result<Members, Refusal> {
     let wanted = hosts.iter().map(|host| moved(host, &members)).collect::<Result<Vec<_>, _>>()?;
+    if let Some(twice) =
+        wanted.iter().find(|a| wanted.iter().any(|b| a.address == b.address && a.name != b.name))
+    {
+        return Err(Refusal::refused(format!(
+            "two members would have the address {}: give each its own",
+            twice.address
+        )));
+    }
     if can_record(config)? {
         record_moves(config, hosts, allow_unreachable, timeout)?;
         return self::members(config).map_err(|why| Refusal::from(&why));

@@ -194,6 +194,7 @@ fn a_host_takes_a_new_address_by_itself_only_if_the_old_one_is_silent() {
     support::await_said(&cluster, witness, since, "applied the new member list");
     let moved = format!("node2=127.0.0.1:{}", cluster.sandbox().port().unwrap());
     refused(witness, &["member", "move", &moved], "node2 still answers");
+    refused(witness, &["member", "move", &moved, &moved.replace("node2", "node1")], "two members");
     two.kill_node().unwrap();
     assert!(done(witness, &["member", "move", &moved]).contains("this host now uses"));
 }
