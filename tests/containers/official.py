@@ -86,6 +86,11 @@ def existing_volume(project: Project) -> None:
     eventually(lambda: shell(f"docker start old && {query} 'DROP TABLESPACE s' && docker stop -t 600 old"))
     expect("PG_VERSION" in refusal(IMAGE, mounted, "--import", "/backup"), "an empty directory was copied")
     expect("for node0" in refusal(IMAGE, f"{mounted} -e PGFO_MEMBERS=node0,node1", "--import", "/old"), "a second member got the data")
+    copy = Path(tempfile.mkdtemp(), "cp")
+    copy.write_text('#!/bin/sh -e\n/bin/cp "$@"\npg_ctl -D /old -l /dev/null start\npg_ctl -D /old stop\n')
+    copy.chmod(0o755)
+    starting = f"-v new:{HOME} -v pgdata:/old -v {copy}:/usr/local/bin/cp"
+    expect("started during the copy" in refusal(IMAGE, starting, "--import", "/old"), "a database that has changed was accepted")
 
     # The volumes of the quick start are refused, whether or not their members run.
     move = commands_of("docs/containers.md", "Move a database from the official image")
