@@ -468,7 +468,7 @@ fn table(members: &Members) -> String {
     if let Some(pending) = members.pending_with_remedy() {
         out.push_str(&format!("\n{pending}\n"));
     } else if !members.settled {
-        out.push_str("\na change is in progress: it has not reached a quorum yet\n");
+        out.push_str("\nno quorum confirms this list: voters are unreachable, or a change is in progress\n");
     }
     out
 }
