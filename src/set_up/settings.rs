@@ -173,6 +173,8 @@ pub struct Changes {
     pub hba_file: PathBuf,
     /// The new `pg_hba.conf` lines that allow the members to connect. It is empty if the lines already exist.
     pub clients: Vec<String>,
+    /// The inputs of `settings`, unless no server was examined.
+    options: Option<SetupOptions>,
 }
 
 /// Returns the amount of WAL that is retained by the slot that is furthest behind.
@@ -182,11 +184,8 @@ pub fn held_bytes(instance: &Instance) -> anyhow::Result<u64> {
     answer.parse().context("could not determine how much WAL the replication slots retain")
 }
 
-/// Determines the changes, including those that allow the role to log in.
-///
-/// # Errors
-/// Returns an error if a setting must change but the configuration files cannot override it.
-pub fn changes(server: &Server, options: &SetupOptions, access: &Access) -> anyhow::Result<Changes> {
+/// Returns the settings that pgfo's block needs, or an error if that block cannot override one of them.
+fn missing(server: &Server, options: &SetupOptions) -> anyhow::Result<Vec<Wanted>> {
     let lines = conf_file::assignments(&server.config_file)?;
     let included = |wanted: &Wanted| own_settings::included(&lines, &server.config_file, wanted.name);
     let mut settings = wanted(&server.settings, options);
@@ -215,17 +214,35 @@ pub fn changes(server: &Server, options: &SetupOptions, access: &Access) -> anyh
     if !fixed.is_empty() {
         bail!("{}", fixed.join("\n"));
     }
+    Ok(settings)
+}
+
+/// Determines the changes, including those that allow the role to log in.
+///
+/// # Errors
+/// Returns an error if a setting must change but the configuration files cannot override it.
+pub fn changes(server: &Server, options: &SetupOptions, access: &Access) -> anyhow::Result<Changes> {
     let clients = access.rules();
     let there = pgfo_system::limited::read(&server.hba_file).unwrap_or_default();
     Ok(Changes {
         config_file: server.config_file.clone(),
-        settings,
+        settings: missing(server, options)?,
         hba_file: server.hba_file.clone(),
         clients: if marked::lines(&there) == clients { Vec::new() } else { clients },
+        options: Some(options.clone()),
     })
 }
 
 impl Changes {
+    /// Adds the settings that the server has lost since these changes were determined.
+    pub fn complete(&mut self, server: &Server) -> anyhow::Result<()> {
+        let Some(options) = &self.options else { return Ok(()) };
+        let mut lost = missing(server, options)?;
+        lost.retain(|new| self.settings.iter().all(|old| old.name != new.name));
+        self.settings.extend(lost);
+        Ok(())
+    }
+
     pub fn needs_restart(&self) -> bool {
         self.settings.iter().any(|wanted| wanted.restart)
     }
@@ -359,7 +376,8 @@ mod tests {
             |name, value: &str| Wanted { name, value: value.into(), was: "x".into(), restart: false };
         let write = |settings| {
             let (config_file, hba_file) = (config_file.clone(), hba_file.clone());
-            Changes { config_file, settings, hba_file, clients: Access::default().rules() }.write().unwrap();
+            let clients = Access::default().rules();
+            Changes { config_file, settings, hba_file, clients, options: None }.write().unwrap();
         };
         write(vec![wanted("a", "1"), wanted("b", "1")]);
         write(vec![wanted("b", "2")]);

@@ -254,7 +254,10 @@ impl Former {
         if let Some(vip) = config.vip.as_ref().filter(|_| self.manager() == Manager::Patroni) {
             readers::release_address(vip.address.ip)?;
         }
+        // Patroni rewrites the files with its own values when it is paused, and may do so again until it stops.
+        let mut changes = changes.clone();
         if let Some((instance, server)) = &self.local {
+            changes.complete(&settings::inspect(instance)?.without_command_line())?;
             if let Some(ManagerFile::Patroni(patroni)) = &self.file {
                 patroni
                     .restore_command()
@@ -265,7 +268,6 @@ impl Former {
                 instance.data_dir.join(DYNAMIC_FILE).exists() && self.imported.replication.is_quorum();
             postgres::hold_synchronous_standbys(instance, is_patronis, config.file.replication.is_quorum())?;
         }
-        // Even a paused Patroni may have written the files again.
-        Ok(self.write_settings(changes)?)
+        Ok(self.write_settings(&changes)?)
     }
 }

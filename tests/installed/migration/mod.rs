@@ -157,7 +157,11 @@ fn an_unfinished_migration_goes_back_or_on_after_a_reboot_or_a_lost_host() {
     cluster.until("node1", &format!("{PATRONICTL} switchover --candidate node1 --force | grep Successfully"));
     cluster.await_patroni("node1", false);
 
+    // The plan finds this value sufficient, but Patroni replaces it when it is paused.
+    cluster.hosts.run("node1", "echo 'wal_keep_size = 2GB' >> /var/lib/pgsql/15/data/postgresql.conf");
+    cluster.sql("node1", "SELECT pg_reload_conf()");
     cluster.init("");
+    assert_eq!(cluster.sql("node1", "SHOW wal_keep_size").trim(), "1GB");
     cluster.join("node2");
     cluster.hosts.kill("node1");
     cluster.hosts.boot_one("node1");
