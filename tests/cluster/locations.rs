@@ -10,6 +10,7 @@ use pgfo_events::rejoin::{Method, News, Plan};
 use pgfo_events::{Event, Observation, Record};
 use pgfo_lab::testbed::{Cluster, Node};
 use serde_json::{Value, json};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 const SITES: &[&str] = &["a", "a", "b", "b", "a", "b"];
@@ -61,7 +62,12 @@ fn lose_site(cluster: &Cluster) -> &Node {
     assert!(expect(survivor, "location takeover b --dry-run", 0).contains("even if they were acknowledged"));
     assert!(cluster.writable_nodes().is_empty());
     follow(survivor, "location takeover b");
-    cluster.wait_primary(None, within(20)).unwrap()
+    let standby = site(cluster, "b").find(|it| it.is_in_recovery().unwrap()).unwrap();
+    let received = standby.query_one("SELECT received_tli FROM pg_stat_wal_receiver").unwrap();
+    let primary = cluster.wait_primary(None, within(20)).unwrap();
+    let timeline = "SELECT ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int";
+    assert_eq!(received, primary.query_one(timeline).unwrap(), "the takeover did not wait for its standby");
+    primary
 }
 
 fn boot(node: &Node) {
@@ -270,14 +276,19 @@ fn interrupt_swaps(toml: &str, loses_host: bool) {
         let to = if site(&cluster, "a").any(|it| it.name() == old.name()) { "b" } else { "a" };
         let new = site(&cluster, to).next().unwrap();
         let (since, config) = (new.log_mark(), old.config_file());
+        let swap = ["location", "swap", to, "--timeout", "5s", "--config", config.to_str().unwrap()];
+        let is_interrupted = AtomicBool::new(false);
         std::thread::scope(|scope| {
+            // The short timeout can expire before the step on a busy machine. The exit code 6 then asks for a repetition.
             scope.spawn(|| {
-                support::pgfo(
-                    old,
-                    &["location", "swap", to, "--timeout", "5s", "--config", config.to_str().unwrap()],
-                )
+                (0..3).all(|_| {
+                    let (code, text) = support::pgfo(old, &swap);
+                    println!("{step}: {code}: {text}");
+                    code == 6 && !is_interrupted.load(Ordering::SeqCst)
+                })
             });
             support::await_said(&cluster, new, since, step);
+            is_interrupted.store(true, Ordering::SeqCst);
             if loses_host { new.power_off().unwrap() } else { connect_sites(&cluster, false) }
         });
         await_status(&cluster, old, "not-heard", true);

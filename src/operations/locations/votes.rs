@@ -159,10 +159,15 @@ impl Job<'_> {
         if let Some(passive) = status.members.iter().find(|it| is_listed(it)) {
             return Err(format!("commits still depend on {}", passive.name));
         }
-        let mut running = self
-            .inside(status)
-            .filter(|it| it.votes && it.state != State::NoHeartbeat && it.role != Role::Down);
-        running.try_for_each(|it| status.participation(&it.name))?;
+        let timeline = status.members.iter().find(|it| it.role == Role::Primary).and_then(|it| it.timeline);
+        let runs = |it: &&Member| it.votes && it.state != State::NoHeartbeat && it.role != Role::Down;
+        for member in self.inside(status).filter(runs) {
+            status.participation(&member.name)?;
+            // A WAL receiver counts as streaming from a lost primary until its timeout expires.
+            if member.role == Role::Standby && member.timeline.is_some_and(|own| Some(own) < timeline) {
+                return Err(format!("{} is not on the primary's timeline yet", member.name));
+            }
+        }
         let standbys: Vec<&Member> = self.inside(status).filter(|it| it.role == Role::Standby).collect();
         match standbys.first().filter(|_| standbys.iter().all(|it| it.electable != Some(true))) {
             Some(Member { name, priority: Some(0), .. }) => {
