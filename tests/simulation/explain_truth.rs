@@ -422,3 +422,22 @@ fn the_outage_lasts_while_commits_wait_for_a_standby() {
     assert!(page.details.iter().any(|it| it.contains("confirmed the commits of node2")), "{page:#?}");
     assert_eq!(page.write_outage.unwrap().at_most_ns, None);
 }
+
+/// No member can be elected, and the network returns after the suspension. The voters fall silent for the primary a moment after its
+/// requests stop arriving, which can be less than two intervals before its last probe.
+#[test]
+fn a_short_isolation_is_named_as_the_cause_whenever_it_begins() {
+    for at_ms in (20_000..21_000).step_by(50) {
+        let cut = |at_ms: u64, from: &[u8]| json!({ "at_ms": at_ms, "fault": { "Cut": { "from": from, "to": [0, 1, 2], "for_ms": 4_000 } } });
+        let scenario = json!({
+            "members": [{}, {}, { "witness": true, "priority": 0 }],
+            "timings": { "lease_ms": 4_000 },
+            "suspend_ms": 60_000,
+            "faults": [cut(at_ms, &[0]), cut(at_ms + 300, &[1, 2])],
+            "heal_at_ms": 30_000,
+            "end_at_ms": 35_000,
+        });
+        let cause = first_report(scenario, &[0]).cause.unwrap();
+        assert_eq!(cause.kind, Why::CutOff, "at {at_ms} ms: {}", cause.words);
+    }
+}

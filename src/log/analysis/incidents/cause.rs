@@ -440,12 +440,19 @@ impl<'a> Case<'a> {
         let since_began = || self.marks().filter(|(at, _)| self.incident.began <= *at);
         let doubted = since_began().find(|(_, k)| k.action.who != self.old() && k.action.what.is_doubt());
         let served = log.at(served);
-        let recently = served - self.heartbeats(2)..=served;
-        let is_silent = |voter: &MemberId| !log.heartbeats(*voter).any(|(at, _)| recently.contains(&at));
-        let has_listened = !log.audit().processes.iter().any(|(seq, _)| recently.contains(&log.at(*seq)));
-        let voters = self.settings.ids().filter(|m| *m != self.old() && self.settings.votes(*m));
-        let has_no_quorum =
-            has_listened && voters.filter(is_silent).count() >= Quorum::of(self.settings).needed();
+        let lacks_quorum_at = |until: i64| {
+            let recently = until - self.heartbeats(2)..=until;
+            let is_silent = |voter: &MemberId| !log.heartbeats(*voter).any(|(at, _)| recently.contains(&at));
+            let has_listened = !log.audit().processes.iter().any(|(seq, _)| recently.contains(&log.at(*seq)));
+            let voters = self.settings.ids().filter(|m| *m != self.old() && self.settings.votes(*m));
+            has_listened && voters.filter(is_silent).count() >= Quorum::of(self.settings).needed()
+        };
+        // The silence may become long enough only between the last probe and the end of the lease. A probe counts until the next is due.
+        let expired = self
+            .own()
+            .find(|(at, k)| k.action.what == What::Expired && (at - served).abs() <= self.heartbeats(2));
+        let has_no_quorum = lacks_quorum_at(served)
+            || expired.is_some_and(|(at, _)| lacks_quorum_at(at.min(served + self.heartbeats(1))));
         let was_apart = self.own().any(|(_, k)| {
             matches!(
                 k.action.what,
