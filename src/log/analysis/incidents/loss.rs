@@ -100,6 +100,7 @@ pub(super) fn loss(
     let conceded = conceded.max().filter(|bytes| *bytes > 0);
     // In that case the voters computed the loss against the primary that they knew, which is a different one.
     let reckoned = reckoned.max(conceded).filter(|_| own_line.is_none() && is_direct && !is_omitted);
+    let reckoned = reckoned.map(|bytes| bytes.saturating_sub(fork.map_or(0, |fork| fork.copied_bytes)));
     let forked = own_line.or(fork.map(|fork| fork.at));
     let end = incident.announced_at(logs).unwrap_or(incident.ended);
     let found = marks().find_map(|(_, k)| match k.action.what {
@@ -121,7 +122,11 @@ pub(super) fn loss(
     let exact = found
         .filter(|_| settled(logs, incident).next().is_some())
         .or_else(|| rejoined_without_loss.then_some(0));
-    let bytes_min = exact.or(reckoned.max(heard_past).max(past_fork).max(found));
+    // E20: the winner may have copied all the missing WAL after its election.
+    let may_have_copied = is_fork_assumed && own_line.is_none() && settings.extensions.salvage_timeout.0 > 0;
+    let missing =
+        reckoned.max(heard_past).max(past_fork).map(|bytes| if may_have_copied { 0 } else { bytes });
+    let bytes_min = exact.or(missing.max(found));
     let count = forked.and_then(|fork| at_fork(logs, old, fork));
     // A standby may have counted commits that the former primary no longer has.
     let is_refuted = exact == Some(0) && count.and_then(Count::transactions) > Some(0);
@@ -152,6 +157,8 @@ struct Fork {
     is_assumed: bool,
     /// The position at the election, if replay ended before it.
     missed: Option<Lsn>,
+    /// E20: the WAL that the winner copied between its election and its promotion. The voters counted it as lost.
+    copied_bytes: u64,
 }
 
 /// Returns where the winner of a term forked from the previous timeline. The source is its announcement, else its promotion,
@@ -164,7 +171,7 @@ fn fork_of(logs: &[Gathered], won: Term) -> Option<Fork> {
                 SyncFact::State(state) => state.floor_missed_by(a),
                 SyncFact::Proven(..) | SyncFact::Overridden(_) => None,
             });
-            a.fork().map(|(line, at)| Fork { at, opened: Some(line.opened), is_assumed: false, missed })
+            a.fork().map(|(line, at)| Fork { at, opened: Some(line.opened), missed, ..Fork::default() })
         }
         _ => None,
     });
@@ -175,13 +182,19 @@ fn fork_of(logs: &[Gathered], won: Term) -> Option<Fork> {
     });
     let candidacy = of_term().filter(|k| winner.is_none_or(|it| it == k.action.who)).find_map(|k| {
         let position = asked_at(&k.record.event)?;
-        Some(Fork { at: position.lsn, opened: Some(position.lineage.opened), is_assumed: true, missed: None })
+        Some(Fork {
+            at: position.lsn,
+            opened: Some(position.lineage.opened),
+            is_assumed: true,
+            ..Fork::default()
+        })
     });
     let opened = candidacy.and_then(|candidacy| candidacy.opened);
     let promoted = promoted_at(logs, won).map(|at| Fork { at, opened, ..Fork::default() });
     let fork = announced.or(promoted).or(candidacy)?;
     let elected = candidacy.filter(|it| it.opened == fork.opened && it.at > fork.at);
-    Some(Fork { missed: fork.missed.or(elected.map(|it| it.at)), ..fork })
+    let copied_bytes = candidacy.map_or(0, |it| fork.at.bytes_since(it.at));
+    Some(Fork { missed: fork.missed.or(elected.map(|it| it.at)), copied_bytes, ..fork })
 }
 
 /// Returns the position at which PostgreSQL switched timelines for the winner of a term. A record has 0 if that is unknown.
