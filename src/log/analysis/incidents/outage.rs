@@ -7,7 +7,7 @@ use super::clocks::tied;
 use super::first_write::beginning;
 use super::gathered::{Gathered, Kept, heartbeats};
 use super::guarantee::is_under_quorum_commit;
-use super::incident::{Incident, Mark};
+use super::incident::{Incident, Mark, silent_terms};
 use super::tenure::{Tenure, covered_until, is_succeeded_directly, last_writing};
 use crate::analysis::{span, time};
 use crate::detection::What;
@@ -77,9 +77,15 @@ fn ended(logs: &[Gathered], incident: &Incident, settings: &Settings, why: Optio
     // A primary that resumes after a stall may respond for a moment until its fence takes effect.
     let is_fence = |k: &Kept| k.action.who == old && matches!(k.action.what, What::Fence(_) | What::Expired);
     let resumed = incident.records_since_resumption(logs).find(|(_, k)| is_fence(k));
+    // An unannounced promotion may show only after its fence began, which then belongs to the previous incident.
+    let records =
+        tied(logs, incident.tied).flat_map(|log| log.kept.iter().map(|k| (log.at(k.record.seq), k)));
+    let is_silent = silent_terms(logs).contains(&incident.about.1);
+    let revoked =
+        records.filter(|(at, k)| is_silent && is_fence(k) && tenure.began.is_some_and(|began| began < *at));
     // A re-elected primary may have been seen to accept writes again before its announcement arrived.
     let candidacy = incident.records(logs).find(|(_, k)| winner == old && k.action.term == Some(won));
-    let until = resumed.into_iter().chain(candidacy).map(|(at, _)| at).fold(begins.latest, i64::min);
+    let until = revoked.chain(resumed).chain(candidacy).map(|(at, _)| at).fold(begins.latest, i64::min);
     // A partitioned former primary counts as serving only while other members could reach it.
     let is_apart = winner != old && why.is_some_and(Why::is_cut_off);
     let writing = tenure
