@@ -57,6 +57,8 @@ pub struct Truth {
     hosts: Vec<Host>,
     /// The end of the WAL that was written on each branch.
     written: BTreeMap<BranchId, Lsn>,
+    /// The same without the unflushed fragments that a power cut leaves after a hole.
+    flushed: BTreeMap<BranchId, Lsn>,
     /// The last acknowledged commit on each branch, unless the operator had disabled synchronous replication.
     acknowledged: BTreeMap<BranchId, Lsn>,
 }
@@ -82,6 +84,7 @@ impl Truth {
             tenures: BTreeMap::new(),
             hosts: vec![Host::default(); scenario.members.len()],
             written: BTreeMap::new(),
+            flushed: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
         };
         while truth.world.step(SimNanos::from_millis(scenario.end_at_ms)) {
@@ -110,9 +113,9 @@ impl Truth {
         recorded.get(usize::try_from(seq.0.checked_sub(1)?).ok()?).copied()
     }
 
-    /// Returns the bytes of WAL on the branch `old` that the history of `new` lacks, and whether a commit in them was
-    /// acknowledged.
-    pub fn lost(&self, old: BranchId, new: BranchId) -> (u64, bool) {
+    /// Returns the bytes of WAL on the branch `old` that the history of `new` lacks, how many of them were flushed, and whether a
+    /// commit in them was acknowledged.
+    pub fn lost(&self, old: BranchId, new: BranchId) -> (u64, u64, bool) {
         let histories = &self.world.histories;
         let (mut line, mut fork) = (old, Lsn(u64::MAX));
         while let (None, Some((parent, at))) = (histories.shared(line, new), histories.get(line).parent) {
@@ -120,7 +123,7 @@ impl Truth {
         }
         let fork = histories.shared(line, new).map_or(fork, |shared| shared.min(fork));
         let past = |ends: &BTreeMap<BranchId, Lsn>| ends.get(&old).map_or(0, |end| end.bytes_since(fork));
-        (past(&self.written), past(&self.acknowledged) > 0)
+        (past(&self.written), past(&self.flushed), past(&self.acknowledged) > 0)
     }
 
     fn take(&mut self, fact: &Fact) {
@@ -161,6 +164,8 @@ impl Truth {
                 if !p.in_recovery {
                     let end = self.written.entry(p.branch).or_default();
                     *end = p.lsn.max(*end);
+                    let end = self.flushed.entry(p.branch).or_default();
+                    *end = p.intact_until().max(*end);
                 }
             }
             let set = conditions(world, node, host);

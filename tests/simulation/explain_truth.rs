@@ -42,11 +42,12 @@ fn nanos(at: SimNanos) -> i64 {
 }
 
 /// Returns when the primary of each term could first acknowledge a commit, whether or not a client had sent one.
-fn openings(truth: &Truth) -> BTreeMap<Term, i64> {
+fn openings(scenario: &Scenario, truth: &Truth) -> BTreeMap<Term, i64> {
     if !truth.world.tracks_commits {
         return truth.tenures.iter().map(|(term, it)| (*term, nanos(it.began))).collect();
     }
-    let mut world = World::new(truth.world.scenario.clone(), &mut Vec::new());
+    // The world's own scenario has gained the faults that interruptions triggered, so it would give another run.
+    let mut world = World::new(scenario.clone(), &mut Vec::new());
     let (mut first_written, mut found) = (BTreeMap::new(), BTreeMap::new());
     while found.len() < truth.tenures.len() && world.step(truth.world.now()) {
         world.facts.clear();
@@ -159,8 +160,10 @@ impl Comparison<'_> {
     fn outage(&self, wrong: &mut Vec<Wrong>) {
         let Some(outage) = &self.page.write_outage else { return };
         // A primary of an earlier term that resumes for a moment provides no service.
-        let later = self.truth.tenures.range(self.incident.about.1..).map(|(_, it)| it.primary);
-        let (end, primaries): (_, BTreeSet<MemberId>) = (self.end(), later.chain([self.old()]).collect());
+        let end = self.end();
+        let later =
+            self.truth.tenures.range(self.incident.about.1..).filter(|(_, it)| nanos(it.began) <= end);
+        let primaries: BTreeSet<MemberId> = later.map(|(_, it)| it.primary).chain([self.old()]).collect();
         let all = || primaries.iter().copied();
         let exceeds =
             |one: Option<i64>, other: Option<i64>| one.zip(other).is_some_and(|(a, b)| a > b + RESOLUTION);
@@ -199,13 +202,15 @@ impl Comparison<'_> {
         let branches: BTreeSet<_> =
             self.truth.tenures.range(self.incident.about.1..won).map(|(_, it)| it.branch).collect();
         let lost = branches.into_iter().map(|old| self.truth.lost(old, new.branch));
-        let (bytes, is_acknowledged) = lost.fold((0, false), |all, one| (all.0 + one.0, all.1 || one.1));
+        let (bytes, flushed, is_acknowledged) =
+            lost.fold((0, 0, false), |all, one| (all.0 + one.0, all.1 + one.1, all.2 || one.2));
         if let Some(guarantee) = self.page.quorum_commit.as_ref().filter(|it| it.lossless) {
             note(is_acknowledged, Wrong::Lossless);
             return note(guarantee.unacknowledged_bytes > Some(bytes), Wrong::LossAtLeast);
         }
         note(loss.bytes_min > Some(bytes), Wrong::LossAtLeast);
-        note(loss.bytes_max.is_some_and(|most| most < bytes), Wrong::LossAtMost);
+        // Crash recovery discards unflushed WAL also without a failover.
+        note(loss.bytes_max.is_some_and(|most| most < flushed), Wrong::LossAtMost);
     }
 
     fn wrong(&self) -> Vec<Wrong> {
@@ -275,7 +280,7 @@ struct Tally {
 impl Tally {
     fn compare(&mut self, scenario: &Scenario) {
         let truth = Truth::of(scenario);
-        let openings = openings(&truth);
+        let openings = openings(scenario, &truth);
         let all: Vec<Gathered> =
             truth.world.nodes.iter().map(|n| Gathered::of_records(&n.log.records)).collect();
         for subset in 1..1_u32 << all.len() {
@@ -351,7 +356,10 @@ fn shortened(seed: u64) -> Scenario {
 fn reports_agree_with_what_happened() {
     let mut tally = Tally::default();
     // The last seeds found rare errors.
-    (100..160).chain([4_032, 10_205, 11_921]).for_each(|seed| tally.compare(&shortened(seed)));
+    (100..160).chain([1_057, 1_671, 4_032, 10_205, 11_921]).for_each(|seed| tally.compare(&shortened(seed)));
+    for seed in [5_002, 5_102, 5_255, 5_257, 5_276] {
+        tally.compare(&swarm(seed));
+    }
     tally.assert_true();
     // Reports that stated nothing would agree too.
     let [all, causes, outages, losses] = tally.takeovers;
