@@ -18,6 +18,8 @@ use tokio::time::Instant;
 const VALID_FOR: Nanos = Nanos::from_millis(15_000);
 /// An answer of the local instance counts for this many heartbeat intervals, so that one slow probe takes no standby out of service.
 const ANSWER_VALID_INTERVALS: u64 = 3;
+/// A new daemon waits this many heartbeat intervals for the first answer, which is slower because all its sessions open at once.
+const FIRST_ANSWER_INTERVALS: u64 = 6;
 
 /// Follows the view for one subscriber.
 #[derive(Clone)]
@@ -75,6 +77,12 @@ fn has_recent_answer(view: &MemberView) -> bool {
     view.answer().is_some() && view.now.nanos_since(view.instance.answered_at) < answer_valid_for(view)
 }
 
+fn awaits_first_answer(view: &MemberView) -> bool {
+    view.instance.answered_at < view.started_at
+        && view.now.nanos_since(view.started_at) < FIRST_ANSWER_INTERVALS * view.settings.heartbeat_interval.0
+}
+
+/// Returns `None` while a new daemon knows nothing, so that the subscriber keeps what the previous daemon has published.
 fn condition(view: &MemberView) -> Option<Condition> {
     use SignOfLife::{AuthenticationFailed, ShuttingDown, StartingUp, TlsFailed, TooManyClients};
     if view.is_unidentified() {
@@ -91,6 +99,7 @@ fn condition(view: &MemberView) -> Option<Condition> {
         ProbeReport::Alive(TooManyClients | AuthenticationFailed | TlsFailed) if view.answer().is_some() => {
             Condition::Running
         }
+        _ if awaits_first_answer(view) => return None,
         _ => Condition::Unknown,
     })
 }
@@ -141,4 +150,51 @@ fn other_is_primary(view: &MemberView) -> Option<bool> {
     let is_up = view.primary().is_some_and(|primary| primary != view.me() && is_primary(view, primary));
     let is_undecided = matches!(view.primary_status.verdict, Verdict::Unknown | Verdict::Suspect);
     (is_up || !is_undecided || view.primary() == Some(view.me())).then_some(is_up)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgfo_events::ProbeFailure;
+
+    const CONFIG: &str = r#"
+        cluster.name = "c"
+        node.name = "n1"
+        heartbeat.interval = "1s"
+        postgres = { conninfo = "host=h", data_directory = "/d", bin_directory = "/b" }
+        member = [
+            { name = "n1", address = "127.0.0.1:1", conninfo = "host=h" },
+            { name = "n2", address = "127.0.0.1:2", conninfo = "host=h" },
+            { name = "n3", address = "127.0.0.1:3", conninfo = "host=h" },
+        ]"#;
+
+    /// Returns the view of a daemon that started `ms` ago, and whose probes have all timed out.
+    fn unanswered_for(ms: u64) -> MemberView {
+        let mut view = MemberView::new(Config::parse("pgfo.toml".as_ref(), CONFIG).unwrap().0.settings());
+        view.started_at = BootNanos(100_000_000_000);
+        view.now = view.started_at.plus_nanos(Nanos::from_millis(ms).0);
+        view.local.runs = Some(true);
+        view.local.report = Some(ProbeReport::Failed(ProbeFailure::Unanswered));
+        view
+    }
+
+    #[test]
+    fn a_new_daemon_waits_six_heartbeats_for_the_first_answer() {
+        assert_eq!(condition(&unanswered_for(1_000)), None);
+        assert_eq!(condition(&unanswered_for(5_999)), None);
+        assert_eq!(condition(&unanswered_for(6_000)), Some(Condition::Unknown));
+    }
+
+    #[test]
+    fn a_new_daemon_does_not_wait_for_an_instance_that_has_answered_or_stopped() {
+        let mut view = unanswered_for(5_000);
+        view.instance.answered_at = view.started_at.plus_nanos(1);
+        assert_eq!(condition(&view), Some(Condition::Unknown));
+
+        let mut view = unanswered_for(1_000);
+        view.local.report = Some(ProbeReport::Alive(SignOfLife::ShuttingDown));
+        assert_eq!(condition(&view), Some(Condition::Stopping));
+        view.local.runs = Some(false);
+        assert_eq!(condition(&view), Some(Condition::Stopped));
+    }
 }

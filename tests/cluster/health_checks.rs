@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// One request, and whether its answer was 200. The server decided at some moment between `start` and `end`.
-#[derive(Clone, Copy, Debug)]
 struct Sample {
     start: Instant,
     end: Instant,
     passes: bool,
+    body: String,
 }
 
 /// Ends the polling also if the test panics.
@@ -30,8 +30,8 @@ fn polled(checks: &[(&Node, &str)], faults: impl FnOnce()) -> Vec<Vec<Sample>> {
         let mut samples = Vec::new();
         while !is_over.load(Ordering::Relaxed) {
             let start = Instant::now();
-            let status = http::request(node, "OPTIONS", path, &[]).unwrap().status;
-            samples.push(Sample { start, end: Instant::now(), passes: status == 200 });
+            let http::Response { status, body, .. } = http::get(node, path).unwrap();
+            samples.push(Sample { start, end: Instant::now(), passes: status == 200, body });
             std::thread::sleep(Duration::from_millis(10));
         }
         samples
@@ -54,19 +54,30 @@ fn successor<'a>(cluster: &'a Cluster, old: &Node) -> &'a Node {
     found.unwrap()
 }
 
-fn a_restart_of_the_daemon_keeps_a_standby_in_service(cluster: &Cluster, standby: &Node) {
+#[test]
+fn a_restart_of_the_daemon_keeps_a_standby_in_service() {
+    // The timing is the default one, because a busy test host can exceed a shorter timeout in several probes in a row.
+    let cluster = &healthy(support::cluster_with_daemons().data(2).witness(1).http());
+    let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
     let path = "/async?lag=100MB&replication_state=streaming";
     http::wait_status(cluster, standby, path, 200);
-    let samples = polled(&[(standby, path)], || {
+    // A member that gets no checks while another one does is a fault.
+    http::wait_status(cluster, primary, "/health", 200);
+    let samples = polled(&[(standby, path), (primary, "/health")], || {
         standby.stop_daemon().unwrap();
         assert_eq!(http::get(standby, "/patroni").unwrap().json()["state"], "running");
         standby.start_daemon().unwrap();
         cluster.wait_healthy(within(30)).unwrap();
     });
-    assert!(samples[0].iter().all(|sample| sample.passes), "{samples:?}");
+    let failed: Vec<_> = samples[0].iter().filter(|sample| !sample.passes).collect();
+    if let Some((first, last)) = failed.first().zip(failed.last()) {
+        let (from, to) = (first.start - samples[0][0].start, last.end - samples[0][0].start);
+        panic!("the check failed from {from:?} to {to:?} after the daemon's stop: {}", first.body);
+    }
 }
 
 fn a_frozen_standby_is_no_replica(cluster: &Cluster, standby: &Node) {
+    http::wait_status(cluster, standby, "/replica", 200);
     let postmaster = postmaster_pid(standby);
     signal(postmaster, Signal::STOP);
     let children = std::fs::read_to_string(format!("/proc/{postmaster}/task/{postmaster}/children")).unwrap();
@@ -115,7 +126,7 @@ fn two_primaries_are_replaced(cluster: &Cluster) {
 #[test]
 fn no_two_members_pass_the_check_for_the_primary_at_once() {
     let cluster = &healthy(support::quick_cluster().data(3).networks().http());
-    a_restart_of_the_daemon_keeps_a_standby_in_service(cluster, cluster.node("node2"));
+    cluster.data_nodes().for_each(|node| drop(http::wait_status(cluster, node, "/health", 200)));
     a_frozen_standby_is_no_replica(cluster, cluster.node("node3"));
     cluster.wait_healthy(within(30)).unwrap();
 
