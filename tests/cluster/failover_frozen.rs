@@ -3,7 +3,7 @@
 
 use crate::support;
 
-use pgfo_lab::testbed::{Cluster, Deadline};
+use pgfo_lab::testbed::{Cluster, Deadline, Signal};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use support::{await_end, finish, healthy, postmaster_pid, wait_followed, wait_member, within, writing};
@@ -95,8 +95,9 @@ fn a_thawed_node_is_fenced_at_once() {
         client.wait_acks(50, within(15)).unwrap();
         promoted = Some(new);
 
+        let frozen = old.processes();
         let thawed = Instant::now();
-        old.thaw_node().unwrap();
+        support::signal_all(&frozen, Signal::CONT);
         await_end(&cluster, old, postmaster);
         println!("stopped {:?} after the thaw", thawed.elapsed());
         thawed

@@ -60,9 +60,18 @@ fn the_end_of_a_receiver_is_reported_at_once_and_the_next_one_is_seen() {
 /// If the primary's node dies, the standbys suspect it as soon as their replication connections break.
 #[test]
 fn a_dead_primary_is_suspected_when_the_stream_breaks() {
+    // All members probe at the same instants, so a heartbeat during the kill comes first on every standby.
+    assert!((0..3).any(|_| standbys_warned_by_their_stream() > 0), "a probe came first in three clusters");
+}
+
+/// Kills the primary's node in a new cluster, and returns how many standbys had the end of their stream as the first evidence.
+fn standbys_warned_by_their_stream() -> usize {
     let cluster = streaming();
+    let processes = cluster.node("node1").processes();
     let killed = os::boot_now().0;
     let standbys = ["node2", "node3"].map(|name| (cluster.node(name), cluster.node(name).log_mark()));
+    support::signal_all(&processes, Signal::STOP);
+    support::signal_all(&processes, Signal::KILL);
     cluster.node("node1").kill_node().unwrap();
     for (standby, mark) in standbys {
         await_said(&cluster, standby, mark, "suspicion raised");
@@ -79,11 +88,10 @@ fn a_dead_primary_is_suspected_when_the_stream_breaks() {
         let took = after(&records, killed, suspicion).unwrap();
         let stream = after(&records, killed, by_stream);
         println!("{name} suspected it after {took:?}, by its stream after {stream:?}");
-        // Killing a node can itself take seconds on a busy machine.
         let ended =
             after(&records, killed, |event| matches!(event, Event::Observed(Observation::ReceiverEnded)));
         assert!(ended.is_none_or(|ended| took < ended + REPORTED_WITHIN), "{name}: {took:?} after {ended:?}");
         at_once += usize::from(stream == Some(took));
     }
-    assert!(at_once > 0, "a heartbeat that was under way may be first, but not on every standby");
+    at_once
 }

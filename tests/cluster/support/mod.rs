@@ -319,6 +319,16 @@ pub(crate) fn signal(pid: u32, signal: Signal) {
     rustix::process::kill_process(pid, signal).unwrap();
 }
 
+/// Signals those of `pids` that still exist. A test that measures time lists a node's processes beforehand, because the search for
+/// them can take seconds on a busy machine.
+pub(crate) fn signal_all(pids: &[u32], signal: Signal) {
+    for pid in pids {
+        let pid = rustix::process::Pid::from_raw(i32::try_from(*pid).unwrap()).unwrap();
+        let sent = rustix::process::kill_process(pid, signal);
+        assert!(matches!(sent, Ok(()) | Err(rustix::io::Errno::SRCH)), "{pid}: {sent:?}");
+    }
+}
+
 /// Returns how far `node` has received WAL, in bytes.
 pub(crate) fn receive_lsn(node: &Node) -> u64 {
     let sql = "SELECT pg_wal_lsn_diff(pg_last_wal_receive_lsn(), '0/0')";
