@@ -56,8 +56,9 @@ fn successor<'a>(cluster: &'a Cluster, old: &Node) -> &'a Node {
 
 #[test]
 fn a_restart_of_the_daemon_keeps_a_standby_in_service() {
-    // The timing is the default one, because a busy test host can exceed a shorter timeout in several probes in a row.
-    let cluster = &healthy(support::cluster_with_daemons().data(2).witness(1).http());
+    // A stall of the test host must neither fail several probes in a row nor start an election, which ends the streaming.
+    let timing = "[heartbeat]\ninterval = \"2s\"\ntimeout = \"2s\"\n[lease]\nduration = \"10s\"\n";
+    let cluster = &healthy(support::cluster_with_daemons().data(2).witness(1).http().toml(timing));
     let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
     let path = "/async?lag=100MB&replication_state=streaming";
     http::wait_status(cluster, standby, path, 200);
