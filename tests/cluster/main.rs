@@ -65,6 +65,7 @@ mod rejoin_marks;
 mod rejoin_timelines;
 mod reload;
 mod restart;
+mod rewind_proof;
 mod role_panics;
 mod rolling_upgrade;
 mod rotation;

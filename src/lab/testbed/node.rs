@@ -180,7 +180,7 @@ impl Node {
     }
 
     /// Starts PostgreSQL, detached, and does not wait for it.
-    pub(super) fn launch_postgres(&self) -> Result<()> {
+    pub fn launch_postgres(&self) -> Result<()> {
         let postgres = self.require_postgres()?;
         self.await_leftovers(&postgres.data);
         self.run("pg_ctl", |command| {

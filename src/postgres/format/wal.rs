@@ -17,6 +17,8 @@ pub(crate) const RECORD_HEADER_BYTES: u64 = 24;
 pub(crate) const RECORD_BYTES_MAX: u64 = 1_020 << 20;
 /// `xl_info` and `xl_rmid` of a record after which the rest of its segment is empty: `XLOG_SWITCH` of `RM_XLOG_ID`.
 pub(crate) const SWITCH: [u8; 2] = [0x40, 0];
+/// The same fields of `XLOG_CHECKPOINT_SHUTDOWN` and `XLOG_CHECKPOINT_ONLINE`.
+pub(crate) const CHECKPOINTS: [[u8; 2]; 2] = [[0x00, 0], [0x10, 0]];
 
 /// The fields that both kinds of page header have.
 #[derive(Clone, Copy, Debug)]

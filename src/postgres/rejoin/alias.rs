@@ -5,6 +5,7 @@
 //! `pg_rewind` uses the target's timeline only to find the fork point and the names of the WAL files. It then replaces the control
 //! file with the source's, so the alias leaves no trace. The caller must keep PostgreSQL from starting while the alias exists.
 
+use super::control_edit::replace_timeline;
 use super::error::{RejoinError, at};
 use super::histories::{self, History, file_name, parse_name, timeline_of_segment};
 use super::own::Own;
@@ -13,19 +14,14 @@ use crate::history_name;
 use pgfo_events::{Lsn, Timeline};
 use pgfo_system::limited;
 use pgfo_system::os::if_there;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 /// The IDs in a timeline history must increase.
 const TIMELINE: Timeline = Timeline(0x7FFF_FFFF);
 /// Begins the comment in the alias's history file that records the control file's real timeline.
 const ORIGINAL: &str = "# pgfo: alias of timeline ";
-/// The position of `checkPointCopy.ThisTimeLineID` in the control file (since PostgreSQL 11).
-const TIMELINE_FIELD: std::ops::Range<usize> = 48..52;
-/// `PG_CONTROL_MAX_SAFE_SIZE`: all fields are in one sector, which a disk writes atomically.
-const SECTOR_BYTES: usize = 512;
 
 /// The alias timeline for one rewind.
 pub(super) struct Alias<'a> {
@@ -109,27 +105,6 @@ pub(super) fn remove(data: &Path) -> Result<(), RejoinError> {
     remove().map_err(at("could not remove the temporary timeline in", data))
 }
 
-/// Changes the timeline in the control file, if it is `from`.
-fn replace_timeline(data: &Path, from: Timeline, to: Timeline) -> io::Result<()> {
-    let file = File::options().read(true).write(true).open(data.join(saved::CONTROL))?;
-    let mut sector = [0; SECTOR_BYTES];
-    file.read_exact_at(&mut sector, 0)?;
-    if sector[TIMELINE_FIELD] != from.0.to_ne_bytes() {
-        return Ok(());
-    }
-    // The checksum follows the last field, whose position depends on the version.
-    let checksum = |fields: &[u8]| crc32c::crc32c(fields).to_ne_bytes();
-    let end = (TIMELINE_FIELD.end..SECTOR_BYTES)
-        .step_by(4)
-        .find(|end| sector[*end..].starts_with(&checksum(&sector[..*end])))
-        .ok_or_else(|| io::Error::other("pg_control has an incorrect checksum"))?;
-    sector[TIMELINE_FIELD].copy_from_slice(&to.0.to_ne_bytes());
-    let sum = checksum(&sector[..end]);
-    sector[end..end + sum.len()].copy_from_slice(&sum);
-    file.write_all_at(&sector, 0)?;
-    file.sync_all()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -141,7 +116,7 @@ mod tests {
         [&wal, &data.join("global")].into_iter().for_each(|dir| fs::create_dir(dir).unwrap());
         let control = |timeline: u32| {
             let mut bytes = vec![7; 288];
-            bytes[TIMELINE_FIELD].copy_from_slice(&timeline.to_ne_bytes());
+            bytes[48..52].copy_from_slice(&timeline.to_ne_bytes());
             bytes.extend(crc32c::crc32c(&bytes).to_ne_bytes());
             bytes.resize(8192, 0);
             bytes

@@ -3,10 +3,9 @@
 use super::Job;
 use super::error::RejoinError;
 use super::histories::{self, History, Stretch};
-use super::own::{Own, at_wal};
+use super::own::Own;
 use super::primary::Primary;
 use super::timeline_identity;
-use crate::end_of_wal;
 use pgfo_events::Lsn;
 
 /// How the member's data relates to the primary's history.
@@ -37,11 +36,14 @@ pub(super) fn by_timelines(
         });
     };
     let until = fork.at.map_or(own.end, |at| at.min(own.end));
-    let written = || end_of_wal(&job.data_dir, own.control.checkpoint).map_err(at_wal(job));
     // The control file of a stopped standby does not show the commits that it has received and not replayed.
     let past = |from| {
-        let received = if own.replayed.is_none() && own.control.was_standby() { written()? } else { None };
-        Ok::<_, RejoinError>(histories::past(&own.history, from, own.end.max(received.unwrap_or_default())))
+        let received = if own.replayed.is_none() && own.control.was_standby() {
+            own.last_wal(&job.data_dir)?.flushed
+        } else {
+            own.end
+        };
+        Ok::<_, RejoinError>(histories::past(&own.history, from, own.end.max(received)))
     };
     let is_same = |line, until| timeline_identity::is_same(primary, &job.data_dir, own, line, until);
     match is_same(fork.line, until)? {
@@ -72,5 +74,8 @@ pub(super) fn by_timelines(
     if own.end > at {
         return Ok(HistoryRelation::Past { fork: at, wal: past(at)?, same_timeline_id: false });
     }
-    Ok(HistoryRelation::Behind { at: own.end, loose: written()?.filter(|written| *written > at).map(|_| at) })
+    Ok(HistoryRelation::Behind {
+        at: own.end,
+        loose: (own.last_wal(&job.data_dir)?.written > at).then_some(at),
+    })
 }

@@ -12,11 +12,13 @@ pub(super) struct ControlData {
     pub(super) system_id: SystemId,
     pub(super) state: String,
     pub(super) checkpoint: Lsn,
+    pub(super) redo: Lsn,
     pub(super) timeline: Timeline,
-    /// For a standby, the position up to which WAL was replayed.
+    /// The minimum recovery point: for a standby, the position up to which WAL was replayed.
     pub(super) replayed: Lsn,
     pub(super) replayed_timeline: Timeline,
     pub(super) segment_bytes: u64,
+    pub(super) page_bytes: usize,
     /// Whether the data is a backup that has not reached consistency yet.
     pub(super) restores_backup: bool,
     /// Whether `pg_rewind` can determine which blocks were changed.
@@ -37,10 +39,12 @@ impl ControlData {
             system_id: SystemId(field(text, "Database system identifier")?),
             state: field(text, "Database cluster state")?,
             checkpoint: field(text, "Latest checkpoint location")?,
+            redo: field(text, "Latest checkpoint's REDO location")?,
             timeline: Timeline(field(text, "Latest checkpoint's TimeLineID")?),
             replayed: field(text, "Minimum recovery ending location")?,
             replayed_timeline: Timeline(field(text, "Min recovery ending loc's timeline")?),
             segment_bytes: field(text, "Bytes per WAL segment").filter(|n| *n > 0)?,
+            page_bytes: field(text, "Database block size").filter(|bytes| *bytes >= 1024)?,
             restores_backup: field::<Lsn>(text, "Backup start location")? > Lsn(0),
             tracks_changes: field::<String>(text, "wal_log_hints setting")? == "on"
                 || field::<u32>(text, "Data page checksum version")? != 0,
@@ -51,11 +55,17 @@ impl ControlData {
         })
     }
 
-    /// Returns whether PostgreSQL was shut down cleanly, with all of its WAL applied. An instance that is stopped during crash
+    /// Returns whether PostgreSQL was shut down cleanly. An instance that is stopped during crash
     /// recovery also records a clean shutdown, and `pg_rewind` trusts that record. In that case, the extent of its earlier
     /// writes is unknown.
     pub(super) fn is_settled(&self) -> bool {
         self.state == "shut down" || self.state == "shut down in recovery" && self.replayed > Lsn(0)
+    }
+
+    /// Returns whether the files may have changes beyond the minimum recovery point. That is the case in a backup, and from a promotion
+    /// until the first checkpoint. A standby that has just reached a new timeline has the same control file.
+    pub(super) fn may_understate_changes(&self) -> bool {
+        self.restores_backup || self.replayed_timeline > self.timeline
     }
 
     /// Returns whether the instance was a standby that had replayed WAL beyond crash recovery.

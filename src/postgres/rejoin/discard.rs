@@ -4,13 +4,12 @@
 use super::Job;
 use super::comparison::HistoryRelation;
 use super::divergence::compare;
-use super::error::{RejoinError, at};
+use super::error::RejoinError;
 use super::histories::Stretch;
 use super::loss::Reading;
 use super::own::Own;
 use super::primary::Primary;
 use super::tools::Tools;
-use crate::end_of_wal;
 use pgfo_events::Lsn;
 use pgfo_events::loss::{DiscardVerdict, Divergence, Limit, UNKNOWN_FORK};
 use pgfo_events::rejoin::Method;
@@ -43,8 +42,7 @@ pub(super) fn measure(
             (*fork, wal.last().map_or(own.end, |last| last.to), wal.clone(), true)
         }
         HistoryRelation::Behind { loose: Some(fork), .. } => {
-            let end = end_of_wal(&job.data_dir, own.control.checkpoint);
-            let end = end.map_err(at("could not read the WAL in", &job.data_dir))?.unwrap_or(*fork);
+            let end = own.last_wal(&job.data_dir)?.written.max(*fork);
             (*fork, end, vec![Stretch { timeline: line.timeline, from: *fork, to: end }], false)
         }
         _ => return Ok(None),

@@ -53,8 +53,12 @@ pub(super) fn fork(one: &[Line], other: &[Line]) -> Option<Fork> {
 /// Returns the timeline whose file holds a segment: the newest one that began before the end of the segment. Its file also contains
 /// the earlier WAL of that segment.
 pub(super) fn timeline_of_segment(history: &[Line], number: u64, segment_bytes: u64) -> Timeline {
-    let end = (number + 1) * segment_bytes;
-    history.iter().rev().find(|line| line.begin.0 < end).map_or(Timeline(1), |line| line.timeline)
+    timeline_before(history, Lsn((number + 1) * segment_bytes))
+}
+
+/// Returns the timeline of the record that ends at a position.
+pub(super) fn timeline_before(history: &[Line], end: Lsn) -> Timeline {
+    history.iter().rev().find(|line| line.begin < end).map_or(Timeline(1), |line| line.timeline)
 }
 
 /// A range of WAL on one timeline.

@@ -5,7 +5,9 @@ use super::controldata::ControlData;
 use super::error::{RejoinError, at};
 use super::histories::{self, History};
 use super::tools::Tools;
-use crate::{Link, end_of_wal, newer_timeline_in_wal};
+use crate::wal_end::wal_sizes;
+use crate::wal_store::{LocalWal, WalExtent};
+use crate::{Link, newer_timeline_in_wal};
 use pgfo_events::{Lsn, Timeline};
 use std::path::Path;
 
@@ -34,8 +36,7 @@ pub(super) struct Own {
 }
 
 impl Own {
-    /// Returns whether the current timeline has no checkpoint yet. A primary that crashed in that state counts as consistent at
-    /// its promotion point, so its files may contain changes beyond the position in its control file.
+    /// Returns whether the current timeline has no checkpoint yet.
     pub(super) fn lacks_first_checkpoint(&self) -> bool {
         self.history.last().is_some_and(|line| line.timeline > self.control.timeline)
     }
@@ -60,17 +61,40 @@ impl Own {
             streams = next().as_deref() == Some("t");
             standbys = next();
             replayed = next().and_then(|text| text.parse().ok());
-        } else if !control.was_standby() {
-            // A primary replays all of its WAL, even after a crash.
-            let found = end_of_wal(&job.data_dir, control.checkpoint).map_err(at_wal(job))?;
-            end = found.unwrap_or(control.checkpoint);
         } else {
             end = end.max(control.checkpoint);
         }
         // E13: the control file does not show a timeline that was just restored from the archive.
         let timeline =
             newer_timeline_in_wal(&job.data_dir, timeline).map_err(at_wal(job))?.unwrap_or(timeline);
-        Ok(Self { control, history: history_in(&job.data_dir, timeline)?, end, replayed, streams, standbys })
+        let mut own =
+            Self { control, history: history_in(&job.data_dir, timeline)?, end, replayed, streams, standbys };
+        if link.is_none() && !own.control.was_standby() {
+            // A primary replays all of its WAL, even after a crash.
+            own.end = own.last_wal(&job.data_dir)?.flushed;
+        }
+        Ok(own)
+    }
+
+    /// Verifies the WAL of this history, from the record that begins at `from`.
+    pub(super) fn wal_from(&self, data: &Path, from: Lsn) -> Result<WalExtent, RejoinError> {
+        let timeline = self.history.last().map_or(self.control.timeline, |line| line.timeline);
+        let wal = wal_sizes(&data.join("pg_wal")).and_then(|sizes| match sizes {
+            Some(_) => LocalWal::open(data, self.control.system_id, timeline)?.extent(from),
+            None => Ok(WalExtent {
+                intact: from,
+                written: from,
+                flushed: from,
+                lacks_segment: true,
+                next_checkpoint: None,
+            }),
+        });
+        wal.map_err(at("could not read the WAL in", data))
+    }
+
+    /// Verifies the WAL after the last position in the control file.
+    pub(super) fn last_wal(&self, data: &Path) -> Result<WalExtent, RejoinError> {
+        self.wal_from(data, self.control.checkpoint.max(self.control.replayed))
     }
 }
 

@@ -163,6 +163,12 @@ impl<'t> Primary<'t> {
         Ok(rows.into_iter().filter_map(file).collect())
     }
 
+    /// Returns whether the primary's data directory has a file.
+    pub(super) fn has_file(&self, path: &str) -> Result<bool, RejoinError> {
+        let path = path.replace('\\', r"\\").replace('\'', "''");
+        Ok(self.value(&format!("SELECT size IS NULL FROM pg_stat_file(E'{path}', true)"))? != "t")
+    }
+
     /// Returns the total size of the primary's databases.
     pub(super) fn size_bytes(&self) -> Result<u64, RejoinError> {
         self.parsed("SELECT coalesce(sum(pg_database_size(oid)), 0)::bigint FROM pg_database")

@@ -22,7 +22,11 @@ impl Meter {
         let lines: Vec<u8> = self.rest.drain(..=end).collect();
         let text = String::from_utf8_lossy(&lines);
         let (done, total) = text.split(['\n', '\r']).rev().find_map(kilobytes)?;
-        Some(self.at(done * 1024, total * 1024, self.begun.elapsed()))
+        Some(self.progress(done * 1024, total * 1024))
+    }
+
+    pub(super) fn progress(&self, done_bytes: u64, total_bytes: u64) -> Progress {
+        self.at(done_bytes, total_bytes, self.begun.elapsed())
     }
 
     fn at(&self, done: u64, total: u64, took: Duration) -> Progress {

@@ -1,11 +1,13 @@
 //! Runs `pg_rewind`, first as a dry run and then for real.
 
 use super::Job;
+use super::coverage::RewindProof;
 use super::error::{RejoinError, at};
 use super::histories::{Stretch, file_name, parse_name};
 use super::mounts::LOST_AND_FOUND;
 use super::own::Own;
-use super::plan::FRESH;
+use super::plan::begins_at;
+use super::primary::Primary;
 use super::progress::Meter;
 use super::room::is_data;
 use super::tools::{Tools, last_words, succeeded};
@@ -76,13 +78,16 @@ pub(super) fn trial(
     Err(RejoinError::Failed("pg_rewind needs too many missing WAL files to fetch them all".to_owned()))
 }
 
-/// Rewinds the data in a directory.
+/// Rewinds the data in a directory. The alias timeline may exist afterwards.
 pub(super) fn run(
     tools: &Tools,
     job: &Job,
+    primary: &Primary<'_>,
     data: &Path,
+    proof: RewindProof,
     on_news: &mut dyn FnMut(News),
 ) -> Result<(), RejoinError> {
+    proof.apply(tools, primary, data)?;
     let mut meter = Meter::new(Step::Rewind);
     let report = rewind(tools, job, data, &["--progress"], &mut |bytes| {
         if let Some(progress) = meter.read(bytes) {
@@ -91,13 +96,17 @@ pub(super) fn run(
     });
     succeeded("pg_rewind", &report)?;
     // `pg_rewind` also succeeds if it finds nothing to do.
-    match data.join(FRESH).exists() {
-        false => Err(RejoinError::Failed(format!(
-            "pg_rewind did not detect the divergence: {}",
-            last_words(&report.output_tail)
-        ))),
-        true => Ok(()),
+    let Some(begin) = begins_at(data) else {
+        let said = last_words(&report.output_tail);
+        return Err(RejoinError::Failed(format!("pg_rewind did not detect the divergence: {said}")));
+    };
+    let needed = proof.control().redo.min(proof.fork());
+    if begin > needed {
+        return Err(RejoinError::Failed(format!(
+            "the rewound data needs the WAL since {needed}, but its recovery would begin at {begin}"
+        )));
     }
+    Ok(())
 }
 
 fn rewind(
@@ -112,7 +121,7 @@ fn rewind(
         relay.as_ref().map_or_else(|| source(job), |(relayed, _)| (relayed.clone(), None));
     let (source, target) =
         (format!("--source-server={source}"), format!("--target-pgdata={}", data.display()));
-    let mut arguments = vec![source.as_str(), &target];
+    let mut arguments = vec![source.as_str(), &target, "--no-ensure-shutdown"];
     arguments.extend(more);
     let env = password.as_deref().map(|password| ("PGPASSWORD", password));
     tools.run("pg_rewind", &arguments, env.as_slice(), &mut |_| {}, said)

@@ -11,6 +11,7 @@ mod rewinding;
 
 use super::comparison::HistoryRelation;
 use super::controldata::ControlData;
+use super::coverage::{self, Prover};
 use super::discard::{self, Diverged};
 use super::error::{RejoinError, at};
 use super::names::Names;
@@ -144,21 +145,46 @@ impl Run<'_> {
             self.step(Step::Settle);
             settle::run_alone(self.tools, job, |_| {})?;
         }
-        let mut found = plan::find(self.tools, job, &self.primary, Own::inspect(self.tools, job, None)?)?;
-        let has_unreplayed_wal = match &found.relation {
-            HistoryRelation::Behind { loose, .. } => loose.is_some(),
-            HistoryRelation::Past { wal, .. } => {
-                found.method == Method::Rewind && wal.last().is_some_and(|last| last.to > found.own.end)
+        let mut found = self.compare()?;
+        if self.include_unreplayed_wal(&found)? {
+            found = self.compare()?;
+        }
+        if let (Method::Rewind, HistoryRelation::Past { fork, .. }) = (found.method, &found.relation) {
+            let wal = found.own.wal_from(&job.data_dir, found.own.control.checkpoint)?;
+            if wal.intact >= found.own.end && coverage::lacks_restartpoint(&found.own, &wal, *fork) {
+                self.step(Step::Settle);
+                settle::run_alone(self.tools, job, |_| {})?;
+                found = self.compare()?;
             }
-            HistoryRelation::Unknown { .. } => false,
-        };
-        if has_unreplayed_wal && found.own.lacks_first_checkpoint() {
-            self.step(Step::Settle);
-            settle::replay_all(self.tools, job)?;
-            found = plan::find(self.tools, job, &self.primary, Own::inspect(self.tools, job, None)?)?;
         }
         let diverged = discard::measure(self.tools, job, &found.own, &found.relation)?;
         Ok((found, diverged))
+    }
+
+    fn compare(&self) -> Result<Comparison, RejoinError> {
+        plan::find(self.tools, self.job, &self.primary, Own::inspect(self.tools, self.job, None)?)
+    }
+
+    /// Counts the WAL after the fork point as replayed, if the files may have its changes although the control file denies that. Returns
+    /// whether it did.
+    fn include_unreplayed_wal(&self, found: &Comparison) -> Result<bool, RejoinError> {
+        let (HistoryRelation::Behind { loose: Some(fork), .. } | HistoryRelation::Past { fork, .. }) =
+            found.relation
+        else {
+            return Ok(false);
+        };
+        let data = &self.job.data_dir;
+        let wal = found.own.last_wal(data)?;
+        if !found.own.control.may_understate_changes() || wal.intact <= fork.max(found.own.end) {
+            return Ok(false);
+        }
+        require_unused(data)?;
+        coverage::raise_min_recovery_point(self.tools, data, &found.own, &wal)?;
+        Ok(true)
+    }
+
+    fn prover<'p>(&'p mut self, job: &'p Job) -> Prover<'p> {
+        Prover { tools: self.tools, job, primary: &self.primary, on_news: self.on_news }
     }
 
     /// Checks the prerequisites. Returns the number of bytes that the operation needs on the file system of the work area.

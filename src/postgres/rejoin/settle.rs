@@ -13,7 +13,6 @@ use crate::{
     ALONE, CommandEnd, CommandReport, ConnInfo, Connector, Environment, Postmaster, StartOptions,
     keep_last_start, restore_last_start, shell_quote,
 };
-use pgfo_events::Lsn;
 use pgfo_system::os::if_there;
 use rustix::process::Signal;
 use std::io;
@@ -57,6 +56,8 @@ pub(super) fn run_alone(tools: &Tools, job: &Job, ask: impl FnOnce(&Connector)) 
         // The latest timeline may be the new primary's, which this data cannot follow.
         ("recovery_target_timeline", "current"),
         ("logging_collector", "off"),
+        // A restartpoint must not remove the WAL that the rewind reads.
+        ("wal_keep_size", "2147483647"),
     ];
     let sizes = control.sizes.iter().map(|(name, value)| (*name, value.as_str()));
     for (name, value) in alone.into_iter().chain(sizes) {
@@ -152,32 +153,6 @@ fn stop_at_end(data_dir: &Path, requests: &Path, has_started: &Receiver<()>) -> 
         }
     }
     Ok(false)
-}
-
-/// Starts PostgreSQL, and stops it once it has replayed all of its WAL. A delayed standby makes no progress, and is stopped at
-/// its current position.
-pub(super) fn replay_all(tools: &Tools, job: &Job) -> Result<(), RejoinError> {
-    let checkpoint = ControlData::read(tools, &job.data_dir)?.checkpoint;
-    let end = crate::end_of_wal(&job.data_dir, checkpoint)
-        .map_err(at("could not read the WAL in", &job.data_dir))?;
-    let mut replayed = Ok(());
-    run_alone(tools, job, |connector| replayed = await_replay(tools, connector, end))?;
-    replayed
-        .map_err(|why| RejoinError::Failed(format!("could not monitor WAL replay on the old data: {why}")))
-}
-
-fn await_replay(tools: &Tools, connector: &Connector, end: Option<Lsn>) -> Result<(), String> {
-    let link = tools.open(connector).map_err(|why| why.to_string())?;
-    let (mut last, mut since) = (None, Instant::now());
-    while last < end && since.elapsed() < ASK_MAX {
-        let rows = tools.rows(&link, "SELECT pg_last_wal_replay_lsn()").map_err(|why| why.to_string())?;
-        let now = rows.into_iter().flatten().flatten().next().and_then(|text| text.parse().ok());
-        if now != last {
-            (last, since) = (now, Instant::now());
-        }
-        std::thread::sleep(REPLAY_POLL);
-    }
-    Ok(())
 }
 
 /// Quotes a value for a connection string.

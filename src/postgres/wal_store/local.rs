@@ -33,6 +33,22 @@ pub struct WalDamage {
     pub end: Lsn,
 }
 
+/// The verified WAL from one record on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct WalExtent {
+    /// The position at which recovery would end.
+    pub(crate) intact: Lsn,
+    /// The end of the last valid record, which may lie beyond a hole.
+    pub(crate) written: Lsn,
+    /// Like `written`, without a torn end. PostgreSQL flushes each segment before it writes the next, so a power cut can leave a hole
+    /// only in the last one.
+    pub(crate) flushed: Lsn,
+    /// Whether the intact WAL ends at a segment that is missing or truncated.
+    pub(crate) lacks_segment: bool,
+    /// Where the first checkpoint record after the first record begins.
+    pub(crate) next_checkpoint: Option<Lsn>,
+}
+
 /// The WAL of a timeline and its ancestors. All calls block.
 #[derive(Clone, Debug)]
 pub struct LocalWal {
@@ -145,6 +161,23 @@ impl LocalWal {
     /// Verifies the records after `from`, and returns where the intact ones end, or `until`.
     pub fn intact_until(&self, from: Lsn, until: Lsn) -> io::Result<Lsn> {
         Ok(Lsn(self.scan(from.0, until.0)?.end()).min(until))
+    }
+
+    /// Verifies all records from the one that begins at `from`.
+    pub(crate) fn extent(&self, from: Lsn) -> io::Result<WalExtent> {
+        let scanner = self.scan(from.0, u64::MAX)?;
+        let intact = scanner.end();
+        let written = self.last_record_end(intact, self.written_end(intact)?)?.unwrap_or(intact);
+        let segment = self.layout.segment_start(scanner.at() - 1);
+        let file =
+            if_there(fs::metadata(self.data_dir.join("pg_wal").join(self.layout.segment_name(segment))))?;
+        Ok(WalExtent {
+            intact: Lsn(intact),
+            written: Lsn(written),
+            flushed: Lsn(if written <= segment + self.layout.segment_bytes { intact } else { written }),
+            lacks_segment: file.is_none_or(|file| file.len() < self.layout.segment_bytes),
+            next_checkpoint: scanner.next_checkpoint.map(Lsn),
+        })
     }
 
     /// Returns whether the file at `path` is the whole segment `name` of this history. It must have the full size, and valid records

@@ -13,5 +13,6 @@ pub use aside::SetAside;
 pub use files::{StoreError, WalFiles};
 pub use import::{ImportStart, WalImport};
 pub use layout::{TimelineSpan, WalLayout};
+pub(crate) use local::WalExtent;
 pub use local::{LocalWal, WalDamage};
 pub use records::RecordScanner;

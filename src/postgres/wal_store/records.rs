@@ -2,7 +2,7 @@
 
 use super::layout::WalLayout;
 use crate::format::wal::{
-    CONTINUES, LONG_HEADER_BYTES, OVERWRITES, PageHeader, RECORD_BYTES_MAX, RECORD_HEADER_BYTES,
+    CHECKPOINTS, CONTINUES, LONG_HEADER_BYTES, OVERWRITES, PageHeader, RECORD_BYTES_MAX, RECORD_HEADER_BYTES,
     SHORT_HEADER_BYTES, SWITCH, number,
 };
 use crc32c::crc32c_append;
@@ -33,6 +33,8 @@ pub struct RecordScanner {
     last_begins: Option<u64>,
     /// Where the predecessor of the first verified record begins, and where that first record ends.
     pub(super) first: Option<(u64, u64)>,
+    /// Where the first checkpoint record after that record begins.
+    pub(super) next_checkpoint: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -140,7 +142,11 @@ impl RecordScanner {
         if self.layout.is_some() && self.last_begins.is_some_and(|last| last != previous) {
             return false;
         }
-        let switches = [header[16] & 0xF0, header[17]] == SWITCH;
+        let kind = [header[16] & 0xF0, header[17]];
+        if self.first.is_some() && CHECKPOINTS.contains(&kind) {
+            self.next_checkpoint.get_or_insert(begins);
+        }
+        let switches = kind == SWITCH;
         self.end = self.at.next_multiple_of(if switches { self.segment_bytes } else { 8 });
         if checksum.is_some() {
             self.last_begins = Some(begins);

@@ -3,6 +3,7 @@
 use super::{Done, Run, unused_stamp};
 use crate::rejoin::archive::{Archive, setting};
 use crate::rejoin::comparison::HistoryRelation;
+use crate::rejoin::coverage::UnreplayedProof;
 use crate::rejoin::discard::Diverged;
 use crate::rejoin::error::{RejoinError, at};
 use crate::rejoin::histories::History;
@@ -12,6 +13,7 @@ use crate::rejoin::{copy, saved, settings};
 use crate::{NO_SLOT, Naming};
 use pgfo_events::rejoin::{Method, News, Step};
 use pgfo_system::restore_command::{is_of_other_file, limited_to};
+use std::path::Path;
 
 impl Run<'_> {
     /// Points data that was rewound or copied, and has not been started since, at the primary without examining it. Its first
@@ -33,6 +35,11 @@ impl Run<'_> {
     ) -> Result<Done, RejoinError> {
         let mut left = None;
         if let HistoryRelation::Behind { loose: Some(fork), .. } = &found.relation {
+            let job = self.job;
+            let proof = match self.prover(job).unreplayed(*fork)? {
+                Ok(proof) => proof,
+                Err(why) => return self.rebuild_instead(diverged, &RejoinError::Failed(why), None),
+            };
             let room = Room::make(&self.job.data_dir)?;
             let kept = room.kept(&unused_stamp(&room));
             if protected {
@@ -42,17 +49,7 @@ impl Run<'_> {
             if let Some(diverged) = diverged {
                 self.report_loss(diverged, &kept)?;
             }
-            let into = kept.join("wal");
-            let (wal, segment) = (self.job.data_dir.join("pg_wal"), found.own.control.segment_bytes);
-            copy::make_dir(&into).map_err(at("could not create", &into))?;
-            for (name, _, number) in saved::wal_files(&wal, segment).map_err(at("could not read", &wal))? {
-                if number >= fork.0 / segment {
-                    copy::file(&wal.join(&name), &into.join(&name))
-                        .map_err(at("could not save", &wal.join(&name)))?;
-                    std::fs::remove_file(wal.join(&name))
-                        .map_err(at("could not remove", &wal.join(&name)))?;
-                }
-            }
+            move_wal(&job.data_dir, &proof, found.own.control.segment_bytes, &kept.join("wal"))?;
             left = Some(kept);
         }
         self.step(Step::PutBack);
@@ -100,4 +97,21 @@ impl Run<'_> {
         }
         settings::set(data, &changes)
     }
+}
+
+/// Moves the segments from the fork point on into a directory. The last one goes first, so that an interruption leaves no hole.
+fn move_wal(
+    data: &Path,
+    proof: &UnreplayedProof,
+    segment_bytes: u64,
+    into: &Path,
+) -> Result<(), RejoinError> {
+    let wal = data.join("pg_wal");
+    let first = proof.fork().0 / segment_bytes;
+    saved::save_wal(data, into, first, segment_bytes)?;
+    let files = saved::wal_files(&wal, segment_bytes).map_err(at("could not read", &wal))?;
+    for (name, ..) in files.iter().rev().filter(|(.., number)| *number >= first) {
+        copy::remove_file(&wal.join(name)).map_err(at("could not remove", &wal.join(name)))?;
+    }
+    copy::flush_dir(&wal).map_err(at("could not fsync", &wal))
 }

@@ -20,8 +20,10 @@ use std::path::Path;
 impl Run<'_> {
     /// Rewinds partly rewound data, or replaces it if no rewind is known to be correct.
     pub(super) fn rewind_again(&mut self, room: &Room, state: &State) -> Result<Done, RejoinError> {
-        match self.replan(room, &room.kept(&state.stamp)) {
-            Ok(fork) => self.rewind_in_room(room, state, fork),
+        let job = self.job.with_data_in(&room.work());
+        let fork = self.replan(room, &room.kept(&state.stamp));
+        match fork.and_then(|fork| self.prover(&job).rewind(fork)?.map_err(RejoinError::Failed)) {
+            Ok(proof) => self.rewind_in_room(room, state, proof),
             Err(why @ RejoinError::Failed(_)) => self.rebuild_instead(None, &why, Some(state)),
             Err(why) => Err(why),
         }

@@ -3,6 +3,7 @@
 use super::{Done, Run, require_unused, unused_stamp};
 use crate::rejoin::alias::{self, Alias};
 use crate::rejoin::archive::Archive;
+use crate::rejoin::coverage::RewindProof;
 use crate::rejoin::discard::Diverged;
 use crate::rejoin::divergence::remove_inherited_mark;
 use crate::rejoin::error::{RejoinError, at};
@@ -14,7 +15,6 @@ use crate::rejoin::source::Source;
 use crate::rejoin::state::{Phase, State};
 use crate::rejoin::{consistency, copy, kept, logs, rewind, saved};
 use crate::tablespaces::remove_old_links;
-use pgfo_events::Lsn;
 use pgfo_events::rejoin::{Method, Step};
 use std::path::Path;
 
@@ -67,12 +67,21 @@ impl Run<'_> {
         }
         saved::save_wal(&job.data_dir, &kept.join("wal"), needs.first_segment, segment)?;
         self.report_loss(diverged, &kept)?;
+        let proof = match self.prover(job).rewind(diverged.found.fork)? {
+            Ok(proof) => proof,
+            Err(why) => {
+                // The data itself still has everything that was saved.
+                copy::remove(&kept).map_err(at("could not remove", &kept))?;
+                State::forget(&job.state_dir)?;
+                return self.rebuild_instead(Some(diverged), &RejoinError::Failed(why), None);
+            }
+        };
         saved::note(&job.data_dir, &room)?;
         copy::remove(&room.new_data()).map_err(at("could not remove", &room.new_data()))?;
         let state = State { phase: Phase::Rewinding, ..state };
         state.save(&job.state_dir)?;
         self.vacate(&room, &room.work())?;
-        self.rewind_in_room(&room, &state, diverged.found.fork)
+        self.rewind_in_room(&room, &state, proof)
     }
 
     /// Runs `pg_rewind` as a dry run, and adds the WAL that it lacks. The inner error says why the data cannot be rewound. After the
@@ -108,17 +117,17 @@ impl Run<'_> {
         }))
     }
 
-    /// Rewinds the data in the work area to `fork`. The primary must have completed a checkpoint on its timeline.
+    /// Rewinds the data in the work area. The primary must have completed a checkpoint on its timeline.
     pub(super) fn rewind_in_room(
         &mut self,
         room: &Room,
         state: &State,
-        fork: Lsn,
+        proof: RewindProof,
     ) -> Result<Done, RejoinError> {
         let job = self.job;
         let (work, kept) = (room.work(), room.kept(&state.stamp));
-        let own = Own::inspect(self.tools, &job.with_data_in(&work), None)?;
-        let segment = own.control.segment_bytes;
+        let fork = proof.fork();
+        let segment = proof.control().segment_bytes;
         // The source of an interrupted run may have failed, and its successor may lack the WAL.
         if let Some(why) = plan::wal_gone(self.tools, job, &self.primary, fork, segment)?
             .or(plan::endangered_entry(job, &work)?)
@@ -135,11 +144,8 @@ impl Run<'_> {
         }
         remove_old_links(&work).map_err(at("could not remove the old version's links in", &work))?;
         let begin = self.primary.position()?;
-        if let Some(alias) = Alias::if_needed(&own, &self.primary.history(begin.0)?, fork) {
-            alias.create(&work)?;
-        }
         self.lock.share(true)?;
-        let rewound = rewind::run(self.tools, job, &work, self.on_news);
+        let rewound = rewind::run(self.tools, job, &self.primary, &work, proof, self.on_news);
         self.lock.share(false)?;
         alias::remove(&work)?;
         if let Err(why) = rewound {

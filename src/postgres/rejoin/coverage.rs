@@ -1,0 +1,181 @@
+//! R7: proves from the files of stopped data that no change after the fork point survives a rejoin.
+//!
+//! `pg_rewind` copies the blocks that the target's WAL mentions, from the last checkpoint before the fork point up to
+//! `minRecoveryPoint` or the end of the last checkpoint record. Recovery then begins at that common checkpoint. The result is correct
+//! under three conditions, none of which `pg_rewind` checks:
+//!
+//! 1. It reads all WAL that may have changed a page. A primary keeps the `minRecoveryPoint` of its promotion until its first checkpoint,
+//!    so after a crash that position is too low. [`RewindProof::apply`] therefore raises it to the end of the intact WAL. A record that
+//!    was never replayed only causes a needless copy.
+//! 2. No record is missing after the intact WAL. A torn write loses only unflushed records, which have changed no page on disk, but
+//!    damage looks the same. The pages decide if there is any sign of further WAL.
+//! 3. The pages have every change before the common checkpoint. A standby that is stopped while it repeats its recovery records a clean
+//!    shutdown, although its last restartpoint may be older.
+
+use super::alias::Alias;
+use super::control_edit::replace_min_recovery_point;
+use super::controldata::ControlData;
+use super::error::{RejoinError, at};
+use super::histories::{self, timeline_before};
+use super::own::Own;
+use super::plan::FRESH;
+use super::primary::Primary;
+use super::tools::Tools;
+use super::{Job, page_lsns};
+use crate::wal_store::WalExtent;
+use pgfo_events::Lsn;
+use pgfo_events::rejoin::News;
+use std::path::Path;
+
+/// A proof, or the reason why the files allow none.
+pub(super) type Proven<T> = Result<T, String>;
+
+/// A rewind to `fork` yields correct data. The proof lapses when the control file changes.
+pub(super) struct RewindProof {
+    own: Own,
+    wal: WalExtent,
+    fork: Lsn,
+}
+
+/// The data has no change after the fork point, so its WAL from there on may be removed.
+pub(super) struct UnreplayedProof {
+    fork: Lsn,
+}
+
+/// Examines the data of a job. It reads every file again, and uses no result of an earlier step.
+pub(super) struct Prover<'p> {
+    pub(super) tools: &'p Tools,
+    pub(super) job: &'p Job,
+    pub(super) primary: &'p Primary<'p>,
+    pub(super) on_news: &'p mut dyn FnMut(News),
+}
+
+impl Prover<'_> {
+    pub(super) fn rewind(mut self, fork: Lsn) -> Result<Proven<RewindProof>, RejoinError> {
+        let (own, wal) = match self.read()? {
+            Ok(read) => read,
+            Err(why) => return Ok(Err(why)),
+        };
+        if lacks_restartpoint(&own, &wal, fork) {
+            return Ok(Err(format!(
+                "its recovery has not reached the last checkpoint before the fork point at {fork}"
+            )));
+        }
+        if (wal.written > wal.intact || wal.lacks_segment)
+            && let Some(why) = self.change_after(&own, wal.intact)?
+        {
+            return Ok(Err(format!("its WAL is damaged or missing after {}, and {why}", wal.intact)));
+        }
+        Ok(Ok(RewindProof { own, wal, fork }))
+    }
+
+    pub(super) fn unreplayed(mut self, fork: Lsn) -> Result<Proven<UnreplayedProof>, RejoinError> {
+        let (own, wal) = match self.read()? {
+            Ok(read) => read,
+            Err(why) => return Ok(Err(why)),
+        };
+        if wal.intact < fork {
+            return Ok(Err(format!("its WAL is damaged at {}, before the fork point at {fork}", wal.intact)));
+        }
+        if own.end > fork || wal.intact > fork && own.control.may_understate_changes() {
+            return Ok(Err(format!("its files may have changes after the fork point at {fork}")));
+        }
+        Ok(self.change_after(&own, fork)?.map_or(Ok(UnreplayedProof { fork }), Err))
+    }
+
+    /// Reads the control file and the WAL since its checkpoint, and checks that they belong together.
+    fn read(&self) -> Result<Proven<(Own, WalExtent)>, RejoinError> {
+        let data = &self.job.data_dir;
+        let own = Own::inspect(self.tools, self.job, None)?;
+        let control = &own.control;
+        if !control.is_settled() || data.join(FRESH).exists() {
+            return Ok(Err("PostgreSQL was not shut down cleanly on its data".to_owned()));
+        }
+        let wal = own.wal_from(data, control.checkpoint)?;
+        let needed = control.replayed.max(Lsn(control.checkpoint.0 + 1));
+        if wal.intact < needed {
+            return Ok(Err(format!(
+                "its WAL is damaged or missing after {}, although the data has later changes",
+                wal.intact
+            )));
+        }
+        // A WAL receiver may have written the records of another timeline over those that were replayed.
+        let is_other_wal = control.replayed > control.checkpoint
+            && (timeline_before(&own.history, control.replayed) > control.replayed_timeline
+                || own.wal_from(data, control.replayed)?.intact != wal.intact);
+        if is_other_wal {
+            return Ok(Err(format!(
+                "the WAL that it has replayed up to {} was overwritten",
+                control.replayed
+            )));
+        }
+        Ok(Ok((own, wal)))
+    }
+
+    fn change_after(&mut self, own: &Own, limit: Lsn) -> Result<Option<String>, RejoinError> {
+        let found = page_lsns::find_later(
+            &self.job.data_dir,
+            own.control.page_bytes,
+            limit,
+            self.primary,
+            self.on_news,
+        )?;
+        Ok(found.map(|(file, lsn)| format!("a page in {file} was changed at {lsn}")))
+    }
+}
+
+impl RewindProof {
+    pub(super) const fn fork(&self) -> Lsn {
+        self.fork
+    }
+
+    pub(super) const fn control(&self) -> &ControlData {
+        &self.own.control
+    }
+
+    /// Makes `pg_rewind` read exactly the proven range of WAL in `data`. The caller removes the alias timeline afterwards.
+    pub(super) fn apply(&self, tools: &Tools, primary: &Primary<'_>, data: &Path) -> Result<(), RejoinError> {
+        let theirs = primary.history(primary.position()?.0)?;
+        let is_common = histories::fork(&self.own.history, &theirs)
+            .is_some_and(|found| found.at.is_none_or(|at| at >= self.fork));
+        if !is_common || ControlData::read(tools, data)? != self.own.control {
+            return Err(RejoinError::Failed(
+                "the data or the primary has changed since the rewind was prepared".to_owned(),
+            ));
+        }
+        raise_min_recovery_point(tools, data, &self.own, &self.wal)?;
+        Alias::if_needed(&self.own, &theirs, self.fork).map_or(Ok(()), |alias| alias.create(data))
+    }
+}
+
+impl UnreplayedProof {
+    pub(super) const fn fork(&self) -> Lsn {
+        self.fork
+    }
+}
+
+/// Returns whether the data needs more recovery before it satisfies the third condition. `wal` begins at its checkpoint.
+pub(super) fn lacks_restartpoint(own: &Own, wal: &WalExtent, fork: Lsn) -> bool {
+    own.control.restores_backup || wal.next_checkpoint.is_some_and(|checkpoint| checkpoint < fork)
+}
+
+/// Makes PostgreSQL and `pg_rewind` assume that the pages may have the changes of all intact WAL.
+pub(super) fn raise_min_recovery_point(
+    tools: &Tools,
+    data: &Path,
+    own: &Own,
+    wal: &WalExtent,
+) -> Result<(), RejoinError> {
+    let from = (own.control.replayed, own.control.replayed_timeline);
+    if wal.intact <= from.0 {
+        return Ok(());
+    }
+    let to = (wal.intact, timeline_before(&own.history, wal.intact));
+    let failed = || at("could not raise the minimum recovery point in", data);
+    replace_min_recovery_point(data, from, to).map_err(|why| failed()(why.to_string()))?;
+    let expected = ControlData { replayed: to.0, replayed_timeline: to.1, ..own.control.clone() };
+    if ControlData::read(tools, data)? != expected {
+        return Err(failed()("pg_controldata does not show the new position".to_owned()));
+    }
+    Ok(())
+}

@@ -1,0 +1,196 @@
+//! R7: data in a state that would mislead `pg_rewind` ends with the primary's contents, or is not rewound.
+
+use crate::histories::eventually;
+use crate::rejoin::await_notified_of;
+use crate::support;
+
+use pgfo_lab::testbed::{Builder, Cluster, Node, SandboxOptions, StopMode};
+use pgfo_system::control_file::ControlFile;
+use rustix::process::Signal;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+use support::rejoin::{ACCOUNTS, assert_rewound, assert_same_accounts, assign, rejoin, said};
+use support::{healthy, within};
+
+/// Makes a server with few buffers write its dirty pages.
+const EVICT: &str = "CREATE UNLOGGED TABLE filler (id int) WITH (fillfactor = 10); INSERT INTO filler SELECT generate_series(1, 30000)";
+/// Writes WAL that changes no page, and returns its end.
+const MESSAGE: &str = "SELECT pg_logical_emit_message(true, 'filler', repeat('x', 50000))";
+
+fn with_accounts(builder: Builder) -> Cluster {
+    let cluster =
+        healthy(builder.small_wal_segments().setting("bgwriter_lru_maxpages = 0\nautovacuum = off"));
+    let first = cluster.node("node1");
+    for sql in [ACCOUNTS, "VACUUM FREEZE accounts", "SELECT pg_switch_wal()", "CHECKPOINT"] {
+        first.query(sql).unwrap();
+    }
+    for standby in cluster.data_nodes().skip(1) {
+        assert_same_accounts(&cluster, first, standby);
+        standby.query("CHECKPOINT").unwrap();
+    }
+    cluster
+}
+
+fn pair(builder: Builder) -> Cluster {
+    with_accounts(builder.data(2).witness(1).setting("shared_buffers = 1MB"))
+}
+
+fn disconnect(cluster: &Cluster, primary: &Node, standby: &Node) {
+    assert_same_accounts(cluster, primary, standby);
+    standby.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
+    standby.query("SELECT pg_reload_conf()").unwrap();
+    eventually(cluster, "the WAL receiver to exit", || standby.open_titled("walreceiver").is_none());
+}
+
+/// Kills the primary's host, and boots its daemon after the failover. Returns the new primary.
+fn lose<'a>(cluster: &'a Cluster, old: &Node, meanwhile: impl FnOnce()) -> &'a Node {
+    old.kill_node().unwrap();
+    meanwhile();
+    let primary = cluster.wait_primary(Some(old.name()), within(30)).unwrap();
+    old.start_daemon().unwrap();
+    await_notified_of(cluster, old, primary);
+    primary
+}
+
+/// Writes WAL, and returns the file and the offset of a block in it.
+fn write_filler(primary: &Node) -> (PathBuf, u64) {
+    let place =
+        format!("SELECT file_name || ' ' || file_offset FROM pg_walfile_name_offset(({MESSAGE}) - 25000)");
+    let place = primary.query_one(&place).unwrap();
+    let (name, offset) = place.split_once(' ').unwrap();
+    (
+        primary.data_directory().unwrap().join("pg_wal").join(name),
+        offset.parse::<u64>().unwrap() / 4096 * 4096,
+    )
+}
+
+fn erase((file, offset): &(PathBuf, u64)) {
+    File::options().write(true).open(file).unwrap().write_all_at(&[0; 4096], *offset).unwrap();
+}
+
+/// The replay delay stops recovery at the first commit after the promotion, as a stalled disk could.
+fn lose_a_primary_before_its_first_checkpoint(builder: Builder) {
+    let cluster = pair(builder.setting("checkpoint_timeout = 1d"));
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    // A promotion does not wait for the checkpointer.
+    assert!(second.signal_titled(&["checkpointer"], Signal::STOP).unwrap());
+    first.stop_postgres(StopMode::Fast).unwrap();
+    first.kill_node().unwrap();
+    cluster.wait_primary(Some("node1"), within(30)).unwrap();
+    support::boot(first);
+    support::wait_followed(&cluster, second, &["node1"], within(30));
+    disconnect(&cluster, second, first);
+    for sql in [
+        "CREATE TABLE lost ()",
+        &assign(1, "lost"),
+        EVICT,
+        "ALTER SYSTEM SET recovery_min_apply_delay = '1h'",
+    ] {
+        second.query(sql).unwrap();
+    }
+    assert_eq!(second.query_one("SELECT timeline_id FROM pg_control_checkpoint()").unwrap(), "1");
+    lose(&cluster, second, || {});
+    let (code, lines) = rejoin(second, &[]);
+    assert_eq!((code, &said(&lines, "result")["method"]), (0, &"rewind".into()), "{lines:?}");
+    second.query("ALTER SYSTEM RESET recovery_min_apply_delay").unwrap();
+    second.query("SELECT pg_reload_conf()").unwrap();
+    assert_same_accounts(&cluster, first, second);
+}
+
+#[test]
+fn pages_beyond_the_minimum_recovery_point_are_rewound() {
+    lose_a_primary_before_its_first_checkpoint(support::quick_cluster());
+}
+
+/// A standby has replayed a checkpoint without a restartpoint, crashes, and is shut down before its recovery gets there again.
+fn stop_a_standby_during_its_recovery(builder: Builder) {
+    let cluster = with_accounts(builder.data(3).witness(2));
+    let [first, second, third] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+    let data = third.data_directory().unwrap();
+    let restartpoint = ControlFile::read(data).unwrap().checkpoint();
+    for sql in ["SELECT pg_switch_wal()", MESSAGE] {
+        first.query(sql).unwrap();
+    }
+    let later = first.query_one("SELECT pg_walfile_name(pg_current_wal_lsn())").unwrap();
+    first.query(&assign(1, "kept")).unwrap();
+    first.query("CHECKPOINT").unwrap();
+    disconnect(&cluster, first, second);
+    // The removal of a file advances the minimum recovery point.
+    first.query("CREATE TABLE lost (); DROP TABLE lost").unwrap();
+    assert_same_accounts(&cluster, first, third);
+    third.kill_node().unwrap();
+    first.kill_node().unwrap();
+    cluster.wait_primary(Some("node1"), within(30)).unwrap();
+
+    let auto_conf = data.join("postgresql.auto.conf");
+    let settings = fs::read_to_string(&auto_conf).unwrap();
+    fs::write(
+        &auto_conf,
+        format!("{settings}restore_command = 'test %f = {later} && touch reached && exec sleep 600'\n"),
+    )
+    .unwrap();
+    third.launch_postgres().unwrap();
+    eventually(&cluster, "the recovery to stall", || data.join("reached").exists());
+    third.stop_postgres(StopMode::Fast).unwrap();
+    fs::write(&auto_conf, settings).unwrap();
+    let control = ControlFile::read(data).unwrap();
+    assert!(control.was_stopped_cleanly() && control.checkpoint() == restartpoint);
+    third.start_daemon().unwrap();
+    await_notified_of(&cluster, third, second);
+    assert_rewound(&cluster, second, third);
+}
+
+#[test]
+fn changes_before_the_common_checkpoint_survive_an_interrupted_recovery() {
+    stop_a_standby_during_its_recovery(support::quick_cluster());
+}
+
+#[test]
+#[ignore = "long: ten clusters"]
+fn the_conditions_of_a_rewind_hold_in_each_version() {
+    for major in 14..=18 {
+        let postgres_bin = Some(support::postgres(major).dir().into());
+        let builder =
+            support::quick_cluster().sandbox(SandboxOptions { postgres_bin, ..SandboxOptions::default() });
+        lose_a_primary_before_its_first_checkpoint(builder.clone());
+        stop_a_standby_during_its_recovery(builder);
+    }
+}
+
+#[test]
+fn a_former_primary_with_a_torn_end_rejoins_automatically() {
+    let cluster = pair(support::quick_cluster().toml("[rejoin]\nmode = \"rewind\""));
+    let old = cluster.node("node1");
+    disconnect(&cluster, old, cluster.node("node2"));
+    old.query(&assign(1, "lost")).unwrap();
+    old.query("SELECT pg_switch_wal()").unwrap();
+    let hole = write_filler(old);
+    old.kill_node().unwrap();
+    erase(&hole);
+    let primary = cluster.wait_primary(Some("node1"), within(30)).unwrap();
+    support::boot(old);
+    assert_same_accounts(&cluster, primary, old);
+}
+
+#[test]
+fn data_with_changes_that_its_wal_has_lost_is_rebuilt() {
+    let damages: [fn(&(PathBuf, u64)); 2] = [erase, |(file, _)| fs::remove_file(file).unwrap()];
+    for (damage, has_intact_change) in damages.into_iter().zip([false, true]) {
+        let cluster = pair(support::quick_cluster());
+        let old = cluster.node("node1");
+        disconnect(&cluster, old, cluster.node("node2"));
+        if has_intact_change {
+            old.query("CREATE TABLE lost (); SELECT pg_switch_wal()").unwrap();
+        }
+        let hole = write_filler(old);
+        old.query(&assign(1, "lost")).unwrap();
+        old.query(EVICT).unwrap();
+        let primary = lose(&cluster, old, || damage(&hole));
+        let (code, lines) = rejoin(old, &[]);
+        let why = said(&lines, "result")["why"].to_string();
+        assert!(code == 5 && why.contains("a page in base/") && why.contains("--rebuild"), "{lines:?}");
+        assert_eq!(rejoin(old, &["--rebuild"]).0, 0);
+        assert_same_accounts(&cluster, primary, old);
+    }
+}
