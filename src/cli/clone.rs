@@ -13,6 +13,7 @@ use pgfo_host::local_postgres;
 use pgfo_postgres::rejoin::{Lock, hold_wal, inspect, run as copy, set_settings, slot_name};
 use pgfo_set_up::files::{self, Owner, STATE_DIR};
 use pgfo_set_up::sources::{self, Sources};
+use pgfo_system::program::{Limit, Run as _};
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -105,7 +106,7 @@ pub fn run(args: &CloneArgs) -> anyhow::Result<Exit> {
             return Err(command.exec()).context(AS_OWNER);
         }
         // Only root can write pgfo.toml, so that step follows the copy.
-        let status = command.arg("--keep-sections").status().context(AS_OWNER)?;
+        let status = command.arg("--keep-sections").run_attached(Limit::Delegated).context(AS_OWNER)?;
         let exit = status.code().and_then(|code| code.try_into().ok()).map_or(Exit::Internal, Exit::of_code);
         if exit == Exit::Ok {
             merge_sections_as_root(args, &config);

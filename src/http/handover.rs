@@ -8,6 +8,7 @@ use super::origin::Origin;
 use anyhow::Context as _;
 use pgfo_host::subscription::LocalRole;
 use pgfo_system::journal::{self, Priority};
+use pgfo_system::program::{Limit, Run as _};
 use std::convert::Infallible;
 use std::io;
 use std::net::TcpListener;
@@ -74,7 +75,7 @@ pub(super) async fn execute(
     };
     // The trial also loads the program from the disk while this one still answers.
     let mut trial = command();
-    let tried = spawn_blocking(move || trial.arg("--check").output()).await?;
+    let tried = spawn_blocking(move || trial.arg("--check").run(Limit::BRIEF)).await?;
     let tried = tried.with_context(|| format!("could not run {}", program.display()))?;
     let output = [tried.stdout, tried.stderr].concat();
     anyhow::ensure!(

@@ -12,11 +12,12 @@ use super::store::{CACHE_BYTES_DEFAULT, Store, StoreError};
 use super::verify::{CheckError, Checked, check};
 use pgfo_events::Incarnation;
 use pgfo_replay::Seq;
+use pgfo_system::wait::Wait;
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The name of sled's directory within the log's directory.
 pub const STORE_NAME: &str = "events.db";
@@ -210,13 +211,11 @@ fn link_head(dir: &Path) -> io::Result<()> {
 fn lock(dir: &Path) -> Result<File, OpenError> {
     let io_error = |source| OpenError::Io { dir: dir.to_path_buf(), source };
     let lock = File::open(dir).map_err(io_error)?;
-    let begun = Instant::now();
+    let mut wait = Wait::within(LOCK_WAIT_MAX, LOCK_POLL_INTERVAL);
     loop {
         match lock.try_lock() {
             Ok(()) => return Ok(lock),
-            Err(TryLockError::WouldBlock) if begun.elapsed() < LOCK_WAIT_MAX => {
-                std::thread::sleep(LOCK_POLL_INTERVAL)
-            }
+            Err(TryLockError::WouldBlock) if wait.pause().is_ok() => {}
             Err(TryLockError::WouldBlock) => return Err(OpenError::Locked { dir: dir.to_path_buf() }),
             Err(TryLockError::Error(source)) => return Err(io_error(source)),
         }

@@ -9,13 +9,14 @@ use super::checkpoint::Checkpoint;
 use super::entry::{Entry, Header};
 use super::hash::Hash;
 use pgfo_replay::Seq;
+use pgfo_system::wait::Wait;
 use sled::{Batch, Db, IVec, Tree};
 use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const TREE: &str = "events";
 /// The header's key; records begin at 1.
@@ -168,12 +169,10 @@ impl Store {
     /// Opens or creates the store in the directory `path`, and makes its existence durable.
     pub(crate) fn open(path: &Path, cache_bytes: u64) -> Result<Self, StoreError> {
         let open = || Self::open_copy(path, cache_bytes).and_then(|store| store.flush().map(|()| store));
-        let begun = Instant::now();
+        let mut wait = Wait::within(UNLOCK_TIME_MAX, UNLOCK_PAUSE);
         let store = loop {
             match with_lazy_timers(open)? {
-                Err(StoreError::Locked) if begun.elapsed() < UNLOCK_TIME_MAX => {
-                    std::thread::sleep(UNLOCK_PAUSE);
-                }
+                Err(StoreError::Locked) if wait.pause().is_ok() => {}
                 opened => break opened?,
             }
         };

@@ -14,10 +14,11 @@ use pgfo_set_up::migration::{FormerCluster, Launcher, Migration, RECORD};
 use pgfo_set_up::network::{self, Reach};
 use pgfo_set_up::starters::UNITS;
 use pgfo_set_up::systemd;
+use pgfo_system::program::{Limit, Run as _};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 /// Patroni acts once in each `loop_wait`, which is 10 s by default.
@@ -48,19 +49,10 @@ impl PatroniMember {
 pub fn run_tool(migration: &Migration, arguments: &[&str]) -> anyhow::Result<String> {
     let Migration { tool, former, variables, .. } = migration;
     let line = format!("`{} {}`", tool.display(), arguments.join(" "));
-    let mut command = Owner::named(USER)?.command(Path::new("timeout"));
-    command.arg(ACTS_WITHIN.as_secs().to_string()).arg(tool).arg(if former.manager == Manager::Patroni {
-        "-c"
-    } else {
-        "-f"
-    });
-    command
-        .arg(&former.file)
-        .args(arguments)
-        .envs(variables.iter().cloned())
-        .current_dir("/")
-        .stdin(Stdio::null());
-    let output = command.output().with_context(|| format!("could not run {line}"))?;
+    let mut command = Owner::named(USER)?.command(tool);
+    command.arg(if former.manager == Manager::Patroni { "-c" } else { "-f" });
+    command.arg(&former.file).args(arguments).envs(variables.iter().cloned()).current_dir("/");
+    let output = command.run(Limit::Within(ACTS_WITHIN)).with_context(|| format!("could not run {line}"))?;
     let said = String::from_utf8_lossy(&output.stderr);
     let last: Vec<&str> = said.lines().skip(said.lines().count().saturating_sub(3)).collect();
     ensure!(
@@ -202,7 +194,12 @@ pub fn start(migration: &Migration) -> Result<(), Refusal> {
                     USER,
                     "--",
                 ]);
-                if !command.args(words).status().context("could not run systemd-run")?.success() {
+                if !command
+                    .args(words)
+                    .run_attached(Limit::BRIEF)
+                    .context("could not run systemd-run")?
+                    .success()
+                {
                     return Err(anyhow::anyhow!(
                         "could not start {}: start it, and run this command again",
                         migration.former.manager

@@ -3,9 +3,9 @@
 //! process that is being forked.
 
 use super::process::{self, LiveProcess, ScanError};
+use pgfo_system::wait::{Expired, Wait};
 use rustix::process::Signal;
 use std::path::Path;
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// This many consecutive scans must find no process.
@@ -60,9 +60,8 @@ fn scan_until_empty(data_dir: &Path, deadline: Instant, mut kill: impl FnMut(&Li
             return Sweep::Gone { killed, scans };
         }
         killed += u32::try_from(left.iter().filter(|p| kill(p)).count()).unwrap_or(u32::MAX);
-        if Instant::now() >= deadline {
+        if let Err(Expired) = Wait::until(deadline, SCAN_INTERVAL).pause() {
             return Sweep::Remains { killed, left };
         }
-        sleep(SCAN_INTERVAL);
     }
 }

@@ -11,7 +11,6 @@ mod before_adoption;
 mod certificates;
 mod client_commit;
 mod collations;
-mod command;
 mod commit_queue;
 mod conflict;
 mod conninfo;
@@ -63,7 +62,6 @@ mod shutdown;
 mod slot_sync;
 mod slots;
 mod sql;
-mod stall;
 mod standby_name;
 mod start_check;
 mod start_errors;
@@ -83,6 +81,8 @@ mod unlogged;
 mod version;
 mod wal_end;
 mod wal_store;
+
+use pgfo_system::program::{command, stall};
 
 pub use answer::{
     Answer, PostmasterStart, ProbeOutcome, ReceiverStatus, SqlState, StartupWait, Step, WalReceiver,

@@ -9,6 +9,7 @@ use super::guard::seal::SEAL_FILE;
 use super::process::Postmaster;
 use pgfo_system::limited;
 use pgfo_system::os::{if_there, write_whole};
+use pgfo_system::program::run_async;
 use rustix::process::Signal;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -21,6 +22,7 @@ pub const SUPERVISOR_SETTINGS: &str = "pgfo.supervisor.conf";
 /// Ends each line that holds a limit in `postgresql.auto.conf`, which overrides the other files.
 const MARK: &[u8] = b" # only for this start\n";
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const PROGRAM_MAX: Duration = Duration::from_secs(120);
 
 /// Awaits `start` with the recorded limits in the configuration, until the postmaster has read it.
 pub(super) async fn hold_during<T>(
@@ -61,7 +63,9 @@ pub(super) async fn hold_during<T>(
 async fn lowered(bin_dir: &Path, data_dir: &Path) -> io::Result<Vec<(&'static str, u64)>> {
     let run = async |program: &str, arguments: &[&str]| {
         let mut command = Command::new(bin_dir.join(program));
-        let output = command.args(arguments).arg("-D").arg(data_dir).env("LC_ALL", "C").output().await?;
+        let output =
+            run_async(command.args(arguments).arg("-D").arg(data_dir).env("LC_ALL", "C"), PROGRAM_MAX)
+                .await?;
         io::Result::Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     };
     let (control, mut lowered) = (run("pg_controldata", &[]).await?, Vec::new());

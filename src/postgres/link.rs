@@ -535,6 +535,7 @@ impl Link {
 mod tests {
     use super::super::conninfo::Environment;
     use super::*;
+    use pgfo_system::program::{Limit, Run as _};
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     use std::os::fd::AsRawFd;
 
@@ -550,7 +551,7 @@ mod tests {
         let short = std::process::Command::new(std::env::current_exe().unwrap())
             .args(["--exact", name, "--test-threads", "1"])
             .env(CHILD, "1")
-            .output()
+            .run(Limit::BRIEF)
             .unwrap();
         assert!(short.status.success(), "{}", String::from_utf8_lossy(&short.stdout));
         assert!(String::from_utf8_lossy(&short.stdout).contains("1 passed"));

@@ -5,6 +5,7 @@
 use super::link::{Link, LinkError};
 use super::probe::Prober;
 use super::process::{Postmaster, ScanError, children, scan, signal_member};
+use pgfo_system::program::stall::done_by;
 use rustix::process::Signal;
 use std::io;
 use std::path::Path;
@@ -103,15 +104,6 @@ pub(super) fn is_titled(pid: i32, titles: &[&str]) -> bool {
     let title = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let title = String::from_utf8_lossy(&title);
     titles.iter().any(|t| title.contains(t))
-}
-
-/// Returns the bytes read and written plus the clock ticks in user and kernel mode (proc(5)), or `None` if the process has
-/// exited.
-pub(super) fn done_by(pid: i32) -> Option<u64> {
-    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
-    let bytes = io.lines().filter(|l| l.starts_with("rchar:") || l.starts_with("wchar:"));
-    let bytes = bytes.filter_map(|l| l.split_once(' ')?.1.parse::<u64>().ok()).sum::<u64>();
-    Some(bytes + cpu_ticks(pid)?)
 }
 
 pub(super) fn cpu_ticks(pid: i32) -> Option<u64> {

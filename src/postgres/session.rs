@@ -13,6 +13,7 @@ use super::statements::{
 use pgfo_core::Nanos;
 use pgfo_events::{Lsn, Timeline};
 use pgfo_system::raw_text;
+use pgfo_system::wait::{Expired, Wait};
 use std::future::poll_fn;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
@@ -331,12 +332,8 @@ async fn answers<T: Future>(mut requests: Vec<Pin<Box<T>>>) -> Vec<T::Output> {
 
 /// Waits until the next poll.
 pub(super) async fn pause(deadline: Instant, interval: Duration, what: &str) -> Outcome<()> {
-    let now = Instant::now();
-    if now >= deadline {
-        return Err(OperationError::Unknown(format!("timed out waiting for {what}")));
-    }
-    sleep_until((now + interval).min(deadline)).await;
-    Ok(())
+    let paused = Wait::until(deadline, interval).pause_async().await;
+    paused.map_err(|Expired| OperationError::Unknown(format!("timed out waiting for {what}")))
 }
 
 pub(super) fn since(started: Instant) -> Nanos {

@@ -6,11 +6,12 @@ use super::link::{Connector, Link, LinkError};
 use super::setting_change::SettingChange;
 use super::start_options::StartOptions;
 use pgfo_system::text::closest;
+use pgfo_system::wait::{Expired, Wait};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 const RELOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// At most this many role and database settings are listed for one setting.
@@ -160,10 +161,10 @@ impl<'a> SettingEditor<'a> {
             let before = self.column(loaded).await?;
             self.column("SELECT pg_reload_conf()").await?;
             while self.column(loaded).await? == before {
-                if Instant::now() >= self.deadline {
-                    return Err(LinkError::unasked("PostgreSQL has not reloaded its configuration yet"));
-                }
-                sleep(RELOAD_POLL_INTERVAL).await;
+                let paused = Wait::until(self.deadline, RELOAD_POLL_INTERVAL).pause_async().await;
+                paused.map_err(|Expired| {
+                    LinkError::unasked("PostgreSQL has not reloaded its configuration yet")
+                })?;
             }
             // Some settings, such as log_connections, apply only to new sessions.
             self.link = self.connector.open_needed(None, self.deadline).await?;
@@ -171,7 +172,7 @@ impl<'a> SettingEditor<'a> {
             for change in changes {
                 reports.push(self.report(change, &self.facts(change).await?).await?);
             }
-            Ok(reports)
+            Ok::<_, LinkError>(reports)
         };
         reloaded.await.map_err(|why| EditError::Unknown(why.to_string()))
     }

@@ -6,6 +6,7 @@ use super::service::{cpu_ticks, is_titled, signal_children};
 use super::stop_progress::{Pace, Stopping};
 use crate::guard::procs::live_stat;
 use crate::guard::protocol::ProcessId;
+use pgfo_system::wait::{Expired, Wait};
 use rustix::process::Signal;
 use std::io;
 use std::path::Path;
@@ -243,12 +244,11 @@ impl<'s> Shutdown<'s> {
     }
 
     async fn exits_within(&self, limit: Duration) -> io::Result<bool> {
-        let deadline = Instant::now() + limit;
+        let mut wait = Wait::within(limit, POLL_INTERVAL);
         while !self.postmaster.has_died()? {
-            if Instant::now() >= deadline {
+            if let Err(Expired) = wait.pause_async().await {
                 return Ok(false);
             }
-            sleep(POLL_INTERVAL).await;
         }
         Ok(true)
     }

@@ -14,6 +14,7 @@ use crate::listening::Reach;
 use pgfo_events::StartCheck;
 use pgfo_system::finding::fixed_words::BELOW_PRIMARY;
 use pgfo_system::os::{as_user, if_there};
+use pgfo_system::program::{Limit, Run as _};
 use rustix::fs::{Access, access};
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -21,14 +22,13 @@ use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, chown, symlink};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// The whole check normally takes a few hundred milliseconds.
 pub const START_CHECK_MAX: Duration = Duration::from_secs(20);
 /// The time for cleaning up after a trial postmaster that did not exit by itself.
 const RELEASE_MAX: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The postmaster logs this once it has accepted all of its configuration and its startup process has found no WAL.
 const REACHED_RECOVERY: &str = "startup process";
 const AUTO_CONF: &str = "postgresql.auto.conf";
@@ -293,9 +293,11 @@ impl<'a> Trial<'a> {
         // PostgreSQL creates the directory, but not its parent.
         let needed = if directory.exists() { &directory } else { directory.parent().unwrap_or(&directory) };
         let is_writable = match self.owner {
-            Some((uid, gid)) => {
-                as_user(uid, gid, Path::new("test")).arg("-w").arg(needed).status()?.success()
-            }
+            Some((uid, gid)) => as_user(uid, gid, Path::new("test"))
+                .arg("-w")
+                .arg(needed)
+                .run_attached(Limit::BRIEF)?
+                .success(),
             None => access(needed, Access::WRITE_OK).is_ok(),
         };
         require(is_writable, || {
@@ -382,46 +384,24 @@ impl<'a> Trial<'a> {
         reason.replace(&*self.scratch.join("data").to_string_lossy(), &self.data_dir.to_string_lossy())
     }
 
-    /// Runs one of PostgreSQL's programs until the deadline. Its output goes to unnamed files: a child process may outlive it.
+    /// Runs one of PostgreSQL's programs until the deadline.
     fn run(&self, program: &str, arguments: Vec<OsString>) -> io::Result<Output> {
         let path = self.bin_dir.join(program);
         let mut command =
             self.owner.map_or_else(|| Command::new(&path), |(uid, gid)| as_user(uid, gid, &path));
-        let unnamed =
-            || rustix::fs::memfd_create("pgfo-check", rustix::fs::MemfdFlags::CLOEXEC).map(File::from);
-        let (stdout, stderr) = (unnamed()?, unnamed()?);
         // A postmaster reports its state to the service manager that NOTIFY_SOCKET names, which is the daemon's.
         command.args(arguments).current_dir("/").env("LC_ALL", "C").env_remove("NOTIFY_SOCKET");
         // If no file sets the port, the environment of the unit does.
         command.envs(self.running_port.map(|port| ("PGPORT", port.to_string())));
-        command.stdin(Stdio::null()).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
-        let spawned = command.spawn();
-        let mut child =
-            spawned.map_err(|e| io::Error::new(e.kind(), format!("cannot run {}: {e}", path.display())))?;
-        let status = loop {
-            if let Some(status) = child.try_wait()? {
-                break status;
-            }
-            if Instant::now() >= self.deadline {
-                child.kill().and_then(|()| child.wait())?;
-                return Err(io::Error::other(format!("{program} did not finish within {START_CHECK_MAX:?}")));
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        };
-        let mut stderr = text_of(stderr)?;
+        let ended = command.run(Limit::Within(self.deadline.saturating_duration_since(Instant::now())));
+        let std::process::Output { status, stdout, stderr } =
+            ended.map_err(|e| io::Error::new(e.kind(), format!("cannot run {}: {e}", path.display())))?;
+        let [stdout, mut stderr] = [stdout, stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         if !status.success() && stderr.trim().is_empty() {
             stderr = format!("{program} ended with {status}");
         }
-        Ok(Output { success: status.success(), stdout: text_of(stdout)?, stderr })
+        Ok(Output { success: status.success(), stdout, stderr })
     }
-}
-
-fn text_of(mut file: File) -> io::Result<String> {
-    use std::io::{Read as _, Seek as _};
-    let mut bytes = Vec::new();
-    file.rewind()?;
-    file.take(pgfo_system::limited::BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// Returns a number from `/proc/meminfo`; 0 if the kernel has no such line.

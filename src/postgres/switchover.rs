@@ -7,9 +7,10 @@ use super::receivers::{BEHIND_BYTES_MAX, Receiver};
 use super::session::Session;
 use super::sql::lsn;
 use pgfo_events::Lsn;
+use pgfo_system::wait::Wait;
 use std::path::Path;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// How long a burst of WAL may keep a receiver behind.
 const BURST_MAX: Duration = Duration::from_secs(1);
@@ -64,10 +65,11 @@ pub async fn before_switchover(
 ) -> Outcome<Primary> {
     let mut session = Session::new(connector, Path::new(""));
     session.open_unprepared(deadline).await?;
-    let until = Instant::now() + BURST_MAX;
+    let mut wait = Wait::within(BURST_MAX, POLL_INTERVAL);
     let mut most_behind = session.most_behind(ignored, deadline).await?;
-    while most_behind.as_ref().is_some_and(|r| r.behind_bytes > BEHIND_BYTES_MAX) && Instant::now() < until {
-        sleep(POLL_INTERVAL).await;
+    while most_behind.as_ref().is_some_and(|r| r.behind_bytes > BEHIND_BYTES_MAX)
+        && wait.pause_async().await.is_ok()
+    {
         most_behind = session.most_behind(ignored, deadline).await?;
     }
     let row = session.row(FACTS, &[&BEHIND_BYTES_MAX.cast_signed()], deadline).await?;

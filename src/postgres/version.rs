@@ -1,5 +1,6 @@
 //! The major versions of PostgreSQL that pgfo supports, and how it tells them apart.
 
+use pgfo_system::program::{Limit, Run as _};
 use std::process::Command;
 
 /// The oldest PostgreSQL version that pgfo supports.
@@ -10,7 +11,7 @@ pub const MAJOR_TESTED: u32 = 18;
 /// Returns the major version of one of PostgreSQL's programs, which prints "pg_ctl (PostgreSQL) 15.14 (Debian
 /// 15.14-0+deb12u1)". A beta prints "19beta1".
 pub fn program_major(program: &mut Command) -> Option<u32> {
-    let out = program.arg("--version").output().ok()?;
+    let out = program.arg("--version").run(Limit::BRIEF).ok()?;
     let text = String::from_utf8(out.stdout).ok()?;
     text.split(") ").nth(1)?.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }

@@ -4,6 +4,7 @@ use super::marked::{BlockPosition, renewed};
 use anyhow::{Context as _, bail};
 use pgfo_system::links::{self, Purpose, Resolved};
 use pgfo_system::os::{as_user, write_whole_for};
+use pgfo_system::program::{Limit, Run as _};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
@@ -51,8 +52,10 @@ impl Owner {
 
     /// Looks up a user of this host by name.
     pub fn named(user: &str) -> anyhow::Result<Self> {
-        let output =
-            Command::new("getent").args(["passwd", user]).output().context("could not run getent")?;
+        let output = Command::new("getent")
+            .args(["passwd", user])
+            .run(Limit::BRIEF)
+            .context("could not run getent")?;
         let line = String::from_utf8_lossy(&output.stdout).into_owned();
         let mut fields = line.trim().split(':').skip(2).map(str::parse);
         match (fields.next(), fields.next()) {

@@ -5,13 +5,13 @@ use super::login::{self, Login};
 use anyhow::{Context as _, bail};
 use pgfo_postgres::{ConnInfo, unit_of};
 use pgfo_system::os::{cwd_inode, names_postgres};
+use pgfo_system::program::{Limit, Run as _};
+use pgfo_system::wait::Wait;
 use std::fs;
-use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The field and record separators for `psql`. No name contains them.
 const VALUE_ENDS: char = '\x1f';
@@ -56,7 +56,7 @@ pub fn running() -> anyhow::Result<Vec<Instance>> {
 
 /// Waits until the instance that was just started in `data_dir` accepts connections.
 pub fn await_ready(data_dir: &Path) -> anyhow::Result<Instance> {
-    let until = Instant::now() + READY_WITHIN;
+    let mut wait = Wait::within(READY_WITHIN, POLL_INTERVAL);
     loop {
         let found = chosen(&running()?, Some(data_dir)).map_err(anyhow::Error::msg)?;
         if let Some(instance) = found.filter(Instance::has_socket)
@@ -64,10 +64,12 @@ pub fn await_ready(data_dir: &Path) -> anyhow::Result<Instance> {
         {
             return Ok(instance);
         }
-        if Instant::now() >= until {
-            bail!("the PostgreSQL instance in {} accepts no connections: see its log", data_dir.display());
-        }
-        std::thread::sleep(POLL_INTERVAL);
+        wait.pause().with_context(|| {
+            format!(
+                "the PostgreSQL instance in {} accepts no connections yet: see its log",
+                data_dir.display()
+            )
+        })?;
     }
 }
 
@@ -178,7 +180,7 @@ impl Instance {
     fn accepts_connections(&self) -> anyhow::Result<bool> {
         let mut command = self.owner.command(&self.bin_dir.join("pg_isready"));
         command.args(["-q", "-d", &self.conninfo(USER)]).current_dir("/");
-        Ok(command.status().context("could not run pg_isready")?.success())
+        Ok(command.run_attached(Limit::BRIEF).context("could not run pg_isready")?.success())
     }
 
     fn attempt(&self, login: &Login, sql: &str) -> anyhow::Result<Attempt> {
@@ -193,10 +195,8 @@ impl Instance {
         command.env("PGAPPNAME", "pgfo").env("PGCONNECT_TIMEOUT", "10").env("LC_ALL", "C").current_dir("/");
         command.env("PGCLIENTENCODING", "UTF8");
         let asking = || format!("could not query the PostgreSQL instance in {}", self.data_dir.display());
-        let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = piped.spawn().with_context(asking)?;
-        let written = child.stdin.take().map(|mut stdin| stdin.write_all(sql.as_bytes()));
-        let output = child.wait_with_output().with_context(asking)?;
+        let input = pgfo_system::program::input(sql.as_bytes()).with_context(asking)?;
+        let output = command.run_with_input(input, Limit::DATABASE).with_context(asking)?;
         let said = String::from_utf8_lossy(&output.stderr);
         if let Some((_, server)) = said.split_once("psql: error: connection to server") {
             let why = server.split_once("failed: ").map_or(server, |(_, why)| why);
@@ -206,7 +206,6 @@ impl Instance {
         if !output.status.success() {
             bail!("{}: {}", asking(), said.trim().replace("psql:<stdin>:", "line "));
         }
-        written.transpose().with_context(asking)?;
         Ok(Ok(rows(&String::from_utf8_lossy(&output.stdout))))
     }
 

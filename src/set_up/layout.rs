@@ -4,10 +4,11 @@
 use super::files::{self, Owner, USER};
 use super::service::same_file;
 use super::{no_archive, starters, systemd};
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use pgfo_postgres::format::control_data::field;
 use pgfo_postgres::program_major;
 use pgfo_system::links;
+use pgfo_system::program::{Limit, Run as _};
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -20,9 +21,7 @@ const FIRST_USER_OID: u64 = 16384;
 
 /// Runs a program, and returns its output. An error includes its message.
 fn output(name: &str, command: &mut Command) -> anyhow::Result<String> {
-    let output = command.current_dir("/").output().with_context(|| format!("could not run {name}"))?;
-    ensure!(output.status.success(), "{name} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
-    Ok(String::from_utf8_lossy(&output.stdout).trim_end_matches('\n').to_owned())
+    command.current_dir("/").run_for_text(Limit::DATABASE).with_context(|| format!("{name} failed"))
 }
 
 fn entries(dir: &Path) -> Vec<PathBuf> {

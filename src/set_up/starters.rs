@@ -10,6 +10,7 @@ use pgfo_postgres::guard::procs::name_and_parent;
 use pgfo_postgres::guard::protocol::ProcessId;
 use pgfo_postgres::{STARTED_BY_PGFO, unit_of};
 use pgfo_system::os::is_gone;
+use pgfo_system::program::{Limit, Run as _, if_successful};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -138,7 +139,11 @@ impl Cluster {
         let mut words = arguments.iter().skip_while(|word| !word.starts_with(|c: char| c.is_ascii_digit()));
         let first = *words.next()?;
         let (version, cluster) = first.split_once(['-', '/']).or_else(|| Some((first, *words.next()?)))?;
-        let line = output(Command::new("pg_lsclusters").args(["--no-header", version, cluster]))?;
+        let line = Command::new("pg_lsclusters")
+            .args(["--no-header", version, cluster])
+            .current_dir("/")
+            .run_for_text(Limit::BRIEF)
+            .ok()?;
         // The last columns are the data directory and the log file, and both may contain spaces.
         let columns = line.get(line.find(" /")? + 1..)?;
         let mut prefixes = columns.match_indices(' ').map(|(end, _)| columns.split_at(end).0);
@@ -171,7 +176,8 @@ impl Cluster {
             .args(["-C", "data_directory", "-D"])
             .arg(dir.map(Path::new).or(file.and_then(|f| Path::new(f).parent()))?);
         command.args(file.map(|file| format!("--config_file={file}")));
-        let resolved = output(&mut command);
+        // The program fails if the configuration has errors.
+        let resolved = if_successful(command.current_dir("/").run_for_text(Limit::BRIEF)).ok()?;
         resolved.as_deref().or(dir).map(|dir| same_file(Path::new(dir), &self.data_dir))
     }
 }
@@ -215,10 +221,4 @@ fn setting<'a>(arguments: &[&'a str], name: &str) -> Option<&'a str> {
         let (key, value) = word.split_once('=')?;
         (key.trim_start_matches("--").trim_start_matches("-c").replace('-', "_") == name).then_some(value)
     })
-}
-
-/// Returns the output of a program, or `None` if the program fails, for example because the configuration has errors.
-fn output(command: &mut Command) -> Option<String> {
-    let output = command.current_dir("/").output().ok().filter(|output| output.status.success())?;
-    Some(String::from_utf8_lossy(&output.stdout).trim_end_matches('\n').to_owned())
 }

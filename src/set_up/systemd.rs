@@ -1,6 +1,7 @@
 //! Queries systemd, if the host uses it.
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
+use pgfo_system::program::{Limit, Run as _};
 use std::path::Path;
 use std::process::Command;
 
@@ -23,12 +24,15 @@ pub fn run(arguments: &[&str]) -> anyhow::Result<String> {
             if arguments.first() == Some(&"show") { "show".to_owned() } else { arguments.join(" ") }
         )
     };
+    Ok(systemctl(arguments).with_context(said)?.trim().to_owned())
+}
+
+fn systemctl(arguments: &[&str]) -> std::io::Result<String> {
+    // A job may wait for PostgreSQL's recovery or shutdown checkpoint, also if it is that of another unit.
+    let is_query = |verb: &&str| ["show", "is-", "list-"].iter().any(|prefix| verb.starts_with(prefix));
+    let limit = if arguments.first().is_some_and(is_query) { Limit::BRIEF } else { Limit::DATABASE };
     // systemctl would report its own exit status on the socket of the service that runs it.
-    let output =
-        Command::new("systemctl").args(arguments).env_remove("NOTIFY_SOCKET").output().with_context(said)?;
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    ensure!(output.status.success(), "{}: {}: {}", said(), output.status, text(&output.stderr));
-    Ok(text(&output.stdout))
+    Command::new("systemctl").args(arguments).env_remove("NOTIFY_SOCKET").run_for_text(limit)
 }
 
 /// Returns one property of a unit.

@@ -2,7 +2,8 @@
 //! own, so that no cluster can read another's keys or WAL.
 
 use super::files::Owner;
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
+use pgfo_system::program::{Limit, Run as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -66,13 +67,7 @@ impl WitnessInstance {
             "--shell",
             "/usr/sbin/nologin",
         ];
-        let output =
-            Command::new("useradd").args(options).arg(&user).output().context("could not run useradd")?;
-        ensure!(
-            output.status.success(),
-            "could not create the user {user}: {}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        );
-        Ok(())
+        let created = Command::new("useradd").args(options).arg(&user).run_for_text(Limit::BRIEF);
+        created.map(drop).with_context(|| format!("could not create the user {user}"))
     }
 }

@@ -196,6 +196,7 @@ pub fn forget_question(data_dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::program::{Limit, Run as _};
 
     const COMMANDS: [&str; 7] = [
         "cp /archive/%f %p",
@@ -234,7 +235,11 @@ mod tests {
     fn run(command: &str, dir: &Path, file: &str, path: &str) -> i32 {
         let line = command.replace("%%", "\u{2}").replace("%f", file).replace("%p", path);
         let line = line.replace('\u{2}', "%");
-        let status = std::process::Command::new("/bin/sh").arg("-c").arg(line).current_dir(dir).status();
+        let status = std::process::Command::new("/bin/sh")
+            .arg("-c")
+            .arg(line)
+            .current_dir(dir)
+            .run_attached(Limit::BRIEF);
         status.unwrap().code().unwrap()
     }
 

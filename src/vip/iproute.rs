@@ -2,12 +2,11 @@
 
 use super::interfaces::Interfaces;
 use super::tickle::Connection;
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
+use pgfo_system::program::run_async;
 use std::net::{IpAddr, SocketAddr};
-use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::Command;
-use tokio::time::timeout;
 
 /// The `PATH` of an unprivileged user often lacks the directories of these programs.
 const SYSTEM_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
@@ -73,12 +72,10 @@ async fn run(program: &str, arguments: &[&str], within: Duration) -> anyhow::Res
     let path = std::env::var("PATH").ok().filter(|path| !path.is_empty());
     let path = path.map_or_else(|| SYSTEM_PATH.to_owned(), |path| format!("{path}:{SYSTEM_PATH}"));
     let mut command = Command::new(program);
-    command.args(arguments).env_clear().env("PATH", path).stdin(Stdio::null()).kill_on_drop(true);
+    command.args(arguments).env_clear().env("PATH", path);
     // The arguments are left out of the errors, because the lifetime among them would make each failure a new finding.
-    let output = timeout(within, command.output())
-        .await
-        .map_err(|_| anyhow!("`{program}` did not finish within {within:?}"))?
-        .with_context(|| format!("could not run `{program}`"))?;
+    let output =
+        run_async(&mut command, within).await.with_context(|| format!("could not run `{program}`"))?;
     let why = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "`{program}` failed with {}: {}", output.status, why.trim());
     Ok(output.stdout)

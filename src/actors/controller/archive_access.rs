@@ -7,7 +7,7 @@ use super::operations::{POLL_INTERVAL, QUERY_TIMEOUT, Tools};
 use actix::prelude::*;
 use pgfo_events::{ArchiveAction, Lsn, Observation, Timeline};
 use pgfo_postgres::{UpstreamSettings, archived_history, local_history, remove_unused_histories};
-use tokio::time::Instant;
+use pgfo_system::wait::{Expired, Wait};
 
 /// Requests an adjustment of the standby's `restore_command`. The result is false if another operation is in progress.
 #[derive(Message)]
@@ -115,14 +115,16 @@ impl Tools {
     /// Saves the settings once the reload has taken effect, so that a freeze need not write them.
     async fn save_changed_settings(&self, before: &UpstreamSettings) -> Result<(), String> {
         self.forget_upstream();
-        let deadline = self.until(QUERY_TIMEOUT);
-        while Instant::now() < deadline {
+        let mut wait = Wait::until(self.until(QUERY_TIMEOUT), POLL_INTERVAL);
+        loop {
             let settings = self.upstream_settings().await?;
             if settings.restore_command != before.restore_command {
                 return self.save_upstream(&settings).await;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            if let Err(Expired) = wait.pause_async().await {
+                // The earlier settings are forgotten, so the next freeze reads and saves them itself.
+                return Ok(());
+            }
         }
-        Ok(())
     }
 }

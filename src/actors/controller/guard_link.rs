@@ -2,9 +2,9 @@
 
 use pgfo_postgres::guard::protocol::{Reply, Request};
 use pgfo_postgres::guard::{GuardClient, GuardError, place};
+use pgfo_system::wait::{Expired, Wait};
 use std::path::Path;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 /// If the guard does not reply within this time, it is unknown whether it accepted the request.
 pub(super) const GUARD_ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ pub(super) async fn stand_down(
     why: &str,
     lost: &tokio::sync::mpsc::Sender<()>,
 ) -> Result<Reply, String> {
-    let until = Instant::now() + GUARD_ANSWER_MAX;
+    let mut wait = Wait::within(GUARD_ANSWER_MAX, POLL_INTERVAL);
     loop {
         let answer =
             ask(guard.take(), Request::StandDown { why: why.to_owned() }, GUARD_ANSWER_MAX, lost).await;
@@ -50,10 +50,9 @@ pub(super) async fn stand_down(
         if none_left.map_err(|e| e.to_string())?.map_err(|e| format!("{why_not}; {e}"))? {
             return Ok(Reply::Ok);
         }
-        if Instant::now() >= until {
+        if let Err(Expired) = wait.pause_async().await {
             return Err(why_not);
         }
-        sleep(POLL_INTERVAL).await;
         guard = GuardClient::connect(run_dir).await.ok().map(|(guard, _)| guard);
     }
 }

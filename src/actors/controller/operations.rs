@@ -18,6 +18,7 @@ use pgfo_postgres::{
     Postmaster, PostmasterError, RecordScanner, Session, Sweep, UpstreamSettings, WalDamage, kill_leftovers,
 };
 use pgfo_system::os;
+use pgfo_system::wait::Wait;
 use slog::Logger;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -105,15 +106,8 @@ impl Tools {
         deadline: Instant,
         found: impl Fn(&Answer) -> Option<T>,
     ) -> Option<T> {
-        loop {
-            if let Some(found) = self.query_status(deadline).await.ok().as_ref().and_then(&found) {
-                return Some(found);
-            }
-            if Instant::now() >= deadline {
-                return None;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        let check = async || self.query_status(deadline).await.ok().as_ref().and_then(&found);
+        Wait::until(deadline, POLL_INTERVAL).poll_async(check).await.ok()
     }
 
     /// With fencing off, a running instance is never stopped. Only the processes that a dead postmaster left behind are killed.

@@ -8,6 +8,7 @@ use pgfo_events::{MemberId, Observation, SwitchoverFailure};
 use pgfo_postgres::guard::seal;
 use pgfo_postgres::{BEHIND_BYTES_MAX, OperationError, Postmaster, Shutdown, ShutdownLimits};
 use pgfo_system::os;
+use pgfo_system::wait::{Expired, Wait};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -55,6 +56,8 @@ impl Tools {
     /// during that time.
     async fn await_receivers(&self, to: MemberId) -> Result<(), String> {
         let until = self.until(CATCH_UP_MAX);
+        // The last query needs time too.
+        let mut wait = Wait::until(until - POLL_INTERVAL, POLL_INTERVAL);
         loop {
             let why = match self.session.lock().await.most_behind(self.dispensable(to), until).await {
                 Ok(Some(last)) if last.behind_bytes > BEHIND_BYTES_MAX => {
@@ -66,10 +69,7 @@ impl Tools {
                 Ok(_) => return Ok(()),
                 Err(why) => format!("could not read the replication lag from PostgreSQL: {why}"),
             };
-            if Instant::now() + POLL_INTERVAL >= until {
-                return Err(why);
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.pause_async().await.map_err(|Expired| why)?;
         }
     }
 

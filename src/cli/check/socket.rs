@@ -2,12 +2,13 @@
 
 use pgfo_api::assessment::Level;
 use pgfo_api::check::CheckReport;
+use pgfo_system::wait::Wait;
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long to wait for a daemon that is restarting, as it does during a package upgrade.
 const RESTART_WAIT_MAX: Duration = Duration::from_secs(4);
@@ -72,14 +73,13 @@ pub(super) fn ask(path: &Path, timeout: Duration) -> Result<CheckReport, Failure
         )));
     }
     let (sender, answer) = mpsc::channel();
-    let (socket, retry_until) = (path.to_owned(), Instant::now() + RESTART_WAIT_MAX.min(timeout / 2));
+    let (socket, mut wait) =
+        (path.to_owned(), Wait::within(RESTART_WAIT_MAX.min(timeout / 2), RETRY_INTERVAL));
     // Even the connection blocks if the daemon is suspended and its backlog is full.
     let reading = std::thread::Builder::new().spawn(move || {
         loop {
             match read_line(&socket) {
-                Err(why) if is_stopped(&why) && Instant::now() < retry_until => {
-                    std::thread::sleep(RETRY_INTERVAL)
-                }
+                Err(why) if is_stopped(&why) && wait.pause().is_ok() => {}
                 read => return sender.send(read),
             }
         }

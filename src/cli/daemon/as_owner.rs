@@ -5,6 +5,7 @@ use super::DaemonArgs;
 use crate::owner;
 use pgfo_config::Config;
 use pgfo_host::exit::Exit;
+use pgfo_system::program::{Limit, Run as _};
 use std::io::Write as _;
 
 /// The exit codes of `setpriv` when it cannot run the program as that user.
@@ -16,7 +17,7 @@ pub(super) fn check(args: &DaemonArgs, config: &Config) -> anyhow::Result<Option
     let Some(postgres) = &config.postgres else { return Ok(None) };
     let Some((mut command, uid)) = owner::this_program(&postgres.data_directory)? else { return Ok(None) };
     command.args(["daemon", "--check", "--config"]);
-    let out = command.arg(std::path::absolute(&args.config)?).output();
+    let out = command.arg(std::path::absolute(&args.config)?).run(Limit::Delegated);
     let Ok(out) = out else { return Ok(None) };
     let exit = match out.status.code() {
         Some(0) => Exit::Ok,

@@ -36,6 +36,7 @@ use pgfo_set_up::settings::{self, Changes, SetupOptions};
 use pgfo_set_up::sources::{self, Sources};
 use pgfo_set_up::witness::{self, WitnessInstance};
 use pgfo_set_up::{boot, migration, network, no_archive, systemd};
+use pgfo_system::program::{Limit, Run as _};
 use place::{Data, LocalInstallation, Search};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -468,7 +469,7 @@ fn bring_data(
     let mut command =
         Command::new(std::env::current_exe().context("could not determine the path of this program")?);
     command.args(["clone", "--keep-configuration"]).args(args.copy.words()).stdout(pipe::for_child());
-    let status = command.status().context("could not run `pgfo clone`")?;
+    let status = command.run_attached(Limit::Delegated).context("could not run `pgfo clone`")?;
     let exits = [Exit::Refused, Exit::Unreachable];
     match status.code() {
         Some(0) => Ok(()),
@@ -521,7 +522,7 @@ pub(super) fn become_member(
         let rejoined = home
             .pgfo(&["rejoin", "--implicit"])?
             .stdout(pipe::for_child())
-            .status()
+            .run_attached(Limit::Delegated)
             .context("could not run `pgfo rejoin`")?;
         if !rejoined.success() {
             say("`pgfo rejoin` did not succeed; still waiting for replication");

@@ -19,6 +19,7 @@ use pgfo_set_up::migration::{FormerCluster, Launcher, Migration, VERSION};
 use pgfo_set_up::service::{self, same_file};
 use pgfo_set_up::transfer::sections;
 use pgfo_set_up::{boot, network, settings, starters, systemd};
+use pgfo_system::program::{Limit, Run as _};
 use std::path::{Path, PathBuf};
 
 impl Former {
@@ -338,7 +339,7 @@ fn repmgr_nodes(instance: &Instance, conninfo: &str) -> Result<Vec<Node>, Refusa
         .env("PGCONNECT_TIMEOUT", "10")
         .current_dir("/");
     psql.args(["-Xqw", "--csv", "-c", "TABLE repmgr.nodes", "-d", &ConnInfo::of_parameters(&parameters)]);
-    let output = psql.output().context("could not run psql")?;
+    let output = psql.run(Limit::BRIEF).context("could not run psql")?;
     if !output.status.success() {
         let why =
             format!("could not read repmgr's nodes: {}", String::from_utf8_lossy(&output.stderr).trim());

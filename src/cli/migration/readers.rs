@@ -7,6 +7,7 @@ use pgfo_set_up::instance::Instance;
 use pgfo_set_up::managers::{self, Manager};
 use pgfo_set_up::migration::{Launcher, Migration, PostgresUnit};
 use pgfo_set_up::systemd;
+use pgfo_system::program::{Limit, Run as _};
 use std::path::Path;
 
 /// The variables that systemd, a shell or PostgreSQL's own programs set for any postmaster.
@@ -28,7 +29,10 @@ pub(super) fn vip_managers(record: &Migration) -> anyhow::Result<Vec<i32>> {
 /// Removes the address that vip-manager leaves behind. pgfo then adds it at once, with the lifetime of the lease.
 pub(super) fn release_address(ip: std::net::IpAddr) -> anyhow::Result<()> {
     let arguments = ["address", "flush", "to", &ip.to_string(), "permanent"];
-    let status = std::process::Command::new("ip").args(arguments).status().context("could not run `ip`")?;
+    let status = std::process::Command::new("ip")
+        .args(arguments)
+        .run_attached(Limit::BRIEF)
+        .context("could not run `ip`")?;
     anyhow::ensure!(status.success(), "`ip {}` failed: run this command again", arguments.join(" "));
     Ok(())
 }

@@ -3,7 +3,8 @@
 use pgfo_api::incidents::{IncidentHistory, IncidentOutcome};
 use pgfo_api::monitoring::Monitoring;
 use pgfo_system::control::{Client, Request};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use pgfo_system::wait::{Expired, Wait};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The daemon reads its incidents only when it is asked.
 const HISTORY_WITHIN: Duration = Duration::from_secs(2);
@@ -20,13 +21,12 @@ pub(super) fn ask(client: &mut Client) -> Vec<String> {
 }
 
 fn monitoring(client: &mut Client) -> anyhow::Result<Monitoring> {
-    let began = Instant::now();
+    let mut wait = Wait::within(HISTORY_WITHIN, HISTORY_WITHIN / 10);
     loop {
         let seen: Monitoring = serde_json::from_value(client.call(&Request::Monitoring)?)?;
-        if seen.incidents.is_some() || began.elapsed() >= HISTORY_WITHIN {
+        if seen.incidents.is_some() || wait.pause() == Err(Expired) {
             return Ok(seen);
         }
-        std::thread::sleep(HISTORY_WITHIN / 10);
     }
 }
 

@@ -13,6 +13,7 @@ use pgfo_postgres::{Archive, Found, Postmaster, parse_history};
 use pgfo_set_up::files;
 use pgfo_system::control_file::ControlFile;
 use pgfo_system::limited::read_to_string;
+use pgfo_system::program::{Limit, Run as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -200,8 +201,9 @@ fn utc(time: &str) -> Result<String, Refusal> {
 }
 
 fn output(command: &mut Command) -> anyhow::Result<String> {
-    let output =
-        command.output().with_context(|| format!("could not run {}", command.get_program().display()))?;
+    let output = command
+        .run(Limit::BRIEF)
+        .with_context(|| format!("could not run {}", command.get_program().display()))?;
     let failure = || pgfo_postgres::start_error(&String::from_utf8_lossy(&output.stderr)).unwrap_or_default();
     anyhow::ensure!(output.status.success(), "{} failed: {}", command.get_program().display(), failure());
     Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned())

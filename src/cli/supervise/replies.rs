@@ -11,6 +11,7 @@ use pgfo_config::Config;
 use pgfo_events::ListedMember;
 use pgfo_host::exit::Refusal;
 use pgfo_set_up::invitation::Invitation;
+use pgfo_system::program::{Limit, Run as _};
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -152,7 +153,7 @@ fn prune(
         current.map(|member| member.name.clone()).filter(|it| !keep.contains(it)).collect();
     let run = |arguments: &[&str]| {
         note(format!("running `pgfo {}`", arguments.join(" ")));
-        let output = supervisor.home.pgfo(arguments)?.output().context("could not run pgfo")?;
+        let output = supervisor.home.pgfo(arguments)?.run(Limit::Delegated).context("could not run pgfo")?;
         let said = [output.stdout, output.stderr].concat();
         let why = format!("`pgfo {}` failed: {}", arguments.join(" "), String::from_utf8_lossy(&said).trim());
         if output.status.success() { Ok(()) } else { Err(Refusal::refused(why)) }

@@ -5,6 +5,7 @@ use anyhow::Context as _;
 use pgfo_config::Postgres;
 use pgfo_host::exit::Refusal;
 use pgfo_postgres::{ConnInfo, MAJOR_MIN, program_major};
+use pgfo_system::program::{Limit, Run as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -47,10 +48,8 @@ impl Server {
     pub(super) fn of_options(args: &SuperviseArgs) -> Result<Self, Refusal> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let on_path = || std::env::split_paths(&path).find(|dir| dir.join("initdb").exists());
-        let configured = || {
-            let output = Command::new("pg_config").arg("--bindir").output().ok()?;
-            Some(PathBuf::from(String::from_utf8(output.stdout).ok()?.trim()))
-        };
+        let configured =
+            || Command::new("pg_config").arg("--bindir").run_for_text(Limit::BRIEF).ok().map(PathBuf::from);
         let found = args.bin_directory.clone().or_else(on_path).or_else(configured).and_then(|dir| {
             let dir = std::path::absolute(dir).ok()?;
             Some((major_of(&dir).filter(|major| *major >= MAJOR_MIN)?, dir))

@@ -7,19 +7,18 @@ use pgfo_config::Config;
 use pgfo_host::credential_files::{self as files, off_thread};
 use pgfo_peer::tls::{self, REPLACEMENT_MARK};
 use pgfo_peer::{Fingerprint, TlsMaterial, TlsPaths};
+use pgfo_system::wait::Wait;
 use std::path::PathBuf;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 /// How long to wait for the connections that an earlier renewal has closed. A member behind NAT never has both.
 const RECONNECT_WAIT_MAX: Duration = Duration::from_millis(1500);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 async fn await_reconnects(peers: &Peers) {
-    let until = Instant::now() + RECONNECT_WAIT_MAX;
-    while !peers.has_both_directions() && Instant::now() < until {
-        sleep(POLL_INTERVAL).await;
-    }
+    let wait = Wait::within(RECONNECT_WAIT_MAX, POLL_INTERVAL);
+    // A link that works in only one direction must not prevent a renewal.
+    let _one_way = wait.poll_async(async || peers.has_both_directions().then_some(())).await;
 }
 
 fn paths(config: &Config) -> anyhow::Result<TlsPaths> {

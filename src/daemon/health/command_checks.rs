@@ -5,11 +5,12 @@
 use pgfo_config::{Config, HookCommand};
 use pgfo_postgres::{Environment, shell_quote};
 use pgfo_system::finding::Check;
+use pgfo_system::program::{Limit, Run as _};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 use std::io::Read as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 /// Why a program cannot be run.
 #[derive(Debug, PartialEq, Eq)]
@@ -110,8 +111,10 @@ fn trouble(program: &str) -> Option<Unrunnable> {
     // The program may be a shell builtin.
     let mut shell = Command::new("/bin/sh");
     shell.arg("-c").arg(format!("command -v {}", shell_quote(program)));
-    let known = shell.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status();
-    known.is_ok_and(|status| !status.success()).then(|| Unrunnable::new("was not found in PATH").of(program))
+    let known = shell.run(Limit::BRIEF);
+    known
+        .is_ok_and(|output| !output.status.success())
+        .then(|| Unrunnable::new("was not found in PATH").of(program))
 }
 
 /// Returns why the file cannot be executed. Returns `None` if it can, or if that cannot be determined.

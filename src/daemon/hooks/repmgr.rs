@@ -90,13 +90,14 @@ pub(super) fn with_references(line: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pgfo_system::program::{Limit, Run as _};
 
     #[test]
     fn a_placeholder_stays_text_in_any_quotes() {
         let script = with_references(r#"printf '[%%s]' %e "%d" 'a %d' "it's %e" %t 100%% %z"#);
         let mut shell = std::process::Command::new("/bin/sh");
         shell.args(["-c", &script]).env("REPMGR_EVENT", "$(exit)").env("REPMGR_TIME", "1 2");
-        let output = shell.env("REPMGR_DETAILS", "\"'; `exit` #").output().unwrap();
+        let output = shell.env("REPMGR_DETAILS", "\"'; `exit` #").run(Limit::BRIEF).unwrap();
         let expected = "[$(exit)][\"'; `exit` #][a \"'; `exit` #][it's $(exit)][1][2][100%][%z]";
         assert_eq!(String::from_utf8_lossy(&output.stdout), expected);
     }

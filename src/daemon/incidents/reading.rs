@@ -12,12 +12,13 @@ use pgfo_log::retention::{INCIDENTS_DIR, IncidentFile, IncidentName, list};
 use pgfo_log::{Checkpoint, EventLog};
 use pgfo_replay::Seq;
 use pgfo_system::control::ControlError;
+use pgfo_system::program::{Limit, Run as _};
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 
 /// How many of the newest incident files are summarized.
@@ -52,8 +53,7 @@ pub(super) fn read(
         .args(files.iter().map(|file| &file.path))
         .arg("/proc/self/fd/0")
         .current_dir("/")
-        .stdin(Stdio::from(tail))
-        .output()
+        .run_with_input(tail, Limit::DATABASE)
         .context("could not run `pgfo incident summarize`")?;
     let complaint = String::from_utf8_lossy(&output.stderr);
     anyhow::ensure!(

@@ -11,8 +11,9 @@ use pgfo_core::MemberView;
 use pgfo_events::{MemberId, OperatorRequest};
 use pgfo_story::moment;
 use pgfo_system::control::ControlError;
+use pgfo_system::wait::{Expired, Wait};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// A PostgreSQL that was started is probed, and reported to the other members, within this many heartbeats.
 const START_HEARTBEATS: u64 = 3;
@@ -132,10 +133,10 @@ async fn with_primarys_answer(
         let unanswered = |primary| postgres_of(&view, primary).is_none_or(|p| p.in_recovery.is_none());
         let waits = view.pause_known().is_some_and(|p| view.reaches(p.primary) && unanswered(p.primary));
         let patience = Duration::from_nanos(START_HEARTBEATS * view.settings.heartbeat_interval.0);
-        if !waits || begun.elapsed() >= patience.min(START_WAIT_MAX) {
+        let mut wait = Wait::until(begun + patience.min(START_WAIT_MAX), POLL_INTERVAL);
+        if !waits || wait.pause_async().await == Err(Expired) {
             return Ok(view);
         }
-        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -6,10 +6,10 @@ use pgfo_actors::{GetView, Observe, Sequencer};
 use pgfo_core::MemberView;
 use pgfo_events::{Actor, Observation, OperatorRequest};
 use pgfo_postgres::{Postmaster, PostmasterError};
+use pgfo_system::wait::{Expired, Wait};
 use slog::{Logger, info, warn};
 use std::path::PathBuf;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 /// A dead primary is sealed and its lease released within 0.1 s, or within seconds on a slow disk.
 const RELEASE_MAX: Duration = Duration::from_secs(5);
@@ -39,21 +39,20 @@ pub(crate) async fn ask_to_end(sequencer: Addr<Sequencer>, data_dir: Option<Path
 }
 
 async fn await_release(sequencer: &Addr<Sequencer>, logger: &Logger) {
-    let until = Instant::now() + RELEASE_MAX;
+    let mut wait = Wait::within(RELEASE_MAX, POLL_INTERVAL);
     let mut said = false;
     while let Ok(view) = sequencer.send(GetView).await {
         if view.leadership.tenure.is_none() {
             return;
         }
-        if Instant::now() >= until {
+        if !std::mem::replace(&mut said, true) {
+            info!(logger, "PostgreSQL has stopped: releasing the lease before shutdown");
+        }
+        if let Err(Expired) = wait.pause_async().await {
             return warn!(
                 logger,
                 "shutting down without releasing the lease: the other members have to wait for it to expire"
             );
         }
-        if !std::mem::replace(&mut said, true) {
-            info!(logger, "PostgreSQL has stopped: releasing the lease before shutdown");
-        }
-        sleep(POLL_INTERVAL).await;
     }
 }

@@ -8,12 +8,13 @@ use pgfo_config::{Config, FencingMode};
 use pgfo_core::Nanos;
 use pgfo_postgres::guard::protocol::Request;
 use pgfo_postgres::guard::{self, GuardClient, GuardError, GuardEvents};
+use pgfo_system::wait::{Expired, Wait};
 use slog::{Logger, info, warn};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// How long a guard may take to start.
 const START_MAX: Duration = Duration::from_secs(5);
@@ -171,7 +172,7 @@ impl Finder {
 
     /// Waits for a guard that another process starts.
     async fn reconnect(&self, within: Duration) -> Option<(GuardClient, GuardEvents)> {
-        let until = Instant::now() + within;
+        let mut wait = Wait::within(within, POLL_INTERVAL);
         loop {
             if let Ok((client, events)) = GuardClient::connect(&self.run_dir).await {
                 // An exiting guard still accepts connections, and a request to disarm would be lost with it. A guard that
@@ -181,10 +182,9 @@ impl Finder {
                     return Some((client, events));
                 }
             }
-            if Instant::now() >= until {
+            if let Err(Expired) = wait.pause_async().await {
                 return None;
             }
-            sleep(POLL_INTERVAL).await;
         }
     }
 }

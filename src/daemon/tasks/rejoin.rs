@@ -116,6 +116,7 @@ impl Rejoining {
         ended.is_ok_and(|status| status.success())
     }
 
+    #[expect(clippy::disallowed_methods, reason = "the rejoin bounds its own steps, and outlives the daemon")]
     async fn command(&self, options: &[String]) -> io::Result<ExitStatus> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["rejoin", "--json"]).args(options);

@@ -17,12 +17,13 @@ use pgfo_events::Lsn;
 use pgfo_postgres::{AWAITS_STANDBY, Link, SlotReceiver, SlotSync};
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::os;
+use pgfo_system::wait::Wait;
 use slog::info;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The interval of the steps that disturb a server.
@@ -162,8 +163,12 @@ impl SlotSyncTask {
         let is_changed = state.apply(&run.link, &next, &own_slot, deadline()).await?;
         if is_changed && next != state.awaited {
             // The old value is still in effect if the command line sets it, or a configuration file has an error.
-            if !self.awaits(&run.link, &next).await? {
-                anyhow::bail!("PostgreSQL does not load the new value of synchronized_standby_slots");
+            let mut wait = Wait::until(deadline(), INTERVAL / 10);
+            while SlotSync::of(&run.link, deadline()).await?.awaited != next {
+                anyhow::ensure!(
+                    wait.pause_async().await.is_ok(),
+                    "PostgreSQL does not load the new value of synchronized_standby_slots"
+                );
             }
             info!(context.logger, "changed synchronized_standby_slots"; "slots" => next.join(", "));
         }
@@ -189,18 +194,6 @@ impl SlotSyncTask {
             }
         }
         Ok(if state.has_failover_slots { found } else { Vec::new() })
-    }
-
-    /// Waits briefly until the session has loaded this list, and returns whether it has.
-    async fn awaits(&self, link: &Link, list: &[String]) -> anyhow::Result<bool> {
-        let until = deadline();
-        while SlotSync::of(link, deadline()).await?.awaited != list {
-            if Instant::now() >= until {
-                return Ok(false);
-            }
-            sleep(INTERVAL / 10).await;
-        }
-        Ok(true)
     }
 
     /// Returns the receivers that are members. Other tools and standbys outside the cluster do not hold up decoding.

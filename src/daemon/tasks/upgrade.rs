@@ -16,6 +16,7 @@ use pgfo_host::upgrade::{self, LOCK, OUTCOME, REQUEST, TRIGGER_VARIABLE};
 use pgfo_set_up::systemd;
 use pgfo_system::control::ControlError;
 use pgfo_system::finding::{Check, Finding, Findings};
+use pgfo_system::program::{Limit, Run as _};
 use slog::{Logger, info};
 use std::fs::{File, TryLockError};
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -163,7 +164,8 @@ fn begin(config: &Config, path: &Path, call: &BeginStep) -> anyhow::Result<()> {
         command.env_remove(TRIGGER_VARIABLE);
     }
     // The step holds the lock as its standard input.
-    let status = command.env_remove("NOTIFY_SOCKET").stdin(lock).stdout(Stdio::null()).status();
+    let status =
+        command.env_remove("NOTIFY_SOCKET").stdin(lock).stdout(Stdio::null()).run_attached(Limit::BRIEF);
     anyhow::ensure!(status.context("could not run setsid")?.success(), "could not start the step");
     Ok(())
 }

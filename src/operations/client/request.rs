@@ -9,6 +9,7 @@ use pgfo_config::Config;
 use pgfo_events::RequestId;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_system::control::{ClientError, Command, ControlError, Request, StreamPart};
+use pgfo_system::wait::Wait;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -101,8 +102,7 @@ fn across_restart(
         Err(ClientError::Unknown { path, cause }) => (path, cause),
         answer => return answer,
     };
-    while Instant::now() < until {
-        std::thread::sleep(RECONNECT_INTERVAL);
+    while Wait::until(until, RECONNECT_INTERVAL).pause().is_ok() {
         match send(until.saturating_duration_since(Instant::now())) {
             Ok(answer) => return Ok(answer),
             Err(ClientError::Refused(why)) => {
@@ -162,13 +162,13 @@ impl Submission<'_> {
                 .and_then(|mut client| client.stream(&Request::Outcome { id }, &mut sink))
             {
                 Ok(outcome) => return read(outcome),
-                Err(why) if Instant::now() >= self.until => {
+                Err(_) if Wait::until(self.until, RECONNECT_INTERVAL).pause().is_ok() => {}
+                Err(why) => {
                     let why = format!(
                         "the command may still take effect; run `pgfo status` on another member: {why}"
                     );
                     return Ok(Outcome::Unknown(why));
                 }
-                Err(_) => std::thread::sleep(RECONNECT_INTERVAL),
             }
         }
     }

@@ -1,7 +1,8 @@
 //! Waits for a change that a command can observe only by asking again.
 
 use pgfo_host::exit::{Exit, Refusal};
-use std::time::{Duration, Instant};
+use pgfo_system::wait::{Expired, Wait};
+use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -16,14 +17,11 @@ pub fn poll<T>(
     within: Duration,
     mut attempt: impl FnMut() -> Result<Progress<T>, Refusal>,
 ) -> Result<T, Refusal> {
-    let until = Instant::now() + within;
+    let mut wait = Wait::within(within, POLL_INTERVAL);
     loop {
         match attempt()? {
             Progress::Done(done) => return Ok(done),
-            Progress::Pending(why) if Instant::now() >= until => {
-                return Err(Refusal { exit: Exit::Unknown, why });
-            }
-            Progress::Pending(_) => std::thread::sleep(POLL_INTERVAL),
+            Progress::Pending(why) => wait.pause().map_err(|Expired| Refusal { exit: Exit::Unknown, why })?,
         }
     }
 }

@@ -25,6 +25,7 @@ use pgfo_set_up::settings::{self, Server};
 use pgfo_set_up::witness::WitnessInstance;
 use pgfo_set_up::{role, systemd};
 use pgfo_system::os::write_whole_for;
+use pgfo_system::program::{Limit, Run as _};
 use pgfo_system::{links, restore_command};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -73,15 +74,11 @@ pub fn retire(config: Config, is_shadow: bool) -> Result<(), Refusal> {
     let kept = aside(Path::new("/etc/pgfo/before"));
     files::make_dir(&kept, 0o700, Owner::ROOT)?;
     let own = [CONFIG, PASSWORDS, TLS_DIR].into_iter().filter(|path| Path::new(path).exists());
-    let copied = std::process::Command::new("cp")
+    std::process::Command::new("cp")
         .arg("-a")
         .args(own)
         .arg(&kept)
-        .status()
-        .context("could not run cp")?;
-    copied
-        .success()
-        .then_some(())
+        .run_for_text(Limit::BRIEF)
         .with_context(|| format!("could not copy the former files to {}", kept.display()))?;
     files::remove(Path::new(CONFIG))?;
     systemd::run(&["disable", "pgfo-shadow.service"])?;

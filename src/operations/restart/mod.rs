@@ -21,6 +21,7 @@ use pgfo_config::Config;
 use pgfo_core::Nanos;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_system::control::{self, Command};
+use pgfo_system::wait::Wait;
 use plan::Plan;
 use progress::Progress;
 use serde::de::IgnoredAny;
@@ -161,17 +162,12 @@ impl Restart<'_> {
         let is_ready = |name: &&String| matches!(plan::limits(config, name), Ok(Ok(own)) if own.replay_paused || own.position >= restarted_at.position);
         while let Some(first) = standbys.first() {
             let names = standbys.iter().map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
-            let until = Instant::now() + self.timeout();
+            let wait = Wait::within(self.timeout(), REPLAY_POLL_INTERVAL);
             let ready =
                 self.progress.during(first, &format!("{names} to replay the restart of {primary}"), || {
-                    loop {
-                        match standbys.iter().position(is_ready) {
-                            None if Instant::now() < until => std::thread::sleep(REPLAY_POLL_INTERVAL),
-                            ready => return ready,
-                        }
-                    }
+                    wait.poll(|| standbys.iter().position(is_ready))
                 });
-            let Some(at) = ready else {
+            let Ok(at) = ready else {
                 let why = format!(
                     "{names} did not replay the restart of {primary} within {}, and cannot start with a lowered limit before \
                      that; run `pgfo restart NAME` for each once it has caught up",

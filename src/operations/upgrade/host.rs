@@ -18,6 +18,7 @@ use pgfo_set_up::systemd;
 use pgfo_system::journal::{self, Priority};
 use pgfo_system::limited;
 use pgfo_system::os::{BOOT_VARIABLE, if_there, write_whole};
+use pgfo_system::wait::Wait;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -103,6 +104,7 @@ pub(super) fn give_until(
     ensure!(config == Path::new(CONFIG), "its configuration is not {CONFIG}");
     let (id, begun) = (rand::random::<u64>(), Instant::now());
     write(Path::new(ORDER), &(id, order), 0o600)?;
+    let mut wait = Wait::until(begun + DONE_WITHIN, POLL_INTERVAL);
     loop {
         if let Some((_, reply)) =
             read::<(u64, Result<PathBuf, String>)>(Path::new(REPLY))?.filter(|it| it.0 == id)
@@ -115,8 +117,7 @@ pub(super) fn give_until(
         if begun.elapsed() > TAKEN_WITHIN && if_there(std::fs::remove_file(ORDER))?.is_some() {
             bail!("pgfo-upgrade.path did not take an order: run `systemctl restart pgfo-upgrade.path` there");
         }
-        ensure!(begun.elapsed() < DONE_WITHIN, "pgfo-upgrade.service did not reply: see its journal");
-        std::thread::sleep(POLL_INTERVAL);
+        wait.pause().context("pgfo-upgrade.service did not reply: see its journal")?;
     }
 }
 

@@ -327,6 +327,7 @@ impl Watched {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pgfo_system::program::{Limit, Run as _};
     use rustix::event::{PollFd, PollFlags, poll};
     use rustix::process::Rlimit;
     use std::process::{Child, Command};
@@ -421,7 +422,7 @@ mod tests {
         let short = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", name, "--test-threads", "1"])
             .env(CHILD, inside.path())
-            .output()
+            .run(Limit::BRIEF)
             .unwrap();
         child.kill().unwrap();
         child.wait().unwrap();

@@ -4,12 +4,13 @@ use super::commands;
 use super::property::{Kind, Property, Value, digest};
 use super::settings::Settings;
 use pgfo_system::limited;
+use pgfo_system::program::{Limit, Run as _};
 use rustix::fs::{Access, access};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
@@ -65,7 +66,7 @@ pub(super) fn libraries(settings: &Settings, bin_dir: &Path, libdir: Option<&str
 
 /// Returns the operating system's locales.
 pub(super) fn locales() -> Vec<Property> {
-    let listed = output("locale", "-a").unwrap_or_default();
+    let listed = Command::new("locale").arg("-a").run_for_text(Limit::BRIEF).unwrap_or_default();
     listed
         .lines()
         .map(|name| Property::new(Kind::Locale, locale_name(name), Value::plain("installed")))
@@ -82,12 +83,8 @@ pub(super) fn locale_name(name: &str) -> String {
 
 /// Returns the version of the installed glibc, for a server that has no collation to report it.
 pub(super) fn glibc_version() -> Option<String> {
-    Some(output("getconf", "GNU_LIBC_VERSION")?.trim().strip_prefix("glibc ")?.to_owned())
-}
-
-fn output(program: &str, argument: &str) -> Option<String> {
-    let output = Command::new(program).arg(argument).stdin(Stdio::null()).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    let version = Command::new("getconf").arg("GNU_LIBC_VERSION").run_for_text(Limit::BRIEF).ok()?;
+    Some(version.strip_prefix("glibc ")?.to_owned())
 }
 
 /// Returns a property for each setting whose files are missing, and for the certificates that clients depend on.

@@ -5,6 +5,7 @@ use super::Pooler;
 use super::console::{Console, Mandate, command};
 use super::error::Trouble;
 use super::state::{Mark, Sight};
+use pgfo_system::wait::{Expired, Wait};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -71,10 +72,9 @@ pub async fn pause(
     }
     // A pause closes idle connections, so every remaining connection is in a transaction.
     while late && connections(console, pooler, |_| true).await? > 0 {
-        if Instant::now() >= until {
+        if let Err(Expired) = Wait::until(until, POLL_INTERVAL).pause_async().await {
             return Ok(Paused::ButSome);
         }
-        sleep(POLL_INTERVAL).await;
     }
     Ok(Paused::All)
 }
@@ -82,17 +82,17 @@ pub async fn pause(
 /// Waits until no server connection is being opened. PgBouncer treats a login that a PAUSE interrupts as failed, and then
 /// rejects clients when they resume.
 async fn no_logins(console: &Console, pooler: &Pooler) -> Result<(), Trouble> {
-    let until = Instant::now() + LOGINS_MAX;
+    let mut wait = Wait::within(LOGINS_MAX, POLL_INTERVAL);
     loop {
         let pools = console.show("POOLS").await?;
         let opens = |row: &BTreeMap<String, String>| {
             row.get("database").is_some_and(|name| pooler.has(name))
                 && row.get("sv_login").is_some_and(|n| n != "0")
         };
-        if !pools.iter().any(opens) || Instant::now() >= until {
+        // A busy pooler may always be opening a connection, and its clients still need the pause.
+        if !pools.iter().any(opens) || wait.pause_async().await == Err(Expired) {
             return Ok(());
         }
-        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -5,12 +5,12 @@ use super::super::conninfo::ConnInfo;
 use super::super::process::postmaster_pid;
 use super::super::settings::Setting;
 use super::login::{Refused, remedy};
+use pgfo_system::program::run_async;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use tokio::process::Command;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 /// An environment is normally a few kilobytes.
 const ENVIRONMENT_BYTES_MAX: usize = 1024 * 1024;
@@ -70,15 +70,16 @@ impl Stream {
         if let Some(environment) = environment_of_postmaster(&self.data_dir) {
             command.env_clear().envs(environment);
         }
-        command.env("LC_ALL", "C").current_dir("/").kill_on_drop(true);
+        command.env("LC_ALL", "C").current_dir("/");
         if let Some(password) = password {
             command.env("PGPASSWORD", password);
         }
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let output = match timeout_at(deadline, command.output()).await {
-            Ok(Ok(output)) => output,
-            Ok(Err(why)) => return Streamed::NotTried(format!("could not run {}: {why}", program.display())),
-            Err(_) => return Streamed::Refused(Refused::NotReached("timeout expired".to_owned())),
+        let output = match run_async(&mut command, deadline.saturating_duration_since(Instant::now())).await {
+            Ok(output) => output,
+            Err(why) if why.kind() == std::io::ErrorKind::TimedOut => {
+                return Streamed::Refused(Refused::NotReached("timeout expired".to_owned()));
+            }
+            Err(why) => return Streamed::NotTried(format!("could not run {}: {why}", program.display())),
         };
         if output.status.success() {
             let answer = String::from_utf8_lossy(&output.stdout);

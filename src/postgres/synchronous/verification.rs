@@ -8,10 +8,11 @@ use crate::process::signal_member;
 use crate::readiness::lists;
 use crate::session::{POLL_INTERVAL, Session};
 use pgfo_events::Lsn;
+use pgfo_system::wait::{Expired, Wait};
 use rustix::process::Signal;
 use std::path::Path;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// The wait events that a process reaches only after it has checked for a reload. A signal ends each of these waits.
 const IDLE_EVENTS: [&str; 3] = ["CheckpointerMain", "CheckpointWriteDelay", "WalSenderMain"];
@@ -78,10 +79,10 @@ impl Verification {
             if self.is_complete(&before, &status) {
                 return Ok(true);
             }
-            if Instant::now() >= patience {
+            let interval = (began.elapsed() / 8).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX);
+            if let Err(Expired) = Wait::until(patience, interval).pause_async().await {
                 return Ok(false);
             }
-            sleep((began.elapsed() / 8).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX)).await;
         }
     }
 

@@ -12,10 +12,12 @@ use pgfo_postgres::format::values::{alter_system, literal};
 use pgfo_postgres::{ConnInfo, Connector, Postmaster, check_start, write_raw_bytes};
 use pgfo_system::links;
 use pgfo_system::os::{if_there, write_whole_for};
+use pgfo_system::program::{Limit, Run as _};
+use pgfo_system::wait::Wait;
 use rustix::process::Signal;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 const RELOAD_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -169,12 +171,11 @@ fn alter(target: &Target, server: &Server, name: &str, value: Option<&str>) -> a
 
 /// Reloads, and waits until the postmaster has done so. It signals its sessions and reads its rules before it accepts a client.
 fn reload(target: &Target, server: &Server) -> anyhow::Result<()> {
-    let (before, until) = (server.value(LOAD_TIME), Instant::now() + RELOAD_MAX);
+    let (before, mut wait) = (server.value(LOAD_TIME), Wait::within(RELOAD_MAX, POLL_INTERVAL));
     Postmaster::open(&target.data_dir)?.signal(Signal::HUP).context("could not reload PostgreSQL")?;
     let before = before?;
     while server.value(LOAD_TIME)? == before {
-        ensure!(Instant::now() < until, "PostgreSQL did not reload within {RELOAD_MAX:?}");
-        std::thread::sleep(POLL_INTERVAL);
+        wait.pause().with_context(|| format!("PostgreSQL did not reload within {RELOAD_MAX:?}"))?;
     }
     Ok(())
 }
@@ -204,7 +205,7 @@ fn log_in(target: &Target, connector: &Connector, replication: bool) -> anyhow::
     let mut psql = target.command(&target.bin_dir.join("psql"));
     psql.args(["-X", "-w", "-c", "IDENTIFY_SYSTEM", "-d"]).arg(format!("{conninfo} replication=true"));
     psql.env("PGCONNECT_TIMEOUT", "10").envs(password.map(|password| ("PGPASSWORD", password)));
-    let output = psql.output().context("could not run psql")?;
+    let output = psql.run(Limit::BRIEF).context("could not run psql")?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(())
 }

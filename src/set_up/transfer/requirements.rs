@@ -8,9 +8,9 @@ use pgfo_postgres::format::shell::simple_commands;
 use pgfo_postgres::format::values::{boolean, list};
 use pgfo_postgres::start_error;
 use pgfo_system::limited;
+use pgfo_system::program::{Limit, Run as _};
 use pgfo_system::raw_text::os_string;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -115,10 +115,10 @@ impl Requirements<'_> {
     /// Returns a directory of the installation. The usual places are tried if `pg_config` is not installed.
     fn directory(&self, option: &str) -> Option<PathBuf> {
         let bin = self.target.bin_dir.canonicalize().ok()?;
-        if let Ok(output) = self.target.command(&bin.join("pg_config")).arg(option).output()
-            && output.status.success()
+        if let Ok(directory) =
+            self.target.command(&bin.join("pg_config")).arg(option).run_for_text(Limit::BRIEF)
         {
-            return Some(String::from_utf8_lossy(&output.stdout).trim_end().into());
+            return Some(directory.into());
         }
         let root = bin.parent()?;
         let (usual, proof) = match option {
@@ -221,7 +221,7 @@ impl Requirements<'_> {
         let path = format!("{}:{}:{own}", self.target.bin_dir.display(), SERVICE_PATH.join(":"));
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", "command -v -- \"$0\"", program]).env("PATH", path);
-        Ok(shell.output().context("could not run /bin/sh")?.status.success())
+        Ok(shell.run(Limit::BRIEF).context("could not run /bin/sh")?.status.success())
     }
 
     fn memory(&self) -> anyhow::Result<Vec<String>> {
@@ -247,14 +247,13 @@ impl Requirements<'_> {
     /// Lets PostgreSQL parse the settings from an unnamed file. It rejects an unknown time zone, for example.
     fn rejected(&self) -> anyhow::Result<Option<String>> {
         let run = || -> std::io::Result<_> {
-            let unnamed = rustix::fs::memfd_create("settings", rustix::fs::MemfdFlags::CLOEXEC)?;
-            let mut file = std::fs::File::from(unnamed);
-            for (name, value) in self.settings {
-                writeln!(file, "{}", conf_file::line(name, value))?;
-            }
-            file.rewind()?;
+            let lines: String =
+                self.settings.iter().map(|(name, value)| conf_file::line(name, value) + "\n").collect();
+            let file = pgfo_system::program::input(lines.as_bytes())?;
             let mut postgres = self.target.command(&self.target.bin_dir.join("postgres"));
-            postgres.args(["-C", "port", "-D", "/", "-c", "config_file=/dev/stdin"]).stdin(file).output()
+            postgres
+                .args(["-C", "port", "-D", "/", "-c", "config_file=/dev/stdin"])
+                .run_with_input(file, Limit::BRIEF)
         };
         let output = run().context("could not run postgres")?;
         let said = String::from_utf8_lossy(&output.stderr);
@@ -276,7 +275,7 @@ fn no_directory(dir: &Path, name: &str) -> String {
 
 /// Returns the locales of this host, or `None` if it has no `locale` program.
 fn locales() -> anyhow::Result<Option<BTreeSet<String>>> {
-    let output = pgfo_system::os::if_there(Command::new("locale").arg("-a").output())
+    let output = pgfo_system::os::if_there(Command::new("locale").arg("-a").run(Limit::BRIEF))
         .context("could not run `locale -a`")?;
     Ok(output.map(|output| String::from_utf8_lossy(&output.stdout).lines().map(locale_key).collect()))
 }

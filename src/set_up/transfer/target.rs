@@ -5,6 +5,7 @@ use crate::conf_file;
 use crate::files::Owner;
 use anyhow::Context as _;
 use pgfo_postgres::StartOptions;
+use pgfo_system::program::{Limit, Run as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -114,7 +115,7 @@ impl Target {
 
     /// Returns whether `test` succeeds with this option and path, as PostgreSQL's user.
     pub(super) fn test(&self, option: &str, path: &Path) -> anyhow::Result<bool> {
-        let status = self.command(Path::new("test")).arg(option).arg(path).status();
+        let status = self.command(Path::new("test")).arg(option).arg(path).run_attached(Limit::BRIEF);
         Ok(status.context("could not run `test`")?.success())
     }
 }

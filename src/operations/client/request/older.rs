@@ -7,6 +7,7 @@ use pgfo_api::adoption::TRANSIENT;
 use pgfo_api::requests::Outcome;
 use pgfo_config::Config;
 use pgfo_system::control::{ClientError, Command, Request, StreamPart};
+use pgfo_system::wait::Wait;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -54,8 +55,7 @@ pub(super) fn outcome(
             .map(Outcome::Done);
     }
     let (mut sent_at, mut obstacle) = (Instant::now(), String::new());
-    while Instant::now() < until {
-        std::thread::sleep(POLL_INTERVAL);
+    while Wait::until(until, POLL_INTERVAL).pause().is_ok() {
         let mut polled = poll(config, command, receipt);
         let repeats = matches!(command, Command::Adopt(_) | Command::ChangeMember { .. });
         if repeats && matches!(polled, Ok(None)) && sent_at.elapsed() >= REPEAT_INTERVAL {

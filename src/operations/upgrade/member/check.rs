@@ -1,7 +1,7 @@
 //! Checks one member for an upgrade while its clients work. It builds and tries an empty instance of the new version, and reports all
 //! obstacles together.
 
-use super::this::{Member, output};
+use super::this::{Member, has_succeeded, output, output_with_input};
 use super::{configuration, directories, instance, logical, programs, removal, schema};
 use crate::upgrade::host::{self, Order};
 use crate::upgrade::places::renumbered;
@@ -285,7 +285,7 @@ fn check_contents(member: &Member, record: &Record, found: &mut Findings) -> any
             let mut postgres = Command::new(new.bin.join("postgres"));
             postgres.args(["--single", "-F", "--exit_on_error=on", "-D"]).arg(&new.data);
             postgres.arg(format!("--shared_preload_libraries={preloaded}")).arg("postgres");
-            anyhow::Ok(output(postgres.stdin(File::open(&script)?)).is_ok())
+            has_succeeded(output_with_input(&mut postgres, File::open(&script)?.into()))
         };
         // Some libraries load only if they are preloaded. A missing one of those is reported by the trial start.
         if !succeeds("")? && !succeeds(&record.carried.upgrade_settings["shared_preload_libraries"])? {
@@ -411,12 +411,11 @@ fn check_settings(settings: &Settings, record: &mut Record, found: &mut Findings
     let known: BTreeSet<&str> = described.lines().filter_map(|line| line.split('\t').next()).collect();
     // That list omits some settings, which the empty instance knows.
     let empty = Places { config_file: None, ..record.new.clone() };
-    let is_gone = |name: &&str| {
-        !name.contains('.') && !known.contains(name) && configuration::setting(&empty, name).is_err()
-    };
-    for name in
-        lines.iter().map(|line| line.name.as_str()).collect::<BTreeSet<_>>().into_iter().filter(is_gone)
-    {
+    for name in lines.iter().map(|line| line.name.as_str()).collect::<BTreeSet<_>>() {
+        if name.contains('.') || known.contains(name) || has_succeeded(configuration::setting(&empty, name))?
+        {
+            continue;
+        }
         record.carried.dropped.push(name.to_owned());
         let has_effect = name != OBSOLETE && settings.0.get(name).is_some_and(|(_, is_default)| !is_default);
         if has_effect && record.plan.settings.get(name) != Some(&None) {

@@ -1,7 +1,7 @@
 //! Runs PostgreSQL's own programs for an upgrade.
 
 use super::tables::{Snapshot, has_new_version_written};
-use super::this::{Member, output};
+use super::this::{Member, output, output_with_input};
 use super::{bundle, directories};
 use crate::client::data_members;
 use anyhow::{Context as _, ensure};
@@ -97,7 +97,7 @@ pub(super) fn pg_upgrade(member: &Member, record: &Record, live_port: Option<&st
         .env("PGOPTIONS", pgfo_postgres::NO_TIMEOUT_OPTIONS)
         .env_remove("PGHOST");
     // With this step's lock as its input, no other step begins before the program has ended.
-    output(command.current_dir(&work).stdin(Stdio::inherit())).map(drop).map_err(|why| {
+    output_with_input(command.current_dir(&work), Stdio::inherit()).map(drop).map_err(|why| {
         let reports =
             files_below(&new.data.join("pg_upgrade_output.d")).into_iter().chain(files_below(&work));
         let reports = reports.filter(|file| file.extension().is_some_and(|it| it == "txt"));

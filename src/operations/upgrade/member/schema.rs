@@ -6,6 +6,7 @@ use super::{instance, programs};
 use anyhow::Context as _;
 use pgfo_api::upgrade::{Findings, Record};
 use pgfo_postgres::{ConnInfo, NO_TIMEOUT_OPTIONS, START_LOG, ServerLog, shell_quote};
+use pgfo_system::program::{Limit, Run as _};
 use std::process::Command;
 
 /// The trial server has only a socket, in the private run directory.
@@ -109,7 +110,7 @@ impl Trial<'_> {
         let restored = self
             .writer("pg_restore", if database == "template1" { "postgres" } else { "template1" })
             .args(["--create", "--clean", "--if-exists", "--no-tablespaces", "--verbose", DUMP])
-            .output()
+            .run(Limit::DATABASE)
             .context("could not run pg_restore")?;
         // The other lines show the progress, and statements that may contain a password.
         let text = String::from_utf8_lossy(&restored.stderr);

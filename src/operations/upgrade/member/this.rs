@@ -11,10 +11,12 @@ use pgfo_postgres::guard::GuardClient;
 use pgfo_postgres::{ConnInfo, Connector, Environment};
 use pgfo_set_up::transfer::Server;
 use pgfo_system::os::write_whole;
+use pgfo_system::program::{Limit, Run as _};
+use pgfo_system::wait::Wait;
 use rustix::process::{Pid, Signal, kill_process};
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::{Duration, Instant, SystemTime};
+use std::process::{Command, Stdio};
+use std::time::{Duration, SystemTime};
 
 const REPLY_WITHIN: Duration = Duration::from_secs(2);
 const RESTARTED_WITHIN: Duration = Duration::from_secs(60);
@@ -138,18 +140,32 @@ pub(super) fn await_that(
     within: Duration,
     mut holds: impl FnMut() -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
-    let begun = Instant::now();
+    let mut wait = Wait::within(within, POLL_INTERVAL);
     while !holds()? {
-        ensure!(begun.elapsed() < within, "timed out waiting for {what}");
-        std::thread::sleep(POLL_INTERVAL);
+        wait.pause().with_context(|| format!("timed out waiting for {what}"))?;
     }
     Ok(())
 }
 
 /// Runs a program, and returns its standard output. An error has the end of all its output.
 pub(super) fn output(command: &mut Command) -> anyhow::Result<String> {
+    output_with_input(command, Stdio::null())
+}
+
+/// Returns whether a program has succeeded. It is an error if the program could not be run to its end.
+pub(super) fn has_succeeded(output: anyhow::Result<String>) -> anyhow::Result<bool> {
+    match output {
+        Err(why) if why.is::<std::io::Error>() => Err(why),
+        ended => Ok(ended.is_ok()),
+    }
+}
+
+pub(super) fn output_with_input(command: &mut Command, input: Stdio) -> anyhow::Result<String> {
     let name = Path::new(command.get_program()).file_name().unwrap_or_default().display().to_string();
-    let output = command.env("LC_MESSAGES", "C").output().with_context(|| format!("could not run {name}"))?;
+    let output = command
+        .env("LC_MESSAGES", "C")
+        .run_with_input(input, Limit::DATABASE)
+        .with_context(|| format!("could not run {name}"))?;
     let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let lines: Vec<&str> = out
         .lines()

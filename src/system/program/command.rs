@@ -1,8 +1,9 @@
 //! Runs the commands that the operator configured, with limits on time and output. This module must never wait for a process
 //! that a command left in the background. When it kills a command, it must kill all of the command's processes.
 
+use super::REAP;
 use super::stall::Stall;
-use pgfo_core::Nanos;
+use pgfo_replay::Nanos;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
@@ -17,8 +18,6 @@ pub const OUTPUT_TAIL_BYTES: usize = 4096;
 const DRAIN: Duration = Duration::from_millis(50);
 /// The same for output that the caller needs. The WAL streamer of a killed `pg_basebackup` keeps the pipe open.
 const DRAIN_WATCHED: Duration = Duration::from_secs(60);
-/// A killed process group ends immediately, unless it is in uninterruptible sleep.
-const REAP: Duration = Duration::from_millis(200);
 
 /// How a command ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +61,7 @@ pub async fn run_command(line: &str, env: &[(&str, &str)], deadline: Instant) ->
 /// Like [`run_command`], for a program whose output the caller reads. `output` receives all standard output and `said` all
 /// standard error, in chunks. Both streams are read to their end, so the program must leave nothing running in the background.
 /// The program may run for as long as it makes progress.
-pub(crate) async fn run_watched(
+pub async fn run_watched(
     line: &str,
     env: &[(&str, &str)],
     stall: Stall<'_>,
@@ -107,7 +106,7 @@ async fn run<F: Future<Output = ()>>(
 ) -> CommandReport {
     let started = Instant::now();
     let mut command = Command::new("/bin/sh");
-    command.arg("-c").arg(pgfo_system::raw_text::os_string(line)).envs(env.iter().copied()).current_dir("/");
+    command.arg("-c").arg(crate::raw_text::os_string(line)).envs(env.iter().copied()).current_dir("/");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.process_group(0).kill_on_drop(true);
     let (end, tail) = match command.spawn() {
@@ -301,7 +300,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_watched_program_is_killed_only_when_it_makes_no_progress() {
-        let stall = Stall { max: Duration::from_secs(2), work: &crate::stall::group_work };
+        let stall = Stall { max: Duration::from_secs(2), work: &crate::program::stall::group_work };
         let line = "(for i in $(seq 30); do echo >/dev/null; sleep 0.1; done); echo $$; sleep 600";
         let report = run_watched(line, &[], stall, &mut |_| {}, &mut |_| {}).await;
         assert_eq!(report.end, CommandEnd::TimedOut);
@@ -309,7 +308,7 @@ mod tests {
     }
 
     fn await_end_of(pid: i32) {
-        let ended = || pgfo_system::os::ProcessStat::read(pid).unwrap().is_none_or(|stat| stat.is_dead());
+        let ended = || crate::os::ProcessStat::read(pid).unwrap().is_none_or(|stat| stat.is_dead());
         let end = std::time::Instant::now() + Duration::from_secs(10);
         while !ended() {
             assert!(std::time::Instant::now() < end, "process {pid} outlived its group's kill");
