@@ -2,6 +2,7 @@
 
 mod assessment;
 mod awaited;
+mod blocking;
 mod calls;
 mod certificate;
 mod check_socket;

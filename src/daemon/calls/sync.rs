@@ -15,6 +15,7 @@ use pgfo_system::control::ControlError;
 use slog::{Logger, info, warn};
 use std::path::PathBuf;
 use std::sync::{Mutex, TryLockError};
+use tokio::task::spawn_blocking;
 
 /// Held while a configuration is applied, so that a rollback never undoes another run.
 static APPLYING: Mutex<()> = Mutex::new(());
@@ -23,7 +24,7 @@ const STREAMING: &str = "SELECT host(client_addr), usename FROM pg_stat_replicat
 
 /// Returns the primary's configuration. A witness gets only what its own daemon needs.
 pub(crate) async fn read(config: Config, for_witness: bool) -> Result<Snapshot, ControlError> {
-    blocking(move || {
+    spawn_blocking(move || {
         let (name, overrides) = (&config.node.name, config.overrides.clone());
         // `pgfo clone` reports missing sections, and `pgfo config sync` needs none.
         let sections = sections::extract(config.file_text().as_bytes(), &config.cluster.name, name).ok();
@@ -44,6 +45,7 @@ pub(crate) async fn read(config: Config, for_witness: bool) -> Result<Snapshot, 
         Ok(Snapshot { sections, overrides, files_of_hooks, ..snapshot })
     })
     .await
+    .map_err(|why| failed(why.into()))?
 }
 
 pub(crate) async fn serve(
@@ -51,7 +53,7 @@ pub(crate) async fn serve(
     config: Config,
     logger: Logger,
 ) -> Result<Synced, ControlError> {
-    blocking(move || {
+    spawn_blocking(move || {
         let _alone = match APPLYING.try_lock() {
             Ok(guard) => guard,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
@@ -71,8 +73,7 @@ pub(crate) async fn serve(
             (None, None) => info!(logger, "reloaded PostgreSQL's configuration"; "by" => by),
         }
         Ok(synced)
-    })
-    .await
+    }).await.map_err(|why| failed(why.into()))?
 }
 
 fn sync(call: &ApplySnapshot, config: &Config) -> Result<Synced, ControlError> {
@@ -170,12 +171,6 @@ fn perform(
         }
     }
     synced
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, ControlError> + Send + 'static,
-) -> Result<T, ControlError> {
-    tokio::task::spawn_blocking(work).await.map_err(|why| failed(why.into()))?
 }
 
 fn postgres(config: &Config) -> Result<&Postgres, ControlError> {

@@ -1,6 +1,7 @@
 //! The events from a given record on, each exactly once and in order. The stream of durable records provides the new events, and the
 //! event log provides the earlier ones and those that the stream dropped.
 
+use crate::blocking::blocking;
 use pgfo_actors::{Delivery, RecordStream};
 use pgfo_api::cluster_events::derive::Deriver;
 use pgfo_api::cluster_events::history::{Found, collect};
@@ -13,19 +14,6 @@ use tokio::sync::oneshot;
 
 /// How many records before the first wanted one are read, so that the derivation knows the primary and recent fences.
 const LEAD_RECORDS: u64 = 4_000;
-
-/// Runs blocking work on a thread that the daemon does not wait for when it exits or restarts. The work receives a function that
-/// returns whether its result is still awaited.
-pub(crate) async fn on_thread<T: Send + 'static>(
-    work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
-) -> io::Result<T> {
-    let (sender, result) = oneshot::channel();
-    std::thread::Builder::new().spawn(move || {
-        let done = work(&|| !sender.is_closed());
-        let _unawaited = sender.send(done);
-    })?;
-    result.await.map_err(|_| io::Error::other("a thread of the daemon panicked"))
-}
 
 pub(crate) struct Feed {
     stream: RecordStream,
@@ -85,15 +73,22 @@ impl Feed {
         }
         let (log, mut deriver, from, first) =
             (Arc::clone(&self.log), self.deriver.clone(), self.next, self.first);
-        let (found, deriver) = on_thread(move |is_awaited| {
+        // The thread stops reading once this call is cancelled.
+        let (caller, _awaiting) = oneshot::channel::<()>();
+        let (found, deriver) = blocking(move || {
             let records = log.records(from);
             // The log closes when its last handle is dropped, and must not wait for this thread.
             drop(log);
-            let records = records
-                .take_while(|record| is_awaited() && !matches!(record, Ok(record) if record.seq >= end));
-            (collect(records, &mut deriver, count, |event| event.record >= Some(first.0)), deriver)
+            let records = records.take_while(|record| {
+                !caller.is_closed() && !matches!(record, Ok(record) if record.seq >= end)
+            });
+            anyhow::Ok((
+                collect(records, &mut deriver, count, |event| event.record >= Some(first.0)),
+                deriver,
+            ))
         })
-        .await?;
+        .await
+        .map_err(io::Error::other)?;
         (self.deriver, self.next) = (deriver, end);
         Ok(found)
     }

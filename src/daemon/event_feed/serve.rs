@@ -1,6 +1,7 @@
 //! Answers `pgfo events` on the control socket.
 
-use super::feed::{Feed, on_thread};
+use super::feed::Feed;
+use crate::blocking::blocking;
 use pgfo_actors::RecordStream;
 use pgfo_api::cluster_events::history::{Found, first_since};
 use pgfo_api::events::EventBatch;
@@ -85,7 +86,7 @@ impl EventServer {
         if let Some(since_ms) = query.since_ms {
             let age = i64::try_from(since_ms).unwrap_or(i64::MAX).saturating_mul(1_000_000);
             let (log, since) = (Arc::clone(&self.log), WallNanos(os::wall_now().0.saturating_sub(age)));
-            first = on_thread(move |_| first_since(&log, since)).await?;
+            first = blocking(move || anyhow::Ok(first_since(&log, since))).await?;
         }
         let mut feed = Feed::new(stream, Arc::clone(&self.log), settings, first);
         let count = usize::try_from(query.count).map_or(COUNT_MAX, |count| count.min(COUNT_MAX));

@@ -9,9 +9,10 @@ mod runner;
 mod state;
 
 use super::calls::Calls;
-use super::event_feed::feed::{Feed, on_thread};
+use super::event_feed::feed::Feed;
 use super::handle::Daemon;
 use super::reports::Reports;
+use crate::blocking::blocking;
 use health::{Reported, Settling};
 use pgfo_actors::Observer;
 use pgfo_api::cluster_events::derive::FAILOVER;
@@ -89,10 +90,10 @@ impl HookParts {
     /// Continues the work of the previous process. A run that it began is repeated, because its result is unknown.
     async fn restore(&self, runner: &Rc<Runner>) {
         let file = self.file();
-        let read = on_thread(move |_| -> io::Result<Option<State>> {
+        let read = blocking(move || -> io::Result<Option<State>> {
             Ok(os::if_there(limited::read(file))?.map(|bytes| serde_json::from_slice(&bytes)).transpose()?)
         });
-        let stored = read.await.and_then(|read| read).unwrap_or_else(|why| {
+        let stored = read.await.unwrap_or_else(|why| {
             warn!(self.logger, "could not read which hooks the previous daemon had left to run"; "why" => %why);
             None
         });
@@ -112,7 +113,14 @@ impl HookParts {
         for lane in state.lanes.values_mut() {
             if let Some(leader) = lane.process.take() {
                 // A process in uninterruptible sleep must not hold back the hooks.
-                let _stuck = tokio::time::timeout(RETRY_INTERVAL, on_thread(move |_| leader.kill())).await;
+                let _stuck = tokio::time::timeout(
+                    RETRY_INTERVAL,
+                    blocking(move || {
+                        leader.kill();
+                        anyhow::Ok(())
+                    }),
+                )
+                .await;
             }
             if let Some(job) = lane.current.take() {
                 lane.waiting.push_front(job);
@@ -131,11 +139,11 @@ impl HookParts {
             runner.changed.notified().await;
             let (file, bytes) = (self.file(), serde_json::to_vec(&*runner.state.borrow()));
             let is_wanted = has_hooks(&self.config.borrow());
-            let saved = on_thread(move |_| match is_wanted {
+            let saved = blocking(move || match is_wanted {
                 true => os::write_whole(&file, &bytes?, 0o600),
                 false => os::if_there(std::fs::remove_file(file)).map(drop),
             });
-            if let Err(why) = saved.await.and_then(|saved| saved) {
+            if let Err(why) = saved.await {
                 warn!(self.logger, "could not save the pending hooks; a restart of the daemon would skip them"; "why" => %why);
             }
         }

@@ -1,6 +1,6 @@
 //! Runs the process of one hook. All waiting happens on a thread of its own, because starting a program blocks while its disk hangs.
 
-use crate::event_feed::feed::on_thread;
+use crate::blocking::blocking;
 use pgfo_core::Nanos;
 use pgfo_events::HookEnd;
 use pgfo_system::os::ProcessStat;
@@ -106,14 +106,14 @@ pub(super) async fn run(
 ) -> Ran {
     let (begun, group) = (Instant::now(), KillOnDrop(Shared::default()));
     let (shared, (announce, leader)) = (group.0.clone(), oneshot::channel());
-    let mut running = std::pin::pin!(on_thread(move |_| supervise(&invocation, &shared, announce)));
+    let mut running = std::pin::pin!(blocking(move || supervise(&invocation, &shared, announce)));
     let cancelled = async {
         let announced = async { leader.await.map(started) };
         let (_not_started, ()) = tokio::join!(announced, cancelled);
     };
     let end = tokio::select! {
         biased;
-        status = &mut running => match status.and_then(|status| status) {
+        status = &mut running => match status {
             Ok(status) => status.code().map_or(HookEnd::Signalled(status.signal().unwrap_or(0)), HookEnd::Exited),
             Err(why) => HookEnd::NotStarted(why.to_string()),
         },

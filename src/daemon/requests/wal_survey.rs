@@ -1,8 +1,8 @@
 //! Asks the sources of WAL for the plan of an adoption or a takeover (E20). It copies nothing.
 
 use super::restart::connector;
+use crate::blocking::blocking;
 use crate::calls::Calls;
-use crate::tasks::history::in_thread;
 use crate::wal_store::fetcher;
 use pgfo_actors::WalFetcher;
 use pgfo_api::adoption::{Survey, SurveyWal};
@@ -51,8 +51,10 @@ async fn survey(fetcher: WalFetcher, view: MemberView, config: Config) -> Result
             newer_timeline_in_wal(&dir, state.timeline)?.unwrap_or(state.timeline),
         )
     };
-    let (wal, end) =
-        (in_thread(open).await.map_err(unreadable)?, state.replayed.max(state.received.unwrap_or_default()));
+    let (wal, end) = (
+        blocking(open).await.map_err(|why| unreadable(why.to_string()))?,
+        state.replayed.max(state.received.unwrap_or_default()),
+    );
     let mut lines = Vec::new();
     for member in view.settings.others().filter(|it| may_have_wal(&view, *it)) {
         let name = view.settings.name(member);

@@ -5,7 +5,8 @@
 use super::archive_audit::Audit;
 use super::archive_watch::{ArchiveWatch, Archiving, is_covered, progress, rows};
 use super::history::{copy_if, leading};
-use super::runner::{Context, Task, blocking};
+use super::runner::{Context, Task};
+use crate::blocking::blocking;
 use pgfo_core::MemberView;
 use pgfo_events::{Announcement, Answer, ArchiveAction, Lsn, MemberId, Timeline};
 use pgfo_postgres::{ArchiveGap, Link};

@@ -3,7 +3,8 @@
 
 use super::archive_watch::{ArchiveWatch, GRACE, Situation, VERIFIED_FOR, is_covered, rows, situation};
 use super::history::{copy_if, leading};
-use super::runner::{Context, Task, blocking};
+use super::runner::{Context, Task};
+use crate::blocking::blocking;
 use pgfo_core::MemberView;
 use pgfo_events::MemberId;
 use pgfo_postgres::{Archive, ArchiveGap, Found};

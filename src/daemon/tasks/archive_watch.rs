@@ -1,7 +1,8 @@
 //! What the tasks for the WAL archive share: the operator's commands, the stored gap, and the newest base backup.
 
 use super::history::leading;
-use super::runner::{Context, blocking, deadline};
+use super::runner::{Context, deadline};
+use crate::blocking::blocking;
 use anyhow::Context as _;
 use pgfo_actors::Observer;
 use pgfo_core::MemberView;

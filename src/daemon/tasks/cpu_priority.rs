@@ -1,7 +1,8 @@
 //! Keeps an overloaded PostgreSQL instance from starving a daemon that was started without a raised CPU priority, and reports
 //! a daemon that starves all the same.
 
-use super::runner::{Context, Task, blocking};
+use super::runner::{Context, Task};
+use crate::blocking::blocking;
 use anyhow::Context as _;
 use pgfo_config::Config;
 use pgfo_postgres::renice_if_overloaded;

@@ -2,6 +2,7 @@
 //! diverged data, reports the mark to the roles, and has the controller adjust the standby's access to the WAL archive. It also
 //! reports a standby that waits for WAL that the primary has removed.
 
+use crate::blocking::blocking;
 use actix::Addr;
 use pgfo_actors::{AdjustArchiveAccess, Observer, PostgresController, sleep_about};
 use pgfo_config::Config;
@@ -16,7 +17,7 @@ use pgfo_system::finding::{Check, Finding, Findings};
 use slog::{Logger, warn};
 use std::path::PathBuf;
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 const TICK: Duration = Duration::from_secs(1);
@@ -204,7 +205,9 @@ impl HistoryWatch {
         let Some(timeline) = view.unannounced_timeline() else { return Ok(()) };
         let dir = self.data_dir.clone();
         let unread = format!("could not read the history file of timeline {}", timeline.0);
-        let history = in_thread(move || local_history(&dir, timeline).ok_or(unread)).await?;
+        let history = blocking(move || local_history(&dir, timeline).ok_or(unread))
+            .await
+            .map_err(|why| why.to_string())?;
         if let Some(fork) = view.history_fork(&history) {
             self.observer.report(Observation::HistoryChecked(HistoryCheck::Forked(fork))).await;
         }
@@ -215,7 +218,7 @@ impl HistoryWatch {
     async fn report_first_record(&self, view: &MemberView) -> Result<(), String> {
         let Some(timeline) = view.timeline_to_identify() else { return Ok(()) };
         let dir = self.data_dir.clone();
-        let mark = in_thread(move || {
+        let mark = blocking(move || {
             let Some((_, begin)) = local_history(&dir, timeline).and_then(|mut history| history.pop()) else {
                 return Ok(None);
             };
@@ -225,7 +228,7 @@ impl HistoryWatch {
                 checksum,
             }))
         });
-        if let Some(mark) = mark.await? {
+        if let Some(mark) = mark.await.map_err(|why| why.to_string())? {
             self.observer.report(Observation::HistoryChecked(HistoryCheck::Reached(mark))).await;
         }
         Ok(())
@@ -243,16 +246,23 @@ impl HistoryWatch {
             // Marked data becomes the primary only on the operator's request. Its base backups must not inherit the mark.
             let leads =
                 view.leadership.tenure == Some(view.announced_term()) && view.primary() == Some(view.me());
-            return if leads { in_thread(move || DivergenceMark::remove(&dir)).await } else { Ok(()) };
+            return if leads {
+                blocking(move || DivergenceMark::remove(&dir)).await.map_err(|why| why.to_string())
+            } else {
+                Ok(())
+            };
         }
         if let Some((_, divergence)) =
             progress.unwritten.clone().filter(|(of, _)| *of == answer.postmaster_started)
         {
             let dir = dir.clone();
-            in_thread(move || divergence.write(&dir)).await?;
+            blocking(move || divergence.write(&dir)).await.map_err(|why| why.to_string())?;
         }
         progress.unwritten = None;
-        let check = match (in_thread(move || DivergenceMark::read(&dir)).await?, view.foreign_history()) {
+        let check = match (
+            blocking(move || DivergenceMark::read(&dir)).await.map_err(|why| why.to_string())?,
+            view.foreign_history(),
+        ) {
             (Some(mark), None) => HistoryCheck::Foreign { why: mark.why },
             (None, Some(_)) => HistoryCheck::Replaced,
             (Some(_), Some(_)) | (None, None) => return Ok(()),
@@ -277,7 +287,7 @@ impl HistoryWatch {
         };
         let logged = view.lineage().map(|lineage| lineage.timeline);
         let awaited = view.awaits_comparison().then_some(HistoryCheck::NoDifference { term: winner.term });
-        let (check, unwritten) = in_thread(move || {
+        let (check, unwritten) = blocking(move || {
             compare_history(&job, &winner, logged).map(|compared| match compared {
                 Compared::Diverged(divergence) => {
                     // The next tick tries again, and logs the error.
@@ -288,7 +298,8 @@ impl HistoryWatch {
                 Compared::Inconclusive => (awaited, None),
             })
         })
-        .await?;
+        .await
+        .map_err(|why| why.to_string())?;
         progress.unwritten = unwritten.map(|divergence| (answer.postmaster_started, divergence));
         let is_known = view.lineage() == Some(winner.lineage) || view.left_history();
         if let Some(check) =
@@ -315,16 +326,4 @@ pub(crate) fn copy_if(
 ) -> Option<MemberView> {
     let view = view.borrow();
     view.answer().filter(|answer| !view.is_unidentified() && is_needed(&view, answer)).map(|_| view.clone())
-}
-
-/// Runs blocking work on a dedicated thread. The daemon's shutdown would have to wait for a thread of the runtime's pool.
-pub(crate) async fn in_thread<T: Send + 'static, E: ToString>(
-    work: impl FnOnce() -> Result<T, E> + Send + 'static,
-) -> Result<T, String> {
-    let (sender, receiver) = oneshot::channel();
-    // The receiver is gone only when the daemon ends.
-    let thread =
-        std::thread::Builder::new().spawn(move || _ = sender.send(work().map_err(|why| why.to_string())));
-    thread.map_err(|why| why.to_string())?;
-    receiver.await.map_err(|_| "the thread panicked".to_owned())?
 }

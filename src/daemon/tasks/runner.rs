@@ -1,7 +1,7 @@
 //! Runs a maintenance task in rounds. The runner owns the pause between the rounds and the task's connections, and reports a task
 //! that keeps failing or hangs. Each task has its own runner, so no task waits for another.
 
-use super::history::in_thread;
+use crate::blocking::blocking;
 use crate::settings;
 use anyhow::Context as _;
 use pgfo_actors::sleep_about;
@@ -126,13 +126,6 @@ impl Context {
 /// Returns the deadline for a query that begins now.
 pub(super) fn deadline() -> Instant {
     Instant::now() + QUERY_TIMEOUT
-}
-
-/// Runs work that may block on a disk.
-pub(super) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
-) -> anyhow::Result<T> {
-    in_thread(work).await.map_err(anyhow::Error::msg)
 }
 
 /// The part of a task's state that outlasts the daemon, in a JSON file in the log directory.

@@ -5,7 +5,8 @@ mod awaited;
 
 use super::history::{copy_if, leading};
 use super::member_slots::default_name;
-use super::runner::{Context, Task, blocking, deadline};
+use super::runner::{Context, Task, deadline};
+use crate::blocking::blocking;
 use crate::settings::length;
 use actix::Addr;
 use anyhow::Context as _;

@@ -1,7 +1,7 @@
 //! Measures the stalls that this member has as the primary, and keeps the longest ones of the cluster. Every member stores them all,
 //! so that they outlast a lost host. No decision depends on them.
 
-use super::history::in_thread;
+use crate::blocking::blocking;
 use crate::reports::Reports;
 use pgfo_actors::sleep_about;
 use pgfo_api::stalls::{STALL_DAYS, Stall, StallKind};
@@ -135,8 +135,8 @@ pub(crate) async fn keep(
     logger: Logger,
 ) {
     let file = directory.join(FILE_NAME);
-    let mut stored = in_thread(move || read(&file)).await.unwrap_or_else(|why| {
-        warn!(logger, "could not read the recorded stalls; using those of the other members"; "why" => why);
+    let mut stored = blocking(move || read(&file)).await.unwrap_or_else(|why| {
+        warn!(logger, "could not read the recorded stalls; using those of the other members"; "why" => %why);
         Vec::new()
     });
     history.add(stored.clone());
@@ -158,9 +158,9 @@ pub(crate) async fn keep(
             stored.clone_from(&stalls);
             let file = directory.join(FILE_NAME);
             if let Err(why) =
-                in_thread(move || os::write_whole(&file, &serde_json::to_vec(&stalls)?, 0o600)).await
+                blocking(move || os::write_whole(&file, &serde_json::to_vec(&stalls)?, 0o600)).await
             {
-                warn!(logger, "could not store the recorded stalls"; "why" => why);
+                warn!(logger, "could not store the recorded stalls"; "why" => %why);
             }
         }
         tokio::select! {

@@ -1,6 +1,6 @@
 //! Sets a rejected configuration line aside if it keeps the local instance from starting while the cluster has no primary.
 
-use super::history::in_thread;
+use crate::blocking::blocking;
 use pgfo_actors::sleep_about;
 use pgfo_config::Config;
 use pgfo_core::MemberView;
@@ -26,13 +26,13 @@ pub(crate) async fn run(config: watch::Receiver<Config>, view: watch::Receiver<M
         };
         while lines < LINES_MAX {
             let (bin_dir, data_dir) = (postgres.bin_directory.clone(), postgres.data_directory.clone());
-            let changed = in_thread(move || {
+            let changed = blocking(move || {
                 let rejected = setting_at_start(&bin_dir, &data_dir, "port")?
                     .err()
                     .and_then(|why| RejectedLine::named_in(&why));
                 rejected.map(|line| line.set_aside(&data_dir).map(|()| line)).transpose()
             });
-            match changed.await {
+            match changed.await.map_err(|why| why.to_string()) {
                 Ok(Some(line)) => {
                     warn!(logger, "set a line aside that kept PostgreSQL from starting"; "file" => %line.file.display(), "line" => line.number)
                 }

@@ -61,17 +61,17 @@ pub(crate) async fn serve(
     calls.serve(move |from, call: BeginStep| {
         info!(logger, "a step of a major upgrade begins"; "step" => call.step.name(), "caller" => names.name_of(from));
         let (config, path, notifier) = (own.clone(), path.clone(), Rc::clone(&notifier));
-        async move { blocking(move || begin(&config, &path, &call)).await.inspect(|()| notifier.notify_one()) }
+        async move { or_refuse(move || begin(&config, &path, &call)).await.inspect(|()| notifier.notify_one()) }
     });
     let own = config.clone();
     calls.serve(move |_, InspectUpgrade {}| {
         let config = own.clone();
-        blocking(move || inspect(&config))
+        or_refuse(move || inspect(&config))
     });
     let bundle = upgrade::bundle_file(&config.log.directory);
     calls.serve(move |_, ReadBundle { offset }| {
         let bundle = bundle.clone();
-        blocking(move || {
+        or_refuse(move || {
             let (mut file, mut part) = (File::open(bundle)?, Vec::new());
             file.seek(SeekFrom::Start(offset))?;
             file.take(PART_BYTES_MAX).read_to_end(&mut part)?;
@@ -85,7 +85,7 @@ pub(crate) async fn serve(
     let own = config.clone();
     calls.serve(move |_, RestartForUpgrade {}| {
         let log_dir = own.log.directory.clone();
-        blocking(move || {
+        or_refuse(move || {
             // The daemon stops without a pause for its absence, so no PostgreSQL may be running.
             let is_stopped = upgrade::record(&log_dir)?.is_some_and(|record| !record.phase.allows_start());
             anyhow::ensure!(is_stopped, "no upgrade has stopped its PostgreSQL");
@@ -95,7 +95,7 @@ pub(crate) async fn serve(
     });
     loop {
         let own = config.clone();
-        let progress = blocking(move || inspect(&own)).await;
+        let progress = or_refuse(move || inspect(&own)).await;
         findings.set("upgrade", Vec::from_iter(finding(&config, &progress)));
         claims.note_upgrade(progress.as_ref().ok().and_then(|it| it.record.as_ref()));
         match progress {
@@ -123,7 +123,7 @@ fn refusal(why: String) -> ControlError {
     ControlError::new("upgrade", why, "see major-upgrade.md")
 }
 
-async fn blocking<T: Send + 'static>(
+async fn or_refuse<T: Send + 'static>(
     work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
 ) -> Result<T, ControlError> {
     off_thread(work).await.map_err(|why| refusal(format!("{why:#}")))

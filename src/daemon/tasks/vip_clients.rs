@@ -1,7 +1,7 @@
 //! Passes the list of the connections to the virtual address from the primary to its possible successors. A host that is lost cannot
 //! end its connections, so the next holder of the address does that.
 
-use super::history::in_thread;
+use crate::blocking::blocking;
 use crate::reports::Reports;
 use pgfo_api::vip::{CLIENTS_FILE, VipSettings};
 use pgfo_config::Config;
@@ -59,12 +59,14 @@ pub(crate) async fn share(
                     clients.0.iter().map(|client| format!("{client}\n")).chain(others).collect();
                 // The file is useless after a reboot, so it is not flushed.
                 let new = file.with_extension("new");
-                in_thread(move || std::fs::write(&new, text).and_then(|()| std::fs::rename(new, file)))
-                    .await?;
+                blocking(move || std::fs::write(&new, text).and_then(|()| std::fs::rename(new, file)))
+                    .await
+                    .map_err(|why| why.to_string())?;
                 written = Some(clients);
             }
             if is_serving(&view.borrow()) {
-                let (clients, others) = in_thread(move || clients_of(server)).await?;
+                let (clients, others) =
+                    blocking(move || clients_of(server)).await.map_err(|why| why.to_string())?;
                 // A member that has stopped serving has closed connections whose clients may not have heard of that.
                 if is_serving(&view.borrow()) {
                     reports.publish(|own| &mut own.vip_clients, clients);

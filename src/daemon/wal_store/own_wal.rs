@@ -1,6 +1,6 @@
 //! Offers a data member's `pg_wal` to the other data members, and reports damage at which its own replay has stopped (E18).
 
-use crate::tasks::history::in_thread;
+use crate::blocking::blocking;
 use pgfo_actors::{StoredWal, sleep_about};
 use pgfo_core::MemberView;
 use pgfo_events::{Answer, Lineage, Lsn, Position, SystemId};
@@ -62,7 +62,7 @@ impl OwnWal {
             let on_disk = remains.map(|it| end_of_wal(&dir, it.checkpoint())).transpose()?.flatten();
             io::Result::Ok((wal.describe(), wal, on_disk))
         };
-        let (layout, wal, on_disk) = in_thread(open).await?;
+        let (layout, wal, on_disk) = blocking(open).await.map_err(|why| why.to_string())?;
         end.lsn = end.lsn.max(on_disk.unwrap_or_default());
         self.described.replace(Some((lineage, wal)));
         end.lsn = damage.map_or(end.lsn, |damage| damage.end.max(end.lsn));
@@ -107,8 +107,9 @@ impl OwnWal {
     async fn find_damage(&self, answer: Answer) -> Result<Option<WalDamage>, String> {
         let Some((timeline, replayed)) = answer.timeline.zip(answer.replayed) else { return Ok(None) };
         let dir = self.data_dir.clone();
-        in_thread(move || LocalWal::open(&dir, answer.system_id, timeline)?.damage(replayed, answer.received))
+        blocking(move || LocalWal::open(&dir, answer.system_id, timeline)?.damage(replayed, answer.received))
             .await
+            .map_err(|why| why.to_string())
     }
 
     fn finding(&self, WalDamage { at, end }: WalDamage) -> Finding {

@@ -2,6 +2,7 @@
 
 use super::own_wal::OwnWal;
 use super::shared::SharedFiles;
+use crate::blocking::blocking;
 use crate::calls::Calls;
 use crate::calls::permission::not_from_witness;
 use base64::Engine as _;
@@ -69,7 +70,7 @@ pub(crate) fn serve_own(calls: &Calls, wal: &Rc<OwnWal>) {
     calls.serve(move |_, ReadWal { lineage, from, until }| {
         let wal = own.described(lineage);
         let read = move || pack(&wal?.read(from, until.bytes_since(from).min(PART_BYTES_MAX))?);
-        async move { crate::tasks::history::in_thread(read).await.map_err(unavailable) }
+        async move { blocking(read).await.map_err(unavailable) }
     });
 }
 
