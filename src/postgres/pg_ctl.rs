@@ -1,7 +1,7 @@
 //! Starts, stops and reloads the local PostgreSQL with commands: `pg_ctl`, or commands that the operator configured (such as
 //! systemctl). This module must never infer PostgreSQL's state from an exit code. A probe determines the state.
 
-use super::command::{CommandReport, run_command};
+use super::command::{CommandEnd, CommandReport, run_command};
 use super::expand::{ExpandError, expand};
 use super::limits;
 use super::process::Postmaster;
@@ -95,11 +95,13 @@ impl PgCtl {
             true => StartOptions::find(&self.bin_dir, &self.data_dir, deadline).await?.for_pg_ctl(),
             false => String::new(),
         };
-        let line = self.expand(&self.commands.start, StopMode::Fast, seconds_until(deadline), &options)?;
+        let seconds = seconds_until(deadline);
+        let line = self.expand(&self.commands.start, StopMode::Fast, seconds, &options)?;
         let environment: Vec<_> = oom_adjustment().into_iter().chain([(STARTED_BY_PGFO, "1")]).collect();
         let starting = run_command(&line, &environment, deadline);
         let held = limits::hold_during(&self.bin_dir, &self.data_dir, starting).await;
-        held.map_err(|why| ControlError::Limits(why.to_string()))
+        held.map(|report| with_own_timeout(report, seconds))
+            .map_err(|why| ControlError::Limits(why.to_string()))
     }
 
     /// Stops PostgreSQL.
@@ -139,7 +141,9 @@ impl PgCtl {
         mode: StopMode,
         deadline: Instant,
     ) -> Result<CommandReport, ControlError> {
-        Ok(run_command(&self.expand(template, mode, seconds_until(deadline), "")?, &[], deadline).await)
+        let seconds = seconds_until(deadline);
+        let report = run_command(&self.expand(template, mode, seconds, "")?, &[], deadline).await;
+        Ok(with_own_timeout(report, seconds))
     }
 
     fn expand(
@@ -159,6 +163,14 @@ impl PgCtl {
     }
 }
 
+/// When its own wait of `seconds` expires, `pg_ctl` exits as it does after a failure, although the server continues.
+fn with_own_timeout(mut report: CommandReport, seconds: u64) -> CommandReport {
+    if report.end == CommandEnd::Exited(1) && Duration::from_nanos(report.took.0).as_secs() >= seconds {
+        report.end = CommandEnd::TimedOut;
+    }
+    report
+}
+
 fn seconds_until(deadline: Instant) -> u64 {
     deadline.saturating_duration_since(Instant::now()).as_secs().max(1)
 }
@@ -166,6 +178,20 @@ fn seconds_until(deadline: Instant) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_command_whose_own_wait_expires_has_not_failed() {
+        let commands = PgCtlCommands {
+            start: "sleep %t; exit 1".to_owned(),
+            stop: "sleep %t; exit 1".to_owned(),
+            reload: "exit 1".to_owned(),
+        };
+        let ctl = PgCtl::new(Path::new("/b"), Path::new("/d"), commands).unwrap();
+        let after = |millis| Instant::now() + Duration::from_millis(millis);
+        assert_eq!(ctl.start(after(1_900)).await.unwrap().end, CommandEnd::TimedOut);
+        assert_eq!(ctl.stop(StopMode::Fast, after(1_900)).await.unwrap().end, CommandEnd::TimedOut);
+        assert_eq!(ctl.reload(after(60_000)).await.unwrap().end, CommandEnd::Exited(1));
+    }
 
     #[test]
     fn templates_are_checked_and_paths_quoted() {
