@@ -82,15 +82,17 @@ pub struct StartOptions {
     settings: Vec<(String, String)>,
 }
 
-/// No configuration file belongs to the data directory.
+/// Why the configuration file of the data directory is not known.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
+pub enum NoConfigFile {
+    #[error(
     "{}/postgresql.conf does not exist, and neither postmaster.opts nor {DEBIAN} names a configuration file for this \
      data directory: set start_command in [postgres], such as \"sudo systemctl start postgresql\"",
     data_dir.display()
 )]
-pub struct NoConfigFile {
-    data_dir: PathBuf,
+    Missing { data_dir: PathBuf },
+    #[error("PostgreSQL did not read {} in time: check its disk, and try again", file.display())]
+    TimedOut { file: PathBuf },
 }
 
 impl StartOptions {
@@ -102,7 +104,7 @@ impl StartOptions {
         let deadline = deadline.min(Instant::now() + ASK_MAX);
         let mut invalid = None;
         if let Some(file) = named.filter(|file| file.is_absolute() && !same(file.parent(), data_dir)) {
-            match belongs(bin_dir, &file, data_dir, data_dir, deadline).await {
+            match belongs(bin_dir, &file, data_dir, data_dir, deadline).await? {
                 Some(true) => return Ok(Self { config_file: Some(file), settings }),
                 Some(false) => {}
                 None => invalid = Some(file).filter(|file| file.exists()),
@@ -122,13 +124,13 @@ impl StartOptions {
         for file in files {
             // If the file sets no data directory, the file's own directory counts as the data directory.
             let beside = file.parent().unwrap_or(data_dir).to_path_buf();
-            if belongs(bin_dir, &file, &beside, data_dir, deadline).await == Some(true) {
+            if belongs(bin_dir, &file, &beside, data_dir, deadline).await? == Some(true) {
                 return Ok(Self { config_file: Some(file), settings });
             }
         }
         // PostgreSQL rejects that file, and reports the reason itself when it is started.
         let invalid = invalid.map(|file| Self { config_file: Some(file), settings });
-        invalid.ok_or_else(|| NoConfigFile { data_dir: data_dir.to_path_buf() })
+        invalid.ok_or_else(|| NoConfigFile::Missing { data_dir: data_dir.to_path_buf() })
     }
 
     /// Returns the arguments of `postgres` for the next start, based only on the last start, because the configuration may be
@@ -185,7 +187,7 @@ async fn belongs(
     start_dir: &Path,
     data_dir: &Path,
     deadline: Instant,
-) -> Option<bool> {
+) -> Result<Option<bool>, NoConfigFile> {
     let quoted = |path: &Path| shell_quote(&path.display().to_string());
     let line = format!(
         "{} -C data_directory -D {} -c config_file={} 2>/dev/null",
@@ -195,11 +197,12 @@ async fn belongs(
     );
     let report = run_command(&line, &[], deadline).await;
     let reported = report.output_tail.trim_end_matches('\n');
-    match report.end {
+    Ok(match report.end {
         CommandEnd::Exited(0) => Some(same(Some(Path::new(reported)), data_dir)),
         CommandEnd::Exited(_) => None,
-        CommandEnd::Signalled(_) | CommandEnd::TimedOut | CommandEnd::NotStarted(_) => Some(false),
-    }
+        CommandEnd::Signalled(_) | CommandEnd::NotStarted(_) => Some(false),
+        CommandEnd::TimedOut => return Err(NoConfigFile::TimedOut { file: file.to_owned() }),
+    })
 }
 
 /// Returns the entries of a directory, or an empty list if it does not exist.
@@ -248,6 +251,19 @@ fn last_start(text: &str) -> (Option<PathBuf>, Vec<(String, String)>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_slow_check_does_not_select_another_configuration() {
+        let (bin, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        pgfo_system::os::write_whole(&bin.path().join("postgres"), b"#!/bin/sh\nsleep 60\n", 0o700).unwrap();
+        let file = bin.path().join("postgresql.conf");
+        let last_start = format!("postgres \"-c\" \"config_file={}\"\n", file.display());
+        std::fs::write(data.path().join("postmaster.opts"), last_start).unwrap();
+        std::fs::write(data.path().join("postgresql.conf"), "").unwrap();
+        let found =
+            StartOptions::find(bin.path(), data.path(), Instant::now() + Duration::from_millis(100)).await;
+        assert_eq!(found.err(), Some(NoConfigFile::TimedOut { file }));
+    }
 
     #[test]
     fn the_last_start_reports_files_and_sizes_alone() {

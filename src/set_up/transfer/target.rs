@@ -47,8 +47,10 @@ impl Target {
     pub fn find(data_dir: &Path, bin_dir: &Path, owner: Owner) -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let finding = StartOptions::find(bin_dir, data_dir, Instant::now() + FIND_MAX);
-        // The only error is that there is no configuration file.
-        let options = runtime.block_on(finding).unwrap_or_default();
+        let options = match runtime.block_on(finding) {
+            Err(pgfo_postgres::NoConfigFile::Missing { .. }) => StartOptions::default(),
+            found => found?,
+        };
         let config_file = options.config_file.clone().unwrap_or_else(|| data_dir.join("postgresql.conf"));
         let lines = if config_file.exists() { conf_file::assignments(&config_file)? } else { Vec::new() };
         let place = |setting: &str, name: &str| {
