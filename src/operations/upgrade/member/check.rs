@@ -18,13 +18,16 @@ use pgfo_set_up::transfer::Server;
 use pgfo_set_up::{files, own_settings};
 use pgfo_system::control_file::ControlFile;
 use pgfo_system::os::write_whole;
+use pgfo_system::program::{Limit, Run as _};
 use pgfo_system::restore_command;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
+const RESTORED_WITHIN: Duration = Duration::from_secs(60);
 /// The space that the new version needs besides twice the size of the catalogs and of the transaction logs.
 const SPARE_BYTES: u64 = 200 << 20;
 /// Debian's version 14 sets this. The statistics are in shared memory since version 15.
@@ -336,6 +339,13 @@ fn check_with_pg_upgrade(
     if found.obstacles.is_empty() { schema::check(member, record, &login, found) } else { Ok(()) }
 }
 
+/// Returns whether a `restore_command` succeeds. One that times out does not show that the archive lacks the file.
+fn restores(line: &str, data_dir: &Path, within: Duration) -> anyhow::Result<bool> {
+    let ended = Command::new("sh").args(["-c", line]).current_dir(data_dir).run(Limit::Within(within));
+    let failure = "could not check the new archive; make sure that the new restore_command responds";
+    Ok(ended.context(failure)?.status.success())
+}
+
 /// U6: the new version begins on timeline 1 again, so its WAL files have the names of the old version's.
 fn check_archive(
     member: &Member,
@@ -374,10 +384,7 @@ fn check_archive(
             wanted("restore_command"),
             &[('f', &last), ('p', &fetched.to_string_lossy()), ('r', &last)],
         )?;
-        if output(Command::new("timeout").args(["60", "sh", "-c", &line]).current_dir(&record.old.data))
-            .is_ok()
-            && fetched.exists()
-        {
+        if restores(&line, &record.old.data, RESTORED_WITHIN)? && fetched.exists() {
             found.obstacles.push(format!(
                 "the new restore_command finds the old version's file {last}: name an empty archive"
             ));
@@ -447,4 +454,15 @@ fn check_settings(settings: &Settings, record: &mut Record, found: &mut Findings
         )),
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_archive_is_not_taken_for_an_empty_one() {
+        assert!(!restores("exit 1", Path::new("/"), RESTORED_WITHIN).unwrap());
+        assert!(restores("sleep 60", Path::new("/"), Duration::from_millis(50)).is_err());
+    }
 }
