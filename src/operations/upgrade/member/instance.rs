@@ -12,6 +12,7 @@ use pgfo_host::start_guard;
 use pgfo_postgres::format::values::literal;
 use pgfo_postgres::{CommandEnd, Postmaster, START_LOG, ServerLog};
 use pgfo_system::control_file::ControlFile;
+use pgfo_system::wait::{Expired, Wait};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
@@ -33,14 +34,19 @@ pub(super) fn checkpoint(member: &Member) -> anyhow::Result<()> {
 }
 
 /// `pg_upgrade` writes its checkpoints without `full_page_writes`, and a standby allows no base backup until it has a later one.
-pub(super) fn renew_checkpoint(member: &Member) -> anyhow::Result<()> {
+pub(super) fn renew_checkpoint(member: &Member, warnings: &mut Vec<String>) -> anyhow::Result<()> {
     let sql = "SELECT (full_page_writes OR NOT current_setting('full_page_writes')::bool)::text FROM pg_control_checkpoint()";
-    let (server, begun) = (member.connect(None)?, Instant::now());
-    // A delayed standby gets there later.
-    await_that("a checkpoint", STOPPED_WITHIN, || {
+    let server = member.connect(None)?;
+    let mut wait = Wait::within(REPLAYED_WITHIN, Duration::from_millis(20));
+    checkpoint(member)?;
+    while server.value(sql)? != "true" {
+        if let Err(Expired) = wait.pause() {
+            warnings.push("it allows no base backup until it has replayed a new checkpoint".to_owned());
+            break;
+        }
         checkpoint(member)?;
-        Ok(server.value(sql)? == "true" || begun.elapsed() > REPLAYED_WITHIN)
-    })
+    }
+    Ok(())
 }
 
 /// Notes the physical slots, which `pg_upgrade` does not carry over. The daemon creates the slot of an absent member when it is due.

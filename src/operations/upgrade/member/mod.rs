@@ -67,7 +67,7 @@ fn continue_with(member: &Member, record: &mut Record, step: &Step) -> anyhow::R
     match step {
         Step::Check(_) => bail!("it takes part in another upgrade"),
         Step::Prepare => prepare(member, record),
-        Step::Checkpoint => instance::renew_checkpoint(member),
+        Step::Checkpoint => instance::renew_checkpoint(member, &mut found.warnings),
         Step::Stop { primary, term, pause } => stop(member, record, *primary, *term, *pause),
         Step::Upgrade => programs::upgrade(member, record, &mut found),
         Step::Link { primary } => link(member, record, *primary),
