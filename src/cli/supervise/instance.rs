@@ -7,6 +7,9 @@ use pgfo_postgres::shell_quote;
 use pgfo_set_up::files;
 use std::process::Command;
 
+/// A recovery takes as long as its WAL needs, and `pg_ctl` has no wait without a limit. It does notice a server that exits.
+const WAIT_MAX_S: &str = "31536000";
+
 /// Runs a step of the start that only the operator can correct.
 pub(super) fn require(supervisor: &Supervisor, command: &mut Command, failure: &str) -> Result<(), Refusal> {
     if supervisor.processes.step(command)?.success() {
@@ -17,7 +20,7 @@ pub(super) fn require(supervisor: &Supervisor, command: &mut Command, failure: &
 
 fn pg_ctl(supervisor: &Supervisor, server: &Server, action: &str) -> Command {
     let mut command = supervisor.home.command(&server.bin_dir.join("pg_ctl"));
-    command.args([action, "-s", "-w", "-t", "3600", "-D"]).arg(&server.data_dir);
+    command.args([action, "-s", "-w", "-t", WAIT_MAX_S, "-D"]).arg(&server.data_dir);
     command
 }
 
