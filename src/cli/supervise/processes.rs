@@ -116,6 +116,7 @@ pub(super) fn send(pidfd: impl AsFd, signal: Signal) {
 }
 
 /// Waits for the end of a process, and returns whether it came in time.
+#[must_use]
 pub(super) fn has_ended_by(pidfd: impl AsFd, until: Instant) -> bool {
     let waiting = || {
         let left = Timespec::try_from(until.saturating_duration_since(Instant::now())).unwrap_or_default();

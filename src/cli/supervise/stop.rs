@@ -31,7 +31,9 @@ pub(super) fn run(supervisor: &Supervisor) {
         if !has_ended_by(&postmaster, fast_until) {
             note("PostgreSQL did not complete its fast shutdown in time: stopping it immediately");
             send(&postmaster, Signal::QUIT);
-            has_ended_by(&postmaster, immediate_until);
+            if !has_ended_by(&postmaster, immediate_until) {
+                note("PostgreSQL has not exited after the immediate shutdown either");
+            }
         }
     };
     stop_postgres(at(80), at(85));
