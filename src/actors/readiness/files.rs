@@ -16,6 +16,8 @@ pub(super) struct Files {
     /// The inputs of the last trial, and when the next one is due all the same.
     tried: Option<((String, u64), Instant)>,
     failure: Option<Finding>,
+    /// The findings of the last complete reading of the files.
+    read: Vec<Finding>,
 }
 
 impl Files {
@@ -34,8 +36,11 @@ impl Files {
     ) -> Vec<Finding> {
         let dir = local.data_dir.clone();
         let read = tokio::task::spawn_blocking(move || (files.findings(&dir), files.start_inputs(&dir)));
-        // The prober reports a disk that hangs.
-        let Ok(Ok((mut found, inputs))) = timeout(QUERY_TIMEOUT, read).await else { return Vec::new() };
+        // The prober reports a disk that hangs. A slow disk does not correct a file.
+        let Ok(Ok((mut found, inputs))) = timeout(QUERY_TIMEOUT, read).await else {
+            return self.read.iter().chain(&self.failure).cloned().collect();
+        };
+        self.read.clone_from(&found);
         // The first trial waits until the host has finished booting.
         let (known, due) = self.tried.get_or_insert_with(|| (inputs.clone(), Instant::now() + ROUND));
         // A rejected line has its own finding.

@@ -43,6 +43,8 @@ pub(crate) struct OwnParts {
     pub(crate) guard: watch::Receiver<GuardSeen>,
     pub(crate) refused_reload: watch::Receiver<Option<NotApplied>>,
     pub(crate) saved_config: SavedConfig,
+    /// The findings of the last complete check of the configured commands.
+    pub(crate) unrunnable: Vec<Finding>,
     pub(crate) upkeep: watch::Receiver<Option<String>>,
     /// The state of the connection poolers, while this member is the primary.
     pub(crate) poolers: watch::Receiver<PoolersSeen>,
@@ -120,12 +122,17 @@ impl OwnParts {
         if config.commands().next().is_none() && config.hooks.commands.is_empty() {
             return found;
         }
-        // If the check times out, nothing is reported.
+        // If the check times out, its earlier findings remain.
         let check_task = tokio::task::spawn_blocking(move || command_checks::missing(&config));
-        let missing = tokio::time::timeout(HOOKS_MAX, check_task).await.ok().and_then(Result::ok);
-        found.extend(missing.into_iter().flatten().map(|(check, key, problem)| {
-            Finding::new(check, format!("{key} cannot be run: {}", problem.why), problem.remedy)
-        }));
+        if let Ok(Ok(missing)) = tokio::time::timeout(HOOKS_MAX, check_task).await {
+            self.unrunnable = missing
+                .into_iter()
+                .map(|(check, key, problem)| {
+                    Finding::new(check, format!("{key} cannot be run: {}", problem.why), problem.remedy)
+                })
+                .collect();
+        }
+        found.extend_from_slice(&self.unrunnable);
         found
     }
 

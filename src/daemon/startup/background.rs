@@ -218,6 +218,7 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
         guard: parts.guard.clone(),
         refused_reload: parts.refused_reload.subscribe(),
         saved_config: SavedConfig::new(&parts.path),
+        unrunnable: Vec::new(),
         upkeep: keeper.trouble(),
         poolers: parts.poolers_seen.subscribe(),
         peers: parts.peers.clone(),
