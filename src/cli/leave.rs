@@ -84,7 +84,7 @@ pub(super) fn undo(
     report: &mut Report,
 ) -> Result<(), Refusal> {
     let home = Home::of(cluster)?;
-    if home.instance.is_none() && shadow::is_set_up() {
+    if home.instance.is_none() && shadow::is_set_up()? {
         return shadow::undo(consent, report);
     }
     match host::configured_in(&home)? {

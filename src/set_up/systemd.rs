@@ -1,7 +1,7 @@
 //! Queries systemd, if the host uses it.
 
 use anyhow::Context as _;
-use pgfo_system::program::{Limit, Run as _};
+use pgfo_system::program::{Limit, Run as _, if_successful};
 use std::path::Path;
 use std::process::Command;
 
@@ -40,6 +40,7 @@ pub fn property(unit: &str, name: &str) -> anyhow::Result<String> {
     run(&["show", "--value", "-p", name, "--", unit])
 }
 
-pub fn is_active(unit: &str) -> bool {
-    run(&["is-active", "--", unit]).is_ok()
+pub fn is_active(unit: &str) -> anyhow::Result<bool> {
+    let answer = if_successful(systemctl(&["is-active", "--", unit]));
+    Ok(answer.with_context(|| format!("systemctl is-active {unit}"))?.is_some())
 }

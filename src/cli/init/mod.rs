@@ -279,7 +279,7 @@ fn inspect(args: &InitArgs, former: Option<Former>) -> Result<HostState, Refusal
     let address = own_address(&with_port(
         args.address.as_ref().or(listed.as_ref().map(|it| &it.address)).map_or("", |it| it),
     ))?;
-    let replaces_daemon = former.as_ref().is_some_and(Former::replaces_daemon);
+    let replaces_daemon = former.as_ref().map_or(Ok(false), Former::replaces_daemon)?;
     let before = if replaces_daemon { None } else { host::configured_in(&Home::packaged())? };
     if WitnessInstance::find(&cluster).is_some() {
         return Err(Refusal::refused(format!(
@@ -329,7 +329,7 @@ fn inspect(args: &InitArgs, former: Option<Former>) -> Result<HostState, Refusal
         Some(_) => (settings::inspect(&instance)?.without_command_line(), None),
         None => (units.require_owner().and_then(|_| Ok(settings::inspect(&instance)?))?, units.to_enable()?),
     };
-    let runs = !replaces_daemon && systemd::is_active("pgfo.service");
+    let runs = !replaces_daemon && systemd::is_active("pgfo.service")?;
     if server.in_recovery && !(before.is_some() && runs) {
         let why = format!("the PostgreSQL instance in {} is a standby", instance.data_dir.display());
         return Err(Refusal::refused(format!(

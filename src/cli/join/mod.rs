@@ -105,8 +105,11 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     if let Some(former) = former.as_ref().filter(|_| invitation.is_shadow) {
         return shadow::join(former, &invitation, args.dry_run, report);
     }
-    let configured =
-        if former.as_ref().is_some_and(Former::replaces_daemon) { None } else { host::configured_in(&home)? };
+    let configured = if former.as_ref().map_or(Ok(false), Former::replaces_daemon)? {
+        None
+    } else {
+        host::configured_in(&home)?
+    };
     args.consent.require_same(configured.as_ref())?;
     args.http.require_same(configured.as_ref())?;
     if let Some(config) = &configured {
@@ -147,7 +150,7 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
     invitation.require_current()?;
     if !args.skip_network_test {
         let unit =
-            if former.is_some() && shadow::is_set_up() { shadow::UNIT.to_owned() } else { home.unit() };
+            if former.is_some() && shadow::is_set_up()? { shadow::UNIT.to_owned() } else { home.unit() };
         paths::require_open(&invitation, &address, &unit, report)?;
     }
     if !args.dry_run {

@@ -24,7 +24,7 @@ pub(super) fn require_open(
     let listener = match network::listen(own) {
         Ok(listener) => Some(listener),
         // An interrupted run has started the daemon, or this one replaces a daemon.
-        Err(_) if systemd::is_active(unit) => None,
+        Err(_) if systemd::is_active(unit)? => None,
         Err(why) => {
             return Err(Refusal::refused(format!(
                 "pgfo cannot listen on {own}: {why}; free that port, or invite this host with --address {}:PORT",

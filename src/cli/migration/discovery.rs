@@ -201,7 +201,7 @@ impl Former {
 fn running(data_dir: &Path, record: &Migration, password: Option<&str>) -> Result<Instance, Refusal> {
     let instance = instance::chosen(&instance::running()?, Some(data_dir))?.ok_or_else(|| {
         let remedy = match record.former.manager {
-            _ if systemd::is_active("pgfo.service") => "see `pgfo status`",
+            _ if matches!(systemd::is_active("pgfo.service"), Ok(true)) => "see `pgfo status`",
             // A paused Patroni starts nothing by itself.
             Manager::Patroni => "start it with `patronictl restart SCOPE MEMBER`",
             _ => "start it",
@@ -229,7 +229,8 @@ pub(super) fn is_leader(record: &Migration, imported: &Config) -> Result<bool, R
 
 /// Reads a pgfo member that was set up by hand. The primary's daemon has to run, because only its clean stop pauses the other members.
 fn read_own(record: &mut Migration, is_primary: bool) -> Result<(), Refusal> {
-    if !same_file(&record.former.file, Path::new(CONFIG)) || is_primary && !systemd::is_active("pgfo.service")
+    if !same_file(&record.former.file, Path::new(CONFIG))
+        || is_primary && !systemd::is_active("pgfo.service")?
     {
         return Err(Refusal::refused(format!(
             "only a cluster that pgfo.service runs with {CONFIG} can be converted: start it there, or specify the file of Patroni or repmgr"

@@ -66,10 +66,10 @@ impl Former {
     }
 
     /// Returns whether this host has the configuration of a shadow, or of the daemon that was set up by hand.
-    pub(super) fn replaces_daemon(&self) -> bool {
+    pub(super) fn replaces_daemon(&self) -> anyhow::Result<bool> {
         let is_by_hand =
             pgfo_system::limited::read_to_string(CONFIG).is_ok_and(|text| !files::is_generated(&text));
-        is_by_hand && (self.manager() == Manager::Pgfo || shadow::is_set_up())
+        Ok(is_by_hand && (self.manager() == Manager::Pgfo || shadow::is_set_up()?))
     }
 
     /// Returns whether the former manager let any member change the configuration of all, if it had a notion of that.
@@ -132,7 +132,8 @@ impl Former {
         let manager = self.manager();
         let step = |what: String| Change { what, lines: Vec::new() };
         let mut plan = vec![step(format!("Pause {manager} on all hosts, unless it is paused."))];
-        if self.replaces_daemon() {
+        // The step itself asks again, and reports an error.
+        if self.replaces_daemon().unwrap_or(true) {
             plan.push(step(
                 "Stop the present pgfo daemon, and keep its files in /etc/pgfo/before.DATE.".to_owned(),
             ));
@@ -204,8 +205,8 @@ impl Former {
             }
             adoption::adopt(unit, instance)?;
         }
-        if self.replaces_daemon() {
-            leave::retire(load_file(Path::new(CONFIG))?, shadow::is_set_up())?;
+        if self.replaces_daemon()? {
+            leave::retire(load_file(Path::new(CONFIG))?, shadow::is_set_up()?)?;
         }
         shadow::remove_files()?;
         Ok(())
@@ -236,7 +237,7 @@ impl Former {
             .flatten()
         {
             poll(READY_WITHIN, || {
-                Ok(match systemd::is_active(unit) {
+                Ok(match systemd::is_active(unit)? {
                     true => Progress::Done(()),
                     false => Progress::Pending(format!(
                         "{unit} does not start: see `journalctl -u {unit}`, and run this command again"

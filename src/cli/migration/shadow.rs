@@ -26,10 +26,10 @@ pub(crate) const UNIT: &str = "pgfo-shadow.service";
 const AUTHORITY: &str = "/etc/pgfo/shadow/authority";
 const DIRECTORY: &str = "/etc/pgfo/shadow";
 
-pub(crate) fn is_set_up() -> bool {
-    Path::new(CONFIG).exists()
-        && !systemd::is_active("pgfo.service")
-        && (systemd::is_active(UNIT) || systemd::run(&["is-enabled", UNIT]).is_ok())
+pub(crate) fn is_set_up() -> anyhow::Result<bool> {
+    Ok(Path::new(CONFIG).exists()
+        && !systemd::is_active("pgfo.service")?
+        && (systemd::is_active(UNIT)? || systemd::run(&["is-enabled", UNIT]).is_ok()))
 }
 
 /// Removes the shadow's authority and its copy of the manager's password.
@@ -38,7 +38,7 @@ pub(super) fn remove_files() -> anyhow::Result<()> {
 }
 
 fn plan(former: &Former) -> Result<Plan, Refusal> {
-    if Migration::exists() || Path::new(CONFIG).exists() && !is_set_up() {
+    if Migration::exists() || Path::new(CONFIG).exists() && !is_set_up()? {
         return Err(Refusal::refused(format!(
             "a shadow needs a host on which pgfo is not set up, but {CONFIG} exists or a migration has begun"
         )));
@@ -124,7 +124,7 @@ pub(crate) fn join(
     let is_installed = |certificate: String| certificate == invitation.certificate;
     let file = Path::new(files::TLS_DIR).join(format!("{}.crt", invitation.member));
     if Migration::exists()
-        || systemd::is_active(UNIT) && pgfo_system::limited::read_to_string(file).is_ok_and(is_installed)
+        || systemd::is_active(UNIT)? && pgfo_system::limited::read_to_string(file).is_ok_and(is_installed)
     {
         return Err(Refusal::refused(
             "this invitation is for shadow mode, and this host has joined before: to migrate, copy the invitation that \

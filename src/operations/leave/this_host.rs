@@ -337,13 +337,13 @@ fn stop(departure: Departure, keeps_routing: bool) -> Result<(), Refusal> {
              again: see `pgfo status`";
         return Err(Refusal { exit: Exit::Unknown, why: why.to_owned() });
     }
-    if !keeps_routing && systemd::is_active("pgfo-vip.service") {
+    if !keeps_routing && systemd::is_active("pgfo-vip.service")? {
         systemd::run(&["stop", "pgfo-vip.service"])?;
     }
     unit::remove(Path::new(CONFIG))?;
     systemd::run(&["stop", "pgfo-guard.service"])?;
     // A manual installation may lack this unit.
-    if !keeps_routing && systemd::is_active("pgfo-http.service") {
+    if !keeps_routing && systemd::is_active("pgfo-http.service")? {
         systemd::run(&["stop", "pgfo-http.service"])?;
     }
     Ok(())
