@@ -7,8 +7,9 @@ use super::tools::{ANSWER_MAX, Tools};
 use super::{Job, names::Names};
 use crate::Link;
 use pgfo_events::{Lsn, SystemId, Timeline};
+use pgfo_system::wait::{Expired, Wait};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const MAY_CHECKPOINT: &str =
     "SELECT current_setting('is_superuser')::bool OR current_setting('server_version_num')::int >= 150000";
@@ -184,13 +185,12 @@ impl<'t> Primary<'t> {
             return self.rows_within("CHECKPOINT", CHECKPOINT_WAIT_MAX).map(drop);
         }
         // PostgreSQL 14 has no such privilege. The primary's daemon runs a checkpoint after the promotion.
-        let until = Instant::now() + CHECKPOINT_WAIT_MAX;
+        let mut wait = Wait::within(CHECKPOINT_WAIT_MAX, POLL_INTERVAL);
         while self.parsed::<u32>("SELECT timeline_id FROM pg_control_checkpoint()")? != self.position()?.0.0 {
-            if Instant::now() >= until {
+            if let Err(Expired) = wait.pause() {
                 let why = "the primary has completed no checkpoint since its promotion: run CHECKPOINT there as a superuser";
                 return Err(RejoinError::Refused(why.to_owned()));
             }
-            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }

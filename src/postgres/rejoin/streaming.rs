@@ -4,6 +4,7 @@ use super::Job;
 use super::error::RejoinError;
 use super::primary::Primary;
 use super::tools::Tools;
+use pgfo_system::wait::{Expired, Wait};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,7 +37,7 @@ pub fn await_streaming(job: &Job, until: Instant) -> Result<Result<u32, String>,
             }
             Err(why) => why,
         };
-        if Instant::now() >= until {
+        if let Err(Expired) = Wait::until(until, POLL_INTERVAL).pause() {
             return Ok(Err(seen));
         }
         if primary.position().is_err() {
@@ -49,6 +50,5 @@ pub fn await_streaming(job: &Job, until: Instant) -> Result<Result<u32, String>,
                 return Err(RejoinError::Failed(why));
             }
         }
-        std::thread::sleep(POLL_INTERVAL);
     }
 }
