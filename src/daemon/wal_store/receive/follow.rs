@@ -59,7 +59,11 @@ impl StoreTask {
     /// Empties the store, because the cluster no longer uses it.
     pub(super) async fn discard(&mut self) -> Result<(), Failure> {
         if self.range.is_some() {
-            self.await_view(|view| view.announced_term() >= view.quorum_commit.version().term).await;
+            let is_current = |view: &MemberView| view.announced_term() >= view.quorum_commit.version().term;
+            self.await_view(is_current).await;
+            if !is_current(&self.parts.view.borrow()) {
+                self.set_aside(Lsn(0), "the newest primary is not known").await?;
+            }
         }
         let winner = self.parts.view.borrow().announced().copied();
         match winner {
