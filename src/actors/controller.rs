@@ -161,6 +161,7 @@ impl PostgresController {
                 reconfigured: watch::Sender::new(config.clone()),
                 tools: Tools {
                     damage: Rc::default(),
+                    election_since: Rc::default(),
                     wal_trouble: Rc::new(Complaint::new(logger.clone())),
                     config: Rc::new(config),
                     session: Rc::new(Mutex::new(session)),

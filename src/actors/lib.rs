@@ -31,6 +31,7 @@ mod removed;
 mod role_shell;
 mod sequencer;
 mod service;
+mod sessionless;
 mod sessions;
 mod storage;
 mod unidentified;

@@ -8,6 +8,7 @@ use super::observer::Observer;
 use super::receiver::ReceiverWatch;
 use super::role_shell::Ping;
 use super::service::{ServiceLimits, ServiceWatch};
+use super::sessionless::SessionlessWatch;
 use actix::prelude::*;
 use pgfo_core::{Nanos, Watch};
 use pgfo_events::{Announcement, MemberId, Observation, ProbeFailure, ProbeKind, ProbeReport, SignOfLife};
@@ -97,6 +98,7 @@ pub struct HeartbeatProber {
     service: Option<Rc<ServiceWatch>>,
     /// `None` if there is no local PostgreSQL instance.
     identities: Option<Rc<IdentityWatch>>,
+    sessionless: Rc<SessionlessWatch>,
     commits: CommitWatch,
     findings: Findings,
     logger: Logger,
@@ -118,6 +120,7 @@ impl HeartbeatProber {
     ) -> Addr<Self> {
         Supervisor::start(move |_| Self {
             service: service_of(&targets, &observer, &findings, &logger),
+            sessionless: Rc::new(SessionlessWatch::new(observer.clone(), logger.clone())),
             findings,
             targets: Rc::new(targets),
             observer,
@@ -175,12 +178,19 @@ impl HeartbeatProber {
         // A hung disk may keep the probe itself from ending.
         service.iter().for_each(ServiceWatch::report_storage);
         let held = prober.clone();
-        let identities = self.identities.clone();
+        let (identities, sessionless) = (self.identities.clone(), self.sessionless.clone());
         // Only one probe per target is outstanding. While one is in progress, this heartbeat is skipped.
         let Ok(mut prober) = prober.try_lock_owned() else { return };
         actix::spawn(async move {
-            let mut probe = prober.probe(fresh, deadline).await;
-            if let (ProbeOutcome::Answered(a), Some(receivers)) = (&mut probe.outcome, &receivers) {
+            let (mut probe, is_inspected) = match local.as_ref().and_then(|it| it.0.service.as_ref()) {
+                Some(limits) => {
+                    sessionless.probe(&mut prober, (limits, asked.conninfo()), fresh, deadline).await
+                }
+                None => (prober.probe(fresh, deadline).await, false),
+            };
+            if let (ProbeOutcome::Answered(a), Some(receivers)) = (&mut probe.outcome, &receivers)
+                && !is_inspected
+            {
                 a.receive_lsn = receivers.records.of(a.replay_lsn, a.receive_lsn, deadline).await;
                 a.timeline = receivers.timeline_of(a, deadline).await;
             }
@@ -212,7 +222,7 @@ impl HeartbeatProber {
             let kind = ProbeKind::Heartbeat;
             observer.report(Observation::ProbeCompleted { target, kind, report, took, stalled }).await;
             if let Some(service) = service {
-                service.seen(&probe, &held);
+                if is_inspected { service.see_standby() } else { service.seen(&probe, &held) }
             }
             // The receiver's exit must be reported after this probe's view of it.
             if let (Some(receivers), Some(pid)) = (receivers, receiver_of(&probe.outcome)) {

@@ -241,6 +241,11 @@ impl Ahead {
             (self.own, self.found) = (None, no_room(&operator.data_dir).await.into_iter().collect());
             return;
         }
+        if let Some(failure) = view.sessionless() {
+            local.close();
+            (self.own, self.found) = (None, vec![crate::sessionless::finding(failure)]);
+            return;
+        }
         let until = || Instant::now() + QUERY_TIMEOUT;
         // The heartbeat prober shows when logins succeed again. More refused logins would only fill PostgreSQL's log.
         let answers = matches!(view.local.report, Some(ProbeReport::Answered(_)));

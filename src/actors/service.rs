@@ -172,6 +172,12 @@ impl ServiceWatch {
         });
     }
 
+    /// E21: records that an inspection has found a standby, which needs no further check.
+    pub(super) fn see_standby(&self) {
+        self.standby.set(true);
+        self.note_refusal(None);
+    }
+
     /// Records the result of a heartbeat probe. Runs a closer check if the result is abnormal or the next test commit is due.
     pub(super) fn seen(self: &Rc<Self>, probe: &Probe, kept: &Arc<Mutex<Prober>>) {
         self.watch_storage(&probe.outcome);

@@ -209,6 +209,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::ArchiveHandled(_)
         | Observation::ReplayCompleted { .. }
         | Observation::SalvageReported { .. }
+        | Observation::SessionsBegan { .. }
         | Observation::SlotsCompared { .. }
         | Observation::StorageChecked { .. }
         | Observation::ShutdownChecked { .. }

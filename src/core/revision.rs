@@ -8,7 +8,7 @@
 use core::fmt;
 
 /// The revision of the decision code in this build.
-pub const CORE_REVISION: u32 = 18;
+pub const CORE_REVISION: u32 = 19;
 
 /// The core revision whose rules apply to a record. It has no order, so that code has to name the [`Change`] that it depends on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -344,4 +344,9 @@ changes! {
     ReattachmentIsProbed = 18,
     /// E3, Q12: data that no log explains is compared with the primary's before it follows, and no adoption streams from it.
     UnexplainedDataIsCompared = 18,
+
+    // Release 0.6.0 has revision 19.
+
+    /// R6: an automatic rejoin that has left PostgreSQL stopped is repeated, even if it has not changed the data yet.
+    StoppedRejoinIsRepeated = 19,
 }

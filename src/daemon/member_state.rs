@@ -93,6 +93,8 @@ fn condition(view: &MemberView) -> Option<Condition> {
     }
     Some(match view.local.report? {
         ProbeReport::Alive(StartingUp) => Condition::Starting,
+        // E21: the answers do not come from a session, and no client gets one.
+        _ if view.sessionless().is_some() => Condition::Starting,
         _ if has_recent_answer(view) => Condition::Running,
         ProbeReport::Alive(ShuttingDown) => Condition::Stopping,
         // The instance turns pgfo away, and still serves its clients.

@@ -346,4 +346,11 @@ pub enum Observation {
         term: Term,
         report: super::SalvageReport,
     },
+    /// The local instance, whose answers came from its files and processes, has granted a session (E21).
+    SessionsBegan {
+        /// The start time in those answers. Only a session shows the exact one.
+        named: i64,
+        /// The exact start time of the same postmaster.
+        postmaster_started: i64,
+    },
 }

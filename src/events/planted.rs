@@ -193,6 +193,8 @@ ruled! {
     PromotesWithoutSalvage, "E20", "A winner ignores the WAL of stopped members and of the archive.";
     SwapOutrunsPrimary, "G7", "The new voters of a swap replace a primary whose WAL they lack.";
     AbandonedTakeoverWins, "O5", "An abandoned takeover keeps the higher term.";
+    SessionlessIsDown, "E21", "A standby that grants no session has no position.";
+    FirstSessionIsRestart, "E21", "The first session of an instance is taken for its restart.";
 }
 
 /// Whether this build includes the planted bugs.

@@ -4,10 +4,10 @@
 use super::command::{CommandEnd, CommandReport, run_command};
 use super::expand::shell_quote;
 use super::format::shell::simple_commands;
-use super::promotion::{parse_history, read_history};
 use super::restore_tool::{NO_PREFETCH, for_one_file, has_failed};
 use super::sql::timeline_of_file;
 use super::timelines::{history_name, is_segment_name};
+use super::timelines::{parse_history, read_history};
 use super::wal_store::LocalWal;
 use pgfo_events::{Lsn, SystemId, Timeline};
 use pgfo_system::os::if_there;

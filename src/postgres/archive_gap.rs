@@ -9,9 +9,9 @@
 mod audit;
 
 use super::archive_commands::{Archive, Found};
-use super::promotion::{parse_history, read_history};
 use super::sql::timeline_of_file;
 use super::timelines::{history_name, is_segment_name, segment_name, segment_start};
+use super::timelines::{parse_history, read_history};
 use pgfo_events::{Lsn, Timeline};
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::os::{if_there, write_whole};

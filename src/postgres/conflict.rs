@@ -1,5 +1,5 @@
 //! Sessions on a standby that block replay, and therefore a promotion. `max_standby_streaming_delay` can let a long query block
-//! replay indefinitely while the cluster accepts no writes. This module must never terminate a session that blocks nothing.
+//! replay indefinitely while the cluster accepts no writes. This module must never terminate a session that is known to block nothing.
 
 use super::outcome::Outcome;
 use super::process;
@@ -17,12 +17,18 @@ impl Session {
     /// Terminates the sessions that currently block replay on a standby that is to be promoted, and returns their PIDs.
     pub async fn end_conflicts(&mut self, deadline: Instant) -> Outcome<Vec<i32>> {
         self.open(deadline).await?;
-        let rows = self.rows(IN_THE_WAY, deadline).await?;
-        let pids = rows.iter().map(|row| row.try_get(0)).collect::<Result<Vec<i32>, _>>()?;
+        let pids = match &self.sessionless {
+            Some(standby) => standby.conflicting_sessions()?,
+            None => self.pids(IN_THE_WAY, deadline).await?,
+        };
         for pid in &pids {
             self.terminate(*pid, deadline).await?;
         }
         Ok(pids)
+    }
+
+    pub(super) async fn pids(&mut self, query: &'static str, deadline: Instant) -> Outcome<Vec<i32>> {
+        self.rows(query, deadline).await?.iter().map(|row| Ok(row.try_get(0)?)).collect()
     }
 
     /// Terminates a process of the local PostgreSQL in the same way as `pg_terminate_backend`, which works only for backends

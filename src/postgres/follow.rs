@@ -7,6 +7,7 @@ use super::freeze::{NO_SLOT, RETRY_INTERVAL};
 use super::outcome::{OperationError, Outcome};
 use super::promotion::lines_to;
 use super::session::{Session, StandbyState, alter_set, pause, since};
+use super::setting_change::SettingChange;
 use super::settings::{UpstreamSettings, restoring};
 use pgfo_core::Nanos;
 use pgfo_events::{Lsn, Timeline};
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 
 /// If this many successive WAL receivers stream and no byte is replayed, the standby is not making progress.
 const RECEIVERS_MAX: u32 = 5;
+const RECEIVER_LASTS: Duration = Duration::from_secs(1);
 
 /// A primary that has the WAL streams it within this time. After that, the archive may have the WAL.
 const ARCHIVE_AFTER: Duration = Duration::from_secs(3);
@@ -139,22 +141,23 @@ impl Session {
         self.alter(&[retry_interval], deadline).await
     }
 
-    /// `own_retries` is the statement that restores `wal_retrieve_retry_interval`.
+    /// `own_retries` restores `wal_retrieve_retry_interval`.
     async fn watch(
         &mut self,
         target: &FollowTarget,
         fixed: bool,
         before: &StandbyState,
-        own_retries: &str,
+        own_retries: &SettingChange,
         started: Instant,
         deadline: Instant,
     ) -> Outcome<Followed> {
         let (mut receivers, mut last_pid, mut old_timeline, mut moved) =
             (0, before.receiver_pid, None, false);
-        let (mut asked_archive, mut interval) = (false, POLL_INTERVAL);
+        let (mut asked_archive, mut interval, mut receiver_since) = (false, POLL_INTERVAL, started);
         loop {
             let state = async {
                 pause(deadline, interval, "the WAL receiver to stream on the new timeline").await?;
+                self.open(deadline).await?;
                 self.query_state(deadline).await
             };
             let state = match state.await {
@@ -173,7 +176,7 @@ impl Session {
             let is_delayed = state.startup_wait == StartupWait::ApplyDelay && state.receiver.is_none();
             if is_delayed && !target.in_passing && interval == POLL_INTERVAL {
                 interval = DELAYED_POLL_INTERVAL;
-                self.alter(&[own_retries.to_owned()], deadline).await?;
+                self.alter(std::slice::from_ref(own_retries), deadline).await?;
             }
             if !asked_archive && started.elapsed() >= ARCHIVE_AFTER && !target.in_passing {
                 asked_archive = true;
@@ -186,16 +189,18 @@ impl Session {
                 || before.primary_conninfo == target.primary_conninfo;
             // A WAL receiver that never gets this far shows only that the upstream is not ready.
             let Some(timeline) = state.wanted_tli().filter(|_| in_effect && new_receiver) else { continue };
+            // E21: the sender's position is unknown, but PostgreSQL soon ends a receiver whose WAL it cannot replay.
+            let lasts = state.receiver_pid == last_pid && receiver_since.elapsed() >= RECEIVER_LASTS;
             if target.timeline.is_some_and(|expected| expected != timeline) {
                 old_timeline = Some(timeline);
             } else if state.receiver.as_ref().is_some_and(WalReceiver::streams)
-                && (moved || caught_up(&state))
+                && (moved || caught_up(&state) && (self.sessionless.is_none() || lasts))
             {
                 let (receive, replay) = (state.receive, state.replay);
                 return Ok(Followed::Streaming { timeline, receive, replay, took: since(started) });
             }
             if state.receiver_pid != last_pid {
-                last_pid = state.receiver_pid;
+                (last_pid, receiver_since) = (state.receiver_pid, Instant::now());
                 receivers += 1;
             }
             if receivers >= RECEIVERS_MAX && !moved {

@@ -65,6 +65,9 @@ pub struct Frozen {
 impl Session {
     /// Returns the system identifier of the instance that this session is connected to.
     pub async fn system_id(&mut self, deadline: Instant) -> Outcome<SystemId> {
+        if let Some(standby) = &self.sessionless {
+            return Ok(standby.answer(deadline).await?.system_id);
+        }
         let row = self.row("SELECT system_identifier FROM pg_control_system()", &[], deadline).await?;
         Ok(SystemId(row.try_get::<_, i64>(0)?.cast_unsigned()))
     }
@@ -90,7 +93,7 @@ impl Session {
         if before.restore_command != restore_command {
             changes.push(alter_set("restore_command", &restore_command));
         }
-        if !before.primary_conninfo.is_empty() {
+        if !before.primary_conninfo.is_empty() || self.sessionless.is_some() {
             changes.push(alter_set("primary_conninfo", ""));
         }
         if before.retry_interval != RETRY_INTERVAL {

@@ -55,6 +55,7 @@ mod restore_tool;
 mod role_password;
 mod service;
 mod session;
+mod sessionless;
 mod setting_change;
 mod setting_editor;
 mod settings;
@@ -120,8 +121,10 @@ pub use obstacle::{Obstacle, obstacle_of};
 pub use outcome::{OperationError, Outcome};
 pub use pg_ctl::{ControlError, PgCtl, PgCtlCommands, START_LOG, STARTED_BY_PGFO, StopMode};
 pub use probe::{Probe, Prober};
-pub use process::{LiveProcess, Postmaster, PostmasterError, ProcessState, ScanError, postmaster_pid, scan};
-pub use promotion::{Promoted, Promotion, WORKER_GRACE, parse_history};
+pub use process::{
+    LiveProcess, Postmaster, PostmasterError, ProcessState, ScanError, lock_file_time, postmaster_pid, scan,
+};
+pub use promotion::{Promoted, Promotion, WORKER_GRACE};
 pub use readiness::{
     ConfigurationFiles, InstanceReadiness, Needs, Quorum, ReadinessChecker, Refused, Stream, Streamed,
     clients_certificate, fixed_settings, no_room, quorum, refused, refused_replication, servers_certificate,
@@ -133,10 +136,11 @@ pub use removed_wal::removed_wal;
 pub use replay::{ReplayState, ReplayWatch};
 pub use replay_delay::replay_delay;
 pub use replay_progress::{OBSERVED_MAX, REPLAY_QUICK, ReplayProgress, replay_progress};
-pub use restart::{Run, current_run, has_lost_shared_memory, lock_file_time, wal_position};
+pub use restart::{Run, current_run, has_lost_shared_memory, wal_position};
 pub use role_password::{NO_STATEMENT_LOG, accepts_login, set_role_password};
 pub use service::{Proven, recovery_work, sending_work};
 pub use session::Session;
+pub use sessionless::Sessionless;
 pub use setting_change::SettingChange;
 pub use setting_editor::{EditError, SettingEditor, SettingReport, SettingState};
 pub use settings::{Setting, UpstreamSettings};
@@ -157,7 +161,7 @@ pub use switchover_standby::{Limits, Prospects, prospects};
 pub use synchronous::{BLOCKED, MANAGED_SETTINGS, SyncMarker, SyncSession, Synchronized};
 pub use tablespaces::remove_old_links;
 pub use timelines::{
-    history_name, local_history, newer_timeline_in_wal, remove_unused_histories, segment_name,
+    history_name, local_history, newer_timeline_in_wal, parse_history, remove_unused_histories, segment_name,
 };
 pub use transactions::OpenTransaction;
 pub use unlogged::{Unlogged, unlogged};

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// The unit of the times in `/proc`: a hundredth of a second on x86 and ARM.
 const TICK_NANOS: u64 = 10_000_000;
+/// The bit of SIGHUP in the signal masks of `/proc/PID/status`.
+const SIGHUP_BIT: u64 = 1;
 /// `postmaster.pid` has eight short lines.
 const PID_FILE_BYTES_MAX: u64 = 16 * 1024;
 
@@ -210,6 +212,38 @@ pub fn postmaster_pid(data_dir: &Path) -> Result<Option<i32>, PostmasterError> {
     };
     let pid = text.lines().next().and_then(|l| l.trim().parse::<i32>().ok()).map(i32::saturating_abs);
     pid.filter(|p| *p > 0).map(Some).ok_or(PostmasterError::Malformed { path })
+}
+
+/// Returns the start time in `postmaster.pid`, in microseconds since 1970. It has whole seconds, and is a little earlier than
+/// `pg_postmaster_start_time()`.
+pub fn lock_file_time(data_dir: &Path) -> io::Result<i64> {
+    let text = pgfo_system::limited::read(data_dir.join("postmaster.pid"))?;
+    let seconds =
+        String::from_utf8_lossy(&text).lines().nth(2).and_then(|line| line.trim().parse::<i64>().ok());
+    let seconds = seconds.ok_or_else(|| io::Error::other("postmaster.pid has no start time"))?;
+    Ok(seconds.saturating_mul(1_000_000))
+}
+
+/// The kernel's view of a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Scheduling {
+    /// Whether the process waits for an event. A stopped process does not.
+    pub(crate) sleeps: bool,
+    /// How often the process has left the CPU.
+    pub(crate) switches: u64,
+}
+
+impl Scheduling {
+    /// Returns `None` if the process has not received a SIGHUP that was sent to it, or cannot be inspected.
+    pub(crate) fn without_pending_reload(pid: i32) -> Option<Self> {
+        let text = pgfo_system::limited::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+        let mask = |name: &str| u64::from_str_radix(field(name)?, 16).ok();
+        let number = |name: &str| field(name)?.parse::<u64>().ok();
+        let sleeps = field("State:")?.starts_with('S');
+        let switches = number("voluntary_ctxt_switches:")? + number("nonvoluntary_ctxt_switches:")?;
+        ((mask("SigPnd:")? | mask("ShdPnd:")?) & SIGHUP_BIT == 0).then_some(Self { sleeps, switches })
+    }
 }
 
 /// A handle to a postmaster. The descriptor keeps referring to that process even if its PID is reused.

@@ -9,6 +9,7 @@ use super::outcome::{OperationError, Outcome};
 use super::session::{POLL_INTERVAL, Session, pause, since};
 use super::sql;
 use super::statements::{AWAITED_WORKERS, IN_RECOVERY, PROMOTE, WRITES};
+use super::timelines::{parse_history, read_history};
 use pgfo_core::Nanos;
 use pgfo_events::{Lsn, SystemId, Timeline};
 use std::collections::BTreeSet;
@@ -26,8 +27,6 @@ const WAKE_INTERVAL_MAX: Duration = Duration::from_millis(250);
 /// The time that the workers of a standby get to exit by themselves. Most promotions are complete by then.
 pub const WORKER_GRACE: Duration = Duration::from_millis(250);
 const REPLAYED: &str = "SELECT pg_last_wal_replay_lsn() AS replayed";
-/// A timeline history file grows by one line per promotion. This limit allows a million lines.
-const HISTORY_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// A promoted standby.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,7 +82,12 @@ impl Session {
         if !already && crate::data_directory::is_stopping(self.data_dir()) {
             return Err(OperationError::Failed("PostgreSQL is shutting down".to_owned()));
         }
-        if !already {
+        if let Some(standby) = self.sessionless.clone() {
+            if named.is_some_and(|named| named != standby.name()) {
+                return Ok(Promotion::OtherPostmaster { found: standby.name() });
+            }
+            standby.request_promotion(deadline).await?;
+        } else if !already {
             let result = self.query_one(PROMOTE, &[&named.map(|start| start.0)], deadline).await;
             let is_not_run = result.as_ref().is_err_and(was_not_run);
             match self.checked(result, PROMOTE) {
@@ -174,7 +178,11 @@ impl Session {
                     }
                 }
                 if ordered.elapsed() >= CONFLICT_GRACE {
-                    let now = sql::lsn(&self.row(REPLAYED, &[], deadline).await?, "replayed")?;
+                    let now = match &self.sessionless {
+                        None if !self.is_open() => None,
+                        Some(standby) => standby.inspect(false, deadline).await?.and_then(|it| it.replay_lsn),
+                        None => sql::lsn(&self.row(REPLAYED, &[], deadline).await?, "replayed")?,
+                    };
                     if std::mem::replace(&mut replayed, now).is_some_and(|before| Some(before) < now) {
                         deadline = Instant::now() + timeout;
                         *limit = deadline;
@@ -208,8 +216,10 @@ impl Session {
     /// only wake the slot synchronization worker, which then keeps waiting for a lost primary.
     pub async fn end_awaited_workers(&mut self, deadline: Instant) -> Outcome<Vec<i32>> {
         self.open(deadline).await?;
-        let rows = self.rows(AWAITED_WORKERS, deadline).await?;
-        let pids = rows.iter().map(|row| row.try_get(0)).collect::<Result<Vec<i32>, _>>()?;
+        let pids = match &self.sessionless {
+            Some(standby) => standby.process("slotsync worker")?.into_iter().collect(),
+            None => self.pids(AWAITED_WORKERS, deadline).await?,
+        };
         for pid in &pids {
             self.terminate(*pid, deadline).await?;
         }
@@ -227,6 +237,18 @@ impl Session {
     }
 
     async fn in_recovery(&mut self, deadline: Instant) -> Outcome<bool> {
+        // E21: the first session follows a moment after the end of recovery, once the logins that have waited are gone.
+        while self.link.is_none()
+            && let Err(why) = self.open_unprepared(deadline).await
+        {
+            if crate::process::Postmaster::open(self.data_dir()).is_err() {
+                return Err(why);
+            }
+            pause(deadline, 10 * POLL_INTERVAL, &format!("a session ({why})")).await?;
+        }
+        if self.sessionless.is_some() {
+            return Ok(true);
+        }
         Ok(self.row(IN_RECOVERY, &[], deadline).await?.try_get(0)?)
     }
 }
@@ -243,21 +265,6 @@ pub(super) fn lines_to(data_dir: &Path, timeline: Timeline) -> Option<Vec<Timeli
     let mut lines: Vec<_> = parse_history(&history).into_iter().map(|(line, _)| line).collect();
     lines.push(timeline);
     Some(lines)
-}
-
-pub(super) fn read_history(data_dir: &Path, timeline: Timeline) -> Option<String> {
-    let path = data_dir.join("pg_wal").join(format!("{:08X}.history", timeline.0));
-    let small = std::fs::metadata(&path).is_ok_and(|m| m.len() <= HISTORY_BYTES_MAX);
-    small.then(|| pgfo_system::limited::read_to_string(&path).ok()).flatten()
-}
-
-/// Returns the parents and switch points from a history file's entries, `parent<tab>lsn<tab>reason`, oldest first.
-pub fn parse_history(history: &str) -> Vec<(Timeline, Lsn)> {
-    let entry = |line: &str| -> Option<(Timeline, Lsn)> {
-        let mut fields = line.split_whitespace();
-        Some((Timeline(fields.next()?.parse().ok()?), fields.next()?.parse().ok()?))
-    };
-    history.lines().filter_map(entry).collect()
 }
 
 #[cfg(test)]

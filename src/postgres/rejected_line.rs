@@ -23,6 +23,39 @@ const PREFIX: &str = "# Rejected by PostgreSQL, and set aside by pgfo: ";
 /// Without one of these lines, clients would be locked out, or PostgreSQL would use other files.
 const INDISPENSABLE: [&str; 7] =
     ["include", "ssl", "listen_addresses", "port", "data_directory", "hba_file", "ident_file"];
+/// The defaults of these settings, and of those whose names begin like this, can protect less than the operator's values.
+const PROTECTIONS: [&str; 27] = [
+    "recovery_min_apply_delay",
+    "recovery_target",
+    "restore_command",
+    "archive",
+    "synchronous_commit",
+    "synchronous_standby_names",
+    "synchronized_standby_slots",
+    "primary_slot_name",
+    "wal_keep_size",
+    "max_slot_wal_keep_size",
+    "wal_level",
+    "wal_log_hints",
+    "wal_sync_method",
+    "fsync",
+    "full_page_writes",
+    "restart_after_crash",
+    "hot_standby",
+    "default_transaction_read_only",
+    "default_transaction_isolation",
+    "allow_alter_system",
+    "password_encryption",
+    "unix_socket",
+    "shared_preload_libraries",
+    "session_preload_libraries",
+    "pgaudit",
+    "log_statement",
+    "log_connections",
+];
+/// The settings in effect whose lines are gone from the files, or have become unreadable. A reload would reset them.
+const UNSET: &str = "SELECT name FROM pg_settings s WHERE source = 'configuration file' AND sourcefile NOT LIKE '%/postgresql.auto.conf' \
+    AND NOT EXISTS (SELECT FROM pg_file_settings f WHERE lower(f.name) = lower(s.name))";
 /// A file with more errors than this is probably not a configuration file.
 pub const LINES_MAX: usize = 16;
 /// This file in the data directory lists the changed files, one path on each line.
@@ -64,8 +97,13 @@ impl RejectedLine {
             .and_then(|it| lines.get(it))
             .map(|it| it.trim_ascii().to_ascii_lowercase())
             .unwrap_or_default();
-        if INDISPENSABLE.iter().any(|name| line.starts_with(name.as_bytes())) {
+        if INDISPENSABLE.iter().any(|name| may_set(&line, name)) {
             return Err(io::Error::other("PostgreSQL would fall back to defaults that can lock clients out"));
+        }
+        if let Some(name) = PROTECTIONS.iter().find(|name| !is_ambiguous && may_set(&line, name)) {
+            return Err(io::Error::other(format!(
+                "the line may be meant to set {name}, and its removal could weaken a protection"
+            )));
         }
         let repaired = if is_ambiguous {
             [&text[..], b"\n"].concat()
@@ -121,6 +159,21 @@ impl RejectedLine {
         });
         std::iter::once(Finding::new(Check::Configuration, what, remedy)).chain(stuck).collect()
     }
+}
+
+/// Returns whether a line begins with `name`, apart from two typing errors in a long name or one in a medium one.
+fn may_set(line: &[u8], name: &str) -> bool {
+    fn begins_with(line: &[u8], name: &[u8], errors: usize) -> bool {
+        let same = line.iter().zip(name).take_while(|(a, b)| a == b).count();
+        let (line, Some(rest)) = (&line[same..], name.get(same + 1..)) else {
+            return !line.get(same).is_some_and(u8::is_ascii_alphanumeric);
+        };
+        let next = line.get(1..).unwrap_or_default();
+        let edits = [(next, rest), (line, rest), (next, &name[same..])];
+        errors > 0 && edits.iter().any(|(line, name)| begins_with(line, name, errors - 1))
+    }
+    let errors = usize::from(name.len() > 4) + usize::from(name.len() > 7);
+    line.starts_with(name.as_bytes()) || begins_with(line, name.as_bytes(), errors)
 }
 
 /// `include_dir` reads only the names that end in `.conf`.
@@ -197,13 +250,36 @@ impl Session {
     }
 
     /// Like [`Self::alter`], for a change that clients wait for. `ALTER SYSTEM` itself fails after a syntax error in its file.
-    pub(crate) async fn alter_urgently(&mut self, statements: &[String], deadline: Instant) -> Outcome<()> {
+    pub(crate) async fn alter_urgently(
+        &mut self,
+        statements: &[crate::SettingChange],
+        deadline: Instant,
+    ) -> Outcome<()> {
         match self.alter(statements, deadline).await {
             Err(OperationError::Failed(_)) if self.is_open() && self.set_rejected_aside(deadline).await? => {
                 self.alter(statements, deadline).await
             }
             altered => altered,
         }
+    }
+
+    /// Fails if the failover may succeed without this member, or the reload would end a protection whose name is beyond recognition.
+    async fn check_set_aside(&mut self, deadline: Instant) -> Outcome<()> {
+        let stays = |why: &str| {
+            Err(OperationError::Failed(format!(
+                "PostgreSQL ignores every reload because of a rejected line, which stays {why}"
+            )))
+        };
+        if self.keeps_rejected_lines {
+            return stays("unless the failover turns out to need this member");
+        }
+        for row in self.rows(UNSET, deadline).await? {
+            let name: &str = row.try_get(0)?;
+            if PROTECTIONS.iter().chain(&INDISPENSABLE).any(|it| name.starts_with(it)) {
+                return stays(&format!("because {name} would return to its default"));
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether there was a rejected line.
@@ -215,6 +291,7 @@ impl Session {
                 rows => rows?,
             };
             let Some(row) = rows.first() else { return Ok(done > 0) };
+            self.check_set_aside(deadline).await?;
             let number = row.try_get::<_, Option<i32>>(1)?.and_then(|it| it.try_into().ok()).unwrap_or(0);
             let line =
                 RejectedLine { file: row.try_get::<_, Option<&str>>(0)?.unwrap_or_default().into(), number };
@@ -258,6 +335,28 @@ mod tests {
         );
         fs::write(&real, "port = 5\n").unwrap();
         assert_eq!(reported(), []);
+    }
+
+    #[test]
+    fn a_line_stays_if_it_may_be_meant_to_set_a_protection() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("a.conf");
+        for (line, stays) in [
+            ("recovery_min_apply_delay = 1 h", true),
+            ("Recovery_min_aplpy_delay = '1h'", true),
+            ("achive_command = 'x'", true),
+            ("lisen_addresses = '*'", true),
+            ("wrok_mem = 4MB", false),
+            ("wal_keep_segments = 64", false),
+            ("recovery_prefetch = = on", false),
+        ] {
+            fs::write(&file, format!("{line}\n")).unwrap();
+            assert_eq!(
+                RejectedLine { file: file.clone(), number: 1 }.set_aside(dir.path()).is_err(),
+                stays,
+                "{line}"
+            );
+        }
     }
 
     #[test]

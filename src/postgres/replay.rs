@@ -118,6 +118,13 @@ impl Session {
         deadline: Instant,
     ) -> Outcome<Vec<i32>> {
         match state.wait {
+            // E21: a startup process that has just lost its receiver looks the same for a moment.
+            StartupWait::Paused if self.sessionless.is_some() => match watch.started {
+                Some(at) if at.elapsed() >= STALL_MAX => {
+                    Err(OperationError::Failed("replay is paused, and no session can resume it".to_owned()))
+                }
+                _ => Ok(Vec::new()),
+            },
             StartupWait::Paused => {
                 self.rows("SELECT pg_wal_replay_resume()", deadline).await.map(|_| Vec::new())
             }
@@ -132,6 +139,9 @@ impl Session {
 
     /// Returns whether this standby archives the WAL that it receives.
     pub async fn archives_always(&mut self, deadline: Instant) -> Outcome<bool> {
+        if let Some(standby) = &self.sessionless {
+            return Ok(standby.values(["archive_mode"], deadline).await?[0].eq_ignore_ascii_case("always"));
+        }
         Ok(self.row("SELECT current_setting('archive_mode') = 'always'", &[], deadline).await?.try_get(0)?)
     }
 }

@@ -12,14 +12,16 @@ const DELAY: &str =
 
 /// Returns the replay delay, in milliseconds, of the server that `connector` points at.
 pub async fn replay_delay(connector: Connector, deadline: Instant) -> Outcome<i64> {
-    let mut session = Session::new(connector, Path::new(""));
-    session.open_unprepared(deadline).await?;
-    session.replay_delay(deadline).await
+    Session::new(connector, Path::new("")).replay_delay(deadline).await
 }
 
 impl Session {
     /// Returns the replay delay in milliseconds.
     pub async fn replay_delay(&mut self, deadline: Instant) -> Outcome<i64> {
+        self.open_unprepared(deadline).await?;
+        if let Some(standby) = &self.sessionless {
+            return standby.read(deadline, |files| files.delay()).await;
+        }
         Ok(self.row(DELAY, &[], deadline).await?.try_get(0)?)
     }
 }

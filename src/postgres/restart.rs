@@ -48,16 +48,6 @@ pub async fn wal_position(connector: Connector, deadline: Instant) -> Outcome<u6
     Ok(session.row(POSITION, &[], deadline).await?.try_get::<_, PgLsn>(0)?.into())
 }
 
-/// Returns the start time in `postmaster.pid`, in microseconds since 1970. It has whole seconds, and is a little earlier than
-/// `pg_postmaster_start_time()`.
-pub fn lock_file_time(data_dir: &Path) -> io::Result<i64> {
-    let text = limited::read(data_dir.join("postmaster.pid"))?;
-    let seconds =
-        String::from_utf8_lossy(&text).lines().nth(2).and_then(|line| line.trim().parse::<i64>().ok());
-    let seconds = seconds.ok_or_else(|| io::Error::other("postmaster.pid has no start time"))?;
-    Ok(seconds.saturating_mul(1_000_000))
-}
-
 /// Returns whether the instance uses a segment of dynamic shared memory that has been removed, as logind's `RemoveIPC` does. No
 /// new process can attach to such a segment, and only a restart replaces it.
 pub fn has_lost_shared_memory(data_dir: &Path) -> io::Result<bool> {

@@ -1,14 +1,17 @@
 //! The single long-lived session that controls the local PostgreSQL. The session must never decide whether to act, and never
-//! repeats an action on its own: an action that timed out is reported as unknown.
+//! repeats an action on its own: an action that timed out is reported as unknown. While the standby grants no session,
+//! the operations of a failover use its files and processes instead (E21).
 
 use super::answer::{Answer, ProbeOutcome, ReceiverStatus, StartupWait, WalReceiver};
 use super::auto_conf::write_raw_bytes;
-use super::format::values::literal;
 use super::link::{Connector, Link, LinkError};
 use super::outcome::{OperationError, Outcome};
+use super::sessionless::Sessionless;
+use super::setting_change::SettingChange;
 use super::sql;
 use super::statements::{
-    NAMING, PROMOTION, RECOVERY_TARGET, SLOT_NAME, UPSTREAM_IS_FIXED, UPSTREAM_SETTINGS, WHILE_PAUSED,
+    NAMING, PROMOTION, RECOVERY_TARGET, SLOT_NAME, UPSTREAM_IS_FIXED, UPSTREAM_NAMES, UPSTREAM_SETTINGS,
+    WHILE_PAUSED,
 };
 use pgfo_core::Nanos;
 use pgfo_events::{Lsn, Timeline};
@@ -18,6 +21,7 @@ use std::future::poll_fn;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -31,6 +35,8 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A session that runs through a WAL sender tries again after this time to get an ordinary connection.
 const RELAYED_MAX: Duration = Duration::from_secs(60);
+
+const NO_SESSION: &str = "the standby grants no session";
 
 const RELOAD: &str = "SELECT pg_reload_conf()";
 
@@ -70,7 +76,7 @@ pub(super) struct StandbyState {
     pub(super) startup_wait: StartupWait,
     /// The startup process, if this role may see it.
     pub(super) startup_pid: Option<i32>,
-    /// The backend that serves this session.
+    /// The backend that serves this session, or the checkpointer if there is none.
     pub(super) own_pid: i32,
 }
 
@@ -113,13 +119,26 @@ impl StandbyState {
 pub struct Session {
     connector: Connector,
     data_dir: PathBuf,
-    link: Option<Link>,
+    pub(super) link: Option<Link>,
+    /// Replaces the connection during the current operation.
+    pub(super) sessionless: Option<Arc<Sessionless>>,
+    /// Counts the reloads without a connection, in place of their time.
+    pub(super) reloads: i64,
+    /// Whether an operation fails rather than set a rejected configuration line aside.
+    pub keeps_rejected_lines: bool,
 }
 
 impl Session {
     /// Returns a session, not yet open, for the PostgreSQL instance whose data directory on this host is `data_dir`.
     pub fn new(connector: Connector, data_dir: &Path) -> Self {
-        Self { connector, data_dir: data_dir.to_path_buf(), link: None }
+        Self {
+            connector,
+            data_dir: data_dir.to_path_buf(),
+            link: None,
+            sessionless: None,
+            reloads: 0,
+            keeps_rejected_lines: false,
+        }
     }
 
     pub fn data_dir(&self) -> &Path {
@@ -128,6 +147,9 @@ impl Session {
 
     /// Makes sure that the session is open, so that the next operation needs no new connection.
     pub async fn ensure_open(&mut self, deadline: Instant) -> Result<(), LinkError> {
+        if self.turns_sessionless() {
+            return Err(LinkError::unasked(NO_SESSION));
+        }
         if !self.is_open() {
             self.connect(deadline).await?;
             self.warm_up(deadline).await?;
@@ -137,10 +159,17 @@ impl Session {
 
     /// Makes sure that the session is open, without preparing the statements of a failover.
     pub(super) async fn open_unprepared(&mut self, deadline: Instant) -> Outcome<()> {
-        match self.is_open() {
+        match self.turns_sessionless() || self.is_open() {
             true => Ok(()),
             false => self.connect(deadline).await.map_err(|e| OperationError::before_sending(&e)),
         }
+    }
+
+    /// Adopts the prober's finding, and returns whether the standby grants no session.
+    pub(super) fn turns_sessionless(&mut self) -> bool {
+        self.sessionless = Sessionless::of(&self.data_dir);
+        self.link.take_if(|_| self.sessionless.is_some());
+        self.sessionless.is_some()
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -217,6 +246,9 @@ impl Session {
     /// connection slots.
     pub async fn ask(&mut self, deadline: Instant) -> Outcome<Answer> {
         self.open(deadline).await?;
+        if let Some(standby) = &self.sessionless {
+            return standby.answer(deadline).await;
+        }
         let row = match self.row(sql::PROBE, &[], deadline).await {
             // Recovery ended between two functions of the query.
             Err(OperationError::Failed(_)) => self.row(sql::PROBE, &[], deadline).await?,
@@ -226,16 +258,49 @@ impl Session {
     }
 
     pub(super) async fn open(&mut self, deadline: Instant) -> Outcome<()> {
-        self.ensure_open(deadline).await.map_err(|e| OperationError::before_sending(&e))
+        match self.ensure_open(deadline).await {
+            Err(why) if self.sessionless.is_none() => Err(OperationError::before_sending(&why)),
+            _ => Ok(()),
+        }
     }
 
     pub(super) async fn query_state(&mut self, deadline: Instant) -> Outcome<StandbyState> {
-        Ok(StandbyState::decode(&self.row(STATE_QUERY, &[], deadline).await?)?)
+        let Some(standby) = &self.sessionless else {
+            return Ok(StandbyState::decode(&self.row(STATE_QUERY, &[], deadline).await?)?);
+        };
+        let [primary_conninfo, restore_command, retry_interval, slot] =
+            standby.values(UPSTREAM_NAMES, deadline).await?;
+        let answer = standby.answer(deadline).await?;
+        Ok(StandbyState {
+            in_recovery: true,
+            load_time: self.reloads,
+            primary_conninfo,
+            restore_command,
+            retry_interval,
+            slot,
+            receive: answer.receive_lsn,
+            replay: answer.replay_lsn,
+            checkpoint_timeline: answer.checkpoint_timeline,
+            recovery_end_timeline: answer.recovery_end_timeline,
+            receiver_pid: answer.receiver.as_ref().map(|it| it.pid),
+            receiver: answer.receiver,
+            startup_wait: answer.startup_wait,
+            startup_pid: Some(answer.backend_pid),
+            own_pid: standby.process("checkpointer")?.unwrap_or_default(),
+        })
     }
 
-    /// Runs `statements`, which change settings, one by one and then a reload. That takes one round trip, unless a value is not
-    /// UTF-8.
-    pub(super) async fn alter(&mut self, statements: &[String], deadline: Instant) -> Outcome<()> {
+    /// Makes the changes one by one, and then reloads. That takes one round trip, unless a value is not UTF-8.
+    pub(super) async fn alter(&mut self, changes: &[SettingChange], deadline: Instant) -> Outcome<()> {
+        if let Some(standby) = &self.sessionless {
+            standby.alter(changes, deadline).await?;
+            while !standby.has_reloaded() {
+                pause(deadline, POLL_INTERVAL, "the postmaster to reload its configuration").await?;
+            }
+            self.reloads += 1;
+            return Ok(());
+        }
+        let statements: Vec<String> = changes.iter().map(SettingChange::statement).collect();
         let statements: Vec<&str> = statements.iter().map(String::as_str).collect();
         if !statements.iter().any(|statement| raw_text::has_raw_bytes(statement)) {
             return self.pipeline(&[&statements[..], &[RELOAD]].concat(), deadline).await;
@@ -310,7 +375,10 @@ impl Session {
     }
 
     fn link(&self) -> Result<&Link, LinkError> {
-        self.link.as_ref().ok_or_else(|| LinkError::timed_out(super::Step::Query))
+        self.link.as_ref().ok_or_else(|| match self.sessionless {
+            Some(_) => LinkError::unasked(NO_SESSION),
+            None => LinkError::timed_out(super::Step::Query),
+        })
     }
 }
 
@@ -352,11 +420,10 @@ fn after_sending(error: &LinkError, what: &str) -> OperationError {
     }
 }
 
-/// Returns an `ALTER SYSTEM SET` statement whose value has the same meaning with `standard_conforming_strings` on or off.
-pub(super) fn alter_set(name: &str, value: &str) -> String {
-    format!("ALTER SYSTEM SET {name} = {}", literal(value))
+pub(super) fn alter_set(name: &str, value: &str) -> SettingChange {
+    SettingChange { name: name.to_owned(), value: Some(value.to_owned()) }
 }
 
-pub(super) fn alter_reset(name: &str) -> String {
-    format!("ALTER SYSTEM RESET {name}")
+pub(super) fn alter_reset(name: &str) -> SettingChange {
+    SettingChange { name: name.to_owned(), value: None }
 }

@@ -4,8 +4,9 @@ use super::archive;
 use super::freeze::{NO_SLOT, RETRY_INTERVAL};
 use super::outcome::{OperationError, Outcome};
 use super::session::{Session, alter_reset, alter_set};
+use super::setting_change::SettingChange;
 use super::sql;
-use super::statements::{UPSTREAM_IS_FIXED, UPSTREAM_SETTINGS};
+use super::statements::{UPSTREAM_IS_FIXED, UPSTREAM_NAMES, UPSTREAM_SETTINGS};
 use pgfo_events::Timeline;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -25,7 +26,7 @@ pub struct Setting {
 }
 
 impl Setting {
-    pub(super) fn restoring(&self, name: &str) -> String {
+    pub(super) fn restoring(&self, name: &str) -> SettingChange {
         // The saved value may be a freeze's wrapper, if the copy that this freeze saved was lost.
         let own = archive::original(&self.value);
         if archive::is_of_other_file(&self.value) {
@@ -74,8 +75,8 @@ impl UpstreamSettings {
             && self.wal_retrieve_retry_interval.value == RETRY_INTERVAL
     }
 
-    /// Returns the statement that restores the replication slot name after a freeze that changed it.
-    pub(super) fn slot_restoring(&self) -> String {
+    /// Returns the change that restores the replication slot name after a freeze that changed it.
+    pub(super) fn slot_restoring(&self) -> SettingChange {
         let slot = &self.primary_slot_name;
         let own = Some(slot).filter(|slot| slot.value != NO_SLOT).cloned().unwrap_or_default();
         own.restoring("primary_slot_name")
@@ -115,6 +116,22 @@ impl Session {
     /// Reads the settings that [`Session::freeze`] changes, and changes nothing.
     pub async fn read_upstream_settings(&mut self, deadline: Instant) -> Outcome<UpstreamSettings> {
         self.open(deadline).await?;
+        if let Some(standby) = &self.sessionless {
+            let read = standby.read(deadline, |files| {
+                let [conninfo, command, interval, slot] = UPSTREAM_NAMES.map(|name| {
+                    let set_by_alter_system = files.automatic(name)?.is_some();
+                    files.value(name).map(|value| Setting { value, set_by_alter_system })
+                });
+                Ok(UpstreamSettings {
+                    primary_conninfo: conninfo?,
+                    restore_command: command?,
+                    wal_retrieve_retry_interval: interval?,
+                    primary_slot_name: slot?,
+                    received_timeline: None,
+                })
+            });
+            return read.await;
+        }
         let mut out = UpstreamSettings::default();
         let mut found = 0;
         for row in self.rows(UPSTREAM_SETTINGS, deadline).await? {
@@ -140,10 +157,17 @@ impl Session {
     /// Returns whether `primary_conninfo` comes from PostgreSQL's command line. The standby can then stream only from the
     /// server named there.
     pub(super) async fn upstream_is_fixed(&mut self, deadline: Instant) -> Outcome<bool> {
+        if let Some(standby) = &self.sessionless {
+            return standby.read(deadline, |files| Ok(files.is_fixed("primary_conninfo"))).await;
+        }
         Ok(self.row(UPSTREAM_IS_FIXED, &[], deadline).await?.try_get(0)?)
     }
 
     pub(super) async fn command_of_files(&mut self, deadline: Instant) -> Outcome<Option<String>> {
+        if let Some(standby) = &self.sessionless {
+            let command = standby.read(deadline, |files| files.underlying("restore_command")).await?;
+            return Ok(Some(command).filter(|it| !it.is_empty()));
+        }
         let rows = match self.rows(COMMAND_OF_FILES, deadline).await {
             // Without the privilege to read the files, the archive stays disabled.
             Err(OperationError::Failed(_)) => return Ok(None),
@@ -203,7 +227,7 @@ impl Session {
     }
 }
 
-pub(super) fn restoring(old: &UpstreamSettings) -> [String; 2] {
+pub(super) fn restoring(old: &UpstreamSettings) -> [SettingChange; 2] {
     [
         old.restore_command.restoring("restore_command"),
         old.wal_retrieve_retry_interval.restoring("wal_retrieve_retry_interval"),

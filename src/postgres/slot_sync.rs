@@ -9,6 +9,7 @@ use super::outcome::{OperationError, Outcome};
 use super::process::signal_member;
 use super::readiness::quorum;
 use super::session::{Session, alter_reset, alter_set};
+use super::setting_change::SettingChange;
 use super::standby_name::receiver_name;
 use pgfo_events::Lsn;
 use rustix::process::Signal;
@@ -193,9 +194,11 @@ impl SlotSync {
     }
 }
 
-async fn alter(link: &Link, statements: &[String], deadline: Instant) -> Result<(), LinkError> {
-    for statement in statements.iter().map(String::as_str).chain(["SELECT pg_reload_conf()"]) {
-        link.rows(statement, deadline).await?;
+async fn alter(link: &Link, changes: &[SettingChange], deadline: Instant) -> Result<(), LinkError> {
+    for statement in
+        changes.iter().map(SettingChange::statement).chain(["SELECT pg_reload_conf()".to_owned()])
+    {
+        link.rows(&statement, deadline).await?;
     }
     Ok(())
 }

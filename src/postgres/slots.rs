@@ -80,6 +80,10 @@ impl Session {
     /// Returns the replication slot that the local standby requests from its upstream, if any.
     pub async fn slot_name(&mut self, deadline: Instant) -> Outcome<Option<String>> {
         self.open(deadline).await?;
+        if let Some(standby) = &self.sessionless {
+            let [name] = standby.values(["primary_slot_name"], deadline).await?;
+            return Ok(Some(name).filter(|name| !name.is_empty()));
+        }
         let row = self.row(SLOT_NAME, &[], deadline).await?;
         let name: String = row.try_get(0)?;
         Ok(Some(name).filter(|name| !name.is_empty()))

@@ -58,6 +58,11 @@ impl Session {
     /// Returns the settings that this server's name as a standby depends on.
     pub async fn naming(&mut self, deadline: Instant) -> Outcome<Naming> {
         self.open(deadline).await?;
+        if let Some(standby) = &self.sessionless {
+            let [cluster_name, synchronous_standby_names] =
+                standby.values(["cluster_name", "synchronous_standby_names"], deadline).await?;
+            return Ok(Naming { cluster_name, synchronous_standby_names });
+        }
         let row = self.row(NAMING, &[], deadline).await?;
         Ok(Naming { cluster_name: row.try_get(0)?, synchronous_standby_names: sql::text(&row, 1)? })
     }

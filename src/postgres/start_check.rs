@@ -73,7 +73,29 @@ pub async fn check_next_start(bin_dir: PathBuf, data_dir: PathBuf) -> StartCheck
 
 /// Returns the value that a setting would have at the next start, or PostgreSQL's reason for rejecting its configuration.
 pub fn setting_at_start(bin_dir: &Path, data_dir: &Path, name: &str) -> io::Result<Result<String, String>> {
-    match Trial::new(bin_dir, data_dir, true)?.setting(name) {
+    value_or_reason(Trial::new(bin_dir, data_dir, true)?.setting(name))
+}
+
+/// Like [`setting_at_start`], as if `postgresql.auto.conf` were empty.
+pub(crate) fn setting_without_auto_conf(
+    bin_dir: &Path,
+    data_dir: &Path,
+    name: &str,
+) -> io::Result<Result<String, String>> {
+    let mut trial = Trial::new(bin_dir, data_dir, true)?;
+    trial.options.extend(["-c".into(), format!("data_directory={}", trial.scratch.display()).into()]);
+    value_or_reason(trial.setting(name))
+}
+
+/// Returns the output of `pg_controldata`.
+pub(crate) fn control_data(bin_dir: &Path, data_dir: &Path) -> io::Result<String> {
+    let output =
+        Trial::new(bin_dir, data_dir, true)?.run("pg_controldata", vec!["-D".into(), data_dir.into()])?;
+    if output.success { Ok(output.stdout) } else { Err(io::Error::other(output.stderr)) }
+}
+
+fn value_or_reason(asked: Result<String, Stop>) -> io::Result<Result<String, String>> {
+    match asked {
         Ok(value) => Ok(Ok(value)),
         Err(Stop::WouldFail(why) | Stop::BelowPrimary(why)) => Ok(Err(why)),
         Err(Stop::Unknown(why)) => Err(why),

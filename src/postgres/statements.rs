@@ -34,7 +34,11 @@ SELECT w.pid FROM pg_stat_activity s, pg_stat_activity w WHERE s.backend_type = 
 /// The statements that a promotion runs.
 pub(super) const PROMOTION: [&str; 4] = [IN_RECOVERY, PROMOTE, WRITES, IN_THE_WAY];
 
-/// Reads the four settings that connect a standby to its upstream, and where they come from.
+/// The settings that connect a standby to its upstream.
+pub(super) const UPSTREAM_NAMES: [&str; 4] =
+    ["primary_conninfo", "restore_command", "wal_retrieve_retry_interval", "primary_slot_name"];
+
+/// Reads those settings, and where they come from.
 pub(super) const UPSTREAM_SETTINGS: &str = "SELECT s.name, current_setting(s.name) AS value, \
      coalesce(s.sourcefile LIKE '%/postgresql.auto.conf', false) AS automatic, w.received_tli \
      FROM pg_settings s LEFT JOIN pg_stat_wal_receiver w ON true WHERE s.name IN \

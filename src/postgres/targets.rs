@@ -14,6 +14,13 @@ const FIXED: &str = "\
 SELECT CASE WHEN pg_is_in_recovery() AND current_setting('recovery_target_timeline') <> 'latest' \
  THEN 'recovery_target_timeline = ' || quote_literal(current_setting('recovery_target_timeline')) END AS fixed, \
  EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming') AS streams";
+const TARGETS: [&str; 5] = [
+    "recovery_target",
+    "recovery_target_lsn",
+    "recovery_target_name",
+    "recovery_target_time",
+    "recovery_target_xid",
+];
 const TIMELINE: &str = "recovery_target_timeline";
 
 /// The targets that the next start would read. The last line for each name takes effect.
@@ -34,6 +41,13 @@ impl Session {
 
     async fn target_in_effect(&mut self, deadline: Instant) -> Outcome<(bool, Option<String>)> {
         self.open(deadline).await?;
+        if let Some(standby) = &self.sessionless {
+            let mut targets = TARGETS.into_iter().zip(standby.values(TARGETS, deadline).await?);
+            return Ok((
+                true,
+                targets.find(|it| !it.1.is_empty()).map(|(name, value)| format!("{name} = '{value}'")),
+            ));
+        }
         let row = self.row(RECOVERY_TARGET, &[], deadline).await?;
         let in_recovery = row.try_get("in_recovery")?;
         let target = sql::optional_text(&row, "target")?;
@@ -48,6 +62,11 @@ impl Session {
 
     async fn timeline_in_effect(&mut self, deadline: Instant) -> Outcome<(Option<String>, bool)> {
         self.open(deadline).await?;
+        if let Some(standby) = &self.sessionless {
+            let [timeline] = standby.values([TIMELINE], deadline).await?;
+            let streams = standby.answer(deadline).await?.receiver.is_some_and(|it| it.streams());
+            return Ok(((timeline != "latest").then(|| format!("{TIMELINE} = '{timeline}'")), streams));
+        }
         let row = self.row(FIXED, &[], deadline).await?;
         let fixed = row.try_get("fixed")?;
         Ok((fixed, row.try_get("streams")?))

@@ -1,12 +1,14 @@
 //! Reads the timeline of a standby's data from `pg_wal` (E13). SQL reports the timeline of a WAL receiver, and the control file
 //! lags behind replay, so neither shows a timeline that the standby took from the WAL archive.
 
-use super::promotion::{parse_history, read_history};
 use pgfo_events::{Lsn, Timeline};
 use pgfo_system::os::if_there;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::Path;
+
+/// A timeline history file grows by one line per promotion. This limit allows a million lines.
+const HISTORY_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// The timeline history files and the WAL segments in one `pg_wal`.
 struct Listing {
@@ -43,6 +45,21 @@ pub fn local_history(data_dir: &Path, timeline: Timeline) -> Option<Vec<(Timelin
         1 => Some(Vec::new()),
         _ => Some(parse_history(&read_history(data_dir, timeline)?)),
     }
+}
+
+pub(super) fn read_history(data_dir: &Path, timeline: Timeline) -> Option<String> {
+    let path = data_dir.join("pg_wal").join(format!("{:08X}.history", timeline.0));
+    let small = std::fs::metadata(&path).is_ok_and(|m| m.len() <= HISTORY_BYTES_MAX);
+    small.then(|| pgfo_system::limited::read_to_string(&path).ok()).flatten()
+}
+
+/// Returns the parents and switch points from a history file's entries, `parent<tab>lsn<tab>reason`, oldest first.
+pub fn parse_history(history: &str) -> Vec<(Timeline, Lsn)> {
+    let entry = |line: &str| -> Option<(Timeline, Lsn)> {
+        let mut fields = line.split_whitespace();
+        Some((Timeline(fields.next()?.parse().ok()?), fields.next()?.parse().ok()?))
+    };
+    history.lines().filter_map(entry).collect()
 }
 
 /// Returns the name of the WAL segment that holds a position.

@@ -78,6 +78,9 @@ impl World {
                 self.freeze_ended(id, turn, term, outcome.map(|o| *o));
             }
             Happening::PromotionEnded { term, outcome, .. } => {
+                if matches!(*outcome, PromotionOutcome::Promoted { .. }) {
+                    self.report_sessions(id, None);
+                }
                 self.promotion_ended(id, term, *outcome);
             }
             Happening::FollowPoll { turn, term, primary, started } => {
@@ -185,7 +188,9 @@ impl World {
             Some(p) if id == target && there.sight == Sight::OtherCluster => {
                 Some(ProbeReport::Answered(p.other_primary(&self.histories)))
             }
-            Some(p) if reached => p.probed(now, &self.histories),
+            Some(p) if reached => {
+                p.probed(now, &self.histories).map(|it| p.unless_sessionless(it, id == target))
+            }
             _ => None,
         };
         let deadline = probe.started.plus(Nanos::from_millis(self.scenario.timings.probe_ms));
@@ -215,6 +220,9 @@ impl World {
         let stalled = if thawed > started { now.since(started) } else { Nanos(0) };
         let took = now.since(started);
         if target == id {
+            if let ProbeReport::Answered(answer) = report {
+                self.report_sessions(id, Some(answer.postmaster_started));
+            }
             self.report_identity(id, &report);
         }
         if target == id && matches!(report, ProbeReport::Answered(a) if a.receiver) {
@@ -376,8 +384,8 @@ impl World {
         let promoted = Event::PostgresPromoted(id, p.run);
         // The promotion is not validated for an instance that has already left recovery.
         let writes = p.process == Process::Up && !p.in_recovery;
-        if let Some(asked) = named.filter(|asked| p.lives() && !writes && *asked != p.started) {
-            let outcome = unless_repeated(PromotionOutcome::Refused { asked, found: p.started });
+        if let Some(asked) = named.filter(|asked| p.lives() && !writes && *asked != p.name()) {
+            let outcome = unless_repeated(PromotionOutcome::Refused { asked, found: p.name() });
             return self.for_daemon(id, takes, ended(outcome));
         }
         match fault {

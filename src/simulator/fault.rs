@@ -383,6 +383,9 @@ faults! {
     ArchiveWal = Harmless,
     /// The operator runs `pgfo location abandon` on a member of the active location.
     Abandon { at: MemberId } = Harmless,
+    /// A standby that starts within `for_ms` grants no session until it is promoted, or receives WAL after that time. With `running`,
+    /// the same applies to the standbys that run already.
+    SessionlessRecovery { running: bool, for_ms: u64 } = Harmless,
 }
 
 /// A fault and its start time.

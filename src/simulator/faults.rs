@@ -140,7 +140,7 @@ impl World {
                 self.asked(at, OperatorRequest::Pause(Arc::new(request)));
             }
             Fault::Restart { at, member } => {
-                let postmaster_started = self.node(member).postgres.as_ref().map_or(0, |p| p.started);
+                let postmaster_started = self.node(member).postgres.as_ref().map_or(0, |p| p.name());
                 self.asked(at, OperatorRequest::Restart { member, postmaster_started });
             }
             Fault::StrayTimeline { member, bytes } => self.follow_stray_timeline(member, bytes),
@@ -163,6 +163,7 @@ impl World {
                     self.asked(at, OperatorRequest::ChangeMembers(Arc::new(list)));
                 }
             }
+            Fault::SessionlessRecovery { running, for_ms } => self.withhold_sessions(running, for_ms),
             Fault::ArchiveWal => self.archive_wal(),
             Fault::Abandon { at } => {
                 if let Some(view) = self.node(at).view() {

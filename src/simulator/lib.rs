@@ -44,6 +44,7 @@ mod run;
 mod salvage;
 mod scenario;
 mod serving;
+mod sessionless;
 mod shared_view;
 mod shrink;
 mod slab;

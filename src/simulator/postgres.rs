@@ -194,6 +194,10 @@ pub struct Postgres {
     pub suspended: bool,
     /// The instance must not be started before this time.
     pub stopped_until: SimNanos,
+    /// Whether the standby grants no session, and how much too early the start time in its daemon's answers is (E21).
+    pub sessionless: Option<i64>,
+    /// The WAL lets no standby open for sessions until this time.
+    pub sessionless_until: SimNanos,
     pub crowded_until: SimNanos,
     /// The instance refuses all logins until this time.
     pub locked_until: SimNanos,
@@ -249,6 +253,11 @@ impl Postgres {
         1_700_000_000_000_000 + i64::try_from(run).unwrap_or(0) * 1_000_000
     }
 
+    /// Returns the start time by which the daemon knows the postmaster.
+    pub(super) fn name(&self) -> i64 {
+        self.started - self.sessionless.unwrap_or(0)
+    }
+
     /// Ends all processes of the instance.
     pub fn end(&mut self, next: Run) {
         (self.process, self.run, self.receiver) = (Process::Down, next, None);
@@ -298,7 +307,7 @@ impl Postgres {
             waits_for_wal: self.in_recovery
                 && self.replayed
                 && (seen == self.lsn || self.is_stuck() && seen == self.intact_until()),
-            postmaster_started: self.started,
+            postmaster_started: self.name(),
         }
     }
 

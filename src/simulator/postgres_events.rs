@@ -7,6 +7,7 @@ use super::fault::Moment;
 use super::guard::GuardState;
 use super::postgres::{Fit, Postgres, Process, Receiver};
 use super::queue::{Event, Happening, Run};
+use super::sessionless::LOCK_FILE_EARLY;
 use super::time::SimNanos;
 use super::transcript::HostEvent;
 use super::world::World;
@@ -242,6 +243,7 @@ impl World {
         p.process = Process::Starting;
         p.run = run;
         p.started = Postgres::start_micros(run);
+        p.sessionless = (p.sessionless.is_some() || now < p.sessionless_until).then_some(LOCK_FILE_EARLY);
         p.in_recovery = true;
         p.received = false;
         p.replayed = false;
@@ -266,6 +268,7 @@ impl World {
         let Some(p) = self.node_mut(id).postgres.as_mut().filter(|p| p.run == run) else { return };
         p.process = Process::Up;
         p.in_recovery = p.signal;
+        p.sessionless.take_if(|_| !p.signal);
         p.commits.waits = p.commits.names_standbys();
         if p.in_recovery {
             self.queue.after(replay, Event::PostgresReplayed(id, run));
@@ -302,7 +305,7 @@ impl World {
         p.signal = false;
         p.receiver = None;
         p.held = false;
-        (p.upstream, p.slow_replay) = (None, None);
+        (p.upstream, p.slow_replay, p.sessionless) = (None, None, None);
         let (timeline, system_id) = (self.histories.get(p.branch).timeline, p.system_id());
         self.promotions += 1;
         self.reach_moment(Moment::NewTimeline, id);
@@ -331,7 +334,10 @@ impl World {
             && there.runs(now)
             && !p.is_stuck()
             && self.network.connects(now, id, source)
-            && there.postgres.as_ref().is_some_and(|s| s.process == Process::Up && !s.is_halted(now));
+            && there
+                .postgres
+                .as_ref()
+                .is_some_and(|s| s.process == Process::Up && !s.is_halted(now) && s.sessionless.is_none());
         // A standby may be ahead of a new (M11) or restored upstream, which rejects it until it has caught up.
         let lags = |s: &&super::postgres::Postgres| {
             (self.scenario.repoints || self.tracks_commits)
@@ -440,6 +446,7 @@ impl World {
         if let Some(p) = self.node_mut(id).postgres.as_mut() {
             if let Some((branch, lsn)) = r.on_its_way {
                 (p.branch, p.lsn, p.torn) = (branch, lsn, 0);
+                p.sessionless.take_if(|_| now >= p.sessionless_until);
             }
             if let Some(r) = &mut p.receiver {
                 r.on_its_way = None;

@@ -55,7 +55,9 @@ impl World {
                 restart_helps: how == Some(Unserving::MemoryRemoved) && self.scenario.started_by_pgfo,
                 allowed: NOT_SERVING_MAX,
             });
-        if failure.is_some() || node.view().is_some_and(|view| view.refuses_sessions()) {
+        if failure.is_some()
+            || node.view().is_some_and(|view| view.refuses_sessions() && view.sessionless().is_none())
+        {
             self.observe(id, Actor::HeartbeatProber, Observation::SessionChecked(failure));
         }
     }

@@ -41,6 +41,10 @@ pub(super) fn storm(seed: u64, end_ms: Option<u64>) -> Option<Scenario> {
         stays_down
             .map(|member| TimedFault { at_ms: stage.at_ms(dice), fault: Fault::KillHost { member, for_ms } }),
     );
+    if dice.one_in(4) {
+        let fault = Fault::SessionlessRecovery { running: dice.one_in(3), for_ms };
+        faults.push(TimedFault { at_ms: QUIET_MS, fault });
+    }
     faults.sort_by_key(|timed| timed.at_ms);
     let member = |i| ScenarioMember {
         witness: i >= data,

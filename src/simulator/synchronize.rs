@@ -112,7 +112,7 @@ impl World {
 fn report_of(p: &Postgres, verified: bool) -> SyncReport {
     let senders = p.commits.senders.iter().filter(|_| p.is_writable());
     SyncReport {
-        postmaster_started: p.started,
+        postmaster_started: p.name(),
         in_recovery: p.in_recovery,
         setting: p.commits.setting.clone(),
         verified,

@@ -187,6 +187,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::RefusedAsDuplicate { .. }
         | Observation::ServiceSeen { .. }
         | Observation::SessionChecked(_)
+        | Observation::SessionsBegan { .. }
         | Observation::PostgresIdentified { .. }
         | Observation::PostmasterUnit { .. }
         | Observation::PostgresLeft { .. }

@@ -146,6 +146,15 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
             "session checked",
             format!("PostgreSQL on {me} does not fail new sessions"),
         ),
+        Observation::SessionsBegan { .. } => {
+            description(Level::Info, "sessions began", format!("PostgreSQL on {me} grants sessions"))
+        }
+        Observation::SessionChecked(Some(failure)) if failure.is_of_recovery() => {
+            let text = format!(
+                "PostgreSQL on {me} grants no session in recovery, so pgfo inspects its files and processes"
+            );
+            description(Level::Warning, "session checked", text)
+        }
         Observation::SessionChecked(Some(failure)) => {
             let state = String::from_utf8_lossy(&failure.sqlstate);
             let text = format!("PostgreSQL on {me} ends every new session with SQLSTATE {state}");

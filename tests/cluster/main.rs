@@ -71,6 +71,7 @@ mod rolling_upgrade;
 mod rotation;
 mod salvage;
 mod secrets;
+mod sessionless;
 mod set_settings;
 mod shadow;
 #[path = "../shared/slots.rs"]

@@ -120,6 +120,27 @@ fn a_standby_that_may_be_delayed_only_counts_its_loss() {
 }
 
 #[test]
+fn a_rejoin_that_has_left_postgresql_stopped_is_repeated() {
+    for (has_stopped_it, loses_daemon) in [(true, false), (true, true), (false, false)] {
+        let mut b = diverged(Some(REWIND));
+        assert!(checks_after(&mut b, 10).is_some() && starts(&mut b, UNDELAYED));
+        b.probe_own(answer(true, 5));
+        if loses_daemon {
+            b.start(LogFound::Intact);
+            configure(&mut b, Some(REWIND));
+        } else {
+            b.see(Observation::AutomaticRejoinCompleted { term: Term(1), succeeded: false });
+        }
+        if !has_stopped_it {
+            b.probe_own(answer(true, 5));
+        }
+        b.see(Observation::PostmasterGone { sealed: true });
+        assert!(checks_after(&mut b, 10).is_some());
+        assert_eq!(starts(&mut b, RejoinCheck { interrupted: false, replay_delay: None }), has_stopped_it);
+    }
+}
+
+#[test]
 fn a_stopped_instance_rejoins_only_if_a_rejoin_was_interrupted() {
     let mut b = diverged(Some(REWIND));
     b.see(Observation::PostmasterGone { sealed: true });

@@ -512,6 +512,8 @@ fn cases() -> Vec<Case> {
         case(Plant::SlowIsDead, 0, &["H6"], kept("421_slow_primary_commits")),
         case(Plant::StalledStandbySucceeds, 0, &["H6"], kept("422_all_storage_hangs")),
         case(Plant::VoterStopsUnannounced, 0, &["H6"], kept("423_both_voters_stop")),
+        case(Plant::SessionlessIsDown, 0, &["V1", "V7"], kept("969_no_session_after_a_power_cut")),
+        case(Plant::FirstSessionIsRestart, 0, &["E21"], kept("969_no_session_after_a_power_cut")),
         case(Plant::FaultMovesPrimary, 0, &["E19"], kept("424_crashes_follow_the_primary")),
         case(Plant::StallEndsWaiting, 0, &["Q11"], kept("370_replication_stalls_before_the_primary_dies")),
         case(Plant::AdoptsWithoutFetching, 0, &["Q12"], kept("371_loss_is_accepted_beside_a_full_wal_store")),

@@ -96,9 +96,13 @@ impl Tools {
 
     async fn removed_wal(&self, primary: MemberId) -> Option<Lsn> {
         let primary = Connector::new(self.config.upstreams.get(&primary)?.1.clone()).ok()?;
-        let removed =
-            pgfo_postgres::removed_wal(&self.config.local, &primary, self.until(QUERY_TIMEOUT)).await;
-        removed.unwrap_or_else(|why| {
+        let removed = async {
+            let own =
+                self.second_session().ask(self.until(QUERY_TIMEOUT)).await.map_err(|why| why.to_string())?;
+            let (own, deadline) = (crate::answer::answer_of(&own), self.until(QUERY_TIMEOUT));
+            pgfo_postgres::removed_wal(&own, &primary, deadline).await.map_err(|why| why.to_string())
+        };
+        removed.await.unwrap_or_else(|why| {
             slog::warn!(self.logger, "could not check whether the primary has the WAL for this standby"; "why" => %why);
             None
         })

@@ -13,14 +13,31 @@ use tokio::time::{Instant, timeout_at};
 
 /// A startup process that stays awake for this long has read the next record, and is held up by something else.
 const AWAKE_MIN: Duration = Duration::from_millis(100);
+/// An election that has no winner after this time needs every member.
+const NEEDED_AFTER: Duration = Duration::from_secs(3);
 
 impl Tools {
     pub(super) async fn freeze(&self, term: Term) {
+        let announced = self.announced_term();
+        if term > announced && self.election_since.get().is_none_or(|(of, _)| of != announced) {
+            self.election_since.set(Some((announced, Instant::now())));
+        }
         let outcome = self.freeze_now().await;
         if outcome == FreezeOutcome::NothingRuns {
             self.report_wal_end(false).await;
         }
         self.observer.report(Observation::FreezeCompleted { term, outcome }).await;
+    }
+
+    fn announced_term(&self) -> Term {
+        self.winner().map_or(Term(0), |winner| winner.term)
+    }
+
+    /// Returns whether an election needs this member: it is the only standby, or the others have not succeeded without it.
+    fn is_needed(&self) -> bool {
+        let is_only = self.config.upstreams.keys().filter(|it| **it != self.config.me).count() <= 1;
+        let election = self.election_since.get().filter(|(of, _)| *of == self.announced_term());
+        election.is_some_and(|(_, since)| is_only || since.elapsed() >= NEEDED_AFTER)
     }
 
     pub(super) async fn freeze_now(&self) -> FreezeOutcome {
@@ -41,6 +58,7 @@ impl Tools {
             }
             Err(why) => return self.not_frozen(why.to_string()),
         }
+        session.keeps_rejected_lines = !self.is_needed();
         let frozen = async {
             loop {
                 let frozen = session.freeze(deadline).await?;

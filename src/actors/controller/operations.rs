@@ -12,7 +12,7 @@ use crate::observer::Observer;
 use crate::peers::Envelope;
 use crate::poolers::Poolers;
 use pgfo_core::{Nanos, Watch};
-use pgfo_events::{Announcement, Answer, FenceOutcome, FenceReason, Observation};
+use pgfo_events::{Announcement, Answer, FenceOutcome, FenceReason, Observation, Term};
 use pgfo_peer::PeerHandle;
 use pgfo_postgres::{
     Postmaster, PostmasterError, RecordScanner, Session, Sweep, UpstreamSettings, WalDamage, kill_leftovers,
@@ -53,6 +53,8 @@ pub(super) struct Tools {
     pub(super) fetched: Rc<Cell<Option<(Written, RecordScanner)>>>,
     /// The damage that the last freeze or replay has found, until it is overwritten (E18).
     pub(super) damage: Rc<Cell<Option<WalDamage>>>,
+    /// The newest winner's term at the first freeze for a later election, and the time of that freeze.
+    pub(super) election_since: Rc<Cell<Option<(Term, Instant)>>>,
     /// Why `pg_wal` cannot be checked or repaired.
     pub(super) wal_trouble: Rc<Complaint>,
     /// Problems with the operator's configuration, shown in the status.

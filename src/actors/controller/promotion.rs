@@ -4,6 +4,7 @@ use super::commands::ended;
 use super::guard_link::GUARD_ANSWER_MAX;
 use super::operations::{QUERY_TIMEOUT, Tools};
 use super::saved_upstream;
+use crate::sessionless::first_session;
 use pgfo_core::Nanos;
 use pgfo_events::{CommandRun, Observation, ProbeKind, ProbeReport, PromotionOutcome, Term};
 use pgfo_postgres::guard::describe;
@@ -11,7 +12,7 @@ use pgfo_postgres::guard::protocol::{GuardState, Reply, Request};
 use pgfo_postgres::guard::{GuardClient, seal};
 use pgfo_postgres::{
     CONFLICT_GRACE, CommandEnd, FirstSegment, OperationError, Outcome, PostmasterStart, Promotion,
-    WORKER_GRACE,
+    Sessionless, WORKER_GRACE,
 };
 use pgfo_system::restore_command::{end_asking, forget_question, give_up_partials, let_ask};
 use slog::{debug, info, warn};
@@ -53,6 +54,7 @@ pub(super) struct Order {
 impl Tools {
     pub(super) async fn promote(&self, order: Order) {
         let mut commands = Vec::new();
+        let sessionless = Sessionless::of(&self.config.data_dir);
         let mut outcome = self.promote_now(&order, &mut commands).await;
         if order.repeated {
             outcome = doubted(
@@ -75,6 +77,12 @@ impl Tools {
         }
         if !matches!(outcome, PromotionOutcome::Unknown { .. }) {
             self.attempt.take();
+        }
+        // E21: otherwise the next probe reports this, and the core may take the promotion for a restart until then.
+        if let Some(standby) = sessionless.filter(|_| opened.is_some())
+            && let Ok(answer) = self.session.lock().await.ask(self.until(QUERY_TIMEOUT)).await
+        {
+            self.observer.report(first_session(&standby, &answer)).await;
         }
         let term = order.term;
         self.observer.report(Observation::PromotionCompleted { term, outcome, commands }).await;

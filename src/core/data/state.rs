@@ -124,6 +124,8 @@ pub enum Transition {
     PromotionUndone { term: Term },
     /// This primary has flushed its WAL up to here.
     Flushed { at: Position, is_replicated: bool },
+    /// A session has shown the exact start time of a postmaster (E21).
+    PostmasterRenamed { from: i64, to: i64 },
     /// The host has lost whatever was not flushed.
     Rebooted,
     /// The data has this position after any restart.
@@ -184,6 +186,15 @@ impl DataState {
             Transition::PromotionUndone { term } => self.undo_promotion(term),
             Transition::Flushed { at, is_replicated } => {
                 self.written = Some(Written { flushed: at, is_replicated, may_be_torn: false })
+            }
+            Transition::PostmasterRenamed { from, to } => {
+                let promoted = self.unannounced.as_mut().map(|it| &mut it.postmaster);
+                let streaming = self.stream.as_mut().and_then(|it| it.postmaster.as_mut());
+                promoted
+                    .into_iter()
+                    .chain(streaming)
+                    .filter(|name| **name == from)
+                    .for_each(|name| *name = to);
             }
             Transition::Rebooted => self.written = self.written.map(|it| Written { may_be_torn: true, ..it }),
             Transition::Durable(at) => self.high_water = self.high_water.max(Some(at)),

@@ -6,7 +6,7 @@ use crate::instances::{divergence_of, is_primary};
 use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::rejoin::{RunId, STUCK_AFTER};
-use pgfo_events::{Decision, Event, Message, Observation, RejoinCheck, RejoinSettings, Term};
+use pgfo_events::{Decision, Event, Message, Observation, ProbeReport, RejoinCheck, RejoinSettings, Term};
 use serde::{Deserialize, Serialize};
 
 /// The need for a rejoin must last this long, so that transient states are ignored.
@@ -40,10 +40,10 @@ struct Need {
 
 impl Need {
     /// Only the operator rejoins a delayed standby, or one whose delay is unknown.
-    fn is_confirmed_by(&self, check: &RejoinCheck) -> bool {
+    fn is_confirmed_by(&self, check: &RejoinCheck, is_unfinished: bool) -> bool {
         match self.cause {
             Cause::Diverged => check.replay_delay == Some(Nanos(0)),
-            Cause::Stopped => check.interrupted,
+            Cause::Stopped => check.interrupted || is_unfinished,
         }
     }
 }
@@ -78,6 +78,9 @@ pub(super) struct AutomaticRejoin {
     pending_at: Option<BootNanos>,
     failed: Option<Failed>,
     counted: Option<Counted>,
+    /// Whether a stop of PostgreSQL would be the work of the last automatic rejoin. The next process inherits this.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(super) is_unfinished: bool,
 }
 
 impl AutomaticRejoin {
@@ -95,6 +98,12 @@ impl AutomaticRejoin {
                 self.turns.note(view.me(), report, view.now);
                 self.pending_at = self.pending_at.map(|_| view.now);
             }
+            // The next stop is the operator's.
+            Observation::ProbeCompleted { target, report: ProbeReport::Answered(_), .. }
+                if *target == view.me() =>
+            {
+                self.is_unfinished &= self.is_pending(view) || view.answer().is_none();
+            }
             _ if !self.configured => {}
             Observation::HeartbeatDue { .. } => {
                 self.update_need(view);
@@ -108,7 +117,7 @@ impl AutomaticRejoin {
                 // A pause or another rejoin may have begun during the check.
                 self.update_need(view);
                 if let Some(need) = &mut self.need {
-                    need.declined_at = (!need.is_confirmed_by(check)).then_some(view.now);
+                    need.declined_at = (!need.is_confirmed_by(check, self.is_unfinished)).then_some(view.now);
                 }
             }
             Observation::AutomaticRejoinCompleted { term, succeeded } => {
@@ -118,6 +127,7 @@ impl AutomaticRejoin {
                 let backoff = before.map_or(first, |f| Nanos(2 * f.backoff.0)).min(BACKOFF_MAX);
                 let failed = Failed { term: *term, backoff, retry_at: view.after(backoff) };
                 self.failed = (!succeeded && !self.reconfigured).then_some(failed);
+                self.is_unfinished &= !succeeded;
                 (self.pending_at, self.need) = (None, None);
             }
             Observation::LossCountCompleted { term, succeeded } => {
@@ -139,6 +149,7 @@ impl AutomaticRejoin {
         }
         if matches!(decision, Decision::AutomaticRejoinOrdered { .. }) {
             self.reconfigured = false;
+            self.is_unfinished = view.applies(Change::StoppedRejoinIsRepeated);
         }
     }
 
@@ -149,7 +160,7 @@ impl AutomaticRejoin {
             }
             Observation::RejoinChecked(check) => {
                 let run = RunId(view.process.nonce.wrapping_add(view.now.0));
-                let need = self.due(view).filter(|need| need.is_confirmed_by(check));
+                let need = self.due(view).filter(|need| need.is_confirmed_by(check, self.is_unfinished));
                 need.map(|need| Decision::AutomaticRejoinOrdered { term: need.term, run })
             }
             _ => None,

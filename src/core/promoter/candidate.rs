@@ -156,6 +156,11 @@ impl Candidate {
             _ => {}
         }
         match observation {
+            Observation::SessionsBegan { named, postmaster_started }
+                if self.voted_postmaster == Some(*named) =>
+            {
+                self.voted_postmaster = Some(*postmaster_started);
+            }
             Observation::FreezeCompleted { term: frozen_term, .. } => {
                 let patience = view.after(self.patience(view));
                 if let Phase::Freezing { term, ends_at, .. } = &mut self.phase

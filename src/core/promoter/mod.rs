@@ -160,6 +160,7 @@ impl Promoter {
         self.view = before.view;
         self.candidate.opened = before.candidate.opened;
         self.starting = before.starting.of_next_process();
+        self.automatic_rejoin.is_unfinished = before.automatic_rejoin.is_unfinished;
         self.candidate.asked_roster = before.candidate.asked_roster;
         self.candidate.voted_postmaster = before.candidate.voted_postmaster;
         // Requests of the previous process may be missing from the log, so their numbers are skipped.

@@ -2,10 +2,10 @@
 //! alive but does not serve has failed. If no other member can take over, it is stopped only for a restart that helps.
 
 use super::MemberView;
-use crate::{BootNanos, Change, Nanos, Plant, planted};
+use crate::{BootNanos, Change, Nanos, Plant, Transition, planted};
 use pgfo_events::{
-    Decision, Event, Heartbeat, MemberId, Observation, PrimaryFault, ProbeReport, Service, SignOfLife,
-    Unelectable,
+    Decision, Event, Heartbeat, MemberId, Observation, PrimaryFault, ProbeReport, Service, SessionFailure,
+    SignOfLife, Unelectable,
 };
 use serde::{Deserialize, Serialize};
 
@@ -167,6 +167,12 @@ impl MemberView {
                 let since = local.session_failure.map_or(now, |(since, _)| since);
                 local.session_failure = failure.map(|failure| (since, failure));
             }
+            Event::Observed(Observation::SessionsBegan { named, postmaster_started }) => {
+                local.session_failure = None;
+                if !planted(Plant::FirstSessionIsRestart) {
+                    self.rename_postmaster(*named, *postmaster_started);
+                }
+            }
             Event::Decided(Decision::AutomaticRestartOrdered { .. }) => {
                 let recent =
                     local.restarted.filter(|(at, _)| now.nanos_since(*at) < 2 * RESTART_INTERVAL_MAX.0);
@@ -175,6 +181,25 @@ impl MemberView {
             }
             _ => {}
         }
+    }
+
+    /// E21: another start time would otherwise be taken for a restart, which voids what is known about the instance.
+    fn rename_postmaster(&mut self, from: i64, to: i64) {
+        let local = &mut self.local;
+        let names = [
+            Some(&mut local.last_started),
+            local.answer.as_mut().map(|it| &mut it.postmaster_started),
+            local.receiver_ran_in.as_mut(),
+            local.superseded.as_mut(),
+            Some(&mut self.quorum_commit.setting.postmaster),
+        ];
+        names.into_iter().flatten().filter(|name| **name == from).for_each(|name| *name = to);
+        self.data.state.apply(Transition::PostmasterRenamed { from, to });
+    }
+
+    /// E21: returns why the local standby grants no session, if its answers come from its files and processes.
+    pub fn sessionless(&self) -> Option<SessionFailure> {
+        self.local.session_failure.map(|(_, failure)| failure).filter(SessionFailure::is_of_recovery)
     }
 
     /// Returns whether the local instance, also as a standby, is known to accept no new session.

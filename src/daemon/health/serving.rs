@@ -54,6 +54,12 @@ fn what_comes(view: &MemberView, seen: &Unserved) -> String {
 /// Describes the local standby if it accepts no new session. The other members show this member's finding about its login.
 pub(crate) fn refusing_standby(view: &MemberView) -> Option<String> {
     let (since, failure) = view.local.session_failure.filter(|_| view.leadership.tenure.is_none())?;
+    if failure.is_of_recovery() {
+        return Some(format!(
+            "PostgreSQL on {} is in recovery, and grants no session",
+            view.settings.name(view.me())
+        ));
+    }
     Some(format!(
         "PostgreSQL on {} is running, but has ended every new session with SQLSTATE {} for {} s; {}",
         view.settings.name(view.me()),

@@ -182,13 +182,14 @@ impl HistoryWatch {
             return Ok(());
         }
         let connectors = crate::settings::targets(&self.config.borrow())?.connectors;
-        let Some((own, primary)) = connectors.get(&view.me()).zip(connectors.get(&winner.primary)) else {
+        let Some(primary) = connectors.get(&winner.primary) else {
             return Ok(());
         };
-        let removed =
-            removed_wal(own, primary, Instant::now() + SOON).await.map_err(|why| anyhow::anyhow!("{why}"))?;
+        let removed = removed_wal(answer, primary, Instant::now() + SOON)
+            .await
+            .map_err(|why| anyhow::anyhow!("{why}"))?;
         let (me, primary) = (view.settings.name(view.me()), view.settings.name(winner.primary));
-        let finding = removed.filter(|at| *at == replayed).map(|at| {
+        let finding = removed.map(|at| {
             let what = format!("this member cannot stream, because {primary} has already removed the WAL after {at}");
             let remedy = format!(
                 "run `pgfo rejoin {me} --rebuild`, unless its restore_command can fetch that WAL; a higher wal_keep_size \
@@ -285,10 +286,10 @@ impl HistoryWatch {
             pgfo_host::local_postgres::job(&config, postgres, primary, false)
                 .map_err(|refusal| refusal.why)?
         };
-        let logged = view.lineage().map(|lineage| lineage.timeline);
+        let (logged, probed) = (view.lineage().map(|lineage| lineage.timeline), *answer);
         let awaited = view.awaits_comparison().then_some(HistoryCheck::NoDifference { term: winner.term });
         let (check, unwritten) = blocking(move || {
-            compare_history(&job, &winner, logged).map(|compared| match compared {
+            compare_history(&job, &winner, logged, &probed).map(|compared| match compared {
                 Compared::Diverged(divergence) => {
                     // The next tick tries again, and logs the error.
                     let unwritten = divergence.write(&job.data_dir).is_err().then(|| divergence.clone());

@@ -9,8 +9,8 @@ use pgfo_core::{Nanos, RejoinJob};
 use pgfo_events::rejoin::{News, Outcome, RejoinReport, RejoinRequest, RunId};
 use pgfo_events::{Observation, RejoinCheck};
 use pgfo_host::exit::Exit;
+use pgfo_postgres::Session;
 use pgfo_postgres::rejoin::{RejoinState, rejoin_state};
-use pgfo_postgres::replay_delay;
 use std::io;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
@@ -82,7 +82,8 @@ impl Rejoining {
     /// Returns `None` if PostgreSQL does not answer. The probes report the reason.
     async fn replay_delay(&self) -> Option<Nanos> {
         let connector = settings::local(&self.config.borrow()).ok().flatten()?;
-        let millis = replay_delay(connector, Instant::now() + ASK_MAX).await.ok()?;
+        let data_dir = self.config.borrow().postgres.as_ref()?.data_directory.clone();
+        let millis = Session::new(connector, &data_dir).replay_delay(Instant::now() + ASK_MAX).await.ok()?;
         Some(Nanos::from_millis(millis.unsigned_abs()))
     }
 

@@ -1,4 +1,5 @@
-//! Sets a rejected configuration line aside if it keeps the local instance from starting while the cluster has no primary.
+//! Sets a rejected configuration line aside if it keeps the local instance from starting while the cluster has no primary. The
+//! same applies to a standby that grants no session, whose freeze cannot ask for that line.
 
 use crate::blocking::blocking;
 use pgfo_actors::sleep_about;
@@ -34,7 +35,7 @@ pub(crate) async fn run(config: watch::Receiver<Config>, view: watch::Receiver<M
             });
             match changed.await.map_err(|why| why.to_string()) {
                 Ok(Some(line)) => {
-                    warn!(logger, "set a line aside that kept PostgreSQL from starting"; "file" => %line.file.display(), "line" => line.number)
+                    warn!(logger, "set a line aside that PostgreSQL rejects"; "file" => %line.file.display(), "line" => line.number)
                 }
                 Err(why) if last_error.replace(why.clone()).as_ref() != Some(&why) => {
                     warn!(logger, "could not set a rejected line aside"; "why" => why)
@@ -51,5 +52,5 @@ fn is_needed(view: &MemberView) -> bool {
         && !view.settings.is_shadow()
         && view.pause_known().is_none()
         && !view.has_left(view.me());
-    is_managed && view.local.runs == Some(false) && view.quorum_holds_down()
+    is_managed && (view.local.runs == Some(false) || view.sessionless().is_some()) && view.quorum_holds_down()
 }

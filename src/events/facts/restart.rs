@@ -37,7 +37,7 @@ pub enum StartCheck {
 }
 
 /// A running PostgreSQL instance that ends every new session with an error of the server itself (I4). A refused login, a lack of
-/// connections and a timeout are no such error.
+/// connections and a timeout are no such error. The type also describes a standby whose recovery grants no session (E21).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionFailure {
     pub sqlstate: [u8; 5],
@@ -47,6 +47,27 @@ pub struct SessionFailure {
     pub restart_helps: bool,
     /// The configured time for which the instance may remain in that state.
     pub allowed: Nanos,
+}
+
+impl SessionFailure {
+    /// `cannot_connect_now` and `lock_not_available`, neither of which is an error of the server itself.
+    const NOT_OPEN: [u8; 5] = *b"57P03";
+    const LOCKED: [u8; 5] = *b"55P03";
+
+    /// Describes a standby that has not opened for sessions, or on which they wait for a lock.
+    pub const fn of_recovery(is_locked: bool, postmaster_started: i64) -> Self {
+        let sqlstate = if is_locked { Self::LOCKED } else { Self::NOT_OPEN };
+        Self { sqlstate, postmaster_started, restart_helps: false, allowed: Nanos(0) }
+    }
+
+    /// Returns whether the failure ends with recovery at the latest.
+    pub fn is_of_recovery(&self) -> bool {
+        self.sqlstate == Self::NOT_OPEN || self.is_locked()
+    }
+
+    pub fn is_locked(&self) -> bool {
+        self.sqlstate == Self::LOCKED
+    }
 }
 
 impl RestartNotice {

@@ -2,7 +2,7 @@
 
 use super::{ArchiveGap, MISSING_MAX, ROUND_MAX, ROUND_TIME_MAX, archived_name, history_text, status_file};
 use crate::archive_commands::{Archive, Found};
-use crate::promotion::parse_history;
+use crate::timelines::parse_history;
 use crate::timelines::{history_name, is_segment_name};
 use pgfo_events::{Lsn, Timeline};
 use tokio::time::Instant;

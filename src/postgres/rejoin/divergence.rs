@@ -86,23 +86,42 @@ pub fn compare_history(
     job: &Job,
     winner: &Announcement,
     logged: Option<Timeline>,
+    probed: &pgfo_events::Answer,
 ) -> Result<Compared, RejoinError> {
     let tools = Tools::new(&job.bin_dir)?;
     let unreachable = |why| RejoinError::Unreachable(format!("could not query {}: {why}", job.member));
-    let link = tools.open(&job.local).map_err(unreachable)?;
+    // E21: without a session, the positions are those of the last probe.
+    let sessionless =
+        crate::Sessionless::of(&job.data_dir).filter(|it| it.name().0 == probed.postmaster_started);
+    let link = sessionless.is_none().then(|| tools.open(&job.local)).transpose().map_err(unreachable)?;
     let primary = Primary::open(&tools, job)?;
     if (primary.system_id()?, primary.position()?.0) != (winner.system_id, winner.lineage.timeline) {
         return Ok(Compared::Inconclusive);
     }
     let theirs = primary.history(winner.lineage.timeline)?;
-    let once = || compare_once(&Own::inspect(&tools, job, Some(&link))?, &primary, job, &theirs, logged);
+    let once = || {
+        let mut own = Own::inspect(&tools, job, link.as_ref())?;
+        if link.is_none() {
+            if own.history.last().map(|line| line.timeline) != probed.timeline {
+                return Err(RejoinError::Failed(
+                    "the standby has changed its timeline since the last probe".to_owned(),
+                ));
+            }
+            (own.replayed, own.streams) = (probed.replayed, probed.streaming);
+            own.end = own.end.max(probed.lsn().unwrap_or_default());
+        }
+        compare_once(&own, &primary, job, &theirs, logged)
+    };
     let mut compared = once()?;
     // PostgreSQL may have been writing the control file or recycling a segment while it was read.
     if matches!(compared, Compared::Diverged(_)) {
         compared = once()?;
     }
     // The result is invalid if PostgreSQL was stopped in the meantime, because a rejoin may have replaced the data.
-    tools.rows(&link, "SELECT 1").map_err(unreachable)?;
+    link.map(|link| tools.rows(&link, "SELECT 1")).transpose().map_err(unreachable)?;
+    if sessionless.is_some_and(|it| !it.is_in_recovery()) {
+        return Err(RejoinError::Failed("the recovery has ended during the comparison".to_owned()));
+    }
     Ok(compared)
 }
 

@@ -15,7 +15,7 @@ use super::link::Connector;
 use super::outcome::{OperationError, Outcome};
 use super::service::COMMIT;
 use super::session::{POLL_INTERVAL, Session, alter_reset, alter_set, pause};
-use crate::sql;
+use crate::{SettingChange, sql};
 use admission::Admission;
 use apply::ApplyWatch;
 use pgfo_events::{MemberId, SyncOrder, SyncReport, SyncRule};
@@ -172,10 +172,12 @@ impl SyncSession {
     }
 
     async fn prepare(&mut self, deadline: Instant) -> Outcome<()> {
-        if !self.is_prepared || !self.session.is_open() {
+        if self.session.turns_sessionless() || !self.is_prepared || !self.session.is_open() {
             (self.is_prepared, self.waits_under) = (false, None);
             self.session.open_unprepared(deadline).await?;
-            self.session.execute(TAKE_OVER, deadline).await?;
+            if self.session.sessionless.is_none() {
+                self.session.execute(TAKE_OVER, deadline).await?;
+            }
             self.marker = self.in_data_dir(SyncMarker::load, deadline).await?;
             self.is_prepared = true;
         }
@@ -214,6 +216,9 @@ impl SyncSession {
         let releases_commits = is_changed && rule.count() > 0 && !status.value().is_empty();
         if is_changed {
             status = self.write(value, &status, deadline).await?;
+        } else if self.session.sessionless.is_some() {
+            // E21: the status comes from the files, which the postmaster may not have loaded.
+            self.session.alter(&[], deadline).await?;
         }
         let verification =
             Verification::begin(self.session.data_dir(), &status, rule.count(), self.waits_under.is_some());
@@ -245,7 +250,7 @@ impl SyncSession {
             (false, false) if was_off => None,
             (false, _) => Some(alter_set(RESTART_AFTER_CRASH, "off")),
         };
-        let statements: Vec<String> = restart.into_iter().chain([alter_set(STANDBY_NAMES, &value)]).collect();
+        let statements: Vec<_> = restart.into_iter().chain([alter_set(STANDBY_NAMES, &value)]).collect();
         marker.written = Some(value.clone());
         self.marker = Some(marker.clone());
         self.in_data_dir(move |dir| marker.save(dir), deadline).await?;
@@ -262,8 +267,15 @@ impl SyncSession {
     /// Returns a marker with the values that pgfo is about to replace.
     async fn first_marker(&mut self, status: &Status, deadline: Instant) -> Outcome<SyncMarker> {
         let mut marker = SyncMarker::default();
-        for row in self.session.rows(ORIGINALS, deadline).await? {
-            marker.original.insert(row.try_get(0)?, sql::text(&row, 1)?);
+        if let Some(standby) = &self.session.sessionless {
+            for name in MANAGED_SETTINGS {
+                let value = standby.read(deadline, move |files| files.automatic(name)).await?;
+                marker.original.extend(value.map(|value| (name.to_owned(), value)));
+            }
+        } else {
+            for row in self.session.rows(ORIGINALS, deadline).await? {
+                marker.original.insert(row.try_get(0)?, sql::text(&row, 1)?);
+            }
         }
         // The settings may have been copied without the marker.
         marker.original.retain(|_, value| value != BLOCKED);
@@ -347,7 +359,7 @@ fn waits_needlessly(report: &SyncReport) -> bool {
     report.waiting > 0 && rule.count() > 0 && complete.count() >= usize::from(rule.count())
 }
 
-/// Returns the statement that restores the operator's value of a setting.
-fn restoring(marker: &SyncMarker, name: &str) -> String {
+/// Returns the change that restores the operator's value of a setting.
+fn restoring(marker: &SyncMarker, name: &str) -> SettingChange {
     marker.original.get(name).map_or_else(|| alter_reset(name), |value| alter_set(name, value))
 }

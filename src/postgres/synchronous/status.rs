@@ -3,8 +3,10 @@
 use super::value::member_named;
 use crate::outcome::{OperationError, Outcome};
 use crate::session::Session;
-use crate::{Naming, receiver_name, sql};
+use crate::{Naming, Sessionless, receiver_name, sql};
 use pgfo_events::{Lsn, MemberId, SyncSender};
+use pgfo_system::limited;
+use pgfo_system::os::if_there;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 use tokio_postgres::Row;
@@ -70,6 +72,9 @@ pub(super) struct Status {
 
 impl Status {
     pub(super) async fn query(session: &mut Session, deadline: Instant) -> Outcome<Self> {
+        if let Some(standby) = &session.sessionless {
+            return Self::inspect(standby, session.reloads, deadline).await;
+        }
         let rows = session.rows(STATUS, deadline).await?;
         let row = rows.first().ok_or_else(|| OperationError::Unknown("the response is empty".to_owned()))?;
         Ok(Self {
@@ -90,6 +95,31 @@ impl Status {
             checkpointer: process(row, "checkpointer", "checkpointer_wait")?,
             senders: rows.iter().filter_map(|row| sender(row).transpose()).collect::<Outcome<_>>()?,
         })
+    }
+
+    /// E21: returns the state of a standby that grants no session.
+    async fn inspect(standby: &Sessionless, load_time: i64, deadline: Instant) -> Outcome<Self> {
+        let (postmaster_started, checkpointer) = (standby.name().0, standby.process("checkpointer")?);
+        let read = standby.read(deadline, move |files| {
+            let [cluster_name, synchronous_standby_names, primary_conninfo] =
+                files.values(["cluster_name", "synchronous_standby_names", "primary_conninfo"])?;
+            Ok(Self {
+                in_recovery: true,
+                postmaster_started,
+                load_time,
+                naming: Naming { cluster_name, synchronous_standby_names },
+                primary_conninfo,
+                restarts_after_crash: files.is_on("restart_after_crash")?,
+                fsync: files.is_on("fsync")?,
+                delayed: files.delay()? > 0,
+                wal_end: Lsn(0),
+                waiting: 0,
+                waiter: None,
+                checkpointer: checkpointer.map(inspect_checkpointer).transpose()?,
+                senders: Vec::new(),
+            })
+        });
+        read.await
     }
 
     /// Returns the value of `synchronous_standby_names`.
@@ -126,6 +156,14 @@ impl Status {
         };
         by_member.into_iter().filter_map(confirmation).collect()
     }
+}
+
+/// The checkpointer sleeps on its latch when it is idle, and on a semaphore when it needs a lightweight lock. The verification checks
+/// that it sleeps at all.
+fn inspect_checkpointer(pid: i32) -> std::io::Result<Process> {
+    let function = if_there(limited::read_to_string(format!("/proc/{pid}/wchan")))?.unwrap_or_default();
+    let is_held = ["futex", "sem", "nanosleep"].iter().any(|it| function.contains(it));
+    Ok(Process { pid, wait_event: (!is_held).then(|| "CheckpointerMain".to_owned()) })
 }
 
 fn process(row: &Row, pid: &str, wait_event: &str) -> Outcome<Option<Process>> {

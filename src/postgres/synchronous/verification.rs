@@ -4,7 +4,7 @@
 
 use super::status::{Process, Status};
 use crate::outcome::Outcome;
-use crate::process::signal_member;
+use crate::process::{Scheduling, signal_member};
 use crate::readiness::lists;
 use crate::session::{POLL_INTERVAL, Session};
 use pgfo_events::Lsn;
@@ -16,8 +16,6 @@ use tokio::time::Instant;
 
 /// The wait events that a process reaches only after it has checked for a reload. A signal ends each of these waits.
 const IDLE_EVENTS: [&str; 3] = ["CheckpointerMain", "CheckpointWriteDelay", "WalSenderMain"];
-/// The bit of SIGHUP in the signal masks of `/proc/PID/status`.
-const SIGHUP_BIT: u64 = 1;
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(20);
 
 /// A process that has not been seen to reload yet.
@@ -115,27 +113,5 @@ impl Verification {
         self.checkpointer.is_none()
             && self.senders.is_empty()
             && !status.senders.iter().any(|sender| sender.has_priority && is_stray(&sender.name))
-    }
-}
-
-/// The kernel's view of a process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Scheduling {
-    /// Whether the process waits for an event. A stopped process does not.
-    sleeps: bool,
-    /// How often the process has left the CPU.
-    switches: u64,
-}
-
-impl Scheduling {
-    /// Returns `None` if the process has not received a SIGHUP that was sent to it, or cannot be inspected.
-    fn without_pending_reload(pid: i32) -> Option<Self> {
-        let text = pgfo_system::limited::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
-        let mask = |name: &str| u64::from_str_radix(field(name)?, 16).ok();
-        let number = |name: &str| field(name)?.parse::<u64>().ok();
-        let sleeps = field("State:")?.starts_with('S');
-        let switches = number("voluntary_ctxt_switches:")? + number("nonvoluntary_ctxt_switches:")?;
-        ((mask("SigPnd:")? | mask("ShdPnd:")?) & SIGHUP_BIT == 0).then_some(Self { sleeps, switches })
     }
 }

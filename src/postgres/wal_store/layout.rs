@@ -2,7 +2,7 @@
 //! and a candidate receives it before it fetches WAL.
 
 use crate::format::wal::{ALL_FLAGS, LONG_HEADER, PageHeader, number};
-use crate::promotion::parse_history;
+use crate::timelines::parse_history;
 use crate::timelines::segment_name;
 use pgfo_events::{Lineage, Lsn, Position, SystemId, Term, Timeline};
 use serde::{Deserialize, Serialize};

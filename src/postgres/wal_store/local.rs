@@ -6,7 +6,7 @@ use super::records::RecordScanner;
 use crate::format::wal::{
     LONG_HEADER_BYTES, PageHeader, RECORD_BYTES_MAX, RECORD_HEADER_BYTES, SHORT_HEADER_BYTES, number,
 };
-use crate::promotion::read_history;
+use crate::timelines::read_history;
 use crate::timelines::{segment_name, segment_start};
 use crate::wal_end::{last_whole_record, wal_sizes};
 use pgfo_events::{Lineage, Lsn, SystemId, Term, Timeline};
@@ -178,6 +178,25 @@ impl LocalWal {
             lacks_segment: file.is_none_or(|file| file.len() < self.layout.segment_bytes),
             next_checkpoint: scanner.next_checkpoint.map(Lsn),
         })
+    }
+
+    /// Verifies all records from `from` on, and returns where the last one begins and ends. `passed` gets the end of one record in
+    /// each further segment.
+    pub(crate) fn follow_records(&self, from: Lsn, mut passed: impl FnMut(Lsn)) -> io::Result<(Lsn, Lsn)> {
+        let (mut scanner, mut is_valid) = (RecordScanner::for_files(&self.layout, from.0, false), true);
+        while is_valid {
+            let segment = self.layout.segment_start(scanner.end());
+            is_valid = scanner.feed(&self.read(Lsn(scanner.at()), READ_BYTES)?).is_ok();
+            if self.layout.segment_start(scanner.end()) > segment {
+                passed(Lsn(scanner.end()));
+            }
+        }
+        Ok((scanner.last_begins.map_or(from, Lsn), Lsn(scanner.end())))
+    }
+
+    /// Flushes the segment in which the WAL ends. PostgreSQL has flushed the earlier ones.
+    pub(crate) fn flush_before(&self, end: Lsn) -> io::Result<()> {
+        File::open(self.data_dir.join("pg_wal").join(self.layout.segment_name(end.0 - 1)))?.sync_data()
     }
 
     /// Returns whether the file at `path` is the whole segment `name` of this history. It must have the full size, and valid records

@@ -30,7 +30,7 @@ pub struct RecordScanner {
     layout: Option<WalLayout>,
     magic: Option<u64>,
     /// Where the last verified record begins.
-    last_begins: Option<u64>,
+    pub(super) last_begins: Option<u64>,
     /// Where the predecessor of the first verified record begins, and where that first record ends.
     pub(super) first: Option<(u64, u64)>,
     /// Where the first checkpoint record after that record begins.

@@ -9,6 +9,7 @@ mod e18_replayed;
 mod e19_recurrence;
 mod e1_sees;
 mod e20_salvaged;
+mod e21_sessionless;
 mod e2_frozen;
 mod e3_spoilt;
 mod e5_awaited;
@@ -170,6 +171,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         e14_stale::invariant(),
         e18_replayed::invariant(),
         e19_recurrence::invariant(),
+        e21_sessionless::invariant(),
         g4_successor::invariant(),
         g6_reachable::invariant(),
         q2_new_log::invariant(),

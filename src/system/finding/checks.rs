@@ -97,6 +97,8 @@ checks! {
     DataUnwritable = "data-unwritable", Fault, FailoverWouldFail, NoPromotion("PostgreSQL cannot write to its data directory");
     /// A failover takes longer, because pgfo has to start the standby again with its own wrapper of the command.
     RestoreCommand = "restore-command", Fault, FailoverWouldFail, NoSwitchover;
+    /// A standby grants no session, so its other checks cannot run.
+    NoSession = "no-session", Fault, PostgresDown, NoSwitchover;
     NextStart = "next-start", Fault, WouldNotStart, NoStart;
     /// A failover takes longer, because the first promotion fails, and the fence restarts the instance.
     ShuttingDown = "shutting-down", Fault, PostgresDown, NoSwitchover;

@@ -1,0 +1,122 @@
+//! What the kernel shows about the processes of a standby: their titles, their open WAL segments and their connections.
+
+use crate::conninfo::{ConnInfo, Host};
+use crate::process::{Scheduling, children, title};
+use crate::timelines::is_segment_name;
+use pgfo_system::os::if_there;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::{fs, io};
+
+/// The children of a postmaster, each with its title after the cluster's name. PostgreSQL does not translate the titles.
+pub(super) struct Children(Vec<(i32, String)>);
+
+impl Children {
+    pub(super) fn of(postmaster: i32) -> io::Result<Self> {
+        let described = children(postmaster)?.into_iter().map(|pid| {
+            let title = title(pid)?;
+            Ok((pid, title.trim_end_matches(['\0', ' ']).rsplit(": ").next().unwrap_or_default().to_owned()))
+        });
+        described.collect::<io::Result<_>>().map(Self)
+    }
+
+    /// Returns the auxiliary process of this kind, and its activity.
+    pub(super) fn find(&self, kind: &str) -> Option<(i32, &str)> {
+        let mut auxiliary = self.0.iter().filter(|(_, title)| !is_session(title));
+        auxiliary.find_map(|(pid, title)| Some((*pid, title.strip_prefix(kind)?.trim())))
+    }
+
+    /// Returns false with `update_process_title = off`.
+    pub(super) fn show_activity(&self) -> bool {
+        self.find("startup").is_some_and(|(_, activity)| !activity.is_empty())
+    }
+
+    pub(super) fn block_replay(&self) -> bool {
+        self.find("startup").is_some_and(|(_, activity)| activity.ends_with(" waiting"))
+    }
+
+    pub(super) fn sessions(&self) -> impl Iterator<Item = i32> {
+        self.0
+            .iter()
+            .filter(|(_, title)| is_session(title) && !title.starts_with("walsender "))
+            .map(|it| it.0)
+    }
+
+    /// Returns whether a session waits for a lock during `activity`, with the role and the database of `login`.
+    pub(super) fn have_waiter(&self, login: Option<&ConnInfo>, activity: &str) -> bool {
+        let begins = login.map(|it| format!("{} {} ", it.user(), it.dbname())).unwrap_or_default();
+        let ends = format!("{activity} waiting");
+        self.0
+            .iter()
+            .any(|(_, title)| is_session(title) && title.starts_with(&begins) && title.ends_with(&ends))
+    }
+}
+
+/// The title of a session names its client as `[local]` or `HOST(PORT)`.
+fn is_session(title: &str) -> bool {
+    title.contains(['[', '('])
+}
+
+/// One observation of the startup process.
+pub(super) struct Startup {
+    /// The segment that it reads. It keeps none open between two attempts to read past the end of the WAL.
+    pub(super) segment: Option<String>,
+    /// How often it has left the CPU, if it slept throughout the observation, with no pending reload and no `restore_command`.
+    pub(super) sleep: Option<u64>,
+}
+
+impl Startup {
+    pub(super) fn observe(pid: i32) -> io::Result<Self> {
+        let before = Scheduling::without_pending_reload(pid).filter(|it| it.sleeps);
+        let (segment, is_alone) = (open_segment(pid)?, children(pid)?.is_empty());
+        let slept = before.filter(|_| is_alone && before == Scheduling::without_pending_reload(pid));
+        Ok(Self { segment, sleep: slept.map(|it| it.switches) })
+    }
+}
+
+/// Returns the names of the files that a process has open, without their directories.
+fn open_files(pid: i32) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in if_there(fs::read_dir(format!("/proc/{pid}/fd")))?.into_iter().flatten() {
+        let target = if_there(entry.and_then(|entry| fs::read_link(entry.path())))?.unwrap_or_default();
+        names.extend(target.file_name().map(|name| name.to_string_lossy().replace(" (deleted)", "")));
+    }
+    Ok(names)
+}
+
+pub(super) fn open_segment(pid: i32) -> io::Result<Option<String>> {
+    Ok(open_files(pid)?.into_iter().find(|name| is_segment_name(name)))
+}
+
+/// Returns the host to which a WAL receiver is connected. The files alone may name one that it has not tried yet.
+pub(super) fn sender(receiver: i32, hosts: &[Host]) -> io::Result<Option<Host>> {
+    let (files, mut peers) = (open_files(receiver)?, Vec::new());
+    for table in ["tcp", "tcp6"] {
+        let sockets = if_there(fs::read_to_string(format!("/proc/{receiver}/net/{table}")))?;
+        for line in sockets.unwrap_or_default().lines() {
+            if let [_, _, peer, _, _, _, _, _, _, inode, ..] = line.split_whitespace().collect::<Vec<_>>()[..]
+                && files.contains(&format!("socket:[{inode}]"))
+            {
+                peers.extend(socket_address(peer));
+            }
+        }
+    }
+    let is_peer = |host: &&Host| match host.address {
+        _ if host.is_socket() => peers.is_empty() && hosts.len() == 1,
+        Some(address) => peers.contains(&SocketAddr::new(address, host.port)),
+        // Without a name server, the sender stays unknown until the next inspection.
+        None => {
+            (&*host.name, host.port).to_socket_addrs().is_ok_and(|mut all| all.any(|it| peers.contains(&it)))
+        }
+    };
+    Ok(hosts.iter().find(is_peer).cloned())
+}
+
+/// The kernel prints an address as 32-bit words in the host's byte order.
+fn socket_address(text: &str) -> Option<SocketAddr> {
+    let (words, port) = text.split_once(':')?;
+    let word = |at: usize| Some(u32::from_str_radix(words.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    let bytes = (0..words.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
+    let short = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+    let address = short.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;
+    Some(SocketAddr::new(address.to_canonical(), u16::from_str_radix(port, 16).ok()?))
+}
