@@ -90,12 +90,17 @@ impl EscalationTracker {
             ProbeReport::Answered(_) => Class::Up,
             ProbeReport::Failed(ProbeFailure::NotAsked) => self.by_word_of_its_daemon(target, report),
             ProbeReport::Failed(ProbeFailure::Unanswered)
-                if !self.is_over() && self.view.is_only_slow(target) =>
+                if !self.is_over()
+                    && self.view.is_only_slow(target)
+                    && !self.is_reported_in_recovery(target) =>
             {
                 Class::Bearable
             }
             // D3, L8: an instance that starts after its primary was confirmed down comes back sealed.
             ProbeReport::Alive(_) if self.is_over() => Class::Down(report),
+            ProbeReport::Alive(_) if self.is_reported_in_recovery(target) => {
+                Class::Down(ProbeReport::Failed(ProbeFailure::InRecovery))
+            }
             ProbeReport::Alive(_) if self.sign_of_life_counts(target) => Class::Bearable,
             ProbeReport::Alive(_) | ProbeReport::Failed(_) => Class::Down(report),
         }
@@ -124,6 +129,21 @@ impl EscalationTracker {
     fn is_over(&self) -> bool {
         self.view.primary_status.verdict == Verdict::ConfirmedDown
             || self.view.voting.released >= self.view.announced_term()
+    }
+
+    /// D1, E21: only its own daemon sees that a former primary is in recovery if it grants no session.
+    fn is_reported_in_recovery(&self, target: MemberId) -> bool {
+        self.view.applies(Change::ReportedRecoveryIsDown)
+            && self.view.heartbeat(target).is_some_and(|h| {
+                h.announced.is_some_and(|it| it.term == self.view.announced_term())
+                    && !matches!(
+                        h.electable,
+                        Err(Unelectable::Primary
+                            | Unelectable::PrimaryNotServing
+                            | Unelectable::PostgresNotShown)
+                    )
+                    && h.postgres.is_some_and(|p| p.in_recovery == Some(true))
+            })
     }
 
     /// L14: returns whether the primary's message says that it lacks only its lease. A suspension explains the failed probes.

@@ -349,4 +349,6 @@ changes! {
 
     /// R6: an automatic rejoin that has left PostgreSQL stopped is repeated, even if it has not changed the data yet.
     StoppedRejoinIsRepeated = 19,
+    /// D2: a sign of life does not count once the primary's daemon reports that its instance is in recovery.
+    ReportedRecoveryIsDown = 19,
 }
