@@ -19,6 +19,7 @@ fn run(options: &str) -> Value {
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
     let found = serde_json::from_str::<Value>(&text).unwrap()["durability"].take();
     assert!(found["acknowledged"].as_u64() > Some(0) && found["reads"].as_u64() > Some(0), "{found}");
+    assert!(found["mixed_scripts"].as_u64() > Some(0), "{found}");
     found
 }
 

@@ -106,7 +106,7 @@ setters! {
     node_toml(node: &str, text: &str) |b| *b.node_toml.entry(node.to_owned()).or_default() += &format!("{text}\n");
     /// Adds a statement that runs before the primary first starts, for example to revoke superuser rights from the role `pgfo`.
     setup_sql(statement: impl Into<String>) |b| b.setup_sql.push(statement.into());
-    /// Sets an environment variable for every daemon. `{dir}` in the value is replaced with the node's directory.
+    /// Sets an environment variable for every daemon and PostgreSQL instance. `{dir}` in the value is replaced with the node's directory.
     daemon_environment(name: &str, value: &str) |b| b.daemon_environment.push((name.to_owned(), value.to_owned()));
     /// Adds an argument to every `pgfo daemon`, such as `--shadow`.
     daemon_argument(argument: &str) |b| b.daemon_arguments.push(argument.to_owned());

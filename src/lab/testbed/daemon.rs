@@ -1,8 +1,9 @@
 //! Starts, stops and queries a node's daemon, and follows its log. This module uses only the daemon's command line and output.
 
 use super::error::{DemoError, Result};
+use super::host::DISK;
 use super::node::Node;
-use super::processes::{self, NODE_MARK, Process, Signal};
+use super::processes::{self, Process, Signal};
 use super::program::{RunningDaemon, install, own_program};
 use super::sandbox::tail;
 use super::status::Status;
@@ -136,9 +137,9 @@ impl Node {
         tail(&pgfo_system::limited::read_to_string(self.daemon_log()).unwrap_or_default()).to_owned()
     }
 
-    /// Returns the event log's directory.
+    /// Returns the event log's directory on the node's host.
     pub fn event_log(&self) -> PathBuf {
-        self.dir().join("log/events.db")
+        self.dir().join(if self.host.is_some() { DISK } else { "" }).join("log/events.db")
     }
 
     /// Queries the daemon with `pgfo status --json`.
@@ -181,10 +182,7 @@ impl Node {
         let none = || DemoError::State("this cluster was built without daemons".into());
         let pgfo = self.pgfo.as_ref().ok_or_else(none)?;
         let mut command = self.command(&pgfo.program)?;
-        command.current_dir(self.dir()).env(NODE_MARK, self.dir());
-        let dir = self.dir().to_string_lossy();
-        let variables = pgfo.environment.iter();
-        command.envs(variables.map(|(name, value)| (name, value.replace("{dir}", &dir))));
+        self.set_environment(command.current_dir(self.dir()));
         Ok(command)
     }
 

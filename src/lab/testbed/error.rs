@@ -91,6 +91,9 @@ pub enum DemoError {
         /// The last lines of the nodes' logs.
         evidence: String,
     },
+    /// A member has wrong data. Each entry describes one difference.
+    #[error("the contents are wrong:\n{}", .0.join("\n"))]
+    Contents(Vec<String>),
     /// The cluster is not in the state that the request needs.
     #[error("{0}")]
     State(String),

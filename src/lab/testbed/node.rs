@@ -186,10 +186,24 @@ impl Node {
         self.run("pg_ctl", |command| {
             command.args(["start", "--no-wait", "--silent", "--pgdata"]).arg(&postgres.data);
             command.arg("--log").arg(&postgres.log);
-            command.env(NODE_MARK, &self.dir);
+            self.set_environment(command);
             // A pipe to this process would stay open as long as PostgreSQL runs.
             command.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::null());
         })
+    }
+
+    /// Gives a command the environment of this node's services.
+    pub(super) fn set_environment(&self, command: &mut Command) {
+        let (dir, variables) =
+            (self.dir.to_string_lossy(), self.pgfo.iter().flat_map(|pgfo| &pgfo.environment));
+        command
+            .env(NODE_MARK, &self.dir)
+            .envs(variables.map(|(name, value)| (name, value.replace("{dir}", &dir))));
+    }
+
+    /// Returns the path by which this process reaches a path of the node's host.
+    pub fn reach(&self, path: &Path) -> Result<PathBuf> {
+        self.host.as_ref().map_or_else(|| Ok(path.to_path_buf()), |host| host.reach(path))
     }
 
     /// Returns a command that runs `program` as the cluster's user, on this node's host and in its network.
@@ -208,7 +222,7 @@ impl Node {
 
     /// Returns the process that the lock file of the data directory names.
     fn lock_holder(&self, data: &Path) -> Option<Process> {
-        let data = self.host.as_ref().map_or_else(|| Ok(data.to_path_buf()), |host| host.reach(data)).ok()?;
+        let data = self.reach(data).ok()?;
         let file = pgfo_system::limited::read_to_string(data.join("postmaster.pid")).ok()?;
         Process::read(file.lines().next()?.trim().parse().ok()?)
     }
@@ -284,7 +298,14 @@ impl Node {
 
     /// Opens a connection as superuser.
     pub fn session(&self) -> Result<Session> {
-        Session::open(&self.name, &self.require_postgres()?.access.superuser("pgfo_harness"), CONNECT_WITHIN)
+        self.session_in("postgres")
+    }
+
+    /// Opens a connection to this database as superuser.
+    pub fn session_in(&self, database: &str) -> Result<Session> {
+        let conninfo = self.require_postgres()?.access.superuser("pgfo_harness");
+        let database = database.replace('\\', r"\\").replace('\'', r"\'");
+        Session::open(&self.name, &format!("{conninfo} dbname='{database}'"), CONNECT_WITHIN)
     }
 
     /// Opens a connection as `user`.

@@ -2,11 +2,13 @@
 
 use super::error::{DemoError, Result};
 use super::host::{self, Host};
-use super::node::Node;
+use super::networks::NetworkLocation;
+use super::node::{Access, Node, Postgres};
 use super::reversible::Reversible;
 use super::sandbox::run_to_end;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// `pgfo guard` reads a few files, and may ask the daemon.
@@ -67,7 +69,7 @@ impl Node {
     /// Inverts one byte of a file in `pg_wal`, and flushes it.
     pub fn damage_wal(&self, file: &str, offset: u64) -> Result<()> {
         let path = self.data_directory()?.join("pg_wal").join(file);
-        let path = self.host.as_ref().map(|host| host.reach(&path)).transpose()?.unwrap_or(path);
+        let path = self.reach(&path)?;
         let damaged = std::fs::File::options().read(true).write(true).open(&path).and_then(|file| {
             let mut byte = [0];
             file.read_exact_at(&mut byte, offset)?;
@@ -99,6 +101,41 @@ impl Node {
         command.args(["-ec", r#"rm -rf "$1"; mv "$0" "$1""#]).args([&self.backup(), data]);
         run_to_end("the restore of a backup", shell, &mut command)?;
         self.host.as_ref().map_or(Ok(()), Host::flush)
+    }
+
+    /// Starts the last backup as a standby outside the cluster. It has no upstream.
+    pub fn start_backup(&self) -> Result<Self> {
+        let (name, sandbox) = ("restored".to_owned(), Arc::clone(&self.sandbox));
+        let dir = sandbox.directory(&name)?;
+        let data = dir.join("data");
+        std::fs::rename(self.backup(), &data).map_err(DemoError::io("move a backup to", &data))?;
+        let settings = format!(
+            "include '{}/node.conf'\nlisten_addresses = ''\nunix_socket_directories = '{}'\narchive_mode = off\n",
+            self.dir().display(),
+            dir.display()
+        );
+        for (file, text) in
+            [("postgresql.conf", &*settings), ("postgresql.auto.conf", ""), ("standby.signal", "")]
+        {
+            sandbox.write(&data.join(file), text)?;
+        }
+        let access = Access { socket: Some(dir.clone()), ..self.require_postgres()?.access.clone() };
+        let postgres = Postgres { data, log: dir.join("postgres.log"), access };
+        let restored =
+            Self::new(name, dir, NetworkLocation::loopback(), Some(postgres), [0; 2], sandbox, None);
+        restored.start_postgres().map(|()| restored)
+    }
+
+    /// Points the result of [`Self::start_backup`] at a member.
+    pub fn stream_from(&self, upstream: &Self) -> Result<()> {
+        let conninfo = upstream.require_postgres()?.access.superuser(self.name());
+        self.query(&format!("ALTER SYSTEM SET primary_conninfo = '{conninfo}'"))?;
+        self.query("SELECT pg_reload_conf()").map(drop)
+    }
+
+    /// Flushes all writes to the disk of a node with its own host, as the kernel would do after some time.
+    pub fn flush_disk(&self) -> Result<()> {
+        self.own_host()?.flush()
     }
 
     /// Kills the node's processes, and copies the files of its own disk into its directory, where they outlive the cluster.

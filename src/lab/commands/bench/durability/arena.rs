@@ -5,14 +5,16 @@ use super::history::{Lists, key_of, missing};
 use super::kinds::{Kind, Roles};
 use super::operator;
 use super::workload::{Workload, read_lists};
-use crate::testbed::{Cluster, Deadline, Node};
-use anyhow::ensure;
+use crate::testbed::{Cluster, Deadline, Node, mixed};
+use anyhow::{bail, ensure};
 use pgfo_replay::simulation::Draws;
 use std::time::{Duration, Instant};
 
 /// The timeout for the recovery after a round, including a rebuild.
 pub(super) const RECOVERED_WITHIN: Duration = Duration::from_secs(120);
 const STATUS_WITHIN: Duration = Duration::from_secs(10);
+const STILL_WRITING: &str =
+    "SELECT query FROM pg_stat_activity WHERE application_name = 'pgfo_harness' AND backend_xid IS NOT NULL";
 
 pub(super) struct Arena<'a> {
     pub(super) cluster: &'a Cluster,
@@ -67,6 +69,24 @@ impl Arena<'_> {
         })??;
         let term = cluster.wait_healthy(deadline)?.term.0;
         is_sound().map(|()| term)
+    }
+
+    /// Checks that all data members have the same contents and valid indexes. A standby with wrong data may still stream.
+    pub(super) fn check_contents(&self) -> anyhow::Result<()> {
+        let _paused = self.workload.pause();
+        // A statement whose client has given up may still run.
+        let primary = &self.cluster.nodes()[self.roles().primary];
+        self.cluster.wait_until(
+            "the clients' statements to end",
+            Deadline::after(RECOVERED_WITHIN),
+            || match primary.query_one(STILL_WRITING).map_err(|error| error.to_string())? {
+                statement if statement.is_empty() => Ok(()),
+                statement => Err(statement),
+            },
+        )?;
+        self.cluster.compare_contents(Deadline::after(RECOVERED_WITHIN))?;
+        self.cluster.data_nodes().try_for_each(mixed::verify)?;
+        self.workload.corruption().map_or(Ok(()), |error| bail!("a client has met corrupt data: {error}"))
     }
 
     /// Counts the acknowledged commits from the value `first` on that the primary lacks.

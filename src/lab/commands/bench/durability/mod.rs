@@ -3,6 +3,7 @@
 //! works.
 
 mod arena;
+mod backup;
 mod bound;
 mod damage;
 mod faults;
@@ -21,8 +22,8 @@ pub(super) use kinds::Kind;
 use super::members::{AUTOMATIC_REJOIN, Replication, lease_of};
 use super::{Bench, Measured, healthy, word};
 use crate::commands::bar;
-use crate::testbed::{Cluster, Deadline, Node, check_hosts, filters_possible, networks_possible};
-use anyhow::{bail, ensure};
+use crate::testbed::{Cluster, Deadline, Node, check_hosts, filters_possible, mixed, networks_possible};
+use anyhow::{Context as _, bail, ensure};
 use arena::{Arena, RECOVERED_WITHIN};
 use bound::Quorum;
 use clap::ValueEnum as _;
@@ -31,7 +32,7 @@ use pgfo_replay::simulation::Draws;
 use rounds::Round;
 use serde_json::json;
 use std::time::{Duration, Instant};
-use workload::Workload;
+use workload::{Conditions, Workload};
 
 /// The number of faults in a round.
 const AT_A_TIME: u64 = 2;
@@ -110,6 +111,10 @@ impl Means {
 }
 
 impl Plan<'_> {
+    const fn conditions(self) -> Conditions {
+        Conditions::of(self.seed, self.storms.is_some())
+    }
+
     /// Returns the kinds of faults to draw. Fails if one that was selected is impossible.
     fn kinds(self, means: Means) -> anyhow::Result<Vec<Kind>> {
         let lacks = |kind: Kind| match kind {
@@ -138,16 +143,16 @@ impl Plan<'_> {
 }
 
 pub(super) fn measure(bench: &Bench, plan: Plan<'_>) -> anyhow::Result<Measured> {
-    let (means, warnings) = Means::inspect(bench);
+    let (means, mut warnings) = Means::inspect(bench);
     let (kinds, has_zones) = (plan.kinds(means)?, plan.layout == Layout::Zones);
     ensure!(
         !has_zones || means.networks && plan.only.is_empty(),
         "--layout zones needs root and iproute2, and excludes --only"
     );
+    let (cluster, conditions) = (build(bench, plan, means, &mut warnings)?, plan.conditions());
     let warned: String = warnings.iter().map(|warning| format!("warning: {warning}\n")).collect();
     anstream::eprint!("{warned}");
     let is_quorum = plan.replication == Replication::Quorum;
-    let cluster = build(bench, plan, means)?;
     let (workload, lease) = (Workload::default(), lease_of(&cluster)?);
     let settings = pgfo_cli::load(&cluster.nodes()[0].config_file())?.replication;
     let is_strict = settings.policy == ReplicationPolicy::Strict;
@@ -157,7 +162,7 @@ pub(super) fn measure(bench: &Bench, plan: Plan<'_>) -> anyhow::Result<Measured>
         Arena { cluster: &cluster, workload: &workload, draws, kinds, lease, quorum, is_quorum, begun };
     let mut rounds = Vec::new();
     let played = std::thread::scope(|scope| {
-        let _running = workload.start(scope, cluster.nodes());
+        let _running = workload.start(scope, cluster.nodes(), draws, conditions);
         play(bench, &arena, plan, &mut rounds).map_err(|error| format!("round {}: {error:#}", rounds.len()))
     });
     let findings = arena.lists(0, SETTLED_WITHIN).map(|lists| workload.history().check(&lists));
@@ -179,7 +184,7 @@ pub(super) fn measure(bench: &Bench, plan: Plan<'_>) -> anyhow::Result<Measured>
             .then(|| if has_zones { zones::bound(lease) } else { bound::bound(lease) }),
     );
     let mut text = format!(
-        "{faults} faults in {seconds} s: layout {layout}, {mode} replication{}, lease {} ms, seed {seed}\n\n{tables}{warned}",
+        "{faults} faults in {seconds} s: layout {layout}, {mode} replication{}, lease {} ms, seed {seed}{conditions}\n\n{tables}{warned}",
         policy.map_or_else(String::new, |policy| format!(", policy {policy}")),
         lease.as_millis()
     );
@@ -212,12 +217,13 @@ pub(super) fn measure(bench: &Bench, plan: Plan<'_>) -> anyhow::Result<Measured>
         "lease_ms": lease.as_millis() as u64, "failures": failures, "kept": kept, "reached": reached,
         "policy": policy, "bound_ms": bound.map(|bound| bound.as_millis() as u64),
         "disks_lose_writes": means.disks, "links_are_cut": means.networks, "warnings": warnings,
+        "conditions": conditions, "mixed_scripts": workload.scripts(),
     });
     more.as_object().into_iter().flatten().for_each(|(key, value)| json[key] = value.clone());
     Ok(Measured { json, text, reached })
 }
 
-fn build(bench: &Bench, plan: Plan<'_>, means: Means) -> anyhow::Result<Cluster> {
+fn build(bench: &Bench, plan: Plan<'_>, means: Means, warnings: &mut Vec<String>) -> anyhow::Result<Cluster> {
     let builder = match plan.layout {
         Layout::Three => Cluster::builder().data(3),
         Layout::Witness => Cluster::builder().data(2).witness(1),
@@ -228,7 +234,10 @@ fn build(bench: &Bench, plan: Plan<'_>, means: Means) -> anyhow::Result<Cluster>
     };
     // Every failover leaves a WAL segment on each member, and every rewind copies them all.
     let builder = builder.small_wal_segments().setting("wal_keep_size = 32MB\nwal_recycle = off");
-    let builder = builder.as_installed().setting(pressure::SETTINGS);
+    let builder = builder.as_installed().setting(pressure::SETTINGS).setting(mixed::SETTINGS);
+    let Conditions { few_buffers, archive, .. } = plan.conditions();
+    let builder = if few_buffers { builder.setting(mixed::FEW_BUFFERS) } else { builder };
+    let builder = if archive { builder.setting(backup::archive_settings()) } else { builder };
     let builder = if means.networks { builder.networks() } else { builder };
     let builder = if means.disks { builder.own_hosts() } else { builder };
     let spreads = plan.layout == Layout::Zones && plan.replication == Replication::Quorum;
@@ -237,7 +246,9 @@ fn build(bench: &Bench, plan: Plan<'_>, means: Means) -> anyhow::Result<Cluster>
         (None, _) => AUTOMATIC_REJOIN,
         (Some(_), Replication::Quorum) => "rejoin.mode=rewind",
         // A loss beyond the limit would rightly wait for the operator.
-        (Some(_), Replication::Asynchronous) => "rejoin.mode=rewind rejoin.loss_span_max=1h",
+        (Some(_), Replication::Asynchronous) => {
+            "rejoin.mode=rewind rejoin.loss_span_max=1h rejoin.loss_max=1GB"
+        }
     };
     let builder = if plan.storms.is_some() { builder.setting(storms::SETTINGS) } else { builder };
     let builder = builder.toml(&bench.members.toml(&format!("{rejoin} {confirm}"), plan.replication));
@@ -245,12 +256,16 @@ fn build(bench: &Bench, plan: Plan<'_>, means: Means) -> anyhow::Result<Cluster>
     if plan.replication == Replication::Quorum {
         cluster.wait_quorum(plan.layout.holders() - 1, Deadline::after(SETTLED_WITHIN))?;
     }
-    cluster.node(&primary).query(&format!(
-        "{}; {}; {}",
-        workload::CREATE,
-        pressure::CREATE,
-        damage::CREATE
-    ))?;
+    let primary = cluster.node(&primary);
+    primary.query(&[workload::CREATE, pressure::CREATE, damage::CREATE, mixed::CREATE].join(";"))?;
+    if let Err(error) = primary.query("CREATE EXTENSION amcheck") {
+        warnings.push(format!(
+            "no B-tree is checked in this run ({error}); install PostgreSQL's contrib package"
+        ));
+    }
+    if archive {
+        cluster.nodes()[0].back_up()?;
+    }
     Ok(cluster)
 }
 
@@ -268,6 +283,7 @@ fn play(bench: &Bench, arena: &Arena<'_>, plan: Plan<'_>, rounds: &mut Vec<Round
             _ => rounds::play(arena, number, AT_A_TIME.min(left), &mut round),
         };
         let played = played.and_then(|()| arena.lost_since(first)).map(|lost| round.lost = lost);
+        let played = played.and_then(|()| arena.check_contents());
         progress.suspend(|| bench.say(&report::line(rounds.len() + 1, &round)));
         let (count, lost) = (plan.storms.map_or(round.faults.len() as u64, |_| 1), round.lost);
         progress.inc(count);
@@ -281,5 +297,8 @@ fn play(bench: &Bench, arena: &Arena<'_>, plan: Plan<'_>, rounds: &mut Vec<Round
         );
     }
     progress.finish_and_clear();
+    if plan.storms.is_some() {
+        backup::check_restore(arena, plan.conditions().archive).context("the restore of a backup failed")?;
+    }
     Ok(())
 }

@@ -15,7 +15,7 @@ const ROLE: &str = "crowd";
 pub(super) const CREATE: &str = "CREATE ROLE crowd LOGIN";
 /// The workload and the harness log in as the superuser, so that the crowd cannot lock them out. The reserved connections
 /// suffice for them and the local daemon.
-pub(super) const SETTINGS: &str = "max_connections = 40\nsuperuser_reserved_connections = 12";
+pub(super) const SETTINGS: &str = "max_connections = 44\nsuperuser_reserved_connections = 16";
 /// The crowd has at most this many live sessions. Older ones have ended.
 const SESSIONS_MAX: usize = 40;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);

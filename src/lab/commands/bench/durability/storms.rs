@@ -3,7 +3,6 @@
 
 use super::arena::{Arena, RECOVERED_WITHIN};
 use super::faults::Faults;
-use super::history::key_of;
 use super::kinds::{Fault, Kind, Target};
 use super::operator::{self, COMMAND_WITHIN, Ran};
 use super::rounds::{Injected, Round, now, share};
@@ -61,24 +60,7 @@ pub(super) fn play(arena: &Arena<'_>, number: u64, round: &mut Round) -> anyhow:
     round.term =
         recovered.map_err(|error| anyhow!("the cluster did not recover: {error:#}\n{}", arena.statuses()))?;
     round.recovered_after_ms = Some(healed.elapsed().as_millis() as u64);
-    await_equal_lists(arena)
-}
-
-/// Waits until all data members have the same lists. A standby that was rewound incorrectly may still stream.
-fn await_equal_lists(arena: &Arena<'_>) -> anyhow::Result<()> {
-    let current = key_of(arena.workload.history().next_value());
-    let sql =
-        format!("SELECT md5(string_agg(lists::text, '' ORDER BY key)) FROM lists WHERE key < {current}");
-    Ok(arena.cluster.wait_until(
-        "all members to have the same lists",
-        Deadline::after(RECOVERED_WITHIN),
-        || {
-            let digests: Result<Vec<_>, _> =
-                arena.cluster.data_nodes().map(|node| node.query_one(&sql)).collect();
-            let digests = digests.map_err(|error| error.to_string())?;
-            digests.iter().all(|digest| *digest == digests[0]).then_some(()).ok_or_else(|| digests.join(", "))
-        },
-    )?)
+    Ok(())
 }
 
 /// A storm in progress.

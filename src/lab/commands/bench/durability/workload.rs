@@ -1,10 +1,12 @@
-//! The clients that append to lists and read them. Each client stays on one member's host and uses its Unix socket, so an isolated
-//! primary keeps its clients. A client never retries a value, and never cancels a commit.
+//! The clients that append to lists and read them, and those of the mixed workload. Each client stays on one member's host and
+//! uses its Unix socket, so an isolated primary keeps its clients. A client never retries a value, and never cancels a commit.
 
 use super::history::{Commit, History, Lists, Outcome, Read, key_of};
-use crate::testbed::{DemoError, Node, Rows, Session};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use crate::testbed::{DemoError, Node, Rows, Session, mixed};
+use pgfo_replay::simulation::Draws;
+use serde::Serialize;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
 use std::thread::{Scope, sleep};
 use std::time::{Duration, Instant};
 
@@ -19,12 +21,59 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const RESPONSE_WITHIN: Duration = Duration::from_secs(30);
 /// The SQLSTATE of a write on a read-only server.
 const READ_ONLY: &str = "25006";
+/// The SQLSTATEs of internal errors, corrupt data, corrupt indexes and missing files. No fault excuses them.
+const CORRUPT: [&str; 4] = ["XX000", "XX001", "XX002", "58P01"];
+/// The clients of the mixed workload on each member: their scripts, and the pause between two scripts.
+const MIXED: [(&[mixed::Script], Duration); 3] = [
+    (mixed::ROWS, Duration::from_millis(100)),
+    (mixed::TABLES, Duration::from_millis(700)),
+    (mixed::LONG, Duration::from_millis(500)),
+];
+/// The time between two restartpoints of a standby. Without them, it would never start from a recent checkpoint.
+const RESTARTPOINT_PAUSE: Duration = Duration::from_secs(2);
+/// The sequence of random numbers for the scripts.
+const SCRIPT: u64 = 21;
+
+/// The conditions under which the workload runs.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct Conditions {
+    pub(super) few_buffers: bool,
+    /// Whether the standbys compare each page that a short transaction has changed with the primary's.
+    pub(super) wal_consistency_checking: bool,
+    pub(super) archive: bool,
+}
+
+impl Conditions {
+    /// Twelve consecutive seeds have every combination. Only storms restore a backup, so only they need an archive.
+    pub(super) const fn of(seed: u64, has_storms: bool) -> Self {
+        Self {
+            few_buffers: seed % 2 == 1,
+            wal_consistency_checking: seed.is_multiple_of(3),
+            archive: has_storms && seed % 4 >= 2,
+        }
+    }
+}
+
+impl std::fmt::Display for Conditions {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let all = [
+            (self.few_buffers, "few buffers"),
+            (self.wal_consistency_checking, "wal_consistency_checking"),
+            (self.archive, "archive"),
+        ];
+        all.iter().filter(|(applies, _)| *applies).try_for_each(|(_, name)| write!(f, ", {name}"))
+    }
+}
 
 /// The state that all clients share.
 #[derive(Default)]
 pub(super) struct Workload {
     history: Mutex<History>,
     stop: AtomicBool,
+    /// A client holds this lock in shared mode during each step.
+    turn: RwLock<()>,
+    scripts: AtomicU64,
+    corruption: OnceLock<String>,
 }
 
 /// Stops the clients when it is dropped.
@@ -38,15 +87,54 @@ impl Drop for Running<'_> {
 
 impl Workload {
     /// Starts the clients of every data member. A member is identified by its index in `nodes`.
-    pub(super) fn start<'a>(&'a self, scope: &'a Scope<'a, '_>, nodes: &'a [Node]) -> Running<'a> {
+    pub(super) fn start<'a>(
+        &'a self,
+        scope: &'a Scope<'a, '_>,
+        nodes: &'a [Node],
+        draws: Draws,
+        conditions: Conditions,
+    ) -> Running<'a> {
         let running = Running(self);
         for (member, node) in nodes.iter().enumerate().filter(|(_, node)| !node.is_witness()) {
             for _ in 0..WRITERS {
-                scope.spawn(move || self.run(node, |session, _| self.append(member, session)));
+                scope.spawn(move || self.run(node, THINKS, |session, _| self.append(member, session)));
             }
-            scope.spawn(move || self.run(node, |session, connected| self.read(member, session, connected)));
+            scope.spawn(move || {
+                self.run(node, THINKS, |session, connected| self.read(member, session, connected))
+            });
+            for (client, (scripts, pause)) in (0..).zip(MIXED) {
+                let (draws, mut number) = (draws.keyed(SCRIPT, &[member as u64, client]), 0);
+                let step = move |session: &mut Session, _| {
+                    // The other clients would write hundreds of megabytes of page images.
+                    if conditions.wal_consistency_checking && scripts == mixed::ROWS {
+                        session.query("SET wal_consistency_checking = 'all'", RESPONSE_WITHIN)?;
+                    }
+                    number += 1;
+                    let draw = draws.draw(number);
+                    mixed::run(session, scripts[draw.below(scripts.len() as u64) as usize], draw.again())?;
+                    self.scripts.fetch_add(1, Ordering::Relaxed);
+                    Ok(())
+                };
+                scope.spawn(move || self.run(node, pause, step));
+            }
+            scope.spawn(move || self.force_restartpoints(node));
         }
         running
+    }
+
+    /// Waits until no client is in a transaction, and holds the clients until the result is dropped.
+    pub(super) fn pause(&self) -> RwLockWriteGuard<'_, ()> {
+        self.turn.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the number of scripts that the mixed workload has completed.
+    pub(super) fn scripts(&self) -> u64 {
+        self.scripts.load(Ordering::Relaxed)
+    }
+
+    /// Returns the first error of a client that indicates corrupt data.
+    pub(super) fn corruption(&self) -> Option<&String> {
+        self.corruption.get()
     }
 
     pub(super) fn history(&self) -> MutexGuard<'_, History> {
@@ -54,21 +142,42 @@ impl Workload {
     }
 
     /// Repeats `step` whenever the member is writable. After an error, which is what the faults are for, it connects again.
-    fn run(&self, node: &Node, step: impl Fn(&mut Session, Instant) -> Result<(), DemoError>) {
+    fn run(
+        &self,
+        node: &Node,
+        pause: Duration,
+        mut step: impl FnMut(&mut Session, Instant) -> Result<(), DemoError>,
+    ) {
         let runs = || !self.stop.load(Ordering::Relaxed);
-        let serve = || -> Result<(), DemoError> {
+        let mut serve = || -> Result<(), DemoError> {
             let (mut session, connected) = (node.session()?, Instant::now());
             while runs() && read_lists(&mut session, "LIMIT 0")?.is_none() {
-                sleep(RETRY_PAUSE);
+                sleep(RETRY_PAUSE.max(pause));
             }
             while runs() {
+                let turn = self.turn.read().unwrap_or_else(PoisonError::into_inner);
                 step(&mut session, connected)?;
-                sleep(THINKS);
+                drop(turn);
+                sleep(pause);
             }
             Ok(())
         };
-        while runs() && serve().is_err() {
-            sleep(RETRY_PAUSE);
+        while runs()
+            && let Err(error) = serve()
+        {
+            if matches!(&error, DemoError::Postgres { doing: "query", code: Some(code), .. } if CORRUPT.contains(&code.as_str()))
+            {
+                self.corruption.get_or_init(|| error.to_string());
+            }
+            sleep(RETRY_PAUSE.max(pause));
+        }
+    }
+
+    fn force_restartpoints(&self, node: &Node) {
+        while !self.stop.load(Ordering::Relaxed) {
+            let _fails_during_faults =
+                node.query("DO 'BEGIN IF pg_is_in_recovery() THEN CHECKPOINT; END IF; END'");
+            sleep(RESTARTPOINT_PAUSE);
         }
     }
 
