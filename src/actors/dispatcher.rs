@@ -48,6 +48,7 @@ impl EffectDispatcher {
     /// Passes an effect to its actor without waiting. An actor that cannot keep up is a bug, and the process exits. Messages to
     /// peers are the exception, because losing them is normal.
     pub fn perform(&self, effect: Effect, sent_by: Seq) {
+        crate::halt_if_requested(&effect);
         let taken = match effect {
             Effect::Send { to, message } => {
                 if let Message::Heartbeat(heartbeat) = &message {

@@ -5,6 +5,9 @@
 //! `PGFO_PANIC=voter:VoteRequested:9` makes a role panic on the first nine such records. A value of the form `@FILE` names a
 //! file that contains the request; the file may be created and removed while the daemon runs. The file for `PGFO_DIE` is
 //! removed when the fault strikes, so that it strikes only once. `PGFO_HANG=@FILE` makes the sequencer hang while the file exists.
+//!
+//! `PGFO_HALT=@FILE` holds a process just before the effect or the step of a rejoin that the file names, such as `Effect::Promote`
+//! or `Step::Rewind`. The process replaces the file with `FILE.pid`, which contains its PID, and continues when that is removed.
 
 use pgfo_events::{Actor, Event, Record};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,7 +16,7 @@ use std::time::Duration;
 
 /// The delay after the effects were dispatched. It is long enough for a message to be sent, and short compared with a failover.
 const EFFECTS_MAX: Duration = Duration::from_millis(20);
-/// How often a hanging sequencer checks whether it may continue.
+/// How often a hanging sequencer or a halted process checks whether it may continue.
 const HANG_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The step in the processing of a batch at which the process dies.
@@ -102,6 +105,25 @@ pub(super) async fn hang_if_requested() {
     }
 }
 
+/// Blocks the thread before the requested variant of an enumeration, until the test lets it continue.
+pub fn halt_if_requested<T: std::fmt::Debug>(step: &T) {
+    let Ok(variable) = std::env::var("PGFO_HALT") else { return };
+    let (Some(file), Some(request)) = (variable.strip_prefix('@'), requested_fault("PGFO_HALT")) else {
+        return;
+    };
+    let enumeration = std::any::type_name::<T>().rsplit("::").next().unwrap_or("");
+    if !is_named(&format!("{enumeration}::{step:?}"), &request) {
+        return;
+    }
+    let halted = std::path::Path::new(file).with_extension("pid");
+    let announced =
+        std::fs::write(file, std::process::id().to_string()).and_then(|()| std::fs::rename(file, &halted));
+    assert!(announced.is_ok(), "could not announce the halt at {request}: {announced:?}");
+    while halted.exists() {
+        std::thread::sleep(HANG_POLL_INTERVAL);
+    }
+}
+
 fn requested_fault(variable: &str) -> Option<String> {
     let value = std::env::var(variable).ok()?;
     match value.strip_prefix('@') {
@@ -113,8 +135,11 @@ fn requested_fault(variable: &str) -> Option<String> {
 /// True if the observation or decision has this name, or begins with this text.
 fn says(event: &Event, name: &str) -> bool {
     let text = format!("{event:?}");
-    let inner = text.split_once('(').map_or("", |(_, inner)| inner);
-    inner.strip_prefix(name).is_some_and(|rest| !rest.starts_with(|c: char| c.is_alphanumeric()))
+    is_named(text.split_once('(').map_or("", |(_, inner)| inner), name)
+}
+
+fn is_named(text: &str, name: &str) -> bool {
+    text.strip_prefix(name).is_some_and(|rest| !rest.starts_with(|c: char| c.is_alphanumeric()))
 }
 
 fn die() {

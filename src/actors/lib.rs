@@ -52,6 +52,10 @@ pub use controller::{ControllerShared, GuardReached, Perform, PostgresController
 pub use dispatcher::{DaemonOrder, EffectDispatcher};
 pub use emergency::{end_at_once, spawn_vital};
 pub use held::Held;
+#[cfg(feature = "fault-injection")]
+pub use injected::halt_if_requested;
+#[cfg(not(feature = "fault-injection"))]
+pub use not_injected::halt_if_requested;
 pub use observer::{Observe, Observer};
 pub use orders::is_allowed_on_witness;
 pub use peers::{Envelope, listen_to_peers};

@@ -25,3 +25,5 @@ impl Doom {
 }
 
 pub(super) async fn hang_if_requested() {}
+
+pub const fn halt_if_requested<T>(_: &T) {}

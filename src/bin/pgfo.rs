@@ -264,7 +264,7 @@ fn main() -> ExitCode {
         Command::Http(args) => pgfo_cli::http::run(args),
         Command::Vip(args) => pgfo_cli::vip::run(args),
         Command::Postgres(args) => pgfo_cli::postgres::run(args),
-        Command::Rejoin(args) => pgfo_cli::rejoin::run(args),
+        Command::Rejoin(args) => pgfo_cli::rejoin::run(args, pgfo_actors::halt_if_requested),
         Command::Acknowledge(args) => pgfo_cli::acknowledge::run(args),
         Command::Clone(args) => pgfo_cli::clone::run(args),
         Command::Simulate(args) => commands::simulate::run(args),

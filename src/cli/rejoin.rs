@@ -90,8 +90,8 @@ fn refused<T>(why: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::refused(why))
 }
 
-/// Runs the command.
-pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
+/// Runs the command. `before_step` lets the tests inject a fault.
+pub fn run(args: &RejoinArgs, before_step: fn(&Step)) -> anyhow::Result<Exit> {
     let config = load_to_act(&args.target.config)?;
     if let Some(name) = args.name.as_deref().filter(|name| *name != config.node.name) {
         if args.copy_command.is_some() || args.from_primary {
@@ -139,6 +139,7 @@ pub fn run(args: &RejoinArgs) -> anyhow::Result<Exit> {
     let run = args.run.or_else(|| (!args.dry_run).then(rand::random));
     let reporter = run.map(|run| Reporter::start(&config, RunId(run)));
     let mut printer = ProgressPrinter::new(args.json, &config.node.name).reporting(reporter);
+    printer.before_step = before_step;
     let mut outcome = Outcome::default();
     let ended = rejoin(args, &config, postgres, &mut printer, &mut outcome);
     Ok(printer.end(outcome, ended))

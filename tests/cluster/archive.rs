@@ -430,6 +430,7 @@ mv new.conf barman.conf"
         new.query_one("SHOW archive_command").unwrap()
     );
     support::wait_received(&cluster, new, old);
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }
 

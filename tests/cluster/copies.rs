@@ -190,5 +190,6 @@ fn a_standby_that_is_ahead_of_its_primary_is_a_fault() {
     let (code, text) = run(standby, &["rejoin", "node1", "--rebuild"]);
     assert_eq!(code, 0, "{text}");
     assert_eq!(primary.query_one("SELECT count(*) FROM orders").unwrap(), "100000");
+    support::assert_same_contents(&cluster);
     support::finish(cluster);
 }

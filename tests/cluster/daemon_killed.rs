@@ -61,5 +61,6 @@ fn every_member_dies_at_each_step_of_a_failover() {
         await_followers(&cluster, &marks, &after);
     }
     cluster.wait_healthy(within(60)).unwrap();
+    support::assert_same_contents(&cluster);
     finish(cluster);
 }

@@ -198,6 +198,7 @@ fn without_an_intact_copy_the_operator_can_accept_the_loss() {
     run(cluster.node("node3"), &["rejoin", "node3", "--rebuild"]);
     second.query("INSERT INTO marks DEFAULT VALUES").unwrap();
     await_marks(&cluster, cluster.node("node3"), "1");
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }
 
@@ -216,6 +217,7 @@ fn a_standby_is_rebuilt_if_the_primary_has_the_same_damage() {
     run(second, &["rejoin", "node2", "--rebuild"]);
     await_marks(&cluster, second, "2");
     await_status(&cluster, first, DAMAGED, false);
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }
 

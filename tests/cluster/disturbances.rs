@@ -153,6 +153,7 @@ fn later_rejoins_shrink_what_is_kept_and_lose_no_record() {
     second.query("CHECKPOINT").unwrap();
     rejoin(&["--rebuild"]);
     assert_eq!(copies().len(), 2);
+    support::assert_same_contents(&cluster);
 }
 
 #[test]
@@ -186,6 +187,7 @@ fn the_timing_that_the_status_suggests_survives_the_stall_that_caused_a_failover
     stall(second);
     cluster.wait_healthy(within(40)).unwrap();
     session.query("CREATE TABLE marks ()", QUERY_MAX).unwrap();
+    support::assert_same_contents(&cluster);
 
     // Only its own file can give the restarted witness the stall.
     for node in [first, second, witness] {
@@ -215,6 +217,7 @@ fn a_frozen_primary_that_commits_on_waking_rejoins_by_itself() {
     first.thaw_node().unwrap();
     await_status(&cluster, second, "2 committed transactions", true);
     await_no_marks(&cluster, first);
+    support::assert_same_contents(&cluster);
 }
 
 fn await_no_marks(cluster: &Cluster, node: &Node) {
@@ -248,6 +251,7 @@ fn a_primary_that_loses_power_after_its_daemon_has_stalled_rejoins_by_itself() {
     first.start_services().unwrap();
     await_no_marks(&cluster, first);
     await_status(&cluster, second, "committed transaction", true);
+    support::assert_same_contents(&cluster);
 }
 
 #[test]
@@ -316,4 +320,5 @@ fn a_commit_that_a_delayed_standby_has_only_received_counts_as_lost() {
     let lost: serde_json::Value =
         serde_json::from_slice(&std::fs::read(kept.join("lost.json")).unwrap()).unwrap();
     assert!(lost["transactions"].as_u64() > Some(0) && !kept.join("redundant.json").exists(), "{lost}");
+    support::assert_same_contents(&cluster);
 }

@@ -165,6 +165,7 @@ fn a_standby_continues_alone_and_former_members_keep_their_data() {
     await_success(&cluster, three, "member set node2 votes=true");
     await_success(&cluster, three, "switchover --to node2");
 
+    support::assert_same_contents(&cluster);
     support::finish(&cluster);
     let declared = |d: &Decision| matches!(d, Decision::OthersDeclaredGone { missing_bytes: Some(1..), .. });
     assert!(support::history::decisions(&cluster, "node3").iter().any(declared));
@@ -241,6 +242,7 @@ fn a_major_upgrade_ends_with_a_failover() {
     let successor = fail_over(&cluster, one);
     assert!(successor.query_one("SHOW server_version").unwrap().starts_with("17"));
     await_notes(&cluster, successor, "first upgraded");
+    support::assert_same_contents(&cluster);
     support::finish(&cluster);
 }
 
@@ -294,6 +296,7 @@ fn a_point_in_time_restore_replaces_the_history() {
     }
     let successor = fail_over(&cluster, one);
     await_notes(&cluster, successor, "first kept restored");
+    support::assert_same_contents(&cluster);
 
     let replace = format!("adopt {} --replace-history --yes", successor.name());
     await_output(&cluster, successor, &format!("{replace} --dry-run"), "the history was not replaced");
@@ -328,6 +331,7 @@ fn restored_data_is_fenced_and_kept_when_the_pause_expires() {
         await_notes(&cluster, standby, "first kept restored second");
     }
     await_healthy(&cluster);
+    support::assert_same_contents(&cluster);
     support::finish(&cluster);
 }
 
@@ -345,4 +349,5 @@ fn members_whose_logs_are_lost_are_registered_again() {
         await_success(&cluster, standby, "rejoin --rebuild");
     }
     await_notes(&cluster, fail_over(&cluster, three), "first");
+    support::assert_same_contents(&cluster);
 }

@@ -185,5 +185,6 @@ fn data_that_was_written_outside_the_cluster_stays_diverged_until_it_is_rebuilt(
     cluster.wait_healthy(within(30)).unwrap();
     wait_member(&cluster, (primary, "node3"), "electable", within(20), |member| member["electable"] == true);
     assert!(!data.join("pg_logical/pgfo.diverged").exists());
+    support::assert_same_contents(&cluster);
     support::finish_but(&cluster, Some("node3"));
 }

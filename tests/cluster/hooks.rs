@@ -232,6 +232,7 @@ fn hooks_and_events_follow_the_primary() {
     assert_eq!(pgfo(two, &["reload"]).0, 0);
     await_hook_fault(&cluster, one, Some("hooks.follow cannot be run: /no/such/hook does not exist"));
     await_hook_fault(&cluster, one, Some("hooks.promote differs"));
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }
 

@@ -117,6 +117,7 @@ fn the_guide_leads_through_a_swap_a_takeover_the_return_and_the_failback() {
         await_status(&cluster, first, "\"health\":\"healthy\"", true);
     });
     drop(client);
+    support::assert_same_contents(&cluster);
     finish(&cluster);
     for name in ["node1", "node2"] {
         let plans = rejoin_plans(&cluster, name);
@@ -151,6 +152,7 @@ fn a_site_that_returns_behind_a_broken_link_serves_until_its_first_contact() {
     await_status(&cluster, primary, "not-heard", false);
     assert!(follow(primary, "location rejoin a").contains("split_brain"));
     session.query("CREATE TABLE undisturbed ()", support::LONG_ENOUGH).unwrap();
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }
 
@@ -197,6 +199,7 @@ fn a_drill_leaves_the_sessions_of_the_active_site_alone() {
     return_to_a(&cluster);
     session.query("CREATE TABLE undisturbed ()", support::LONG_ENOUGH).unwrap();
     follow(first, "location swap b");
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }
 
@@ -213,6 +216,7 @@ fn a_false_alarm_is_abandoned_after_it_has_fenced_the_primary() {
         await_status(&cluster, first, "while a takeover separated it", true);
         assert!(follow(first, "location abandon b").contains("gives up ALL"));
         return_to_a(&cluster);
+        support::assert_same_contents(&cluster);
         finish(&cluster);
     }
 }
@@ -310,6 +314,7 @@ fn interrupt_swaps(toml: &str, loses_host: bool) {
         cluster.wait_healthy(within(30)).unwrap();
     }
     drop(client);
+    support::assert_same_contents(&cluster);
     finish(&cluster);
     assert!(
         cluster
@@ -353,6 +358,7 @@ fn a_passive_location_becomes_active_only_on_request() {
     first.query("INSERT INTO marks DEFAULT VALUES").unwrap();
     let listed: Value = serde_json::from_str(&expect(first, "location swap a --json", 0)).unwrap();
     assert!(listed["locations"][0]["votes"] == 2 && listed["locations"][1]["passive"] == true, "{listed}");
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }
 

@@ -285,6 +285,7 @@ fn consumers_follow_a_crash_and_a_lost_host_of_an_asynchronous_cluster() {
         lost.kill_node().unwrap();
         consumed.await_flow();
         consumed.await_copies(standby);
+        support::assert_same_contents(cluster);
 
         // Without the key, the setting is the operator's again.
         let config = std::fs::read_to_string(standby.config_file()).unwrap();
@@ -357,6 +358,7 @@ fn a_slot_that_was_dropped_while_a_member_was_down_is_reported_when_it_returns()
     });
     first.query(drop_slot).unwrap();
     eventually(&cluster, "the report to end", || !status_has(first, "had been dropped"));
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }
 

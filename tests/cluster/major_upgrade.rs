@@ -76,6 +76,7 @@ pub(crate) fn assert_all_run(cluster: &Cluster, major: &str, content: &str) {
         assert!(node.query_one("SHOW server_version_num").unwrap().starts_with(major), "{}", node.name());
         assert_eq!(node.query_one(CONTENT).unwrap(), content, "{}", node.name());
     }
+    support::assert_same_contents(cluster);
 }
 
 #[test]

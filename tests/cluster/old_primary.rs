@@ -296,5 +296,6 @@ fn a_standby_whose_data_is_deleted_makes_room_for_the_next() {
     wait_followed(&cluster, primary, &["node2", "node3"], within(30));
     // Another member may have a readiness finding about this one, which it checks again after a minute.
     cluster.wait_healthy(within(80)).unwrap();
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }

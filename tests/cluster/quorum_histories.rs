@@ -137,6 +137,7 @@ fn a_diverged_former_primary_releases_no_commit() {
         commit.join().unwrap().unwrap();
     });
     await_true(&cluster, former, "SELECT to_regclass('needs_a_second_copy') IS NOT NULL");
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }
 

@@ -94,6 +94,7 @@ fn mount_points_and_logs_stay_where_they_are_through_a_rewind_and_a_rebuild() {
         assert!(logs.iter().all(|log| fs::read_to_string(log).unwrap() == "last words"), "{method}");
         assert!(mounts.iter().all(|mount| mount.0.join("lost+found").exists()), "{method}");
     }
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }
 
@@ -119,6 +120,7 @@ fn a_resumed_rewind_whose_wal_is_gone_is_refused_and_a_rebuild_keeps_the_copy() 
     assert_eq!(code, 0, "{lines:?}");
     wait_followed(&cluster, primary, &["node1"], within(20));
     assert_eq!(ask_kept(&cluster, said(&lines, "result"), "SELECT count(*) FROM lost"), "1");
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }
 
@@ -147,5 +149,6 @@ fn an_unreadable_source_is_refused_at_once_and_many_subtransactions_hold_up_no_r
     assert_eq!((code, &result["method"]), (0, &"rewind".into()), "{lines:?}");
     assert_eq!(result["loss"]["tables"][0]["inserted"], 100);
     wait_followed(&cluster, primary, &["node1"], within(20));
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }

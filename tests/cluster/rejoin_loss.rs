@@ -91,6 +91,7 @@ fn a_loss_beyond_the_limit_waits_for_the_operator_and_is_shown_until_acknowledge
     for node in cluster.nodes() {
         await_status(&cluster, node, "that all is well", |status| status["health"] == "healthy");
     }
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }
 
@@ -123,6 +124,7 @@ fn commits_without_an_election_are_only_rewound_after_a_copy() {
     old.start_daemon().unwrap();
     support::await_said(&cluster, old, mark, "node1 rejoined and is streaming");
     assert!(kept_directories(old)[0].join("data/base").exists());
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }
 

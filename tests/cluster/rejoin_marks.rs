@@ -54,5 +54,6 @@ fn only_a_mark_that_was_copied_from_the_primary_is_removed() {
     assert_eq!(code, 0, "{lines:?}");
     assert!(!mark(standby).exists(), "the resumed run inherited the mark");
     cluster.wait_healthy(within(40)).unwrap();
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }

@@ -49,6 +49,7 @@ fn a_role_that_fails_is_rebuilt() {
         rebuild(old, cluster.node(after.primary.as_deref().unwrap()));
         await_followers(&cluster, &marks, &after);
     }
+    support::assert_same_contents(&cluster);
     let names: Vec<String> = cluster.nodes().iter().map(|n| n.name().to_owned()).collect();
     for node in cluster.nodes() {
         node.kill_daemon().unwrap();
@@ -101,6 +102,7 @@ fn a_role_that_keeps_failing_is_quarantined() {
     rebuild(old, cluster.node(after.primary.as_deref().unwrap()));
     let healthy = cluster.wait_healthy(within(60)).unwrap();
     assert_eq!(healthy.term, after.term);
+    support::assert_same_contents(&cluster);
     finish(cluster);
 }
 

@@ -148,6 +148,7 @@ fn members_of_two_releases_work_together() {
 
     upgrade(&cluster, node1, node2);
     switch_over(&cluster, node3, node2, node1);
+    support::assert_same_contents(&cluster);
 
     // Each log now has records of both releases. Only the decisions of an earlier core revision may differ.
     cluster.nodes().iter().for_each(|node| node.kill_daemon().unwrap());

@@ -45,5 +45,6 @@ fn a_standby_that_lacks_removed_wal_has_not_diverged() {
     let (code, text) = pgfo(standby, &["rejoin", "node2", "--rebuild", "--config", &config]);
     assert_eq!(code, 0, "{text}");
     cluster.wait_healthy(within(60)).unwrap();
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }

@@ -177,6 +177,7 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
     await_synchronous(&cluster, second, "node1");
     std::fs::remove_file(filler).unwrap();
     await_synchronous(&cluster, second, "node1 witness1");
+    support::assert_same_contents(&cluster);
 
     // A clean shutdown does not wait for the store.
     second.stop_postgres(StopMode::Fast).unwrap();

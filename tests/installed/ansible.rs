@@ -304,6 +304,7 @@ fn the_example_inventory_builds_upgrades_and_reboots_a_cluster() {
     assert!(!ansible.play(&mut hosts, "major_upgrade", &version));
     assert!(hosts.sql("node2", "show server_version").unwrap().starts_with("18"));
     assert_nothing_lost(&hosts);
+    crate::contents::assert_same_contents(&hosts, &["node1", "node2"]);
 }
 
 #[test]

@@ -106,4 +106,5 @@ fn the_guide_leads_from_the_first_backup_to_a_point_in_time_restore() {
     await_healthy(&hosts, "the refusal");
     hosts.run(old, "pgfo rejoin --rebuild --from-primary");
     await_healthy(&hosts, "the rebuild from the primary");
+    crate::contents::assert_same_contents(&hosts, &DATA);
 }

@@ -4,6 +4,7 @@ mod ansible;
 mod audit;
 mod backups;
 mod containers;
+mod contents;
 mod credentials_and_leave;
 mod everything_on;
 #[path = "../hosts/mod.rs"]

@@ -95,6 +95,7 @@ impl Untidy {
             self.hosts.await_run(host, "all rows", &has_rows, HEALTHY_WITHIN);
             assert_eq!([self.sql(host, indexes), self.sql(host, heaps)], ["t", "0"], "{host}");
         }
+        crate::contents::assert_same_contents(&self.hosts, &NODES);
     }
 
     /// Authorizes an upgrade, and returns its command.

@@ -370,4 +370,5 @@ fn a_cluster_that_is_set_up_by_the_quick_start_recovers_after_each_failure() {
     hosts.run("node1", "systemctl stop pgfo && rm -r /var/lib/pgfo/* && systemctl start pgfo");
     await_healthy(&hosts, "node1 forgot all");
     primary(&hosts, &NODES);
+    crate::contents::assert_same_contents(&hosts, &NODES);
 }

@@ -53,4 +53,5 @@ fn a_site_with_the_rpm_layout_takes_over_with_the_archived_commits() {
         &format!("{} -c 'TABLE in_b'", hosts.psql("node1")),
         HEALTHY_WITHIN,
     );
+    crate::contents::assert_same_contents(&hosts, &["node1", "node2"]);
 }

@@ -34,6 +34,7 @@ fn an_old_primary_rejoins_and_says_what_is_lost() {
     cluster.wait_healthy(within(40)).unwrap();
     let (code, lines) = rejoin(old, &[]);
     assert_eq!((code, &said(&lines, "plan")["method"]), (0, &"nothing".into()), "{lines:?}");
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }
 
@@ -48,5 +49,6 @@ fn an_old_primary_rejoins_by_itself_where_it_may() {
     wait_followed(&cluster, primary, &["node1"], within(60));
     support::await_said(&cluster, old, mark, "node1 rejoined and is streaming");
     cluster.wait_healthy(within(40)).unwrap();
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }

@@ -40,5 +40,6 @@ fn a_lost_host_costs_no_commit_and_the_logs_prove_why_it_was_replaced() {
     support::boot(old);
     cluster.wait_healthy(within(40)).unwrap();
     assert_eq!(client.split_brain(new).unwrap(), []);
+    support::assert_same_contents(&cluster);
     finish(&cluster);
 }

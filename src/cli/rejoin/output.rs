@@ -4,7 +4,7 @@ use super::reporter::Reporter;
 use crate::pipe::say;
 use indicatif::{ProgressBar, ProgressStyle};
 use pgfo_events::printable;
-use pgfo_events::rejoin::{Loss, Method, News, Outcome, Plan, Progress};
+use pgfo_events::rejoin::{Loss, Method, News, Outcome, Plan, Progress, Step};
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_story::{rejoin_plan, rejoin_step};
 use serde_json::json;
@@ -26,6 +26,7 @@ pub(crate) struct ProgressPrinter {
     reporter: Option<Reporter>,
     /// The timeline forks after which the former primary had acknowledged no commit.
     pub(super) lossless_forks: Vec<String>,
+    pub(super) before_step: fn(&Step),
 }
 
 impl ProgressPrinter {
@@ -40,6 +41,7 @@ impl ProgressPrinter {
             loss: None,
             reporter: None,
             lossless_forks: Vec::new(),
+            before_step: |_| {},
         }
     }
 
@@ -51,6 +53,9 @@ impl ProgressPrinter {
     pub(crate) fn report(&mut self, news: &News) {
         if let Some(reporter) = &self.reporter {
             reporter.report(news);
+        }
+        if let News::Step(step) = news {
+            (self.before_step)(step);
         }
         if let Some(bar) = self.bar.take_if(|_| !matches!(news, News::Progress(_) | News::Busy(_))) {
             bar.finish_and_clear();

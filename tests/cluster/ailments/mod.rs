@@ -102,6 +102,7 @@ impl Ailment {
         client.wait_acks(5, within(20)).unwrap();
         assert_eq!(client.lost(cluster.wait_primary(None, within(20)).unwrap()).unwrap(), []);
         drop(client.stop());
+        support::assert_same_contents(&cluster);
         support::finish(&cluster);
     }
 

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns a member's records; its daemon must not run.
 pub(crate) fn records(cluster: &Cluster, name: &str) -> Vec<Record> {
-    let log = cluster.node(name).dir().join("log");
+    let node = cluster.node(name);
+    let log = node.reach(node.event_log().parent().unwrap()).unwrap();
     let reader = LogReader::<Event>::open(&log).unwrap_or_else(|e| panic!("{name}: {e}"));
     reader.map(|record| record.unwrap_or_else(|damage| panic!("{name}: {damage:?}"))).collect()
 }

@@ -1,5 +1,5 @@
 //! Helpers for the tests with real PostgreSQL. They must contain no expectations of their own, except that every event log
-//! replays.
+//! replays and that copies are equal.
 #![allow(dead_code, reason = "every test file compiles this and uses a part of it")]
 
 pub(crate) mod delay;
@@ -346,11 +346,24 @@ pub(crate) fn wait_received(cluster: &Cluster, primary: &Node, standby: &Node) {
     caught_up.unwrap();
 }
 
+/// Makes both members begin their next recovery at the current position.
+pub(crate) fn checkpoint(primary: &Node, standby: &Node) {
+    let end = primary.query_one("CHECKPOINT; SELECT pg_current_wal_flush_lsn()").unwrap();
+    pgfo_lab::testbed::contents::await_replay(standby, &end, within(20)).unwrap();
+    standby.query("CHECKPOINT").unwrap();
+}
+
 /// Returns the process ID of the postmaster.
 pub(crate) fn postmaster_pid(node: &Node) -> u32 {
     assert!(node.is_postgres_running(), "{} has no postmaster", node.name());
     let file = node.data_directory().unwrap().join("postmaster.pid");
     std::fs::read_to_string(file).unwrap().lines().next().unwrap().trim().parse().unwrap()
+}
+
+/// Checks that every running standby has the primary's contents. Each test that rewinds, rebuilds or upgrades a member does so.
+#[track_caller]
+pub(crate) fn assert_same_contents(cluster: &Cluster) {
+    cluster.compare_contents(within(30)).unwrap();
 }
 
 /// Ends a test: kills every daemon, as a power failure would, and audits every event log. Each recorded decision must follow

@@ -1,6 +1,7 @@
 //! Makes a primary diverge, runs `pgfo rejoin`, and reads its result.
 
 use super::within;
+use pgfo_lab::testbed::contents::compare_contents;
 use pgfo_lab::testbed::{Cluster, Node};
 use serde_json::Value;
 use std::time::Duration;
@@ -68,12 +69,8 @@ pub(crate) fn assign(range: u32, owner: &str) -> String {
 /// Checks that a standby replays the primary's WAL, and then has the same rows in the same places.
 pub(crate) fn assert_same_accounts(cluster: &Cluster, primary: &Node, standby: &Node) {
     primary.query("INSERT INTO accounts SELECT max(id) + 1, 'last' FROM accounts").unwrap();
-    let expected = primary.query_one(ACCOUNTS_DIGEST).unwrap();
-    let same = cluster.wait_until("the standby to have the primary's rows", within(60), || {
-        let found = standby.query_one(ACCOUNTS_DIGEST).map_err(|error| error.to_string())?;
-        if found == expected { Ok(()) } else { Err(format!("{found} instead of {expected}")) }
-    });
-    same.unwrap();
+    compare_contents(primary, &[standby], within(60))
+        .unwrap_or_else(|why| panic!("{why}\n{}", cluster.evidence()));
     assert_eq!(standby.query_one("SELECT count(*) FROM pg_ls_waldir() WHERE name LIKE '7F%'").unwrap(), "0");
 }
 

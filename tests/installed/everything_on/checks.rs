@@ -19,6 +19,7 @@ pub(super) fn settled(cluster: &mut Cluster) {
     for host in DATA.into_iter().chain([APP]) {
         same_rows(cluster, host, "");
     }
+    crate::contents::assert_same_contents(&cluster.hosts, &DATA);
     cluster.hosts.run_on_each(&DATA, &as_postgres("pg_amcheck --heapallindexed app"));
     for host in DATA {
         assert_eq!(

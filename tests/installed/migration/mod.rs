@@ -243,4 +243,5 @@ fn the_unit_that_pgfo_has_written_allows_a_major_upgrade() {
     cluster.hosts.boot_one("node2");
     cluster.await_healthy();
     cluster.assert_nothing_lost("node1");
+    crate::contents::assert_same_contents(&cluster.hosts, &NODES);
 }
