@@ -202,6 +202,26 @@ async fn a_fence_follows_a_link_that_was_repointed_just_before() {
     assert!(copy.processes().is_empty() && bed.try_sql("select 1").is_err());
 }
 
+#[tokio::test]
+async fn a_stalled_guard_fences_both_targets_of_a_link_that_was_repointed_meanwhile() {
+    let (bed, copy) = (Bed::with_postgres(), Bed::with_postgres());
+    let (link, real) = (bed.data_dir(), bed.data_dir().with_file_name("real"));
+    std::fs::rename(&link, &real).and_then(|()| std::os::unix::fs::symlink(&real, &link)).unwrap();
+    let (daemon, mut events) = Daemon::start(&bed, 1).await;
+    while status(&daemon.client).await.postmaster.is_none() {
+        tokio::task::yield_now().await;
+    }
+    let (guard, deadline) = (bed.guard_pid(), now().plus_nanos(3_000_000_000));
+    assert_eq!(daemon.arm(1, deadline).await, Reply::Ok);
+    bed.kill(guard, Signal::STOP);
+    std::fs::remove_file(&link).and_then(|()| std::os::unix::fs::symlink(copy.data_dir(), &link)).unwrap();
+    tokio::time::sleep(Duration::from_nanos(deadline.nanos_since(now()))).await;
+    bed.kill(guard, Signal::CONT);
+    expect_notice(&mut events, |it| matches!(it, Notice::Fenced { outcome } if outcome.is_complete())).await;
+    assert!(copy.processes().is_empty() && bed.try_sql("select 1").is_err());
+    assert!([real, copy.data_dir()].iter().all(|it| it.join("standby.signal").exists()));
+}
+
 /// A bed whose run directory is in memory, as `/run` is. That must outlive the bed, which finds its guard there.
 fn bed_with_memory() -> (tempfile::TempDir, Bed) {
     let (bed, memory) = (Bed::with_postgres(), tempfile::tempdir_in("/dev/shm").unwrap());

@@ -7,7 +7,7 @@ use super::protocol::ProcessId;
 use super::seal::{self, Sealed};
 use rustix::event::{EventfdFlags, eventfd};
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,8 +48,9 @@ pub(super) struct Sight {
     pub(super) inode: Option<Inode>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 enum Job {
+    IncludeInSeal(OwnedFd),
     Seal(u64),
     CheckDataDir,
     SealForSuspension,
@@ -203,6 +204,11 @@ impl Disk {
         }
     }
 
+    /// Makes the next seal cover this directory too, to which the path may no longer lead.
+    pub(super) fn include_in_seal(&self, directory: OwnedFd) -> io::Result<()> {
+        self.jobs.try_send(Job::IncludeInSeal(directory)).map_err(|_| unresponsive())
+    }
+
     /// Begins to seal a suspended primary. The next checks report a failure. A slow disk is no reason to kill the primary,
     /// because that would not seal it any sooner, and its stopped postmaster keeps another one from starting.
     pub(super) fn seal_for_suspension(&self) -> io::Result<()> {
@@ -237,11 +243,20 @@ fn drain_wake(wake: &OwnedFd) {
 fn work(path: &Path, mark: &AtomicBool, jobs: &Receiver<Job>, done: &SyncSender<Done>, wake: &OwnedFd) {
     // The result of sealing for the current suspension.
     let mut suspension = None;
+    let mut included = None;
     while let Ok(job) = jobs.recv() {
         let answer = match job {
+            Job::IncludeInSeal(directory) => {
+                included = Some(directory);
+                continue;
+            }
             Job::Seal(n) => {
                 suspension = None;
-                Done::Sealed(n, seal::seal(path))
+                let sealed = seal::seal(path);
+                let other = included
+                    .take()
+                    .map(|it| seal::seal(format!("/proc/self/fd/{}", it.as_raw_fd()).as_ref()));
+                Done::Sealed(n, other.transpose().and(sealed))
             }
             Job::CheckDataDir => Done::DataDirChecked(inspect(path, mark, suspension.as_ref())),
             Job::SealForSuspension => {

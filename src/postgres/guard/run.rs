@@ -1,6 +1,7 @@
 //! The guard's event loop. It waits for the deadline, the postmaster, clients and signals, and performs the state machine's
 //! actions. It contains no policy; that is in [`super::state`]. It never waits for a disk, a log or a client.
 
+mod fencing;
 mod suspension;
 
 use super::clients::Clients;
@@ -338,7 +339,10 @@ impl Loop {
         }
         let postmaster = self.watched.as_ref().map(|w| w.postmaster);
         self.step(Input::DataDirChecked { sealed: sight.sealed.ok(), postmaster });
-        if let Some(why) = sight.unsealed {
+        let is_replaced = self.stopped.is_some() && self.dir.was_replaced();
+        if let Some(why) =
+            sight.unsealed.or_else(|| is_replaced.then(|| "the data directory was replaced".to_owned()))
+        {
             self.step(failed(why));
         }
     }
@@ -462,36 +466,7 @@ impl Loop {
 
     fn perform(&mut self, action: Action) -> Option<Input> {
         match action {
-            Action::Fence { why: _, by } => {
-                let stopped = self.stopped.take();
-                // Store the fence first, so that it continues even if this guard is killed.
-                self.keep_deadline();
-                self.clients.flush();
-                // The seal goes where the path leads now, so the fence must find the processes there too.
-                let left = by.map_or(0, |by| by.nanos_since(boot_now()));
-                if left > FENCE_NEAR.0 / 2
-                    && let Some(sight) =
-                        self.disk.check_now(Duration::from_nanos(SEAL_WAIT_MAX.0.min(left / 16)))
-                    && self.dir.apply_check(sight.real, sight.inode)
-                {
-                    self.disk.mark();
-                }
-                let head = match &self.watched {
-                    // The pidfd shows the exit before the loop has processed it.
-                    Some(watched) if watched.has_ended() => Head::Gone,
-                    Some(watched) => Head::Watched(watched),
-                    None if self.postmaster_ended => Head::Gone,
-                    None => Head::Unknown,
-                };
-                if let Some(stopped) = stopped {
-                    stopped.kill(&self.dir);
-                }
-                let outcome = fence::fence(&self.dir, by, head, &mut |within| self.disk.seal(within));
-                if outcome.is_complete() {
-                    self.dir.forget_former();
-                }
-                return Some(Input::FenceEnded(outcome));
-            }
+            Action::Fence { why: _, by } => return Some(Input::FenceEnded(self.fence(by))),
             Action::Reply(asker, reply) => {
                 if let Reply::Refused(refusal) = &reply {
                     let line = format!("refused: {}", describe::refusal(refusal));
