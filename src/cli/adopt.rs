@@ -43,7 +43,7 @@ pub struct AdoptArgs {
     #[arg(long)]
     pub replace_history: bool,
     /// In quorum mode, promotes the member even if it may lack acknowledged commits. Without this option, the command refuses
-    /// such a member. The option has no effect in asynchronous mode.
+    /// such a member. Asynchronous mode needs it only for a lagging standby after the loss of all event logs.
     #[arg(long)]
     pub accept_data_loss: bool,
     /// Does not ask for confirmation.

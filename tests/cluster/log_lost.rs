@@ -62,6 +62,34 @@ fn after_every_log_is_lost_a_former_primary_starts_read_only() {
 }
 
 #[test]
+fn after_every_log_is_lost_a_lagging_standby_is_adopted_only_with_consent() {
+    let cluster = support::healthy(support::quick_cluster().data(2).witness(1));
+    let [former, lagging] = ["node1", "node2"].map(|name| cluster.node(name));
+    lagging.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
+    lagging.kill_node().unwrap();
+    former.query("CREATE TABLE late AS SELECT 1").unwrap();
+    for node in cluster.nodes() {
+        node.kill_node().unwrap();
+        lose_log(node);
+    }
+    cluster.node("witness1").start_daemon().unwrap();
+    cluster.data_nodes().for_each(support::boot);
+    for name in ["node1", "node2"] {
+        support::wait_member(&cluster, (lagging, name), "placed", within(30), |it| {
+            it["replay_lsn"].is_string()
+        });
+    }
+    support::wait_member(&cluster, (lagging, "witness1"), "connected", within(30), |it| {
+        !it["able"].is_null()
+    });
+    let refusal = support::expect(lagging, "adopt node2", 5);
+    assert!(refusal.contains("adopt node1") && cluster.writable_nodes().is_empty(), "{refusal}");
+    support::expect(lagging, "adopt node1 --dry-run", 0);
+    let said = support::expect(lagging, "adopt node2 --accept-data-loss", 0);
+    assert!(said.contains("bytes of WAL behind") && !lagging.is_in_recovery().unwrap(), "{said}");
+}
+
+#[test]
 fn a_lost_log_votes_once_it_is_registered() {
     let cluster = support::quick_cluster().data(3).build().unwrap();
     let before = cluster.wait_healthy(within(60)).unwrap();

@@ -83,6 +83,9 @@ pub(super) async fn adopt(
             format!("run `pgfo status` on {name} for the cause and the remedy"),
         ));
     }
+    if let Some(why) = lags_without_logs(member, view).filter(|_| !asked.accepts_data_loss) {
+        return Err(why);
+    }
     let registers = view.lacks_registered_logs() || !view.before_rosters() && !view.has_joined(member);
     let is_quorum_mode = view.sync_state().is_some() || view.is_quorum_mode_on(member) && registers;
     let overrides = is_quorum_mode && asked.accepts_data_loss;
@@ -131,7 +134,11 @@ pub(super) fn adopted(asked: &Adoption, view: &MemberView) -> Option<Primary> {
 
 /// Returns how many bytes a member is behind the furthest known WAL position, and a warning that states this.
 pub(crate) fn missing_wal(view: &MemberView, member: MemberId) -> Option<(u64, String)> {
-    let own = postgres_of(view, member).filter(|p| p.system_id == view.system_id())?;
+    // If no log knows a primary, a running one is ahead of its last report.
+    let is_comparable = |p: &PostgresState| {
+        view.system_id().map_or(p.in_recovery == Some(true), |id| p.system_id == Some(id))
+    };
+    let own = postgres_of(view, member).filter(is_comparable)?;
     let own_end = own.received.max(own.replayed)?;
     // Q12: with quorum commit, the member first fetches what the running standbys and the WAL stores have.
     let fetched = view.settings.ids().filter(|_| view.sync_state().is_some()).filter_map(|m| {
@@ -157,12 +164,36 @@ pub(crate) fn missing_wal(view: &MemberView, member: MemberId) -> Option<(u64, S
     let bytes = Some(furthest.bytes_since(lsn)).filter(|bytes| *bytes > 0)?;
     let (name, holder) = (view.settings.name(member), view.settings.name(holder));
     let after = if lsn > own_end { " once it has fetched what the reachable members have" } else { "" };
+    let unless = view.announced().map_or("", |_| ", unless a reachable member or the archive has them");
     let text = format!(
         "{name} is {} bytes of WAL behind: its WAL ends at {lsn}{after}, and {holder} had reached {furthest}. The transactions \
-         in between will be lost, unless a reachable member or the archive has them.",
+         in between will be lost{unless}.",
         grouped(bytes)
     );
     Some((bytes, text))
+}
+
+/// E10: refuses a standby that is behind the advised member while no log knows a primary. No election fetches the difference then.
+fn lags_without_logs(member: MemberId, view: &MemberView) -> Option<ControlError> {
+    let best = view.adoptable(false).filter(|_| view.announced().is_none())?.member;
+    let standby = |member| postgres_of(view, member).filter(|it| it.in_recovery == Some(true));
+    let (own, other) = standby(member).zip(standby(best)).filter(|(a, b)| a.system_id == b.system_id)?;
+    let (own_end, other_end) = (own.received.max(own.replayed)?, other.received.max(other.replayed)?);
+    let (name, best) = (view.settings.name(member), view.settings.name(best));
+    let why = match own.timeline.zip(other.timeline) {
+        Some((own, other)) if own < other => {
+            format!("it is on timeline {own}, and {best} is on timeline {other}")
+        }
+        _ if own_end < other_end => format!("its WAL ends at {own_end}, and {best} has reached {other_end}"),
+        _ => return None,
+    };
+    Some(ControlError::new(
+        "may-lose-commits",
+        format!("{name} may lack commits: {why}"),
+        format!(
+            "adopt {best} as `pgfo status` advises, or give up those commits with `pgfo adopt {name} --accept-data-loss`"
+        ),
+    ))
 }
 
 /// I2: returns whether a member reports in its heartbeat that its PostgreSQL is unidentified.
