@@ -46,6 +46,9 @@ pub struct TryAddress {
     pub address: String,
     /// The reply to [`OfferAddress`].
     pub token: Option<u64>,
+    /// Whether the daemon also counts if another one of the same name is connected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_clone: bool,
 }
 
 impl Call for TryAddress {

@@ -249,6 +249,9 @@ fn move_all(
     }
     require_departed(config, &wanted)?;
     member_move::use_locally(config, &wanted)?;
+    pipe::warn(
+        "if this host is a copy, make sure that the originals stay off: two clusters that cannot reach each other both accept writes",
+    );
     anstream::eprintln!(
         "this host now uses these addresses: run the same command on the other hosts, and again on a data member when there is a primary"
     );

@@ -46,7 +46,8 @@ impl<'a> Trial<'a> {
                 Some(_) => call(self.config, name, &offer, REPLY_MAX)?.ok().flatten(),
                 None => None,
             };
-            let trial = TryAddress { member: name.clone(), address: address.clone(), token };
+            let trial =
+                TryAddress { member: name.clone(), address: address.clone(), token, accepts_clone: false };
             self.judge("address", "daemon", &call_all(self.config, &self.testers(), &trial, REPLY_MAX)?)?;
         }
         Ok(())
@@ -132,7 +133,12 @@ pub(super) fn require_departed(config: &Config, wanted: &[ListedMember]) -> Resu
     let trials = Vec::from_iter(config.membership.members().iter().filter_map(|it| {
         let (member, address) = (it.name.clone(), it.address.to_string());
         let moves = wanted.iter().any(|new| new.name == member && new.address != address);
-        (moves && !it.removed && member != *me).then_some(TryAddress { member, address, token: None })
+        (moves && !it.removed && member != *me).then_some(TryAddress {
+            member,
+            address,
+            token: None,
+            accepts_clone: true,
+        })
     }));
     let replies = concurrently(&Vec::from_iter(&trials), |trial| call(config, me, trial, REPLY_MAX));
     for (TryAddress { member, address, .. }, reply) in trials.iter().zip(replies) {

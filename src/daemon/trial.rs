@@ -120,7 +120,7 @@ async fn try_address(call: &TryAddress, config: &Config, peers: &Peers) -> Tried
     if (&hello.member, &hello.cluster) != (&call.member, &config.cluster.name) {
         return Tried::Wrong(format!("the daemon of {} in cluster {}", hello.member, hello.cluster));
     }
-    let member = config.membership.id_of(&call.member);
+    let member = config.membership.id_of(&call.member).filter(|_| !call.accepts_clone);
     match member.is_some_and(|member| peers.says(member, |connected| connected.boot != hello.boot)) {
         true => Tried::Wrong(format!("a clone of {}, which is connected from another host", call.member)),
         false => Tried::Right,

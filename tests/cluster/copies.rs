@@ -113,6 +113,10 @@ fn a_clone_of_the_primary_is_refused_sealed_and_reported() {
     await_said(&cluster, cluster.node("node2"), mark, "another process runs as");
     let (code, text) = support::pgfo(primary, &["guard", "--config", &config]);
     assert!(code == 0 && snapshot.data.join("standby.signal").exists(), "{code}: {text}");
+    // With the addresses of other copies, the clone would form a second cluster.
+    let moved = format!("node2=127.0.0.1:{}", cluster.sandbox().port().unwrap());
+    let (code, text) = support::pgfo(primary, &["member", "move", &moved, "--config", &config]);
+    assert!(code == 5 && text.contains("shut down the originals"), "{code}: {text}");
     drop(clone);
     let after = cluster.wait_healthy(within(60)).unwrap();
     assert_eq!((after.primary, after.term), (before.primary, before.term));
