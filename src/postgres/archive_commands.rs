@@ -44,6 +44,12 @@ pub enum Found {
     Unknown,
 }
 
+/// The proof that a local file has what a restore needs under this name.
+pub(super) struct IntactFile<'a> {
+    name: &'a str,
+    path: &'a str,
+}
+
 impl Archive {
     /// Returns whether this host can read the archive: with `restore_command`, or at a local path in `archive_command`.
     pub fn is_readable(&self) -> bool {
@@ -113,8 +119,17 @@ impl Archive {
         Some(format!("{}\n", text[..text.find(&format!("\n{}\t", timeline.0))?].trim_end()))
     }
 
-    /// Archives the file at `path` under the name `file`.
-    pub(super) async fn push(&self, file: &str, path: &str) -> Result<(), String> {
+    /// Verifies the file at `path` in the data directory, and returns what it is unless it is intact.
+    pub(super) async fn prove_intact<'a>(
+        &self,
+        name: &'a str,
+        path: &'a str,
+    ) -> Result<Result<IntactFile<'a>, Found>, String> {
+        let found = self.examine(name, self.data_dir.join(path)).await?;
+        Ok(if found == Found::Intact { Ok(IntactFile { name, path }) } else { Err(found) })
+    }
+
+    pub(super) async fn push(&self, IntactFile { name: file, path }: IntactFile<'_>) -> Result<(), String> {
         let report = run(&self.data_dir, &self.archive_command, file, path, SEGMENT_MAX).await;
         if report.end == CommandEnd::Exited(0) { Ok(()) } else { Err(failure("archive_command", &report)) }
     }

@@ -259,21 +259,22 @@ async fn attempt(archive: &Archive, name: &str) -> Result<(), Failed> {
     let (data_dir, of, file) = (&archive.data_dir, archive.clone(), name.to_owned());
     let kept = tokio::task::spawn_blocking(move || keep_copy(&of, &file)).await.map_err(io::Error::other);
     kept.and_then(|kept| kept).map_err(|why| failed(format!("could not copy {name}: {why}")))?;
-    let copy = archive.examine(name, data_dir.join(COPIES).join(name)).await.map_err(failed)?;
-    match (found, copy) {
+    let path = format!("{COPIES}/{name}");
+    let copy = archive.prove_intact(name, &path).await.map_err(failed)?;
+    let copy = match (found, copy) {
         // The operator's command might overwrite the file, which can be the only copy of another history.
-        (Found::Damaged, Found::Intact) => {
+        (Found::Damaged, Ok(_)) => {
             Err(format!("{name} is damaged in the archive, and this member has an intact copy"))
         }
         (Found::Damaged, _) => {
             Err(format!("{name} is damaged in the archive, and this member has no intact copy"))
         }
-        (_, Found::Damaged) => Err(format!("{name} is damaged in pg_wal")),
-        (_, Found::Absent | Found::Unknown) => Err(format!("{name} is no longer in pg_wal")),
+        (_, Err(Found::Damaged)) => Err(format!("{name} is damaged in pg_wal")),
+        (_, Err(_)) => Err(format!("{name} is no longer in pg_wal")),
         _ if archive.archive_command.is_empty() => {
             Err(format!("archive_command is not set; the files are in {COPIES}"))
         }
-        _ => Ok(()),
+        (_, Ok(copy)) => Ok(copy),
     }
     .map_err(failed)?;
     // With `archive-async`, pgBackRest pushes only the files that are marked as ready in their directory.
@@ -282,7 +283,7 @@ async fn attempt(archive: &Archive, name: &str) -> Result<(), Failed> {
     let unmarked = |why: io::Error| failed(format!("could not change {}: {why}", ready.display()));
     tokio::fs::create_dir_all(&statuses).await.map_err(unmarked)?;
     tokio::fs::write(&ready, "").await.map_err(unmarked)?;
-    let archived = archive.push(name, &format!("{COPIES}/{name}")).await;
+    let archived = archive.push(copy).await;
     tokio::fs::remove_file(&ready).await.map_err(unmarked)?;
     archived.map_err(|why| Failed { why: format!("{why} for {name}"), by_command: true })?;
     // A command may succeed because a file of that name exists, or drop the file.

@@ -455,3 +455,48 @@ fn a_standby_neither_archives_nor_misses_the_files_of_an_abandoned_timeline() {
     });
     assert!(!archive.path().join("00000003.history").exists());
 }
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn the_timeline_of_a_drill_in_the_archive_is_a_fault_until_it_is_removed() {
+    let (archive, spare) = (archive(), archive());
+    let builder = support::quick_cluster().data(2).witness(1).locations(&["a", "b", "a"]).networks();
+    let cluster = healthy(archiving(builder.small_wal_segments(), archive.path()));
+    let ([first, second], dir) =
+        (["node1", "node2"].map(|name| cluster.node(name)), archive.path().display());
+    support::expect(first, "location passive b --yes", 0);
+    first.query("CREATE TABLE filler AS SELECT 1 AS id; GRANT SELECT ON filler TO pgfo").unwrap();
+    let backups = ["first", "second"].map(|name| spare.path().join(name));
+    let (program, from) = (cluster.sandbox().postgres().program("pg_basebackup"), first.conninfo().unwrap());
+    for to in &backups {
+        // The primary's address exists only in the cluster's networks, so the server runs the program.
+        let command = format!("{} -N -c fast -d '{from}' -D {}", program.display(), to.display());
+        first.query(&format!("COPY (SELECT WHERE false) TO PROGRAM $${command}$$")).unwrap();
+    }
+    first.query("INSERT INTO filler VALUES (2)").unwrap();
+    support::wait_received(&cluster, first, second);
+    cluster.isolate("node2").unwrap();
+    eventually(&cluster, "the silence", || {
+        status_has(first, "not-heard") && status_has(second, "if their location is lost")
+    });
+    support::expect(first, "location abandon b --yes", 0);
+    support::expect(second, "location takeover b --yes", 0);
+    await_archived(&cluster, second, &switch_wal(second));
+    first.query("INSERT INTO filler VALUES (100)").unwrap();
+    await_archived(&cluster, first, &switch_wal(first));
+
+    let await_fault = |is_expected: bool| {
+        let seen = || {
+            let faults = first.status().map_err(|why| why.to_string())?.raw["faults"].to_string();
+            (faults.contains("the WAL archive has timeline 2") == is_expected).then_some(()).ok_or(faults)
+        };
+        cluster.wait_until("the archive to be verified", within(100), seen).unwrap();
+    };
+    let (restore, rows) = (format!("cp {dir}/%f %p"), first.query_one(ROWS).unwrap());
+    await_fault(true);
+    assert_ne!(restored_rows(&cluster, &backups[0], &restore), rows);
+    shell(&cluster, &format!("mv {dir}/00000002* {}", spare.path().display()));
+    first.query("SELECT pg_reload_conf()").unwrap();
+    await_fault(false);
+    assert_eq!(restored_rows(&cluster, &backups[1], &restore), rows);
+}

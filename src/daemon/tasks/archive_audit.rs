@@ -3,8 +3,8 @@
 use super::archive_watch::{ArchiveWatch, GRACE, Situation, VERIFIED_FOR, progress, rows, situation};
 use super::runner::Context;
 use pgfo_core::MemberView;
-use pgfo_events::Lsn;
-use pgfo_postgres::ArchiveGap;
+use pgfo_events::{Lsn, Timeline};
+use pgfo_postgres::{ArchiveGap, Found, history_name};
 use pgfo_system::finding::{Check, Finding};
 use tokio::time::Instant;
 
@@ -20,6 +20,8 @@ pub(super) struct Audit {
     /// How far PostgreSQL had archived at that instant. Those segments are read back after [`GRACE`].
     archived: Option<(Lsn, Instant)>,
     is_unreadable: bool,
+    /// The timeline after the primary's, if the archive has it and a passive location may have opened it.
+    later: Option<Timeline>,
 }
 
 impl Audit {
@@ -48,6 +50,11 @@ impl Audit {
             (self.histories, self.archived) = (Some((situation(view), Instant::now())), None);
             return Ok(None);
         }
+        let next = Timeline(archive.timeline.0.saturating_add(1));
+        // A restore follows a timeline as soon as it finds the history file (`findNewestTimeLine`).
+        let has_later = view.settings.ids().any(|member| view.is_passive(member))
+            && archive.look_up(&history_name(next)).await.map_err(anyhow::Error::msg)? == Found::Intact;
+        self.later = has_later.then_some(next);
         let link = context.connect(view.me()).await?;
         let archived = progress(&link, segment_bytes).await?.map(|before| (before, Instant::now()));
         let (samples, is_cleaned) =
@@ -72,6 +79,16 @@ impl Audit {
     }
 
     pub(super) fn finding(&self) -> Option<Finding> {
+        if let Some(Timeline(later)) = self.later.filter(|_| !self.is_unreadable) {
+            let what = format!(
+                "the WAL archive has timeline {later}, for example from a drill, so a restore would follow it and lack the primary's commits"
+            );
+            let remedy = format!(
+                "if another location has taken over, settle that first with `pgfo location`; then move all files of timeline {later} \
+                 ({later:08X}*) and of later timelines out of the archive"
+            );
+            return Some(Finding::new(Check::ArchiveGap, what, remedy));
+        }
         let what = "pgfo cannot read the WAL archive, and so does not know whether a restore would reach the present";
         let remedy = "set restore_command on every data member, and reload PostgreSQL";
         self.is_unreadable.then(|| Finding::new(Check::ArchiveGap, what, remedy).hint_if(true))
