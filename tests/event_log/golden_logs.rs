@@ -120,6 +120,17 @@ fn a_recorded_checkpoint_is_what_its_log_folds_to() {
     }
 }
 
+/// Each has the rare field after which it is named. They come from simulations, and their logs are not kept.
+#[test]
+fn checkpoints_with_the_rare_fields_of_release_0_5_0_open() {
+    for field in ["kept", "rewind", "superseded"] {
+        let path = format!("{}/tests/golden/checkpoints/revision_18_{field}", env!("CARGO_MANIFEST_DIR"));
+        let checkpoint = Checkpoint::open(&std::fs::read(path).unwrap()).unwrap();
+        let state = serde_json::to_string(&open_state(&checkpoint).unwrap()).unwrap();
+        assert!(state.contains(&format!("\"{field}\":")), "{field}");
+    }
+}
+
 /// Checkpoints of each log: in its midst, at its end, and while its member was being promoted.
 fn record_checkpoints() {
     for path in kept("log") {

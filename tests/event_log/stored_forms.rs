@@ -9,7 +9,7 @@ use pgfo_events::{
 };
 use pgfo_host::exit::Exit;
 use pgfo_postgres::ArchiveGap;
-use pgfo_postgres::rejoin::DivergenceMark;
+use pgfo_postgres::rejoin::{DivergenceMark, RejoinState, rejoin_state};
 
 #[test]
 fn files_that_release_0_3_0_wrote_are_read() {
@@ -27,6 +27,17 @@ fn files_that_release_0_3_0_wrote_are_read() {
     write("pgfo.archive.json", gap);
     assert_eq!(ArchiveGap::load(dir.path()).unwrap().archived_before, Some(Lsn(1 << 24)));
     assert!(ArchiveGap::finding(dir.path()).unwrap().what.contains("000000010000000000000004"));
+}
+
+#[test]
+fn files_that_release_0_5_0_wrote_are_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+    write("main.moves.json", include_str!("../golden/moves.json"));
+    let moves = pgfo_config::Moves::read(&dir.path().join("main")).unwrap();
+    assert_eq!(moves.command().unwrap(), "pgfo member move node1=127.0.0.1:28616");
+    write("rejoin.json", r#"{"phase": "aliased", "room": "/r", "stamp": "s", "primary": "node2"}"#);
+    assert!(matches!(rejoin_state(dir.path()).unwrap(), RejoinState::Interrupted { .. }));
 }
 
 #[test]
@@ -171,7 +182,7 @@ fn the_search_for_wal_keeps_its_stored_forms() {
     ] {
         assert_eq!(bincode::options().deserialize::<SalvageReport>(stored).unwrap(), report);
     }
-    let stored = r#"{"sole_survivor":false,"won":null,"requested_at":null,"changed":null,"salvage":{"ordered":[7,5],"has_ended":true,"is_on_newest":true,"fork":80}}"#;
+    let stored = r#"{"sole_survivor":false,"won":null,"requested_at":null,"changed":null,"named_at":5,"has_registered":true,"salvage":{"ordered":[7,5],"has_ended":true,"is_on_newest":true,"fork":80}}"#;
     assert_eq!(
         serde_json::to_string(&serde_json::from_str::<pgfo_core::Adoption>(stored).unwrap()).unwrap(),
         stored
