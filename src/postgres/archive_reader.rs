@@ -9,7 +9,7 @@ use super::wal_store::{LocalWal, TimelineSpan, WalImport, WalLayout};
 use pgfo_events::{Lineage, Lsn, SystemId, Term, Timeline};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::FileExt as _;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -156,19 +156,23 @@ fn contains(file: &File, mark: &[u8]) -> io::Result<bool> {
 pub struct ArchivedSegment(Fetched);
 
 impl ArchivedSegment {
+    /// Returns as much of this part of the segment as the file has. This call blocks.
+    pub fn read(&self, part: Range<Lsn>, layout: &WalLayout) -> io::Result<Vec<u8>> {
+        let (mut file, mut bytes) = (File::open(&self.0.path)?, Vec::new());
+        file.seek(SeekFrom::Start(part.start.0 % layout.segment_bytes))?;
+        file.take(part.end.bytes_since(part.start)).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+
     /// Appends the valid records to the WAL `own`, which ended at `end` before the import. Returns whether they fill the segment.
     /// This call blocks.
     pub fn append_to(&self, import: &mut WalImport, own: &LocalWal, end: Lsn) -> io::Result<bool> {
         let (mut file, layout) = (File::open(&self.0.path)?, own.layout());
         let start = layout.segment_start(import.needs().0);
-        // E3: another server may have archived a timeline with the same ID.
+        // E3: another server may have archived a timeline with the same ID. No election covers the archive, so damage counts too.
         let shared = end.0.saturating_sub(start).min(layout.page_bytes);
-        if shared > 0 {
-            let mut theirs = vec![0; shared as usize];
-            file.read_exact_at(&mut theirs, end.0 - shared - start)?;
-            if own.read(Lsn(end.0 - shared), shared)? != theirs {
-                return Err(io::Error::other("it belongs to another timeline history"));
-            }
+        if own.read(Lsn(end.0 - shared), shared)? != self.read(Lsn(end.0 - shared)..end, layout)? {
+            return Err(io::Error::other("it belongs to another timeline history"));
         }
         file.seek(SeekFrom::Start(import.needs().0 - start))?;
         while let left @ 1.. = start + layout.segment_bytes - import.needs().0 {
@@ -178,5 +182,31 @@ impl ArchivedSegment {
             }
         }
         Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_mark_of_a_promotion_by_release_0_5_0_is_found() {
+        const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/promotion-mark.wal");
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("pg_wal")).unwrap();
+        let (command, patience) = (format!("cp '{SAMPLE}' %p"), Patience::new(Duration::from_secs(60)));
+        let mut reader = ArchiveReader { data_dir: dir.path().to_owned(), command, patience };
+        for (history, is_marked) in [("1\t0/2600000\t", true), ("1\t0/100028\t", false)] {
+            let timelines =
+                TimelineSpan::of_history(Lineage { opened: Term(0), timeline: Timeline(2) }, history, &[]);
+            let layout = WalLayout {
+                system_id: SystemId(0),
+                segment_bytes: 16 << 20,
+                page_bytes: 8192,
+                timelines,
+                histories: [].into(),
+            };
+            assert_eq!(reader.is_from_failover(&layout).await, Ok(is_marked));
+        }
     }
 }

@@ -168,6 +168,6 @@ pub use unlogged::{Unlogged, unlogged};
 pub use version::{MAJOR_MIN, MAJOR_TESTED, checkpoint_before_shutdown, program_major};
 pub use wal_end::{end_of_wal, first_checksum, last_whole_record};
 pub use wal_store::{
-    ImportStart, LocalWal, RecordScanner, SetAside, StoreError, TimelineSpan, WalDamage, WalFiles, WalImport,
-    WalLayout,
+    Continuation, ImportStart, Joint, LocalWal, RecordScanner, Removal, SetAside, StoreError, TimelineSpan,
+    WalDamage, WalFiles, WalImport, WalLayout,
 };

@@ -3,9 +3,9 @@
 use crate::small_disk::SmallDisk;
 use crate::support;
 
-use pgfo_lab::testbed::{Auth, Cluster, Node, StopMode};
+use pgfo_lab::testbed::{Auth, Cluster, Node, Signal, StopMode};
 use serde_json::json;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use support::{await_primary_above, await_said, finish, within, writing};
 
 const SYNCHRONOUS: &str = "SELECT string_agg(application_name, ' ' ORDER BY application_name) \
@@ -276,4 +276,57 @@ fn the_status_names_the_event_log_that_keeps_a_store_from_starting() {
     std::fs::remove_file(filler).unwrap();
     await_synchronous(&cluster, first, "node2 witness1");
     finish(&cluster);
+}
+
+/// Lets only the witness confirm a commit. While the witness is stopped, changes the primary's copy of that commit, or of a later one.
+fn store_beside_changed_wal(is_stored: bool) -> Cluster {
+    let builder = support::quick_cluster().data(2).witness(1).wal_store("");
+    let cluster = builder.toml("[replication]\nmode = \"quorum\"").build().unwrap();
+    let [first, second, witness] = ["node1", "node2", "witness1"].map(|name| cluster.node(name));
+    await_synchronous(&cluster, first, "node2 witness1");
+    second.kill_node().unwrap();
+    await_synchronous(&cluster, first, "witness1");
+    await_recorded(&cluster, [witness, first]);
+    first.query("CREATE TABLE marks AS SELECT 1").unwrap();
+    support::expect(first, "pause", 0);
+    let write = "SELECT file_name || ' ' || file_offset FROM pg_walfile_name_offset(pg_logical_emit_message(true, 'a', repeat('x', 200)) - 100)";
+    let stored = first.query_one(write).unwrap();
+    // A stopped daemon keeps what it knows, and receives nothing more once its WAL sender has gone.
+    support::signal(witness.daemon_pid().unwrap(), Signal::STOP);
+    first.query("SELECT pg_terminate_backend(pid, 20000) FROM pg_stat_replication").unwrap();
+    let later =
+        first.query_one(&format!("{write}, set_config('synchronous_commit', 'local', false)")).unwrap();
+    // PostgreSQL would write its current page again, and sends from its buffers since version 17.
+    first
+        .query("SET synchronous_commit = local; SELECT pg_logical_emit_message(true, 'a', repeat('x', pg_size_bytes(current_setting('wal_buffers'))::int))")
+        .unwrap();
+    let (name, offset) = if is_stored { &stored } else { &later }.split_once(' ').unwrap();
+    let file =
+        std::fs::File::options().write(true).open(first.data_directory().unwrap().join("pg_wal").join(name));
+    file.unwrap().write_all_at(&[b'y'; 32], offset.parse().unwrap()).unwrap();
+    support::signal(witness.daemon_pid().unwrap(), Signal::CONT);
+    cluster
+}
+
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn the_store_sets_its_wal_aside_if_the_primary_has_other_wal_at_the_same_position() {
+    let cluster = store_beside_changed_wal(true);
+    await_status(&cluster, cluster.node("witness1"), "has set aside WAL", true);
+}
+
+#[test]
+fn damaged_wal_on_the_primary_does_not_make_the_store_delete_what_the_standby_lacks() {
+    let cluster = store_beside_changed_wal(false);
+    let [first, second, witness] = ["node1", "node2", "witness1"].map(|name| cluster.node(name));
+    await_status(&cluster, witness, "keeps its WAL until a standby has caught up", true);
+    first.kill_node().unwrap();
+    support::boot(second);
+    let adopt = ["adopt", "node2", "--paused-primary-is-gone", "--accept-data-loss"];
+    let adopted = || match crate::histories::on(second, &adopt) {
+        (0, _) => Ok(()),
+        (_, said) => Err(said),
+    };
+    cluster.wait_until("node2 to be adopted", within(40), adopted).unwrap();
+    assert_eq!(second.query_one("TABLE marks").unwrap(), "1");
 }

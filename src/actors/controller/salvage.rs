@@ -6,9 +6,13 @@ use super::replay::Replayed;
 use super::wal_source::StoredWal;
 use anyhow::{Context as _, Error, Result, bail, ensure};
 use pgfo_events::{FreezeOutcome, Lsn, MemberId, Observation, SalvageOrder, SalvageReport, Timeline};
-use pgfo_postgres::{ArchiveReader, ImportStart, LocalWal, Patience, WalImport, WalLayout};
+use pgfo_postgres::{
+    ArchiveReader, ArchivedSegment, Continuation, ImportStart, Joint, LocalWal, Patience, WalImport,
+    WalLayout,
+};
 use std::cell::Cell;
 use std::cmp::Reverse;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -151,16 +155,11 @@ impl Search<'_> {
         Ok(())
     }
 
-    async fn begin(&self, layout: &WalLayout, own: &Own, until: Lsn) -> Result<WalImport> {
+    async fn begin(&self, proof: Continuation, own: &Own, until: Lsn) -> Result<WalImport> {
         let archives =
             self.tools.session.lock().await.archives_always(self.tools.until(self.timeout)).await?;
-        let start = ImportStart {
-            replayed: own.end,
-            end: own.end,
-            timeline: timeline_of(own.wal.layout()),
-            archives,
-        };
-        Ok(WalImport::new(&self.tools.config.data_dir, layout.clone(), start, until))
+        let start = ImportStart { end: own.end, timeline: timeline_of(own.wal.layout()), archives };
+        Ok(WalImport::new(proof, start, until))
     }
 
     /// Has the imported WAL replayed and reports it, if it goes past `reached`.
@@ -193,7 +192,9 @@ impl Search<'_> {
         if end.lsn <= own.end || !layout.continues(own.wal.layout(), own.end) {
             return Ok(());
         }
-        let mut import = self.begin(layout, &own, end.lsn).await?;
+        let (joint, deadline) = ((own.wal.clone(), own.end), self.tools.until(self.timeout));
+        let proof = self.tools.prove_continuation(joint, (member, offer), end.lsn, deadline).await?;
+        let mut import = self.begin(proof, &own, end.lsn).await?;
         let (mut patience, mut reached, mut is_valid) = (Patience::new(self.timeout), own.end, true);
         while is_valid && import.needs() < end.lsn {
             let (begun, read) =
@@ -270,9 +271,14 @@ impl Search<'_> {
         while layout.continues(own.wal.layout(), own.end) {
             let name = layout.segment_name(begun.as_ref().map_or(own.end, WalImport::needs).0) + suffix;
             let Some(segment) = reader.segment(&name).await.map_err(Error::msg)? else { break };
+            let segment = Arc::new(segment);
             let mut import = match begun {
                 Some(import) => import,
-                None => self.begin(layout, &own, Lsn(u64::MAX)).await?,
+                None => {
+                    let proof = prove_archived(reader, layout.clone(), own.clone(), &segment).await;
+                    self.begin(proof.with_context(|| format!("could not use {name}"))?, &own, Lsn(u64::MAX))
+                        .await?
+                }
             };
             let Own { wal, end } = own.clone();
             let append = move || segment.append_to(&mut import, &wal, end).map(|is_whole| (is_whole, import));
@@ -287,4 +293,24 @@ impl Search<'_> {
         }
         Ok(())
     }
+}
+
+/// Proves that the archive continues the local WAL, whose next record is in the segment `next`.
+async fn prove_archived(
+    reader: &mut ArchiveReader,
+    layout: WalLayout,
+    Own { wal, end }: Own,
+    next: &Arc<ArchivedSegment>,
+) -> Result<Continuation> {
+    let joint = spawn_blocking(move || Joint::find(wal, end)).await??;
+    let name = layout.segment_name(joint.window().start.0);
+    let segment = match name == layout.segment_name(end.0) {
+        true => Some(Arc::clone(next)),
+        false => reader.segment(&name).await.map_err(Error::msg)?.map(Arc::new),
+    };
+    let prove = move || {
+        let theirs = segment.map(|it| it.read(joint.window(), &layout)).transpose()?;
+        joint.prove(&layout, &theirs.unwrap_or_default())
+    };
+    Ok(spawn_blocking(prove).await??)
 }

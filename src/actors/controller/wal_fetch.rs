@@ -160,8 +160,10 @@ impl Tools {
         let archives = self.session.lock().await.archives_always(deadline).await?;
         // If the startup process is not visible, received WAL may still await its replay.
         let unreplayed = state.received.filter(|_| !state.wait.has_replayed_local_wal());
-        let start = ImportStart { replayed, end: unreplayed.unwrap_or(replayed), timeline, archives };
-        let mut import = WalImport::new(&self.config.data_dir, layout.clone(), start, until);
+        let start = ImportStart { end: unreplayed.unwrap_or(replayed), timeline, archives };
+        let wal = self.read_wal(layout.system_id, timeline, deadline, Ok).await?;
+        let proof = self.prove_continuation((wal, replayed), (from, source), until, deadline).await?;
+        let mut import = WalImport::new(proof, start, until);
         if import.needs() < *begin {
             import.begin_with_segment(*begin);
         }

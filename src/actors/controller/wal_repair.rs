@@ -5,7 +5,8 @@ use super::operations::Tools;
 use super::wal_source::StoredWal;
 use pgfo_events::{Lsn, MemberId, SystemId, Timeline};
 use pgfo_postgres::{
-    LocalWal, OperationError, Outcome, ReplayState, Session, WalDamage, WalImport, newer_timeline_in_wal,
+    Continuation, Joint, LocalWal, OperationError, Outcome, ReplayState, Session, WalDamage, WalImport,
+    newer_timeline_in_wal,
 };
 use slog::warn;
 use std::io;
@@ -54,6 +55,27 @@ impl Tools {
         read: impl FnOnce(LocalWal) -> io::Result<T> + Send + 'static,
     ) -> Outcome<T> {
         self.read_wal(session.system_id(deadline).await?, state.timeline, deadline, read).await
+    }
+
+    /// Proves that a member's WAL before `until` continues the local WAL at `at`.
+    pub(super) async fn prove_continuation(
+        &self,
+        (wal, at): (LocalWal, Lsn),
+        (from, source): (MemberId, &StoredWal),
+        until: Lsn,
+        deadline: Instant,
+    ) -> Outcome<Continuation> {
+        let joint = on_disk(deadline, move || Joint::find(wal, at)).await?;
+        let (window, layout, mut theirs) = (joint.window(), source.layout.clone(), Vec::new());
+        if (source.begin..until).contains(&window.start) {
+            let read = (self.fetcher.read)(from, source.end.lineage, window.start, window.end);
+            let read = timeout_at(deadline, read).await;
+            let read =
+                read.map_err(|_| OperationError::Unknown("the source sent no WAL in time".to_owned()))?;
+            theirs = read.map_err(|why| OperationError::Failed(format!("could not fetch WAL: {why}")))?;
+        }
+        let proof = on_disk(deadline, move || Ok(joint.prove(&layout, &theirs))).await?;
+        proof.map_err(|why| OperationError::Failed(format!("could not use the WAL: {why}")))
     }
 
     /// Returns the damage at which replay has stopped, or is known to stop.
@@ -121,7 +143,8 @@ impl Tools {
         let until = until.min(end).min(Lsn(wal.layout().clone().continue_from(&source.layout)));
         while damage.at < until {
             let (at, own) = (damage.at, wal.clone());
-            let mut import = WalImport::in_place(&self.config.data_dir, wal.layout().clone(), *damage);
+            let proof = self.prove_continuation((wal.clone(), at), (from, source), until, deadline).await?;
+            let mut import = WalImport::in_place(proof, end);
             if !on_disk(deadline, move || own.has_headers_for(at)).await? {
                 import.begin_with_segment(at);
             }

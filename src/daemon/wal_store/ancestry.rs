@@ -4,10 +4,7 @@
 use pgfo_api::upgrade::Upgraded;
 use pgfo_events::{Announcement, Lineage, Lsn, SyncState, Term};
 use pgfo_postgres::WalLayout;
-
-/// The length of a checkpoint record that continues after the header of a new segment. The record has 120 bytes before
-/// version 19, and no other record fits into the difference.
-const CHECKPOINT_BYTES_MAX: u64 = 128 + 40;
+use pgfo_postgres::format::control_data::CHECKPOINT_BYTES_MAX;
 
 /// A winner, and the winners before it that this member knows, the oldest first.
 pub(super) struct Ancestry<'a> {

@@ -68,7 +68,13 @@ impl Needs {
 
     /// Returns whether a standby is known to have reached `begin`, or the cluster has no standby.
     pub(super) fn is_reached(&self, primary: MemberId, begin: Lsn) -> bool {
-        self.last.keys().all(|member| *member == primary) || self.known(primary).any(|(_, at)| at >= begin)
+        self.furthest(primary) >= Some(begin)
+    }
+
+    /// Returns the highest known position of a standby. Without a standby, no member could use any stored WAL.
+    pub(super) fn furthest(&self, primary: MemberId) -> Option<Lsn> {
+        let is_alone = self.last.keys().all(|member| *member == primary);
+        self.known(primary).map(|(_, at)| at).chain(is_alone.then_some(Lsn(u64::MAX))).max()
     }
 
     /// Returns whether positions of standbys are known, and none of them has ever reached `begin`.

@@ -1,6 +1,7 @@
 //! Performs the orders for the WAL store. WAL is confirmed only after it is flushed, and only within [`StoreTask::receive`], so
 //! dropping that future ends all confirmations (E2).
 
+mod continuity;
 mod follow;
 mod recover;
 
@@ -16,8 +17,8 @@ use pgfo_events::{
     Announcement, Lsn, Observation, Position, SyncObservation, Term, Timeline, WalStoreReport,
 };
 use pgfo_postgres::{
-    LinkError, ProbeOutcome, Refused, ReplicationLink, SetAside, StoreError, TimelineSpan, WalFiles,
-    WalLayout, refused_replication,
+    LinkError, ProbeOutcome, Refused, Removal, ReplicationLink, SetAside, TimelineSpan, WalFiles, WalLayout,
+    refused_replication,
 };
 use pgfo_system::finding::{Finding, Findings};
 use slog::{Logger, info, warn};
@@ -56,7 +57,7 @@ pub(crate) struct StoreParts {
 enum Failure {
     SizeLimit,
     Disk(String),
-    /// The primary has removed the WAL that the store needs next, and no standby has the WAL that the store has.
+    /// The primary has no intact copy of the WAL that the store needs next, and no standby has the WAL that the store has.
     Stranded,
     /// This many bytes must be set aside, and the WAL that was set aside earlier leaves no room for them.
     SetAsideLimit(u64),
@@ -75,6 +76,8 @@ enum Interruption {
     OtherServer,
     /// The server has sent all WAL of an earlier timeline.
     TimelineEnded,
+    /// The stream became invalid after valid records, and the next one may be intact.
+    Garbled,
     /// The primary no longer has the WAL at which the store ends.
     Removed,
     /// The primary's WAL cannot be stored, for this reason. The store has nothing that the primary lacks.
@@ -225,11 +228,13 @@ impl StoreTask {
             match interruption {
                 Interruption::TimelineEnded => continue,
                 Interruption::Fails(failure) => self.fail(failure),
-                Interruption::Removed if self.is_only_source(&winner) => self.fail(Failure::Stranded),
+                Interruption::Removed | Interruption::Invalid(_) if self.is_only_source(&winner) => {
+                    self.fail(Failure::Stranded)
+                }
                 Interruption::Removed => starts_over = Some(REMOVED.to_owned()),
                 Interruption::Invalid(why) => starts_over = Some(why),
                 Interruption::Link(error) => self.note_refusal(&winner, &error),
-                Interruption::OtherServer => {}
+                Interruption::OtherServer | Interruption::Garbled => {}
             }
             if let Some(why) = starts_over {
                 // The first new beginning is where the standbys are, and the second is where the primary is.
@@ -237,7 +242,10 @@ impl StoreTask {
                 if gap.replace(self.primary_end).is_none() {
                     warn!(self.parts.logger, "the WAL store starts over"; "why" => why);
                 }
-                if let Err(why) = self.change(|files| files.start_over(Lsn(0))).await {
+                let until = self.needs.furthest(winner.primary).unwrap_or_default();
+                if let Err(why) =
+                    self.change(move |files| Removal::prove(files, until)?.start_over(Lsn(0))).await
+                {
                     self.fail(why.into());
                 }
             }
@@ -263,9 +271,8 @@ impl StoreTask {
         self.primary_end = flushed;
         let resumed_at = self.prepare(winner, &layout, flushed, begins_at_end).await?;
         let mut at = resumed_at;
-        let started =
-            timeout_at(Instant::now() + CONNECT_TIMEOUT, link.start(layout.timeline_of_segment(at.0), at));
-        started.await.map_err(|_| Interruption::OtherServer)??;
+        let mut first = self.start(&mut link, &layout, at).await?;
+        let is_compared = first.is_some();
         let mut begin;
         (begin, self.has_gap) =
             self.parts.files.with(|files| Ok((files.bounds().0, files.has_gap()?))).await?;
@@ -274,7 +281,11 @@ impl StoreTask {
         info!(self.parts.logger, "the WAL store receives WAL"; "timeline" => winner.lineage.timeline.0, "from" => %at);
         let mut upkeep_at = Instant::now() + self.upkeep_interval();
         loop {
-            if let Ok(batch) = timeout_at(upkeep_at, link.receive(at)).await {
+            let received = match first.take() {
+                Some(batch) => Ok(Ok(batch)),
+                None => timeout_at(upkeep_at, link.receive(at)).await,
+            };
+            if let Ok(batch) = received {
                 let batch = batch?;
                 let (ends, is_empty) = (Lsn(at.0 + batch.bytes.len() as u64), batch.bytes.is_empty());
                 let needs_file = layout.segment_start(ends.0) != layout.segment_start(at.0);
@@ -285,7 +296,7 @@ impl StoreTask {
                     }
                 }
                 if !is_empty {
-                    self.append(batch.bytes, resumed_at).await?;
+                    self.append(batch.bytes, resumed_at, is_compared).await?;
                     at = ends;
                 }
                 if batch.wants_reply || !is_empty {
@@ -335,24 +346,6 @@ impl StoreTask {
             self.has_gap = has_gap;
         }
         Ok(if self.has_gap { link.report_unconfirmed(end).await } else { link.confirm(end).await }?)
-    }
-
-    async fn append(&mut self, bytes: Vec<u8>, resumed_at: Lsn) -> Result<(), Interruption> {
-        let append = move |files: &mut WalFiles| Ok((files.append(&bytes), files.range(), files.bounds().1));
-        let (appended, range, end) = self.parts.files.with(append).await?;
-        self.range = range;
-        match appended {
-            Ok(()) => Ok(()),
-            Err(StoreError::Disk(why)) => Err(why.into()),
-            Err(StoreError::Invalid(why)) => {
-                let why = format!("the primary's WAL does not continue the store: {why}");
-                // A record that continued the stored WAL would have shown that the primary has that WAL.
-                if end == resumed_at {
-                    self.set_aside(Lsn(0), &why).await?;
-                }
-                Err(Interruption::Invalid(why))
-            }
-        }
     }
 
     /// Connects to the winner, and returns the description and the end of its WAL.
@@ -436,10 +429,10 @@ impl StoreTask {
             let (begin, end) = files.bounds();
             // A short gap is filled, so that the store has a position at all times.
             if begin == end || end.0 + size_max / SEGMENTS_MIN < needless {
-                files.start_over(first)?;
+                Removal::prove(files, flushed)?.start_over(first)?;
                 files.note_term(term)?;
             }
-            files.resume()
+            Removal::prove(files, flushed)?.resume()
         };
         let at = self.change(prepare).await?;
         if size_max < SEGMENTS_MIN * layout.segment_bytes {
@@ -456,8 +449,13 @@ impl StoreTask {
         }
         let needed = self.needs.all_have().unwrap_or_default();
         let (wanted, size_max) = (self.needs.all_replayed().unwrap_or(needed), self.size_max());
-        self.change(move |files| files.make_room(needed, wanted, ends, size_max).map(|()| files.bounds()))
-            .await
+        let prune = move |files: &mut WalFiles| {
+            if files.layout().is_some_and(|it| it.segment_start(needed.0) > files.bounds().0.0) {
+                Removal::prove(files, needed)?.make_room(wanted, ends, size_max)?;
+            }
+            Ok(files.bounds())
+        };
+        self.change(prune).await
     }
 
     fn size_max(&self) -> u64 {

@@ -2,6 +2,10 @@
 
 use std::str::FromStr;
 
+/// The length of a checkpoint record that continues after the header of a new segment. The record has 120 bytes before
+/// version 19, and no other record fits into the difference.
+pub const CHECKPOINT_BYTES_MAX: u64 = 128 + 40;
+
 /// The settings that must be at least as high on a standby as on its primary, each with its label in the output.
 pub const STANDBY_MINIMUMS: [(&str, &str); 5] = [
     ("max_connections", "max_connections setting"),

@@ -3,7 +3,7 @@
 
 use super::aside::SetAside;
 use super::layout::WalLayout;
-use super::records::{InvalidWal, RecordScanner};
+use super::records::{InvalidWal, RecordScanner, VerifiedRecord};
 use crate::timelines::{history_name, is_segment_name, segment_start};
 use pgfo_events::{Lsn, Position, Term, Timeline};
 use pgfo_system::os::{if_there, write_whole};
@@ -39,6 +39,8 @@ pub enum StoreError {
 #[derive(Debug)]
 pub struct WalFiles {
     dir: PathBuf,
+    /// The device and the inode of the directory that was loaded.
+    inode: Option<(u64, u64)>,
     log_dir: PathBuf,
     layout: Option<WalLayout>,
     /// The path and the length of each file, by the position at which its segment starts.
@@ -52,6 +54,7 @@ pub struct WalFiles {
     term: Term,
     /// Has seen all flushed WAL. `None` while the files may contain something else after `end`.
     scanner: Option<RecordScanner>,
+    last: Option<VerifiedRecord>,
     current: Option<(u64, File)>,
 }
 
@@ -70,6 +73,8 @@ impl WalFiles {
             end,
             damaged_until,
             term,
+            inode: None,
+            last: None,
             scanner: None,
             current: None,
         }
@@ -83,6 +88,7 @@ impl WalFiles {
         if self.dir.join("archive_status").exists() || self.dir.join("PG_VERSION").exists() {
             return Err(io::Error::other("the directory belongs to a PostgreSQL instance"));
         }
+        self.inode = Some(self.find_inode()?);
         let text = if_there(pgfo_system::limited::read(self.dir.join(LAYOUT_NAME)))?;
         let names = self.segment_files()?;
         // A damaged file counts as the earliest term, which proves least.
@@ -122,6 +128,7 @@ impl WalFiles {
         self.damaged_until = if is_damaged { written } else { 0 };
         // A disk that takes no more writes can still serve a candidate.
         (self.begin, self.end, self.layout) = (begin, scanner.end(), Some(layout));
+        self.last = scanner.last;
         // The previous process may have exited between a write and its flush.
         for (path, _) in self.segments.values() {
             File::open(path)?.sync_data()?;
@@ -130,11 +137,13 @@ impl WalFiles {
         Ok(is_damaged.then(|| format!("the stored WAL is damaged after {}", Lsn(self.end))))
     }
 
-    /// Returns whether all files still exist, and none has become shorter.
+    /// Returns whether the directory is the one that was loaded, all its files still exist, and none has become shorter.
     pub fn is_intact(&self) -> bool {
         let is_there =
             |(path, length): &(PathBuf, u64)| fs::metadata(path).is_ok_and(|it| it.len() >= *length);
-        self.segments.values().all(is_there) && (self.layout.is_none() || self.dir.join(LAYOUT_NAME).exists())
+        self.find_inode().is_ok_and(|it| Some(it) == self.inode)
+            && self.segments.values().all(is_there)
+            && (self.layout.is_none() || self.dir.join(LAYOUT_NAME).exists())
     }
 
     pub const fn layout(&self) -> Option<&WalLayout> {
@@ -182,7 +191,7 @@ impl WalFiles {
 
     /// Moves the WAL after `from`, which is the end of a record, to a new directory in which `pg_waldump` can read it. After an
     /// error or a crash, each part of that WAL is in the store or in the directory.
-    pub fn set_aside(&mut self, from: Lsn, why: &str) -> io::Result<PathBuf> {
+    pub(super) fn set_aside(&mut self, from: Lsn, why: &str) -> io::Result<PathBuf> {
         let (dir, from) = (SetAside::create(&self.dir)?, from.0.max(self.begin));
         if let Err(why) = self.describe_aside(&dir, from, why) {
             return fs::remove_dir_all(&dir).and(Err(why));
@@ -248,7 +257,7 @@ impl WalFiles {
     }
 
     /// Switches to another timeline history, and drops the WAL that is not part of it.
-    pub fn follow(&mut self, mut layout: WalLayout) -> io::Result<()> {
+    pub(super) fn follow(&mut self, mut layout: WalLayout) -> io::Result<()> {
         let shared = self.layout.as_ref().map_or(0, |older| layout.continue_from(older));
         if self.layout.as_ref() == Some(&layout) {
             return Ok(());
@@ -273,12 +282,15 @@ impl WalFiles {
     }
 
     /// Removes all WAL. The store continues with the segment that contains `at`.
-    pub fn start_over(&mut self, at: Lsn) -> io::Result<()> {
+    pub(super) fn start_over(&mut self, at: Lsn) -> io::Result<()> {
         let begin = self.layout.as_ref().map_or(0, |layout| layout.segment_start(at.0));
         (self.begin, self.end, self.scanner, self.current) = (begin, begin, None, None);
-        self.damaged_until = 0;
+        (self.damaged_until, self.last) = (0, None);
         self.segments.clear();
-        for name in self.segment_files()? {
+        // A crash must not leave a later beginning without a recorded gap.
+        let mut names = self.segment_files()?;
+        names.sort_unstable();
+        for name in names.into_iter().rev() {
             if_there(fs::remove_file(self.dir.join(name)))?;
         }
         if self.layout.is_some() { self.open_gap() } else { self.sync_directory() }
@@ -307,7 +319,7 @@ impl WalFiles {
     }
 
     /// Removes all WAL and its description.
-    pub fn discard(&mut self) -> io::Result<()> {
+    pub(super) fn discard(&mut self) -> io::Result<()> {
         self.layout = None;
         self.start_over(Lsn(0))?;
         self.close_gap()?;
@@ -317,7 +329,7 @@ impl WalFiles {
     }
 
     /// Drops everything after the last complete record, and returns the position at which the next WAL must begin.
-    pub fn resume(&mut self) -> io::Result<Lsn> {
+    pub(super) fn resume(&mut self) -> io::Result<Lsn> {
         let layout = self.layout.as_ref().ok_or_else(no_layout)?;
         if self.scanner.as_ref().is_none_or(|scanner| scanner.at() != self.end) {
             (self.scanner, self.current) = (None, None);
@@ -336,6 +348,8 @@ impl WalFiles {
             self.scanner =
                 Some(RecordScanner::new(layout.segment_bytes, layout.page_bytes, self.end, is_empty));
         }
+        self.last.take_if(|last| last.ends != self.end);
+        self.scanner = self.scanner.take().map(|it| it.after(self.last.map(|last| last.begins)));
         Ok(Lsn(self.end))
     }
 
@@ -363,12 +377,13 @@ impl WalFiles {
             file.sync_data()?;
             (self.current, at, bytes) = (Some((start, file)), start + needed, rest);
         }
+        self.last = scanner.last.or(self.last);
         (self.end, self.scanner) = (scanner.end(), Some(scanner));
         Ok(())
     }
 
     /// Like [`Self::prune`], but also keeps the WAL from `wanted` on, as far as `size_max` and the disk let the store grow to `ends`.
-    pub fn make_room(&mut self, needed: Lsn, wanted: Lsn, ends: Lsn, size_max: u64) -> io::Result<()> {
+    pub(super) fn make_room(&mut self, needed: Lsn, wanted: Lsn, ends: Lsn, size_max: u64) -> io::Result<()> {
         let Some(segment_bytes) = self.layout.as_ref().map(|layout| layout.segment_bytes) else {
             return Ok(());
         };
@@ -378,7 +393,7 @@ impl WalFiles {
     }
 
     /// Removes the segments before the one that contains `needed`. The segment with the last record always stays.
-    pub fn prune(&mut self, needed: Lsn) -> io::Result<()> {
+    pub(super) fn prune(&mut self, needed: Lsn) -> io::Result<()> {
         let Some(layout) = &self.layout else { return Ok(()) };
         let keep = layout.segment_start(needed.0.min(self.end.saturating_sub(1)));
         while let Some(first) = self.segments.first_entry().filter(|first| *first.key() < keep) {
@@ -398,6 +413,15 @@ impl WalFiles {
             return Err(io::Error::other(format!("it has no WAL at {from}")));
         }
         self.read_file(layout, from.0, bytes_max.min(self.end - from.0))
+    }
+
+    /// Returns up to a page of the last WAL, from the segment that the store needs next. A primary may have removed earlier segments.
+    pub fn tail(&self) -> io::Result<Vec<u8>> {
+        let layout = self.layout.as_ref().ok_or_else(no_layout)?;
+        match (self.end % layout.segment_bytes).min(layout.page_bytes) {
+            0 => Ok(Vec::new()),
+            bytes => self.read(Lsn(self.end - bytes), bytes),
+        }
     }
 
     /// Checks that the disk can take more WAL.
@@ -445,6 +469,10 @@ impl WalFiles {
         let stored = bytes.len().min(length.saturating_sub(offset) as usize);
         File::open(path)?.read_exact_at(&mut bytes[..stored], offset)?;
         Ok(bytes)
+    }
+
+    fn find_inode(&self) -> io::Result<(u64, u64)> {
+        fs::metadata(&self.dir).map(|it| (it.dev(), it.ino()))
     }
 
     fn segment_files(&self) -> io::Result<Vec<String>> {

@@ -1,8 +1,8 @@
 //! Verifies fetched WAL and puts it into the `pg_wal` of a standby (Q9, E18). The files are written in place and only where the
 //! fetched WAL belongs, as a WAL receiver would write them, so the standby never ends up with less WAL than it had.
 
+use super::joint::Continuation;
 use super::layout::WalLayout;
-use super::local::WalDamage;
 use super::records::RecordScanner;
 use crate::timelines::history_name;
 use pgfo_events::{Lsn, Timeline};
@@ -17,10 +17,9 @@ use std::path::{Path, PathBuf};
 /// PostgreSQL removes files with this prefix after a crash.
 const TEMPORARY_NAME: &str = "xlogtemp.pgfo";
 
-/// The state of a standby that needs the WAL after `replayed`.
+/// The state of a standby that needs WAL.
 #[derive(Clone, Copy, Debug)]
 pub struct ImportStart {
-    pub replayed: Lsn,
     /// The end of the local WAL. Only verified records are written before it.
     pub end: Lsn,
     /// The newest timeline in the control file.
@@ -32,6 +31,7 @@ pub struct ImportStart {
 /// Writes WAL of one timeline history into a `pg_wal`.
 #[derive(Debug)]
 pub struct WalImport {
+    proof: Continuation,
     wal_dir: PathBuf,
     layout: WalLayout,
     start: ImportStart,
@@ -44,26 +44,32 @@ pub struct WalImport {
 
 impl WalImport {
     /// Prepares to import the WAL before `until`.
-    pub fn new(data_dir: &Path, mut layout: WalLayout, start: ImportStart, until: Lsn) -> Self {
-        layout.timelines.retain(|span| span.begins < until);
-        // The control file may not show the timeline that replay has reached.
-        let reached = layout.timelines.iter().rfind(|span| span.begins < start.replayed);
-        let timeline = reached.map_or(start.timeline, |span| span.timeline);
+    pub fn new(proof: Continuation, start: ImportStart, until: Lsn) -> Self {
+        let mut import = Self::of_layout(proof.source().clone(), proof, start, until);
         // The standby has no file of a timeline that it has not reached.
-        let needs_file = layout.timeline_of_segment(start.replayed.0) > timeline;
-        let first = if needs_file { layout.segment_start(start.replayed.0) } else { start.replayed.0 };
-        let scanner = RecordScanner::for_files(&layout, first, needs_file);
-        Self { wal_dir: data_dir.join("pg_wal"), layout, start, timeline, scanner, unwritten: Vec::new() }
+        if import.layout.timeline_of_segment(import.needs().0) > import.timeline {
+            import.begin_with_segment(import.needs());
+        }
+        import
     }
 
-    /// Prepares to overwrite damaged WAL in the standby's own `layout`. Its timeline and its archive status stay as they are.
-    pub fn in_place(data_dir: &Path, layout: WalLayout, WalDamage { at, end }: WalDamage) -> Self {
+    /// Prepares to overwrite damaged WAL before `end`. The standby's timeline and its archive status stay as they are.
+    pub fn in_place(proof: Continuation, end: Lsn) -> Self {
         let start =
-            ImportStart { replayed: at, end, timeline: layout.timeline_of_segment(at.0), archives: true };
+            ImportStart { end, timeline: proof.own().timeline_of_segment(proof.at().0), archives: true };
         Self {
-            scanner: RecordScanner::for_files(&layout, at.0, false),
-            ..Self::new(data_dir, layout, start, end)
+            scanner: proof.scanner(proof.own()),
+            ..Self::of_layout(proof.own().clone(), proof, start, end)
         }
+    }
+
+    fn of_layout(mut layout: WalLayout, proof: Continuation, start: ImportStart, until: Lsn) -> Self {
+        layout.timelines.retain(|span| span.begins < until);
+        // The control file may not show the timeline that replay has reached.
+        let reached = layout.timelines.iter().rfind(|span| span.begins < proof.at());
+        let (timeline, scanner) =
+            (reached.map_or(start.timeline, |span| span.timeline), proof.scanner(&layout));
+        Self { wal_dir: proof.wal_dir(), proof, layout, start, timeline, scanner, unwritten: Vec::new() }
     }
 
     /// Returns the timeline on which the imported WAL ends.
@@ -118,6 +124,7 @@ impl WalImport {
     fn write(&mut self, at: Lsn, bytes: &[u8]) -> io::Result<()> {
         let (offset, name) = (at.0 % self.layout.segment_bytes, self.layout.segment_name(at.0));
         let ends = offset + bytes.len() as u64;
+        self.proof.require_standby()?;
         let file = self.open_segment(&name)?;
         file.write_all_at(bytes, offset).and_then(|()| file.sync_data())?;
         if ends == self.layout.segment_bytes {
@@ -129,6 +136,8 @@ impl WalImport {
         // PostgreSQL looks for the timelines in ascending order, and must not stop at one that is not an ancestor.
         let is_new = |number: u32| self.timeline.0 < number && number <= reached.0;
         for (number, text) in self.layout.histories.iter().rev().filter(|(number, _)| is_new(**number)) {
+            // The flush may have outlasted the operation that began this import.
+            self.proof.require_standby()?;
             let name = history_name(Timeline(*number));
             write_whole_for(self.owner()?, &self.wal_dir.join(&name), text.as_bytes(), self.file_mode()?)?;
             self.mark_archived(&name)?;

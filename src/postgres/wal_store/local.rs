@@ -74,6 +74,10 @@ impl LocalWal {
         &self.layout
     }
 
+    pub(super) fn data_dir(&self) -> &Path {
+        &self.data_dir
+    }
+
     /// Returns the layout with the history files that another member may need.
     pub fn describe(&self) -> WalLayout {
         let newest = self.layout.timelines.last().map_or(1, |span| span.timeline.0);
@@ -191,7 +195,7 @@ impl LocalWal {
                 passed(Lsn(scanner.end()));
             }
         }
-        Ok((scanner.last_begins.map_or(from, Lsn), Lsn(scanner.end())))
+        Ok((scanner.last.map_or(from, |it| Lsn(it.begins)), Lsn(scanner.end())))
     }
 
     /// Flushes the segment in which the WAL ends. PostgreSQL has flushed the earlier ones.
@@ -227,7 +231,7 @@ impl LocalWal {
         Ok(scanner)
     }
 
-    fn header(&self, at: u64) -> io::Result<Option<PageHeader>> {
+    pub(super) fn header(&self, at: u64) -> io::Result<Option<PageHeader>> {
         let start = at - at % self.layout.page_bytes;
         Ok(self.layout.page_header(&self.read(Lsn(start), LONG_HEADER_BYTES)?, start))
     }

@@ -3,16 +3,20 @@
 mod aside;
 mod files;
 mod import;
+mod joint;
 mod layout;
 mod local;
 mod records;
+mod removal;
 #[cfg(test)]
 mod tests;
 
 pub use aside::SetAside;
 pub use files::{StoreError, WalFiles};
 pub use import::{ImportStart, WalImport};
+pub use joint::{Continuation, Joint};
 pub use layout::{TimelineSpan, WalLayout};
 pub(crate) use local::WalExtent;
 pub use local::{LocalWal, WalDamage};
 pub use records::RecordScanner;
+pub use removal::Removal;

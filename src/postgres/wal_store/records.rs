@@ -29,12 +29,20 @@ pub struct RecordScanner {
     /// The history against which the page headers and the links between the records are checked.
     layout: Option<WalLayout>,
     magic: Option<u64>,
-    /// Where the last verified record begins.
-    pub(super) last_begins: Option<u64>,
+    pub(super) last: Option<VerifiedRecord>,
+    /// Where the predecessor of the next record must begin, if that is checked.
+    predecessor: Option<u64>,
     /// Where the predecessor of the first verified record begins, and where that first record ends.
     pub(super) first: Option<(u64, u64)>,
     /// Where the first checkpoint record after that record begins.
     pub(super) next_checkpoint: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct VerifiedRecord {
+    pub(super) begins: u64,
+    pub(super) ends: u64,
+    checksum: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -59,6 +67,19 @@ impl RecordScanner {
             layout: Some(layout.clone()),
             ..Self::new(layout.segment_bytes, layout.page_bytes, at, may_continue)
         }
+    }
+
+    /// Requires the first record to name this predecessor.
+    pub(super) fn after(self, predecessor: Option<u64>) -> Self {
+        Self { predecessor, ..self }
+    }
+
+    /// Returns the whole records in WAL that begins with the page at `start`, up to the first invalid one.
+    pub(super) fn list(layout: &WalLayout, start: u64, bytes: &[u8]) -> Vec<VerifiedRecord> {
+        let mut scanner = Self::for_files(layout, start, true);
+        // At most one record ends in each part.
+        let parts = bytes.chunks(RECORD_HEADER_BYTES as usize);
+        parts.map_while(|part| scanner.feed(part).ok().map(|()| scanner.last.take())).flatten().collect()
     }
 
     pub(super) const fn at(&self) -> u64 {
@@ -139,7 +160,7 @@ impl RecordScanner {
             return false;
         }
         let previous = number(&header[8..16]);
-        if self.layout.is_some() && self.last_begins.is_some_and(|last| last != previous) {
+        if self.predecessor.is_some_and(|expected| expected != previous) {
             return false;
         }
         let kind = [header[16] & 0xF0, header[17]];
@@ -149,7 +170,8 @@ impl RecordScanner {
         let switches = kind == SWITCH;
         self.end = self.at.next_multiple_of(if switches { self.segment_bytes } else { 8 });
         if checksum.is_some() {
-            self.last_begins = Some(begins);
+            self.last = Some(VerifiedRecord { begins, ends: self.end, checksum: number(&header[20..]) });
+            self.predecessor = self.layout.is_some().then_some(begins);
             self.first.get_or_insert((previous, self.end));
         }
         true

@@ -1,6 +1,9 @@
 //! Tests of the store's files with generated WAL.
 
-use super::{ImportStart, LocalWal, StoreError, TimelineSpan, WalDamage, WalFiles, WalImport, WalLayout};
+use super::{
+    Continuation, ImportStart, Joint, LocalWal, Removal, StoreError, TimelineSpan, WalDamage, WalFiles,
+    WalImport, WalLayout,
+};
 use pgfo_events::{Lineage, Lsn, Position, SystemId, Term, Timeline};
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,6 +11,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 const SEGMENT: u64 = 1 << 16;
+const IN_ARCHIVE_RECOVERY: u8 = 5;
+const IN_PRODUCTION: u8 = 6;
 const PAGE: u64 = 1 << 13;
 
 /// WAL as a primary writes it, from the start of segment 1 on, with the start of its last record and its number of forks.
@@ -190,10 +195,9 @@ fn a_new_timeline_replaces_the_wal_after_its_fork_in_the_store_and_reaches_a_sta
     let data = tempfile::tempdir().unwrap();
     let wal_dir = data.path().join("pg_wal");
     fs::create_dir_all(wal_dir.join("archive_status")).unwrap();
-    fs::write(wal_dir.join("000000010000000000000001"), old.between(SEGMENT, replayed)).unwrap();
-    let start =
-        ImportStart { replayed: Lsn(replayed), end: Lsn(replayed), timeline: Timeline(1), archives: false };
-    let mut import = WalImport::new(data.path(), files.layout().unwrap().clone(), start, Lsn(last));
+    let local = save(data.path(), &Wal(old.between(SEGMENT, replayed).to_vec(), 0, 0));
+    let proof = prove(&local, replayed, files.layout().unwrap(), &new).unwrap();
+    let mut import = WalImport::new(proof, start_at(replayed), Lsn(last));
     let mut at = import.needs();
     while at.0 < last {
         assert!(at.0 > fork || !wal_dir.join("00000002.history").exists());
@@ -265,7 +269,91 @@ fn save(data: &Path, wal: &Wal) -> LocalWal {
         let file = fs::File::create(dir.join(format!("{:08X}{number:016X}", timeline.0))).unwrap();
         file.write_all_at(bytes, 0).and_then(|()| file.set_len(SEGMENT)).unwrap();
     }
+    write_control_file(data, IN_ARCHIVE_RECOVERY);
     LocalWal::open(data, SystemId(7), timeline).unwrap()
+}
+
+fn write_control_file(data: &Path, state: u8) {
+    let mut control = [0; 8192];
+    (control[0], control[16]) = (7, state);
+    fs::create_dir_all(data.join("global")).unwrap();
+    fs::write(data.join("global/pg_control"), control).unwrap();
+}
+
+fn prove(local: &LocalWal, at: u64, layout: &WalLayout, source: &Wal) -> std::io::Result<Continuation> {
+    let joint = Joint::find(local.clone(), Lsn(at)).unwrap();
+    let window = joint.window();
+    joint.prove(layout, source.between(window.start.0, window.end.0))
+}
+
+fn start_at(end: u64) -> ImportStart {
+    ImportStart { end: Lsn(end), timeline: Timeline(1), archives: false }
+}
+
+#[test]
+fn a_source_with_other_records_of_the_same_lengths_is_not_imported() {
+    for last in [0, 0x40] {
+        let (data, mut own) = (tempfile::tempdir().unwrap(), Wal::default());
+        let fork = own.record(40_000, 0);
+        let mut twin = own.clone();
+        let [end, _] = [(&mut own, 0x10), (&mut twin, 0x20)].map(|(wal, info)| {
+            wal.record(9_000, info);
+            wal.record(24, last)
+        });
+        let (local, same) = (save(data.path(), &own), layout(&[], &[]));
+        prove(&local, end, &same, &own).unwrap();
+        prove(&local, end, &layout(&[end], &[]), &own).unwrap();
+        prove(&local, end, &same, &twin).unwrap_err();
+        prove(&local, end, &layout(&[fork], &[]), &own).unwrap_err();
+        // Damage in WAL that the standby does not need is no difference.
+        own.0[45_000] = 0;
+        prove(&local, end, &same, &own).unwrap();
+    }
+}
+
+#[test]
+fn an_import_writes_only_the_successor_of_the_last_record_and_ends_with_a_promotion() {
+    let (data, mut wal) = (tempfile::tempdir().unwrap(), Wal::default());
+    let at = wal.record(104, 0);
+    let (local, mut unlinked) = (save(data.path(), &wal), Wal(wal.0.clone(), wal.1 + 8, 0));
+    let (end, _) = (wal.record(64, 0), unlinked.record(64, 0));
+    let import = || WalImport::new(prove(&local, at, local.layout(), &wal).unwrap(), start_at(at), Lsn(end));
+    assert!(!import().append(unlinked.between(at, end)).unwrap());
+    let mut overtaken = import();
+    write_control_file(data.path(), IN_PRODUCTION);
+    overtaken.append(wal.between(at, end)).unwrap_err();
+    assert_eq!(local.read(Lsn(at), 64).unwrap(), [0; 64]);
+}
+
+#[test]
+fn a_resumed_store_takes_only_the_successor_of_its_last_record() {
+    let (dir, mut wal) = (tempfile::tempdir().unwrap(), Wal::default());
+    let at = wal.record(24, 0x40);
+    started(dir.path()).append(&wal.0).unwrap();
+    let mut files = loaded(dir.path()).0;
+    for (mut next, is_taken) in [(Wal(wal.0.clone(), wal.1 + 8, 0), false), (wal, true)] {
+        let end = next.record(64, 0);
+        files.resume().unwrap();
+        assert_eq!(files.append(next.between(at, end)).is_ok(), is_taken);
+    }
+}
+
+#[test]
+fn a_store_deletes_neither_needed_wal_nor_files_that_it_has_not_loaded() {
+    let (outer, mut wal) = (tempfile::tempdir().unwrap(), Wal::default());
+    let [dir, disk] = ["store", "disk"].map(|name| outer.path().join(name));
+    let [first, last] = [104, 64].map(|total| wal.record(total, 0));
+    started(&disk).append(&wal.0).unwrap();
+    // The store's disk appears after the daemon has found an empty directory.
+    let mut files = loaded(&dir).0;
+    fs::rename(disk, &dir).unwrap();
+    Removal::prove(&mut files, Lsn(u64::MAX)).unwrap_err();
+    files.load().unwrap();
+    Removal::prove(&mut files, Lsn(first)).unwrap().start_over(Lsn(0)).unwrap_err();
+    Removal::prove(&mut files, Lsn(first)).unwrap().follow(layout(&[first], &[])).unwrap_err();
+    assert_eq!(end(&loaded(&dir).0), Some(last));
+    Removal::prove(&mut files, Lsn(last)).unwrap().discard().unwrap();
+    assert_eq!(end(&loaded(&dir).0), None);
 }
 
 #[test]
@@ -370,7 +458,7 @@ fn a_damaged_source_repairs_what_it_can_and_overwrites_no_intact_wal() {
     own.0[1_000] = 0;
     source.0[75_000] = 0;
     let local = save(data.path(), &own);
-    let mut import = WalImport::in_place(data.path(), local.layout().clone(), WalDamage { at, end });
+    let mut import = WalImport::in_place(prove(&local, at.0, local.layout(), &source).unwrap(), end);
     assert!(!source.between(at.0, end.0).chunks(1_000).all(|part| import.append(part).unwrap()));
     assert_eq!((import.verified(), local.intact_until(at, end).unwrap()), (repaired, end));
 }

@@ -5,7 +5,7 @@ use super::{Failure, StoreTask};
 use crate::wal_store::ancestry::Ancestry;
 use pgfo_core::MemberView;
 use pgfo_events::{Announcement, Lsn, SyncState, Verdict};
-use pgfo_postgres::{WalFiles, WalLayout};
+use pgfo_postgres::{Removal, WalFiles, WalLayout};
 use slog::warn;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -35,18 +35,18 @@ impl StoreTask {
         // A full disk may have room for the following changes only afterwards.
         if self.failure.is_some() && shared < Lsn(u64::MAX) {
             let needed = self.needs.all_have().unwrap_or_default().min(shared);
-            self.change(move |files| files.prune(needed)).await?;
+            self.change(move |files| Removal::prove(files, needed)?.prune()).await?;
         }
         let upgraded = self.layout.as_ref().zip(self.parts.files.upgraded.get());
         let upgraded =
             upgraded.and_then(|(stored, it)| Ancestry { winner, history: &[] }.upgraded_until(stored, it));
-        self.secure_after(upgraded.unwrap_or(shared), winner).await?;
+        let until = self.secure_after(upgraded.unwrap_or(shared), winner).await?;
         let layout = layout.clone();
         let follow = move |files: &mut WalFiles| {
             if is_replaced {
-                files.discard()?;
+                Removal::prove(files, until)?.discard()?;
             }
-            files.follow(layout)?;
+            Removal::prove(files, until)?.follow(layout)?;
             files.bytes_after(flushed)
         };
         if self.change(follow).await? > 0 {
@@ -66,8 +66,8 @@ impl StoreTask {
             }
         }
         let winner = self.parts.view.borrow().announced().copied();
-        match winner {
-            None => self.set_aside(Lsn(0), "no primary is known").await?,
+        let until = match winner {
+            None => self.set_aside(Lsn(0), "no primary is known").await.map(|()| Lsn(0))?,
             Some(winner) if self.layout.as_ref().and_then(WalLayout::newest) == Some(winner.lineage) => {
                 let has_wal = |view: &MemberView| {
                     view.primary_status.verdict == Verdict::Reachable && !view.has_left(winner.primary)
@@ -76,24 +76,26 @@ impl StoreTask {
                 if !has_wal(&self.parts.view.borrow()) {
                     self.set_aside(Lsn(0), "the primary that sent it is unreachable or was removed").await?;
                 }
+                Lsn(u64::MAX)
             }
             Some(winner) => {
                 let forks =
                     Ancestry { winner: &winner, history: &self.parts.view.borrow().winners.history }.forks();
                 let lineage = self.range.map(|(_, end)| end.lineage);
                 let fork = forks.into_iter().find(|(parent, _)| Some(*parent) == lineage);
-                self.secure_after(fork.map_or(Lsn(0), |(_, at)| at), &winner).await?;
+                self.secure_after(fork.map_or(Lsn(0), |(_, at)| at), &winner).await?
             }
-        }
-        Ok(self.change(WalFiles::discard).await?)
+        };
+        Ok(self.change(move |files| Removal::prove(files, until)?.discard()).await?)
     }
 
-    /// Sets aside the WAL after `shared`, which the winner lacks, if it may contain an acknowledged commit.
-    async fn secure_after(&mut self, shared: Lsn, winner: &Announcement) -> Result<(), Failure> {
+    /// Sets aside the WAL after `shared`, which the winner lacks, if it may contain an acknowledged commit. Returns the position up
+    /// to which stored WAL may be deleted.
+    async fn secure_after(&mut self, shared: Lsn, winner: &Announcement) -> Result<Lsn, Failure> {
         let (bytes, written) =
             self.change(move |files| Ok((files.bytes_after(shared)?, files.term()))).await?;
         if bytes == 0 {
-            return Ok(());
+            return Ok(shared);
         }
         self.await_view(|view| view.quorum_commit.version().term >= winner.term).await;
         let doubt = {
@@ -105,8 +107,8 @@ impl StoreTask {
             ancestry.doubt(self.layout.as_ref(), shared, written, state.as_ref())
         };
         match doubt {
-            Some(why) => self.set_aside(shared, why).await,
-            None => Ok(()),
+            Some(why) => self.set_aside(shared, why).await.map(|()| shared),
+            None => Ok(Lsn(u64::MAX)),
         }
     }
 
@@ -122,7 +124,7 @@ impl StoreTask {
             return Err(Failure::SetAsideLimit(bytes));
         }
         let reason = why.to_owned();
-        let dir = self.change(move |files| files.set_aside(from, &reason)).await?;
+        let dir = self.change(move |files| Removal::prove(files, Lsn(0))?.set_aside(from, &reason)).await?;
         warn!(self.parts.logger, "the WAL store has set aside WAL that no data member is known to have";
             "why" => why, "directory" => %dir.display());
         self.failure.take_if(|failure| matches!(failure, Failure::SetAsideLimit(_)));
