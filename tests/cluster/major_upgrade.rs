@@ -344,6 +344,27 @@ fn a_kept_standby_is_the_way_back_until_it_is_rebuilt() {
     support::finish(cluster);
 }
 
+/// U2: a standby keeps its checkpoint when it replays further WAL, for example from the archive.
+#[test]
+#[ignore = "takes long: run `make test-long`"]
+fn a_standby_that_has_replayed_wal_after_the_last_checkpoint_is_rebuilt() {
+    let (cluster, content) = cluster(support::cluster_with_daemons().data(2).witness(1), 1);
+    let [one, two] = ["node1", "node2"].map(|name| cluster.node(name));
+    let (old, copy) = (cluster.sandbox().postgres().dir(), one.dir().join("copy"));
+    let writer = writer(old, &copy).replace("n = 1", "n = 1\nSELECT pg_create_restore_point('written')");
+    let [old, copy, primary, standby] =
+        [old, &copy, one.data_directory().unwrap(), two.data_directory().unwrap()].map(Path::display);
+    let script = format!(
+        "set -e; cp -a {primary} {copy}; {writer}; real \"$@\"; cp {copy}/pg_wal/0* {standby}/pg_wal; \
+         {old}/postgres -D {standby} -c recovery_target_name=written -c recovery_target_action=shutdown"
+    );
+    assert_eq!(run(one, "replication quorum --policy available").0, 0);
+    let said = upgrade_with(&programs_with_pg_upgrade(&cluster, &script), one, "--to 18 --yes", 0);
+    assert_all_run(&cluster, "18", &content);
+    assert!(said.contains("has replayed WAL after"));
+    support::finish(cluster);
+}
+
 /// U2: a standby with other files must not link them.
 #[test]
 #[ignore = "takes long: run `make test-long`"]

@@ -1,7 +1,7 @@
 //! The steps with which a member returns to the old version, or abandons such a return.
 
 use super::this::Member;
-use super::{configuration, directories, instance, logical, programs, removal, tables};
+use super::{configuration, directories, instance, logical, proofs, removal, tables};
 use crate::upgrade::host::{self, Order};
 use crate::upgrade::phases::{self, has_been, has_new_data, is_kept};
 use anyhow::{Context as _, bail, ensure};
@@ -47,7 +47,7 @@ pub(super) fn other_instance(member: &Member, record: &Record) -> anyhow::Result
     let is_other = match record.phase {
         Phase::Open | Phase::Complete => true,
         Phase::Stopped if is_untouched && record.old_checkpoint.is_some() => {
-            Some(programs::position(old)?) != record.old_checkpoint
+            Some(proofs::position(old)?) != record.old_checkpoint
         }
         _ => {
             let found =
@@ -77,9 +77,9 @@ pub(super) fn halt(
         } else if has_been(record, Phase::Complete) {
             false
         } else if has_been(record, Phase::Open) && record.plan.primary == member.name() {
-            programs::checkpoint(&record.new)? == record.new_checkpoint
+            proofs::checkpoint(&record.new)? == record.new_checkpoint
         } else {
-            !has_been(record, Phase::Ready) || Some(programs::position(&record.new)?) == record.new_checkpoint
+            !has_been(record, Phase::Ready) || Some(proofs::position(&record.new)?) == record.new_checkpoint
         })
     };
     if loses_after.is_none() && phases::is_unverified(member.name(), record) {

@@ -2,6 +2,7 @@
 //! an old file or with its content. A standby at the same checkpoint (U2) links its own old files accordingly.
 
 use super::directories::{self, entries};
+use super::proofs::Linkable;
 use super::removal;
 use super::this::Member;
 use crate::client::call::call;
@@ -9,7 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bincode::Options as _;
-use pgfo_api::upgrade::{ReadBundle, Record};
+use pgfo_api::upgrade::{Places, ReadBundle, Record};
 use pgfo_system::os::if_there;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -78,6 +79,7 @@ pub(super) fn write(Record { old, new, .. }: &Record, file: &Path) -> anyhow::Re
         })?;
     }
     let mut out = zstd::Encoder::new(BufWriter::new(File::create(file)?), COMPRESSION_LEVEL)?;
+    out.include_checksum(true)?;
     walk((&new.data, new.major), Path::new(""), &mut |path, meta| {
         let source = new.data.join(&path);
         if meta.is_dir() {
@@ -127,13 +129,14 @@ impl Read for Download<'_> {
 }
 
 /// Builds the new data directory of a standby.
-pub(super) fn receive(member: &Member, record: &Record) -> anyhow::Result<()> {
+pub(super) fn receive(member: &Member, record: &Record, old: &Linkable<'_>) -> anyhow::Result<()> {
     removal::create_new(record)?;
     let download = Download { member, primary: &record.plan.primary, offset: 0, part: Cursor::default() };
-    unpack(record, zstd::Decoder::new(download)?).context("could not build its new data directory")
+    unpack(old.places(), &record.new, download).context("could not build its new data directory")
 }
 
-fn unpack(Record { old, new, .. }: &Record, mut bundle: impl Read) -> anyhow::Result<()> {
+fn unpack(old: &Places, new: &Places, packed: impl Read) -> anyhow::Result<()> {
+    let mut bundle = zstd::Decoder::new(packed)?.single_frame();
     let inside = |directory: &Path, path: &Path| {
         ensure!(
             path.components().all(|it| matches!(it, Component::Normal(_))),
@@ -144,7 +147,8 @@ fn unpack(Record { old, new, .. }: &Record, mut bundle: impl Read) -> anyhow::Re
     let mode = directories::mode(old)?;
     loop {
         match format().deserialize_from(&mut bundle)? {
-            Entry::End => return Ok(()),
+            // The decoder verifies the checksum at the end of its input.
+            Entry::End => return Ok(io::copy(&mut bundle, &mut io::sink()).map(drop)?),
             // This member's tablespaces may be in other places than the primary's.
             Entry::Directory(path)
                 if path.starts_with("pg_tblspc") && inside(&old.data, &path)?.is_symlink() =>
@@ -169,5 +173,33 @@ fn unpack(Record { old, new, .. }: &Record, mut bundle: impl Read) -> anyhow::Re
                 );
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
+    #[test]
+    fn a_damaged_bundle_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let places = |name: &str| {
+            fs::create_dir(dir.path().join(name)).unwrap();
+            Places { data: dir.path().join(name), ..Places::default() }
+        };
+        let recorded = serde_json::from_str(include_str!("../../../../tests/golden/upgrade.json")).unwrap();
+        let (record, file) =
+            (Record { old: places("old"), new: places("new"), ..recorded }, dir.path().join("bundle"));
+        // Only the checksum covers content that cannot be compressed.
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let content: Vec<u8> = (0..1024).flat_map(|it| hasher.hash_one(it).to_le_bytes()).collect();
+        fs::write(record.new.data.join("catalog"), &content).unwrap();
+        write(&record, &file).unwrap();
+        let mut packed = fs::read(file).unwrap();
+        unpack(&record.old, &places("intact"), &packed[..]).unwrap();
+        assert_eq!(fs::read(dir.path().join("intact/catalog")).unwrap(), content);
+        packed[4000] ^= 1;
+        unpack(&record.old, &places("damaged"), &packed[..]).unwrap_err();
     }
 }

@@ -9,6 +9,7 @@ mod directories;
 mod instance;
 mod logical;
 mod programs;
+mod proofs;
 mod removal;
 mod schema;
 mod statistics;
@@ -26,6 +27,7 @@ use pgfo_postgres::{Postmaster, remove_old_links};
 use pgfo_set_up::files;
 use pgfo_system::control_file::ControlFile;
 use pgfo_system::journal::{self, Priority};
+use proofs::Linkable;
 use std::path::Path;
 use std::time::Duration;
 use this::Member;
@@ -140,29 +142,44 @@ fn stop(
     (record.term, record.pause, record.is_primary_held) = (term, pause, primary.is_some() && pause.is_some());
     member.enter(record, Phase::Stopped)?;
     instance::stop(member, record)?;
-    record.old_checkpoint = programs::checkpoint(&record.old)?;
+    record.old_checkpoint = proofs::checkpoint(&record.old)?;
     record.has_all_commits = primary.is_some() && record.old_checkpoint == primary;
     member.enter(record, Phase::Stopped)
 }
 
 fn link(member: &Member, record: &mut Record, primary: Checkpoint) -> anyhow::Result<()> {
-    // U2.
-    ensure!(
-        programs::checkpoint(&record.old)? == Some(primary),
-        "it did not stop at the primary's last checkpoint"
-    );
+    let old = record.old.clone();
+    let proof = Linkable::prove(&old, primary)?;
     occupy(member, record)?;
-    bundle::receive(member, record)?;
+    bundle::receive(member, record, &proof)?;
+    proof.require_checksums_of(&record.new)?;
+    record.old_checkpoint = Some(primary);
     // The record says from here on that the files are complete, also after a power cut.
     directories::flush(&record.new)?;
-    record.new_checkpoint = programs::checkpoint(&record.new)?;
+    record.new_checkpoint = proofs::checkpoint(&record.new)?;
     member.enter(record, Phase::Stopped)
+}
+
+/// U2: the old version of a standby can start until the switch, and would write to the linked files.
+fn require_links_unchanged(member: &Member, record: &mut Record) -> anyhow::Result<()> {
+    let is_linked = record.new_checkpoint.is_some()
+        && record.plan.primary != member.name()
+        && !phases::has_been(record, Phase::Switched);
+    if let Some(checkpoint) = record.old_checkpoint.filter(|_| is_linked)
+        && let Err(why) = Linkable::prove(&record.old, checkpoint)
+    {
+        record.new_checkpoint = None;
+        member.enter(record, Phase::Stopped)?;
+        return Err(why.context("its linked files can no longer be used, so repeat the command"));
+    }
+    Ok(())
 }
 
 fn switch(member: &Member, record: &mut Record) -> anyhow::Result<()> {
     back::other_instance(member, record)?.map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))?;
     if record.phase == Phase::Stopped {
         back::missing_configuration(record).map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))?;
+        require_links_unchanged(member, record)?;
         if record.new_checkpoint.is_none() {
             if Postmaster::open(&record.old.data).is_ok() {
                 // The step that was to stop it has failed.

@@ -1,16 +1,16 @@
 //! Runs PostgreSQL's own programs for an upgrade.
 
+use super::proofs::{checkpoint, control_data, position};
 use super::tables::{Snapshot, has_new_version_written};
 use super::this::{Member, output, output_with_input};
 use super::{bundle, directories};
 use crate::client::data_members;
 use anyhow::{Context as _, ensure};
-use pgfo_api::upgrade::{Checkpoint, Findings, Phase, Places, Record};
+use pgfo_api::upgrade::{Findings, Phase, Places, Record};
 use pgfo_host::upgrade::bundle_file;
 use pgfo_postgres::format::control_data::field;
 use pgfo_postgres::shell_quote;
 use pgfo_set_up::files;
-use pgfo_system::control_file::ControlFile;
 use pgfo_system::limited;
 use pgfo_system::os::{if_there, write_whole};
 use std::path::{Path, PathBuf};
@@ -20,24 +20,6 @@ use std::process::{Command, Stdio};
 const PORT: &str = "50432";
 /// How many lines of each report of `pg_upgrade` an error has.
 const LINES_MAX: usize = 10;
-
-fn control_data(places: &Places) -> anyhow::Result<String> {
-    output(Command::new(places.bin.join("pg_controldata")).env("LC_ALL", "C").arg(&places.data))
-}
-
-/// Returns the last checkpoint of an instance.
-pub(super) fn position(places: &Places) -> anyhow::Result<Checkpoint> {
-    let control = ControlFile::read(&places.data).context("could not read the control file")?;
-    let timeline = field(&control_data(places)?, "Latest checkpoint's TimeLineID")
-        .context("pg_controldata shows no timeline")?;
-    Ok(Checkpoint { system_id: control.system_id().0, timeline, lsn: control.checkpoint().0 })
-}
-
-/// U2: returns the last checkpoint of an instance, if it was stopped cleanly.
-pub(super) fn checkpoint(places: &Places) -> anyhow::Result<Option<Checkpoint>> {
-    let control = ControlFile::read(&places.data).context("could not read the control file")?;
-    control.was_stopped_cleanly().then(|| position(places)).transpose()
-}
 
 /// Creates an empty instance of the new version.
 pub(super) fn initdb(member: &Member, record: &mut Record) -> anyhow::Result<()> {

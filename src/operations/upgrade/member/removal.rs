@@ -2,6 +2,7 @@
 //! other's.
 
 use super::directories::{create, entries, mode, tablespaces};
+use super::proofs::Unused;
 use anyhow::Context as _;
 use pgfo_api::upgrade::{Places, Record};
 use pgfo_postgres::START_LOG;
@@ -136,7 +137,8 @@ fn remove_wal(directory: &Path) -> anyhow::Result<()> {
 }
 
 /// Removes the data of `version`, but keeps its settings and its link to the WAL directory.
-fn remove_data(version: &Places) -> anyhow::Result<()> {
+fn remove_data(version: &Unused<'_>) -> anyhow::Result<()> {
+    let version = version.places();
     files::remove(&version.data.join("PG_VERSION"))?;
     tablespaces(version, version.major)?
         .iter()
@@ -156,7 +158,7 @@ fn remove_data(version: &Places) -> anyhow::Result<()> {
 /// Removes the data of `version` for a new copy. A directory that still holds the operator's files is renamed, because the copy needs its
 /// name. Returns the new names.
 pub(super) fn make_room(version: &Places) -> anyhow::Result<Vec<PathBuf>> {
-    remove_data(version)?;
+    remove_data(&Unused::prove(version)?)?;
     // A directory without files is a mount point, which the copy fills.
     let is_in_the_way =
         |it: &PathBuf| is_data(it) && holds_file(it) && !(it.ends_with("pg_wal") && it.is_symlink());
@@ -183,7 +185,7 @@ fn holds_file(path: &Path) -> bool {
 
 /// Removes the data and the settings of `version`, and returns the other entries of its directories.
 fn remove_version(version: &Places) -> anyhow::Result<Vec<PathBuf>> {
-    remove_data(version)?;
+    remove_data(&Unused::prove(version)?)?;
     let mut others = Vec::new();
     for entry in version.directories().map(entries).collect::<anyhow::Result<Vec<_>>>()?.concat() {
         if is_setting(&entry) || entry.is_symlink() && entry == version.data.join("pg_wal") {
@@ -197,7 +199,9 @@ fn remove_version(version: &Places) -> anyhow::Result<Vec<PathBuf>> {
 
 /// Removes what the upgrade has created for the new version. The old version's files are other links, and stay.
 pub(super) fn remove_new(Record { old, new, made, .. }: &Record) -> anyhow::Result<()> {
-    tablespaces(old, new.major)?.iter().try_for_each(|directory| remove_where(directory, &is_of_relation))?;
+    tablespaces(old, Unused::prove(new)?.places().major)?
+        .iter()
+        .try_for_each(|directory| remove_where(directory, &is_of_relation))?;
     let has_original = |file: &Path| {
         let mut pairs = old.directories().zip(new.directories());
         pairs.any(|(old, new)| {
