@@ -2,7 +2,7 @@
 //! to, and how the instance was shut down. PostgreSQL writes the file atomically. pgfo changes it only for the duration of a
 //! rewind.
 
-use pgfo_events::{Lsn, SystemId};
+use pgfo_events::{Lsn, SystemId, Timeline};
 use std::io::{self, ErrorKind, Read as _};
 use std::path::Path;
 
@@ -15,7 +15,8 @@ const STATE_AT: usize = 16;
 const CHECKPOINT_AT: usize = 32;
 /// The first field of `checkPointCopy` (since 11).
 const REDO_AT: usize = 40;
-const BYTES_MIN: usize = REDO_AT + 8;
+const TIMELINE_AT: usize = 48;
+const BYTES_MIN: usize = TIMELINE_AT + 4;
 /// `DB_SHUTDOWNED` and `DB_SHUTDOWNED_IN_RECOVERY`.
 const SHUT_DOWN: u32 = 1;
 const SHUT_DOWN_IN_RECOVERY: u32 = 2;
@@ -72,6 +73,11 @@ impl ControlFile {
     /// Returns the position at which recovery from the last checkpoint begins.
     pub fn redo(&self) -> Lsn {
         Lsn(u64::from_ne_bytes(self.field(REDO_AT)))
+    }
+
+    /// Returns the timeline of the last checkpoint.
+    pub fn timeline(&self) -> Timeline {
+        Timeline(u32::from_ne_bytes(self.field(TIMELINE_AT)))
     }
 
     fn state(&self) -> u32 {

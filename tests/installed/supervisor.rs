@@ -329,3 +329,28 @@ fn the_variables_set_the_locations_and_who_confirms() {
     assert_eq!([0, 1, 2].map(|at| status["sites"][at]["name"].clone()), ["0", "c", "eastus-1"]);
     assert_eq!(status["replication"]["confirm"], "other-location");
 }
+
+#[test]
+fn an_import_needs_wal_that_ends_with_the_checkpoint_of_the_control_file() {
+    let mut containers = Containers::new("node1", "");
+    containers.publish("node1", 1);
+    fs::create_dir(containers.path("old")).unwrap();
+    fs::set_permissions(containers.path("old"), fs::Permissions::from_mode(0o777)).unwrap();
+    let create = "initdb -N data; cp data/global/pg_control early; echo 'CREATE TABLE t ()' | postgres --single -F -D data postgres";
+    for (address, change, code, words) in [
+        (1, &*format!("{create}; mv data/pg_wal/0* ."), 5, "mount that too"),
+        (
+            2,
+            "mv 0* data/pg_wal; cp data/global/pg_control late; cp early data/global/pg_control",
+            5,
+            "newer than its control file",
+        ),
+        (3, "cp late data/global/pg_control", 0, "start the members now"),
+    ] {
+        let script = format!("cd /mnt/old; {change}; exec pgfo supervise --import /mnt/old");
+        containers.launch("node1", "node1", address, &["sh", "-ec", &script]);
+        let (exit, log) = (containers.wait("node1"), containers.log("node1"));
+        assert!(exit == Some(code) && log.contains(words), "{exit:?}: {log}");
+        assert_eq!(containers.path(VERSION_FILE).exists(), code == 0);
+    }
+}

@@ -3,8 +3,9 @@
 use super::instance::require;
 use super::note::note;
 use super::options::SuperviseArgs;
-use super::restore::{self, STAGING};
+use super::restore::STAGING;
 use super::server::{entries, exists, places_in, version_in};
+use super::staged::CompleteCopy;
 use super::supervisor::Supervisor;
 use super::volume::{Volume, create_private};
 use anyhow::Context as _;
@@ -51,7 +52,7 @@ pub(super) fn run(args: &SuperviseArgs, from: &Path) -> Result<(), Refusal> {
     }
     // PostgreSQL takes the files of a cleanly stopped database for durable.
     require(supervisor, Command::new("sync").arg("-f").arg(&staging), "could not flush the copy")?;
-    restore::put_in_place(&staging, &server)?;
+    CompleteCopy::prove(&staging)?.put_in_place(&server)?;
     require(supervisor, Command::new("sync").arg("-f").arg(&server.data_dir), "could not flush the copy")?;
     note(format!("copied {} to {}: start the members now", source.display(), server.data_dir.display()));
     Ok(())

@@ -17,6 +17,7 @@ mod replies;
 mod restore;
 mod server;
 mod settings;
+mod staged;
 mod start;
 mod stop;
 mod supervisor;

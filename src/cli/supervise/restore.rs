@@ -5,6 +5,7 @@ use super::note::note;
 use super::recovery::{self, RECOVERY_SIGNAL};
 use super::server::{Server, entries, exists, version_in};
 use super::settings;
+use super::staged::CompleteCopy;
 use super::supervisor::Supervisor;
 use super::volume::create_private;
 use anyhow::Context as _;
@@ -80,19 +81,7 @@ pub(super) fn from_backup(supervisor: &Supervisor, server: &Server, from: &Path)
     }
     create_private(&staging)?;
     take_over(supervisor, &Server { data_dir: staging.clone(), ..server.clone() })?;
-    put_in_place(&staging, &server)
-}
-
-/// Makes a complete copy the data directory.
-pub(super) fn put_in_place(staging: &Path, server: &Server) -> Result<(), Refusal> {
-    create_private(&server.data_dir)?;
-    let moved = std::fs::rename(staging, &server.data_dir);
-    Ok(moved.with_context(|| {
-        format!(
-            "could not move the restored data to {}, which must be empty and no mount point",
-            server.data_dir.display()
-        )
-    })?)
+    CompleteCopy::prove(&staging)?.put_in_place(&server)
 }
 
 fn not_a_backup(from: &Path) -> Refusal {
