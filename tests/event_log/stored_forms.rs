@@ -36,6 +36,7 @@ fn files_that_release_0_5_0_wrote_are_read() {
     write("main.moves.json", include_str!("../golden/moves.json"));
     let moves = pgfo_config::Moves::read(&dir.path().join("main")).unwrap();
     assert_eq!(moves.command().unwrap(), "pgfo member move node1=127.0.0.1:28616");
+    write("rejoin.lock", "");
     write("rejoin.json", r#"{"phase": "aliased", "room": "/r", "stamp": "s", "primary": "node2"}"#);
     assert!(matches!(rejoin_state(dir.path()).unwrap(), RejoinState::Interrupted { .. }));
 }
