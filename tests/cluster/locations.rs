@@ -1,6 +1,6 @@
 //! Zones and a second site, with the commands of `docs/locations.md`.
 
-use crate::histories::eventually;
+use crate::histories::{eventually, status_has};
 use crate::support::delay::Delay;
 use crate::support::watch::never_two_primaries;
 use crate::support::{self, expect, finish, healthy, within};
@@ -256,7 +256,10 @@ fn another_host_finishes_a_takeover_whose_host_is_lost() {
             // Once the promotion was announced, the takeover is complete, and this is the loss of a primary.
             if code == 5 && step == "was promoted" {
                 assert!(text.contains("`pgfo adopt node4`"), "{text}");
-                await_status(&cluster, other, "--accept-data-loss", true);
+                // A failover needs no operator if the new primary had a synchronous standby already.
+                eventually(&cluster, "a failover or the advice", || {
+                    status_has(other, "--accept-data-loss") || other.is_in_recovery().is_ok_and(|is| !is)
+                });
                 expect(other, "adopt node4 --accept-data-loss --yes", 0);
             } else {
                 assert!(code <= 1, "{step}: {code}: {text}");
