@@ -136,12 +136,12 @@ impl EscalationTracker {
         self.view.applies(Change::ReportedRecoveryIsDown)
             && self.view.heartbeat(target).is_some_and(|h| {
                 h.announced.is_some_and(|it| it.term == self.view.announced_term())
-                    && !matches!(
-                        h.electable,
-                        Err(Unelectable::Primary
-                            | Unelectable::PrimaryNotServing
-                            | Unelectable::PostgresNotShown)
-                    )
+                    && match h.electable {
+                        Err(Unelectable::PostgresNotShown) => false,
+                        // A late answer may be from before the promotion.
+                        Err(Unelectable::Primary | Unelectable::PrimaryNotServing) => h.verdict.is_down(),
+                        _ => true,
+                    }
                     && h.postgres.is_some_and(|p| p.in_recovery == Some(true))
             })
     }
