@@ -117,6 +117,7 @@ fn members_follow_and_rejoin_while_a_prepared_transaction_keeps_them_closed() {
     primary.query("CHECKPOINT").unwrap();
     cluster.wait_quorum(2, within(60)).unwrap();
     assert_eq!(first.query_one("SELECT count(*) FROM marks").unwrap(), "100");
+    support::assert_same_contents(&cluster);
     finish(cluster);
 }
 
