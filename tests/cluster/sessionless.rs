@@ -76,6 +76,7 @@ fn outlasts_an_outage(sql: &str) {
     assert!(client.stop().acked() >= 20);
     cluster.wait_quorum(2, within(60)).unwrap();
     assert_eq!(primary.query_one("SELECT count(*) FROM marks").unwrap(), "0");
+    support::assert_same_contents(&cluster);
     finish(&cluster);
     let records = support::history::records(&cluster, primary.name());
     assert!(records.iter().any(|it| matches!(it.event, Event::Observed(Observation::SessionsBegan { .. }))));
