@@ -141,6 +141,9 @@ pub struct StatusReport {
     pub listens: Option<String>,
     pub listens_because: Option<String>,
     pub log: String,
+    /// The systemd unit that runs this member's PostgreSQL, or that ran it last.
+    #[serde(default)]
+    pub postgres_unit: Option<String>,
     pub members: Vec<Member>,
     /// The locations of the members, if there is more than one.
     #[serde(default)]

@@ -142,8 +142,7 @@ fn unit_for(args: &PostgresArgs, postgres: &Postgres) -> anyhow::Result<Option<S
         }
         What::Start if postgres.start_command.is_none() && rustix::process::geteuid().is_root() => {
             // L9: without a unit that runs the guard's check, this command runs it.
-            let mut services = Units::of(postgres, &file).discover()?.into_iter();
-            services.find(|service| service.lacks_guard(&file).is_none()).map(|service| service.name)
+            Units::of(postgres, &file).guarded()?
         }
         _ => None,
     })

@@ -2,6 +2,7 @@
 //! rewinds or rebuilds the data, starts PostgreSQL and waits for replication. For another member, that member's daemon runs the
 //! command.
 
+mod instance;
 pub(super) mod output;
 mod reporter;
 mod turn;
@@ -12,6 +13,7 @@ use super::standby_configuration::restore_if_emptied;
 use super::{Target, load_to_act, owner};
 use crate::wait::{Progress, poll};
 use anyhow::Context as _;
+use instance::{Starter, runs, stop};
 use output::ProgressPrinter;
 use pgfo_api::rejoin::SILENCE_MAX;
 use pgfo_api::status::StatusReport;
@@ -20,10 +22,9 @@ use pgfo_core::Nanos;
 use pgfo_events::loss::Limit;
 use pgfo_events::rejoin::{Method, News, Outcome, Plan, RunId, Step};
 use pgfo_host::exit::{Exit, Refusal};
-use pgfo_host::local_postgres::{control, job};
-use pgfo_host::start_guard;
+use pgfo_host::local_postgres::job;
 use pgfo_postgres::rejoin::{self, Done, Job, Lock, RejoinError, RejoinState};
-use pgfo_postgres::{CommandEnd, Postmaster, PostmasterError, scan, unit_of};
+use pgfo_postgres::scan;
 use pgfo_system::control::Command;
 use reporter::Reporter;
 use serde::de::IgnoredAny;
@@ -31,15 +32,10 @@ use std::os::unix::process::CommandExt as _;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Timeout for a start, which first replays the WAL that the new primary has written since the fork.
-const START_MAX: Duration = Duration::from_secs(600);
-/// A service manager restarts a stopped service within seconds.
-const UNIT_MAX: Duration = Duration::from_secs(20);
 /// How long a rejoin waits for another process to leave the data directory.
 const UNUSED_WITHIN: Duration = Duration::from_secs(15);
 /// The exit code that a shell reports for a process that SIGINT terminated.
 const INTERRUPTED: i32 = 130;
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `pgfo rejoin`.
 #[derive(clap::Args, Debug)]
@@ -84,6 +80,9 @@ pub struct RejoinArgs {
     /// Only reports to the daemon how many local commits the primary lacks.
     #[arg(long, hide = true)]
     count_loss: bool,
+    /// The systemd unit that root starts when this command writes a line to its standard input.
+    #[arg(long, hide = true)]
+    unit: Option<String>,
 }
 
 fn refused<T>(why: impl Into<String>) -> Result<T, Refusal> {
@@ -126,6 +125,9 @@ pub fn run(args: &RejoinArgs, before_step: fn(&Step)) -> anyhow::Result<Exit> {
         command.args(options.iter().filter(|(set, _)| *set).map(|(_, option)| option));
         command.args(args.copy_command.iter().map(|line| format!("--copy-command={line}")));
         command.args(args.run.map(|run| format!("--run={run}")));
+        if !args.dry_run && !args.count_loss {
+            instance::delegate_start(&mut command, postgres, &args.target.config)?;
+        }
         return Err(command.exec())
             .context("could not run this command as the owner of the data directory with setpriv");
     }
@@ -184,6 +186,7 @@ fn rejoin(
 ) -> Result<(), Refusal> {
     let report = status(config)?;
     printer.lossless_forks.clone_from(&report.replication.lossless_forks);
+    let last_unit = report.postgres_unit.clone();
     let primary = primary_in(report)?;
     outcome.primary = Some(primary.clone());
     let mut job = job(config, postgres, &primary, args.rebuild)?;
@@ -236,7 +239,7 @@ fn rejoin(
             "could not create a replication slot to retain WAL during the rejoin: {why}"
         )));
     }
-    let unit = unit(&job)?;
+    let starter = Starter::find(postgres, args.unit.clone(), last_unit)?;
     // R1: the primary may have failed during the queries above, and this member may have been elected since.
     let stop_standby = |printer: &mut ProgressPrinter| match self::primary(config)? {
         now if now == primary => stop(&job, postgres, printer),
@@ -265,7 +268,7 @@ fn rejoin(
     }
     let started = if rejoined {
         printer.report(&News::Step(Step::Start));
-        start(config, postgres, &job, unit.as_deref())
+        starter.start(config, postgres, &job)
     } else {
         Ok(())
     };
@@ -400,76 +403,8 @@ fn require_unused_data_dir(job: &Job) -> Result<(), Refusal> {
     unused.map_err(|it| if it.exit == Exit::Unknown { Refusal::refused(it.why) } else { it })
 }
 
-/// Returns the service manager's unit that runs PostgreSQL.
-fn unit(job: &Job) -> Result<Option<String>, Refusal> {
-    match Postmaster::open(&job.data_dir) {
-        Ok(postmaster) => Ok(unit_of(postmaster.pid()).context("could not find PostgreSQL's systemd unit")?),
-        Err(PostmasterError::NotRunning { .. }) => Ok(None),
-        Err(why) => Err(anyhow::Error::from(why).into()),
-    }
-}
-
-fn runs(job: &Job) -> Result<bool, Refusal> {
-    match Postmaster::open(&job.data_dir) {
-        Ok(_) => Ok(true),
-        Err(PostmasterError::NotRunning { .. }) => Ok(false),
-        Err(why) => Err(anyhow::Error::from(why).into()),
-    }
-}
-
 fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
-}
-
-fn stop(job: &Job, postgres: &Postgres, printer: &mut ProgressPrinter) -> Result<(), Refusal> {
-    if !runs(job)? {
-        return Ok(());
-    }
-    printer.report(&News::Step(Step::Stop));
-    let control = control(postgres)?;
-    let report = runtime()?.block_on(control.shut_down(|step| printer.report(&News::Note(step))));
-    let report = report.context("could not stop PostgreSQL")?;
-    match runs(job)? {
-        false => Ok(()),
-        true => Err(Refusal {
-            exit: Exit::Unknown,
-            why: format!(
-                "PostgreSQL did not stop (the stop command {}): {}",
-                report.end,
-                report.output_tail.trim()
-            ),
-        }),
-    }
-}
-
-/// Starts PostgreSQL like `pgfo postgres start`. If a systemd unit ran PostgreSQL, waits for that unit to restart it.
-fn start(config: &Config, postgres: &Postgres, job: &Job, unit: Option<&str>) -> Result<(), Refusal> {
-    if let Some(unit) = unit.filter(|_| postgres.start_command.is_none()) {
-        let until = Instant::now() + UNIT_MAX;
-        while !runs(job)? {
-            if Instant::now() >= until {
-                let why =
-                    format!("{unit} did not restart PostgreSQL automatically: run `systemctl start {unit}`");
-                return Err(Refusal { exit: Exit::Unknown, why });
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        return Ok(());
-    }
-    start_guard::decided(config, false)?;
-    let control = control(postgres)?;
-    let started = runtime()?.block_on(async { control.start(tokio::time::Instant::now() + START_MAX).await });
-    let report = started.context("could not start PostgreSQL")?;
-    // Another process may have started PostgreSQL first.
-    if report.end == CommandEnd::Exited(0) || runs(job)? {
-        return Ok(());
-    }
-    let log = job.data_dir.join(pgfo_postgres::START_LOG);
-    let said = report.output_tail.trim();
-    Err(Refusal {
-        exit: Exit::Internal,
-        why: format!("PostgreSQL did not start: {said}; see {}", log.display()),
-    })
 }
 
 fn record_plan(outcome: &mut Outcome, plan: &Plan) {

@@ -209,6 +209,29 @@ fn an_asynchronous_cluster_with_different_ports_fails_over_and_switches_back() {
     hosts.run("node1", "pgfo switchover --to node1");
     hosts.await_run("node1", "healthy after the switchover", "pgfo status", HEALTHY_WITHIN);
     observed.assert_same_on(&hosts, "node1");
+    rebuild_while_down(&hosts, "node2", "node1");
+}
+
+/// Only the unit may start a standby after a rejoin, also if PostgreSQL did not run when the rejoin began.
+fn rebuild_while_down(hosts: &Hosts, standby: &str, primary: &str) {
+    let (unit, data) = (hosts.layout(standby).unit(), hosts.layout(standby).data_directory());
+    let postmaster = format!("$(head -n 1 {data}/postmaster.pid)");
+    let crash = format!("pid={postmaster}; kill -QUIT $pid; tail --pid=$pid -s 0.01 -f /dev/null");
+    let (stop, rebuild) = (format!("systemctl stop {unit}"), format!("pgfo rejoin {standby} --rebuild"));
+    let assert_in_unit = || {
+        hosts.await_run(primary, "healthy after a rebuild", "pgfo status", HEALTHY_WITHIN);
+        hosts.run(standby, &format!("grep -F {unit} /proc/{postmaster}/cgroup"));
+    };
+    for script in [format!("{crash}; runuser -u postgres -- {rebuild}"), format!("{stop}; {rebuild}")] {
+        hosts.run(standby, &format!("cd /; {script}"));
+        assert_in_unit();
+    }
+    // The daemon, which runs the command for another host, may not start a unit.
+    hosts.run(standby, &stop);
+    refused(hosts, primary, &rebuild, 6, &format!("run `systemctl start {unit}"));
+    hosts.run(standby, &format!("systemctl start {unit}"));
+    assert_in_unit();
+    crate::contents::assert_same_contents(hosts, &[primary, standby]);
 }
 
 #[test]

@@ -318,6 +318,7 @@ mod tests {
             listens: None,
             listens_because: None,
             log: String::new(),
+            postgres_unit: None,
             members,
             sites: Vec::new(),
             poolers: Vec::new(),

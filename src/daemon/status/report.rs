@@ -101,6 +101,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
         listens: inputs.listening.as_ref().map(|l| l.address.to_string()),
         listens_because: inputs.listening.as_ref().and_then(|l| l.because.clone()),
         log: config.log.directory.display().to_string(),
+        postgres_unit: view.instance.unit.clone(),
         members,
         poolers: inputs.poolers.iter().map(pooler).collect(),
         vip: config

@@ -62,6 +62,12 @@ impl Units {
         self.discover_among(self.candidates()?)
     }
 
+    /// Returns the service with which root starts this PostgreSQL: the first one that runs `pgfo guard`.
+    pub fn guarded(&self) -> anyhow::Result<Option<String>> {
+        let mut services = self.discover()?.into_iter();
+        Ok(services.find(|service| service.lacks_guard(&self.config).is_none()).map(|service| service.name))
+    }
+
     fn candidates(&self) -> anyhow::Result<Vec<Service>> {
         starters::candidates(&drop_in::units_with(&self.config)?)
     }

@@ -1,0 +1,130 @@
+//! Stops the local PostgreSQL instance for a rejoin, and starts it again. An instance that has a systemd unit is started only by that
+//! unit, because systemd could neither stop nor restart it otherwise.
+
+use super::output::ProgressPrinter;
+use super::runtime;
+use crate::wait::{Progress, poll};
+use anyhow::Context as _;
+use pgfo_config::{Config, Postgres};
+use pgfo_events::rejoin::{News, Step};
+use pgfo_host::exit::{Exit, Refusal};
+use pgfo_host::local_postgres::control;
+use pgfo_host::start_guard;
+use pgfo_host::unit::Units;
+use pgfo_postgres::rejoin::Job;
+use pgfo_postgres::{CommandEnd, Postmaster, PostmasterError, START_LOG, unit_of};
+use pgfo_set_up::systemd;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+/// Timeout for a start, which first replays the WAL that the new primary has written since the fork.
+const START_MAX: Duration = Duration::from_secs(600);
+/// A service manager restarts a stopped service within seconds.
+const UNIT_MAX: Duration = Duration::from_secs(20);
+/// Starts the unit `$0` when a line arrives, and ends without any effect when the pipe is closed.
+const START_ON_REQUEST: &str = r#"read -r _ && exec systemctl start --no-block -- "$0""#;
+
+/// What starts PostgreSQL after the rejoin.
+pub(super) enum Starter {
+    /// This process, like `pgfo postgres start`.
+    Own,
+    /// A unit, which restarts PostgreSQL unless the operator has stopped it.
+    Unit(String),
+    /// A unit that the process from [`delegate_start`] starts.
+    Root(String),
+}
+
+/// Leaves a process of root behind that starts PostgreSQL's unit for `rejoin`, which runs as the owner of the data. The unit may have
+/// been stopped, and only root can start it.
+pub(super) fn delegate_start(rejoin: &mut Command, postgres: &Postgres, config: &Path) -> anyhow::Result<()> {
+    if !systemd::is_there() || postgres.start_command.is_some() {
+        return Ok(());
+    }
+    let Some(unit) = Units::of(postgres, &std::path::absolute(config)?).guarded()? else { return Ok(()) };
+    let (requests, request) = std::io::pipe()?;
+    let mut waiting = Command::new("/bin/sh");
+    waiting.args(["-c", START_ON_REQUEST, &unit]).current_dir("/").stdin(requests).stdout(Stdio::null());
+    waiting.spawn().with_context(|| format!("could not prepare the start of {unit}"))?;
+    rejoin.arg(format!("--unit={unit}")).stdin(request);
+    Ok(())
+}
+
+impl Starter {
+    /// Must be called before PostgreSQL is stopped. `last_unit` counts if PostgreSQL is down already, as between two starts of that unit.
+    pub(super) fn find(
+        postgres: &Postgres,
+        delegated: Option<String>,
+        last_unit: Option<String>,
+    ) -> Result<Self, Refusal> {
+        if postgres.start_command.is_some() {
+            return Ok(Self::Own);
+        }
+        let unit = match postmaster(&postgres.data_directory)? {
+            Some(running) => unit_of(running.pid()).context("could not find PostgreSQL's systemd unit")?,
+            None if delegated.is_some() => None,
+            None => last_unit,
+        };
+        // The unit that runs PostgreSQL restarts it, and would compete with another one.
+        Ok(unit.map(Self::Unit).or(delegated.map(Self::Root)).unwrap_or(Self::Own))
+    }
+
+    pub(super) fn start(&self, config: &Config, postgres: &Postgres, job: &Job) -> Result<(), Refusal> {
+        let (Self::Unit(unit) | Self::Root(unit)) = self else { return start_own(config, postgres, job) };
+        if matches!(self, Self::Root(_)) {
+            rustix::io::write(std::io::stdin(), b"\n")
+                .with_context(|| format!("could not start {unit}: run `systemctl start {unit}`"))?;
+        }
+        poll(UNIT_MAX, || {
+            let why =
+                format!("{unit} has not started PostgreSQL: run `systemctl start {unit}` on {}", job.member);
+            Ok(if runs(job)? { Progress::Done(()) } else { Progress::Pending(why) })
+        })
+    }
+}
+
+fn start_own(config: &Config, postgres: &Postgres, job: &Job) -> Result<(), Refusal> {
+    start_guard::decided(config, false)?;
+    let control = control(postgres)?;
+    let started = runtime()?.block_on(async { control.start(tokio::time::Instant::now() + START_MAX).await });
+    let report = started.context("could not start PostgreSQL")?;
+    // Another process may have started PostgreSQL first.
+    if report.end == CommandEnd::Exited(0) || runs(job)? {
+        return Ok(());
+    }
+    let (said, log) = (report.output_tail.trim(), job.data_dir.join(START_LOG));
+    Err(Refusal {
+        exit: Exit::Internal,
+        why: format!("PostgreSQL did not start: {said}; see {}", log.display()),
+    })
+}
+
+pub(super) fn stop(job: &Job, postgres: &Postgres, printer: &mut ProgressPrinter) -> Result<(), Refusal> {
+    if !runs(job)? {
+        return Ok(());
+    }
+    printer.report(&News::Step(Step::Stop));
+    let control = control(postgres)?;
+    let report = runtime()?.block_on(control.shut_down(|step| printer.report(&News::Note(step))));
+    let report = report.context("could not stop PostgreSQL")?;
+    if runs(job)? {
+        let why = format!(
+            "PostgreSQL did not stop (the stop command {}): {}",
+            report.end,
+            report.output_tail.trim()
+        );
+        return Err(Refusal { exit: Exit::Unknown, why });
+    }
+    Ok(())
+}
+
+pub(super) fn runs(job: &Job) -> Result<bool, Refusal> {
+    Ok(postmaster(&job.data_dir)?.is_some())
+}
+
+fn postmaster(data_dir: &Path) -> anyhow::Result<Option<Postmaster>> {
+    match Postmaster::open(data_dir) {
+        Err(PostmasterError::NotRunning { .. }) => Ok(None),
+        opened => Ok(Some(opened?)),
+    }
+}
