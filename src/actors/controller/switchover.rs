@@ -10,7 +10,6 @@ use pgfo_postgres::{BEHIND_BYTES_MAX, OperationError, Postmaster, Shutdown, Shut
 use pgfo_system::os;
 use pgfo_system::wait::{Expired, Wait};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The preliminary checkpoint does not block clients, so it may take a long time.
 const CHECKPOINT_MAX: Duration = Duration::from_secs(40);
@@ -25,7 +24,12 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 impl Tools {
     /// Performs all steps that are possible while PostgreSQL is still serving.
     pub(super) async fn prepare_switchover(&self, to: MemberId, drain: Duration) {
-        self.drain(drain).await;
+        if let Err(Expired) = self.drain(drain).await {
+            slog::info!(
+                self.logger,
+                "the switchover no longer waits for the transactions that are still open"
+            );
+        }
         let until = self.until(CHECKPOINT_MAX);
         let mut seen = Observation::SwitchoverPrepared;
         for _ in 0..2 {
@@ -136,19 +140,22 @@ impl Tools {
     }
 
     /// Waits for the transactions that are open now, but not for those that begin in the meantime.
-    async fn drain(&self, drain: Duration) {
+    async fn drain(&self, drain: Duration) -> Result<(), Expired> {
+        if drain.is_zero() {
+            return Ok(());
+        }
         let until = self.until(drain);
-        let mut left = None;
-        while Instant::now() < until {
+        let (mut wait, mut left) = (Wait::until(until, POLL_INTERVAL), None);
+        loop {
             // A failed query says nothing about the transactions.
             if let Ok(open) = self.session.lock().await.open_transactions(until).await {
                 let first = left.get_or_insert_with(|| open.clone());
                 first.retain(|transaction| open.contains(transaction));
                 if first.is_empty() {
-                    return;
+                    return Ok(());
                 }
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.pause_async().await?;
         }
     }
 

@@ -6,9 +6,9 @@ use crate::wal_store::ancestry::Ancestry;
 use pgfo_core::MemberView;
 use pgfo_events::{Announcement, Lsn, SyncState, Verdict};
 use pgfo_postgres::{Removal, WalFiles, WalLayout};
+use pgfo_system::wait::{Expired, Wait};
 use slog::warn;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 /// How long the announcement and the synchronous state of one term may take to both arrive.
 const ARRIVAL_MAX: Duration = Duration::from_secs(3);
@@ -60,8 +60,7 @@ impl StoreTask {
     pub(super) async fn discard(&mut self) -> Result<(), Failure> {
         if self.range.is_some() {
             let is_current = |view: &MemberView| view.announced_term() >= view.quorum_commit.version().term;
-            self.await_view(is_current).await;
-            if !is_current(&self.parts.view.borrow()) {
+            if let Err(Expired) = self.await_view(is_current).await {
                 self.set_aside(Lsn(0), "the newest primary is not known").await?;
             }
         }
@@ -72,8 +71,7 @@ impl StoreTask {
                 let has_wal = |view: &MemberView| {
                     view.primary_status.verdict == Verdict::Reachable && !view.has_left(winner.primary)
                 };
-                self.await_view(has_wal).await;
-                if !has_wal(&self.parts.view.borrow()) {
+                if let Err(Expired) = self.await_view(has_wal).await {
                     self.set_aside(Lsn(0), "the primary that sent it is unreachable or was removed").await?;
                 }
                 Lsn(u64::MAX)
@@ -97,7 +95,9 @@ impl StoreTask {
         if bytes == 0 {
             return Ok(shared);
         }
-        self.await_view(|view| view.quorum_commit.version().term >= winner.term).await;
+        // Without the winner's synchronous state, `doubt` names the reason why nothing is proven.
+        let (Ok(()) | Err(Expired)) =
+            self.await_view(|view| view.quorum_commit.version().term >= winner.term).await;
         let doubt = {
             let view = self.parts.view.borrow();
             let ancestry = Ancestry { winner, history: &view.winners.history };
@@ -138,11 +138,9 @@ impl StoreTask {
         earlier == 0 || earlier + bytes <= self.size_max()
     }
 
-    /// Waits a short time for a message from the other members. Without it, the caller proves nothing and keeps the WAL.
-    async fn await_view(&self, has_arrived: impl Fn(&MemberView) -> bool) {
-        let deadline = Instant::now() + ARRIVAL_MAX;
-        while !has_arrived(&self.parts.view.borrow()) && Instant::now() < deadline {
-            sleep(POLL_INTERVAL).await;
-        }
+    /// Waits a short time for a message from the other members.
+    async fn await_view(&self, has_arrived: impl Fn(&MemberView) -> bool) -> Result<(), Expired> {
+        let wait = Wait::within(ARRIVAL_MAX, POLL_INTERVAL);
+        wait.poll_async(async || has_arrived(&self.parts.view.borrow()).then_some(())).await
     }
 }
