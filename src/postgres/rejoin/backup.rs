@@ -1,19 +1,17 @@
 //! Takes a new base backup when the data cannot be rewound. The backup is created next to the old data, which is kept.
 
 use super::Job;
-use super::controldata::ControlData;
+use super::backup_proof::{BackupProof, Original};
 use super::copy;
 use super::error::{RejoinError, at};
 use super::mounts::Mounts;
 use super::places::{PREFIX, Places};
-use super::plan::begins_at;
 use super::primary::Primary;
 use super::progress::Meter;
 use super::room::Room;
 use super::saved::files;
 use super::settings;
 use super::source::Source;
-use super::timelines::first_timeline;
 use super::tools::{Tools, succeeded};
 use crate::stall::{Stall, group_work};
 use crate::{ConnInfo, expand};
@@ -39,7 +37,8 @@ pub(super) fn take(
     room: &Room,
     stamp: &str,
     on_news: &mut dyn FnMut(News),
-) -> Result<(), RejoinError> {
+) -> Result<BackupProof, RejoinError> {
+    let original = Original::read(primary)?;
     let (new, made) = (room.new_data(), room.path().join(MADE));
     // An interrupted run left a partial copy on the other disks, under a different name.
     let listed = pgfo_system::limited::read_to_string(&made).unwrap_or_default();
@@ -59,7 +58,7 @@ pub(super) fn take(
     let wal = places.wal.as_deref().map(&mut create_in).transpose()?;
     if let Some(command) = &job.copy_command {
         on_news(News::Note("running the copy command".to_owned()));
-        bring(tools, job, primary, command, room)?;
+        bring(tools, command, &new)?;
         if let Some(wal) = &wal {
             move_wal(&new.join("pg_wal"), wal).map_err(at("could not move the WAL to", wal))?;
         }
@@ -73,8 +72,17 @@ pub(super) fn take(
         }
         stream(tools, job, &arguments, on_news)?;
     }
+    let proof = original.prove(tools, &new)?.map_err(|what| {
+        let remedy =
+            "take a new backup, or copy the primary instead, as `pgfo rejoin --rebuild --from-primary` does";
+        RejoinError::Failed(format!("the new data was not used, because it is {what}: {remedy}"))
+    })?;
+    if job.copy_command.is_some() {
+        keep_restore_command(job, room)?;
+    }
     // The directories now belong to the new data.
-    copy::remove_file(&made).map_err(at("could not remove", &made))
+    copy::remove_file(&made).map_err(at("could not remove", &made))?;
+    Ok(proof)
 }
 
 /// Runs `pg_basebackup` with the arguments that name its directories.
@@ -119,16 +127,8 @@ fn move_wal(wal: &Path, place: &Path) -> std::io::Result<()> {
     [place, wal].iter().filter_map(|path| path.parent()).try_for_each(copy::flush_dir)
 }
 
-/// Runs the operator's command to create the copy. For WAL that the primary no longer has, PostgreSQL uses the
-/// `restore_command` that this command configured.
-fn bring(
-    tools: &Tools,
-    job: &Job,
-    primary: &Primary<'_>,
-    command: &str,
-    room: &Room,
-) -> Result<(), RejoinError> {
-    let new = &room.new_data();
+/// Runs the operator's command to create the copy.
+fn bring(tools: &Tools, command: &str, new: &Path) -> Result<(), RejoinError> {
     empty(new)?;
     let line = expand(command, &[('d', &new.display().to_string())])
         .map_err(|why| RejoinError::Refused(format!("invalid copy command: {why}")))?;
@@ -139,12 +139,14 @@ fn bring(
         let why = format!("the copy command succeeded, but left no data in {}", new.display());
         return Err(RejoinError::Failed(why));
     }
-    if let Some(why) = foreign(tools, primary, new)? {
-        let remedy =
-            "take a new backup, or copy the primary instead, as `pgfo rejoin --rebuild --from-primary` does";
-        return Err(RejoinError::Failed(format!("the copy command restored {why}: {remedy}")));
-    }
+    // Unlike `pg_basebackup`, the command may not have flushed its files.
+    tools.text("initdb", &["--sync-only", "--pgdata", &new.display().to_string()]).map(drop)
+}
+
+/// Adopts the `restore_command` that a copy command has configured, for the WAL that the primary no longer has.
+fn keep_restore_command(job: &Job, room: &Room) -> Result<(), RejoinError> {
     const RESTORES: &str = "restore_command";
+    let new = &room.new_data();
     let (theirs, ours) = (settings::get(new, RESTORES)?, settings::get(&job.data_dir, RESTORES)?);
     match (theirs, ours) {
         (Some(theirs), None) => {
@@ -154,23 +156,6 @@ fn bring(
         }
         _ => Ok(()),
     }
-}
-
-/// Describes a copy that can never follow the primary.
-fn foreign(tools: &Tools, primary: &Primary<'_>, copy: &Path) -> Result<Option<String>, RejoinError> {
-    if ControlData::read(tools, copy)?.system_id != primary.system_id()? {
-        return Ok(Some("a backup of another cluster".to_owned()));
-    }
-    let Some(begin) = begins_at(copy) else { return Ok(None) };
-    let (timeline, history) = (first_timeline(tools, copy)?, primary.history(primary.position()?.0)?);
-    let of_primary = history.iter().rev().find(|line| line.begin <= begin).map(|line| line.timeline);
-    let what = || {
-        format!(
-            "a backup that begins at {begin} on timeline {}, which is not in the primary's history",
-            timeline.0
-        )
-    };
-    Ok((of_primary != Some(timeline)).then(what))
 }
 
 /// Creates an empty directory, replacing any leftovers of an earlier run.

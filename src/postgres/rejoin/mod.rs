@@ -9,6 +9,7 @@
 mod alias;
 mod archive;
 mod backup;
+mod backup_proof;
 mod comparison;
 mod consistency;
 mod control_edit;

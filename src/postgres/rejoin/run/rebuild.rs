@@ -1,6 +1,7 @@
 //! Replaces the data with a new base backup.
 
 use super::{Done, Run, unused_stamp};
+use crate::rejoin::backup_proof::BackupProof;
 use crate::rejoin::controldata::ControlData;
 use crate::rejoin::discard::Diverged;
 use crate::rejoin::divergence::remove_inherited_mark;
@@ -66,7 +67,7 @@ impl Run<'_> {
         self.lock.share(true)?;
         let taken = backup::take(self.tools, job, &self.primary, &room, &stamp, self.on_news);
         self.lock.share(false)?;
-        taken?;
+        let proof = taken?;
         // The mark of a standby or of a backup also applies to its copy.
         if job.source.is_none() && job.copy_command.is_none() {
             remove_inherited_mark(&room.new_data())?;
@@ -74,10 +75,24 @@ impl Run<'_> {
         let (phase, primary) = (Phase::MovingAside, job.primary.clone());
         let state = State { phase, room: room.path().to_path_buf(), stamp, primary };
         state.save(&job.state_dir)?;
-        self.move_aside(&room, &state)
+        self.replace_data(&room, &state, proof)
     }
 
-    pub(super) fn move_aside(&mut self, room: &Room, state: &State) -> Result<Done, RejoinError> {
+    /// Puts the new copy in the place of the old data.
+    pub(super) fn replace_data(
+        &mut self,
+        room: &Room,
+        state: &State,
+        _: BackupProof,
+    ) -> Result<Done, RejoinError> {
+        self.move_aside(room, state)?;
+        let state = State { phase: Phase::PuttingBack, ..state.clone() };
+        state.save(&self.job.state_dir)?;
+        self.put_back(room, &state, Method::BaseBackup)
+    }
+
+    /// Moves the old data to the directory in which it is kept.
+    pub(super) fn move_aside(&self, room: &Room, state: &State) -> Result<(), RejoinError> {
         // A copy that was made before a failed rewind must stay unchanged.
         let has_copy = kept::is_openable(&room.kept(&state.stamp));
         let old = room.kept(&state.stamp).join(if has_copy { "partly-rewound" } else { "data" });
@@ -91,8 +106,6 @@ impl Run<'_> {
             // Partly rewound data may no longer be readable.
             kept::make_openable(&room.kept(&state.stamp), &control)?;
         }
-        let state = State { phase: Phase::PuttingBack, ..state.clone() };
-        state.save(&self.job.state_dir)?;
-        self.put_back(room, &state, Method::BaseBackup)
+        Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Resumes a rejoin that was interrupted, from the phase that it recorded.
 
 use super::{Done, Run};
+use crate::rejoin::backup_proof::Original;
 use crate::rejoin::error::{RejoinError, at};
 use crate::rejoin::plan::{self, allowed};
 use crate::rejoin::room::{Room, data_in};
@@ -54,10 +55,22 @@ impl Run<'_> {
                 self.allow_rebuild();
                 self.rewind_again(&room, &state)
             }
-            Phase::MovingAside => {
-                let done = self.move_aside(&room, &state)?;
-                self.check_resumed(done)
-            }
+            Phase::MovingAside => match Original::read(&self.primary)?.prove(self.tools, &room.new_data())? {
+                Ok(proof) => {
+                    let done = self.replace_data(&room, &state, proof)?;
+                    self.check_resumed(done)
+                }
+                Err(what) => {
+                    let why = format!("the copy that an earlier run has left is {what}");
+                    self.allow_rebuild();
+                    allowed(Method::BaseBackup, &why, self.job, self.allowed)?;
+                    (self.on_news)(News::Note(format!("{why}; taking a new base backup")));
+                    // A part of the old data may have been moved already.
+                    self.move_aside(&room, &state)?;
+                    State::forget(&self.job.state_dir)?;
+                    self.rebuild(None, None)
+                }
+            },
             Phase::PuttingBack => {
                 let method = if room.new_data().exists() { Method::BaseBackup } else { Method::Rewind };
                 let done = self.put_back(&room, &state, method)?;

@@ -1,0 +1,61 @@
+//! R7: proves from the files of a new copy that recovery will give it the primary's contents.
+//!
+//! PostgreSQL checks that the WAL of a backup is complete, but not where that WAL has to begin. Without `backup_label`, it begins at the
+//! checkpoint in `pg_control`, which may be later than the tables that were copied from a running server.
+
+use super::controldata::ControlData;
+use super::coverage::Proven;
+use super::error::RejoinError;
+use super::histories::History;
+use super::plan::begins_at;
+use super::primary::Primary;
+use super::timelines::first_timeline;
+use super::tools::Tools;
+use pgfo_events::SystemId;
+use std::path::Path;
+
+/// The copy belongs to this cluster, and says where its recovery has to begin. It may take the place of the old data.
+pub(super) struct BackupProof(());
+
+/// What a copy is compared with. It is read before the copy begins, so that the loss of the primary does not void a complete copy.
+pub(super) struct Original {
+    system_id: SystemId,
+    history: History,
+}
+
+impl Original {
+    pub(super) fn read(primary: &Primary<'_>) -> Result<Self, RejoinError> {
+        Ok(Self { system_id: primary.system_id()?, history: primary.history(primary.position()?.0)? })
+    }
+
+    /// Without a proof, the result describes the copy.
+    pub(super) fn prove(&self, tools: &Tools, copy: &Path) -> Result<Proven<BackupProof>, RejoinError> {
+        if !["PG_VERSION", "global/pg_control", "base"].iter().all(|name| copy.join(name).exists()) {
+            return Ok(Err("an incomplete data directory".to_owned()));
+        }
+        let control = ControlData::read(tools, copy)?;
+        if control.system_id != self.system_id {
+            return Ok(Err("a backup of another cluster".to_owned()));
+        }
+        let Some(begin) = begins_at(copy).or(control.is_settled().then_some(control.redo)) else {
+            return Ok(Err(
+                "a copy of a running server without a backup_label, so recovery could skip changes"
+                    .to_owned(),
+            ));
+        };
+        let timeline = first_timeline(tools, copy)?;
+        if self
+            .history
+            .iter()
+            .rev()
+            .find(|line| line.begin <= begin)
+            .is_none_or(|line| line.timeline != timeline)
+        {
+            return Ok(Err(format!(
+                "a backup that begins at {begin} on timeline {}, which is not in the primary's history",
+                timeline.0
+            )));
+        }
+        Ok(Ok(BackupProof(())))
+    }
+}
