@@ -1,6 +1,7 @@
 //! The shells around the core: the sequencer, the roles as supervised actors, and the I/O actors. There is no failover policy
 //! here. Any condition about which member is promoted belongs in `pgfo_core`.
 
+mod abandoned_instance;
 mod answer;
 mod appender;
 mod clock;

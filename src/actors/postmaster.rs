@@ -1,5 +1,6 @@
 //! Watches the local postmaster through a pidfd, so that its exit is detected within a millisecond.
 
+use super::abandoned_instance::stop_if_abandoned;
 use super::complaint::Complaint;
 use super::deleted_directory::stop_if_directory_deleted;
 use super::held::Held;
@@ -50,6 +51,7 @@ pub async fn watch_postmaster(
             let died = tokio::select! {
                 died = watch.died() => died,
                 never = stop_if_directory_deleted(ProcessId(watch.pid()), &held, &logger) => match never {},
+                never = stop_if_abandoned(&data_dir, &logger) => match never {},
             };
             if let Err(why) = died {
                 complaint.say("could not wait for the postmaster to exit", &why);

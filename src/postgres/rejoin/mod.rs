@@ -60,6 +60,7 @@ pub use primary::{WalHeld, hold_wal, slot_name};
 pub use room::is_data;
 pub use run::{Done, run};
 pub use settings::set as set_settings;
+pub use settle::PrivateInstance;
 pub use state::{Lock, RejoinState, StartLock, noted_in, rejoin_state, wait_for_end};
 pub use streaming::await_streaming;
 pub use timelines::close_archive_for_start;

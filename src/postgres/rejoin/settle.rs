@@ -5,18 +5,22 @@
 
 use super::controldata::ControlData;
 use super::error::{RejoinError, at};
+use super::state::{RejoinState, rejoin_state};
 use super::tools::{STALL_MAX, Tools, last_words, succeeded};
 use super::{Job, copy};
 use crate::service::recovery_work;
 use crate::stall::Stall;
 use crate::{
-    ALONE, CommandEnd, CommandReport, ConnInfo, Connector, Environment, Postmaster, StartOptions,
-    keep_last_start, restore_last_start, shell_quote,
+    ALONE, CommandEnd, CommandReport, ConnInfo, Connector, Environment, Postmaster, PostmasterError,
+    StartOptions, keep_last_start, restore_last_start, shell_quote,
 };
 use pgfo_system::os::if_there;
+use pgfo_system::wait::Wait;
 use rustix::process::Signal;
+use std::ffi::OsStr;
 use std::io;
-use std::path::Path;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -30,6 +34,35 @@ const LOG: &str = "rejoin.postgres.log";
 const REQUESTS: &str = "rejoin.requests";
 const REQUESTS_AT_END: usize = 15;
 const PORT: &str = "5432";
+
+/// A postmaster that a rejoin has started for itself.
+#[derive(Debug)]
+pub struct PrivateInstance {
+    postmaster: Postmaster,
+    state_dir: PathBuf,
+}
+
+impl PrivateInstance {
+    /// Recognizes the instance by the `hba_file` on its command line, which is in the rejoin's state directory.
+    pub fn find(data_dir: &Path) -> io::Result<Option<Self>> {
+        let postmaster = match Postmaster::open(data_dir) {
+            Err(PostmasterError::NotRunning { .. }) => return Ok(None),
+            opened => opened.map_err(io::Error::other)?,
+        };
+        let line = std::fs::read(format!("/proc/{}/cmdline", postmaster.pid()))?;
+        let file = line.split(|byte| *byte == 0).find_map(|word| word.strip_prefix(b"hba_file="));
+        let file = file.map(|file| Path::new(OsStr::from_bytes(file))).filter(|file| file.ends_with(ALONE));
+        Ok(file.and_then(Path::parent).map(|dir| Self { postmaster, state_dir: dir.to_owned() }))
+    }
+
+    /// Requests a fast shutdown if the rejoin has ended, and returns whether it did.
+    pub fn stop_if_abandoned(&self) -> io::Result<bool> {
+        if rejoin_state(&self.state_dir)? == RejoinState::UnderWay {
+            return Ok(false);
+        }
+        self.postmaster.signal(Signal::INT).map(|()| true)
+    }
+}
 
 /// Starts PostgreSQL on the job's sealed data, calls `ask`, and shuts it down cleanly. Its socket and its log are in the state
 /// directory. `ask` is not called if PostgreSQL accepts no connections at the end of its WAL.
@@ -142,12 +175,10 @@ fn stop_at_end(data_dir: &Path, requests: &Path, has_started: &Receiver<()>) -> 
         if text.lines().filter(|line| Some(*line) == last).count() >= REQUESTS_AT_END {
             let postmaster = Postmaster::open(data_dir).map_err(io::Error::other)?;
             postmaster.signal(Signal::INT)?;
-            let until = Instant::now() + STALL_MAX;
+            let mut wait = Wait::while_progressing(STALL_MAX, REPLAY_POLL);
             while !postmaster.has_died()? {
-                if Instant::now() >= until {
-                    return Err(io::ErrorKind::TimedOut.into());
-                }
-                std::thread::sleep(REPLAY_POLL);
+                wait.note_work(recovery_work(data_dir).ok());
+                wait.pause()?;
             }
             return Ok(true);
         }

@@ -111,6 +111,11 @@ fn a_rewind_continues_after_a_power_cut() {
 }
 
 #[test]
+fn a_rejoin_that_is_killed_during_its_crash_recovery_is_repeated() {
+    rewind_settle::ROW.play(Fault::Kill);
+}
+
+#[test]
 fn a_wal_fetch_continues_after_a_power_cut() {
     promotion_fetch::ROW.play(Fault::PowerCut);
 }
