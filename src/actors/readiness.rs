@@ -243,7 +243,7 @@ impl Ahead {
         }
         if let Some(failure) = view.sessionless() {
             local.close();
-            (self.own, self.found) = (None, vec![crate::sessionless::finding(failure)]);
+            (self.own, self.found) = (None, crate::sessionless::findings(failure, &operator.data_dir).await);
             return;
         }
         let until = || Instant::now() + QUERY_TIMEOUT;

@@ -13,6 +13,7 @@ use pgfo_system::os::ProcessStat;
 use slog::Logger;
 use std::cell::{Cell, RefCell};
 use std::error::Error;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -20,6 +21,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// The verification of a long WAL continues after this time, and a later probe gets its result.
 const INSPECTION_MAX: Duration = Duration::from_secs(2);
+const CONFIGURATION_CHECK_MAX: Duration = Duration::from_secs(10);
 
 type Opening = JoinHandle<std::io::Result<Option<Arc<Sessionless>>>>;
 
@@ -156,14 +158,30 @@ pub(super) fn first_session(standby: &Sessionless, answer: &Answer) -> Observati
     }
 }
 
-/// Returns the finding that takes the place of the readiness checks.
-pub(super) fn finding(failure: SessionFailure) -> Finding {
+/// Returns the findings that take the place of the readiness checks.
+pub(super) async fn findings(failure: SessionFailure, data_dir: &Path) -> Vec<Finding> {
     let remedy = if failure.is_locked() {
         "end the primary's transaction that has locked a system catalog"
     } else {
-        "if hot_standby is off, turn it on and restart PostgreSQL; otherwise end the primary's transactions that have more than 64 \
+        "if hot_standby is off, turn it on and restart PostgreSQL's service; otherwise end the primary's transactions that have more than 64 \
          subtransactions, including prepared ones"
     };
     let what = "this standby grants no session, so it serves no reads and its readiness is unchecked; it still takes part in a failover";
-    Finding::new(Check::NoSession, what, remedy)
+    let mut found = vec![Finding::new(Check::NoSession, what, remedy)];
+    if let Some(standby) = Sessionless::of(data_dir) {
+        let unchecked = |why| {
+            vec![Finding::new(
+                Check::Configuration,
+                format!("the configuration files could not be checked: {why}"),
+                "check the disks",
+            )]
+        };
+        found.extend(
+            standby
+                .configuration_findings(Instant::now() + CONFIGURATION_CHECK_MAX)
+                .await
+                .unwrap_or_else(unchecked),
+        );
+    }
+    found
 }

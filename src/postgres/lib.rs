@@ -140,7 +140,7 @@ pub use restart::{Run, current_run, has_lost_shared_memory, wal_position};
 pub use role_password::{NO_STATEMENT_LOG, accepts_login, set_role_password};
 pub use service::{Proven, recovery_work, sending_work};
 pub use session::Session;
-pub use sessionless::Sessionless;
+pub use sessionless::{Sessionless, terminate_waiting_logins};
 pub use setting_change::SettingChange;
 pub use setting_editor::{EditError, SettingEditor, SettingReport, SettingState};
 pub use settings::{Setting, UpstreamSettings};

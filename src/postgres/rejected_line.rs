@@ -161,7 +161,7 @@ impl RejectedLine {
     }
 }
 
-/// Returns whether a line begins with `name`, apart from two typing errors in a long name or one in a medium one.
+/// Returns whether a line begins with `name`, apart from two typing errors in a long name or one in a medium one, or with its last words.
 fn may_set(line: &[u8], name: &str) -> bool {
     fn begins_with(line: &[u8], name: &[u8], errors: usize) -> bool {
         let same = line.iter().zip(name).take_while(|(a, b)| a == b).count();
@@ -173,7 +173,11 @@ fn may_set(line: &[u8], name: &str) -> bool {
         errors > 0 && edits.iter().any(|(line, name)| begins_with(line, name, errors - 1))
     }
     let errors = usize::from(name.len() > 4) + usize::from(name.len() > 7);
-    line.starts_with(name.as_bytes()) || begins_with(line, name.as_bytes(), errors)
+    let mut endings =
+        name.match_indices('_').map(|(at, _)| &name[at + 1..]).filter(|ending| ending.contains('_'));
+    line.starts_with(name.as_bytes())
+        || endings.any(|ending| begins_with(line, ending.as_bytes(), 0))
+        || begins_with(line, name.as_bytes(), errors)
 }
 
 /// `include_dir` reads only the names that end in `.conf`.
@@ -273,7 +277,10 @@ impl Session {
         if self.keeps_rejected_lines {
             return stays("unless the failover turns out to need this member");
         }
-        for row in self.rows(UNSET, deadline).await? {
+        // An idle session reads the files only at its next statement, so it may never have seen the setting that the postmaster has.
+        let mut new = self.sibling();
+        new.open_unprepared(deadline).await?;
+        for row in new.rows(UNSET, deadline).await? {
             let name: &str = row.try_get(0)?;
             if PROTECTIONS.iter().chain(&INDISPENSABLE).any(|it| name.starts_with(it)) {
                 return stays(&format!("because {name} would return to its default"));
@@ -344,6 +351,7 @@ mod tests {
         for (line, stays) in [
             ("recovery_min_apply_delay = 1 h", true),
             ("Recovery_min_aplpy_delay = '1h'", true),
+            ("min_apply_delay = '1h'", true),
             ("achive_command = 'x'", true),
             ("lisen_addresses = '*'", true),
             ("wrok_mem = 4MB", false),

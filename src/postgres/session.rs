@@ -141,6 +141,11 @@ impl Session {
         }
     }
 
+    /// Returns another session for the same instance, not yet open.
+    pub(super) fn sibling(&self) -> Self {
+        Self::new(self.connector.clone(), &self.data_dir)
+    }
+
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }

@@ -92,6 +92,29 @@ fn a_primary_is_elected_after_an_outage_while_a_catalog_is_locked() {
     outlasts_an_outage("BEGIN; LOCK pg_attribute");
 }
 
+/// The logins stand for those that the members have given up.
+#[test]
+fn logins_that_wait_for_a_locked_catalog_do_not_use_up_the_connections() {
+    let cluster = build(with_witness().setting("max_connections = 100"));
+    let first = cluster.node("node1");
+    let mut open = first.session().unwrap();
+    open.query("BEGIN; LOCK pg_attribute", STATEMENT_MAX).unwrap();
+    std::thread::scope(|scope| {
+        for _ in 0..30 {
+            scope.spawn(|| assert!(first.session().is_err()));
+        }
+    });
+    let has_few = || {
+        let rows = open.query("SELECT count(*) FROM pg_locks WHERE NOT granted", STATEMENT_MAX).unwrap();
+        let waiting: u32 = rows[0][0].as_ref().unwrap().parse().unwrap();
+        if waiting < 15 { Ok(()) } else { Err(format!("{waiting} wait")) }
+    };
+    cluster.wait_until("the waiting logins to end", within(20), has_few).unwrap();
+    open.query("ROLLBACK", STATEMENT_MAX).unwrap();
+    cluster.wait_quorum(2, within(60)).unwrap();
+    finish(cluster);
+}
+
 /// The prepared transaction outlasts the failover, so the other members follow and rejoin without sessions too.
 #[test]
 #[ignore = "takes long: run `make test-long`"]
@@ -129,6 +152,11 @@ fn a_standby_without_hot_standby_serves_no_reads_but_fetches_wal_and_takes_over(
     configure(second, "hot_standby = off\nupdate_process_title = off");
     restart_without_sessions(&cluster, second);
     assert_eq!(support::http::get(second, "/replica").unwrap().status, 503);
+    configure(second, "work_mem = '64 megs'");
+    await_status(&cluster, first, "cannot check without a session", true);
+    let file = second.data_directory().unwrap().join("postgresql.conf");
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("64 megs", "64MB")).unwrap();
+    await_status(&cluster, first, "cannot check without a session", false);
     await_synchronous(&cluster, first, "node2 witness1");
     // The freeze has to end this receiver, and only the witness gets the next commits.
     assert!(second.signal_titled(&["walreceiver"], rustix::process::Signal::STOP).unwrap());

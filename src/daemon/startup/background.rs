@@ -290,6 +290,11 @@ pub(super) fn maintain_postgres(
     let repairing =
         crate::tasks::start_repair::run(configured.subscribe(), parts.view.clone(), logger.clone());
     spawn_vital("repair of the start", logger, repairing);
+    spawn_vital(
+        "waiting logins",
+        logger,
+        crate::tasks::waiting_logins::run(configured.subscribe(), logger.clone()),
+    );
 
     let (data_dir, state_dir) = (postgres.data_directory.clone(), config.log.directory.clone());
     let recording = places::record(data_dir, state_dir, parts.view.clone(), logger.clone());

@@ -30,3 +30,4 @@ pub(crate) mod supervisor;
 pub(crate) mod upgrade;
 pub(super) mod vip;
 pub(super) mod vip_clients;
+pub(crate) mod waiting_logins;

@@ -41,14 +41,28 @@ impl Children {
             .map(|it| it.0)
     }
 
-    /// Returns whether a session waits for a lock during `activity`, with the role and the database of `login`.
-    pub(super) fn have_waiter(&self, login: Option<&ConnInfo>, activity: &str) -> bool {
-        let begins = login.map(|it| format!("{} {} ", it.user(), it.dbname())).unwrap_or_default();
-        let ends = format!("{activity} waiting");
-        self.0
-            .iter()
-            .any(|(_, title)| is_session(title) && title.starts_with(&begins) && title.ends_with(&ends))
+    /// Returns the sessions that wait for a lock and have the role and the database of `login`, with their titles up to that wait.
+    pub(super) fn waiters(&self, login: Option<&ConnInfo>) -> impl Iterator<Item = (i32, &str)> {
+        let matches = move |title: &str| login.is_none_or(|login| is_of(title, login));
+        let sessions = self.0.iter().filter(move |(_, title)| is_session(title) && matches(title));
+        sessions.filter_map(|(pid, title)| Some((*pid, title.strip_suffix(" waiting")?)))
     }
+
+    /// Returns those of the waiters that are still logging in.
+    pub(super) fn waiting_logins(&self, login: &ConnInfo) -> impl Iterator<Item = i32> {
+        let logs_in =
+            |title: &str| [" authentication", " startup"].iter().any(|phase| title.ends_with(phase));
+        self.waiters(Some(login)).filter(move |(_, title)| logs_in(title)).map(|(pid, _)| pid)
+    }
+}
+
+/// The title of a session begins with its role and its database. The role of a witness has a suffix.
+fn is_of(title: &str, login: &ConnInfo) -> bool {
+    let rest = title.strip_prefix(login.user()).and_then(|rest| rest.split_once(' '));
+    rest.is_some_and(|(suffix, rest)| {
+        (suffix.is_empty() || suffix.starts_with('_'))
+            && rest.strip_prefix(login.dbname()).is_some_and(|rest| rest.starts_with(' '))
+    })
 }
 
 /// The title of a session names its client as `[local]` or `HOST(PORT)`.
