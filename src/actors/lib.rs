@@ -4,6 +4,7 @@
 mod abandoned_instance;
 mod answer;
 mod appender;
+mod checkpoint_watch;
 mod clock;
 mod commit_watch;
 mod complaint;

@@ -1,6 +1,7 @@
 //! The HeartbeatProber probes the local PostgreSQL instance and the primary at every heartbeat, and performs heart massages
 //! over new connections. It reports the results without judging them.
 
+use super::checkpoint_watch::CheckpointWatch;
 use super::commit_watch::CommitWatch;
 use super::complaint::Complaint;
 use super::controller::identity::IdentityWatch;
@@ -12,7 +13,7 @@ use super::sessionless::SessionlessWatch;
 use actix::prelude::*;
 use pgfo_core::{Nanos, Watch};
 use pgfo_events::{Announcement, MemberId, Observation, ProbeFailure, ProbeKind, ProbeReport, SignOfLife};
-use pgfo_postgres::{Connector, Probe, ProbeOutcome, Prober, Step};
+use pgfo_postgres::{Connector, Probe, ProbeOutcome, Prober, SeenCheckpoint, Step};
 use pgfo_system::finding::Findings;
 use slog::{Logger, o};
 use std::cell::Cell;
@@ -99,6 +100,7 @@ pub struct HeartbeatProber {
     /// `None` if there is no local PostgreSQL instance.
     identities: Option<Rc<IdentityWatch>>,
     sessionless: Rc<SessionlessWatch>,
+    checkpoints: Rc<CheckpointWatch>,
     commits: CommitWatch,
     findings: Findings,
     logger: Logger,
@@ -121,6 +123,7 @@ impl HeartbeatProber {
         Supervisor::start(move |_| Self {
             service: service_of(&targets, &observer, &findings, &logger),
             sessionless: Rc::new(SessionlessWatch::new(observer.clone(), logger.clone())),
+            checkpoints: CheckpointWatch::new(logger.clone()),
             findings,
             targets: Rc::new(targets),
             observer,
@@ -179,6 +182,7 @@ impl HeartbeatProber {
         service.iter().for_each(ServiceWatch::report_storage);
         let held = prober.clone();
         let (identities, sessionless) = (self.identities.clone(), self.sessionless.clone());
+        let checkpoints = self.checkpoints.clone();
         // Only one probe per target is outstanding. While one is in progress, this heartbeat is skipped.
         let Ok(mut prober) = prober.try_lock_owned() else { return };
         actix::spawn(async move {
@@ -188,6 +192,12 @@ impl HeartbeatProber {
                 }
                 None => (prober.probe(fresh, deadline).await, false),
             };
+            if let ProbeOutcome::Answered(answer) = &probe.outcome
+                && let Some(limits) = local.as_ref().and_then(|it| it.0.service.as_ref())
+                && let Some(seen) = SeenCheckpoint::of(answer, is_inspected)
+            {
+                checkpoints.see(seen, limits);
+            }
             if let (ProbeOutcome::Answered(a), Some(receivers)) = (&mut probe.outcome, &receivers)
                 && !is_inspected
             {

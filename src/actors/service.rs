@@ -48,6 +48,7 @@ const ARCHIVER_MAX: Duration = Duration::from_secs(2);
 /// The time limits for the local PostgreSQL instance.
 #[derive(Clone)]
 pub struct ServiceLimits {
+    pub member: String,
     pub bin_dir: PathBuf,
     pub data_dir: PathBuf,
     /// The interval between test commits while all is well.

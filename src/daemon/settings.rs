@@ -102,6 +102,7 @@ pub(crate) fn targets(config: &Config) -> anyhow::Result<ProbeTargets> {
         renew_after: length(config.heartbeat.reconnect_interval),
         // The service check commits a transaction, which a shadow must not do.
         service: config.postgres.as_ref().filter(|_| !config.shadow).map(|postgres| ServiceLimits {
+            member: config.node.name.clone(),
             bin_dir: postgres.bin_directory.clone(),
             data_dir: postgres.data_directory.clone(),
             proof_interval: length(config.escalation.proof_interval),

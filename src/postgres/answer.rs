@@ -117,6 +117,9 @@ pub struct Answer {
     /// a promotion. In recovery, the WAL receiver's timeline, if there is a receiver. Without one, the daemon reads its own
     /// standby's timeline from `pg_wal`.
     pub timeline: Option<Timeline>,
+    /// Where the record of the last checkpoint or restartpoint begins. It was read before the other positions.
+    #[serde(skip)]
+    pub checkpoint_lsn: Option<Lsn>,
     /// The timeline of the last checkpoint: a lower bound that may lag behind.
     pub checkpoint_timeline: Timeline,
     /// In recovery, the timeline of the minimum recovery point: a tighter lower bound.

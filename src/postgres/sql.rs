@@ -18,7 +18,7 @@ SELECT s.system_identifier AS system_id, r.in_recovery, \
  CASE WHEN r.in_recovery THEN pg_last_wal_receive_lsn() END AS receive_lsn, \
  CASE WHEN r.in_recovery THEN pg_last_wal_replay_lsn() END AS replay_lsn, \
  CASE WHEN r.in_recovery THEN pg_is_wal_replay_paused() ELSE false END AS replay_paused, \
- c.timeline_id AS checkpoint_tli, m.min_recovery_end_timeline AS recovery_end_tli, \
+ c.checkpoint_lsn, c.timeline_id AS checkpoint_tli, m.min_recovery_end_timeline AS recovery_end_tli, \
  w.pid AS receiver_pid, w.status AS receiver_status, w.received_tli, w.sender_host, w.sender_port, \
  w.latest_end_lsn AS sender_lsn, \
  w.pid IS NOT NULL AND (w.last_msg_send_time <> w.last_msg_receipt_time OR EXISTS (SELECT FROM pg_stat_activity v \
@@ -112,6 +112,7 @@ pub(super) fn answer(row: &Row) -> Result<Answer, tokio_postgres::Error> {
         system_id: SystemId(row.try_get::<_, i64>("system_id")?.cast_unsigned()),
         in_recovery: row.try_get("in_recovery")?,
         timeline: written.or_else(|| receiver.as_ref().and_then(|r| r.received_tli)),
+        checkpoint_lsn: lsn(row, "checkpoint_lsn")?,
         checkpoint_timeline: timeline(row, "checkpoint_tli")?.unwrap_or_default(),
         recovery_end_timeline: timeline(row, "recovery_end_tli")?,
         write_lsn: lsn(row, "write_lsn")?,

@@ -1,15 +1,17 @@
-//! R7: data in a state that would mislead `pg_rewind` ends with the primary's contents, or is not rewound.
+//! R7: data in a state that would mislead `pg_rewind` ends with the primary's contents, or is not rewound. A base backup needs a proof too.
 
 use crate::histories::eventually;
 use crate::rejoin::await_notified_of;
 use crate::support;
 
+use pgfo_lab::testbed::contents::await_replay;
 use pgfo_lab::testbed::{Builder, Cluster, Node, SandboxOptions, StopMode};
 use pgfo_system::control_file::ControlFile;
 use rustix::process::Signal;
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::PathBuf;
+use std::time::Duration;
 use support::rejoin::{ACCOUNTS, assert_rewound, assert_same_accounts, assign, rejoin, said};
 use support::{healthy, within};
 
@@ -38,6 +40,11 @@ fn pair(builder: Builder) -> Cluster {
 
 fn disconnect(cluster: &Cluster, primary: &Node, standby: &Node) {
     assert_same_accounts(cluster, primary, standby);
+    stop_receiver(cluster, standby);
+}
+
+/// Unlike [`disconnect`], this reads no table, and so sets no hint bits.
+fn stop_receiver(cluster: &Cluster, standby: &Node) {
     standby.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
     standby.query("SELECT pg_reload_conf()").unwrap();
     eventually(cluster, "the WAL receiver to exit", || standby.open_titled("walreceiver").is_none());
@@ -146,14 +153,142 @@ fn changes_before_the_common_checkpoint_survive_an_interrupted_recovery() {
     stop_a_standby_during_its_recovery(support::quick_cluster());
 }
 
+/// A transaction spans a checkpoint, and only node3 receives its commit. A read there sets hint bits on buffers that are still dirty.
+fn read_discarded_rows_on_a_standby(builder: Builder) {
+    let cluster = with_accounts(builder.data(3).witness(2));
+    let [first, second, third] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+    let (mut open, limit) = (first.session().unwrap(), Duration::from_secs(60));
+    open.query("BEGIN; DELETE FROM accounts WHERE id < 300", limit).unwrap();
+    first.query("CHECKPOINT").unwrap();
+    support::wait_received(&cluster, first, second);
+    stop_receiver(&cluster, second);
+    open.query("COMMIT", limit).unwrap();
+    // A standby sets the hint bit of a commit only after its minimum recovery point has passed it.
+    first.query("CREATE TABLE lost (); DROP TABLE lost").unwrap();
+    let end = first.query_one("SELECT pg_current_wal_flush_lsn()").unwrap();
+    await_replay(third, &end, within(30)).unwrap();
+    let deleted = "SELECT count(*) FROM accounts WHERE id + 0 < 300";
+    assert_eq!(third.query_one(deleted).unwrap(), "0");
+    third.query("CHECKPOINT").unwrap();
+    third.kill_node().unwrap();
+    first.kill_node().unwrap();
+    cluster.wait_primary(Some("node1"), within(30)).unwrap();
+    third.start_daemon().unwrap();
+    await_notified_of(&cluster, third, second);
+
+    let list = third.data_directory().unwrap().join(pgfo_postgres::CHECKPOINT_LIST);
+    let aside = list.with_extension("aside");
+    fs::rename(&list, &aside).unwrap();
+    let (code, lines) = rejoin(third, &[]);
+    assert!(code == 5 && said(&lines, "result")["why"].to_string().contains("hint bits"), "{lines:?}");
+    fs::rename(&aside, &list).unwrap();
+    assert_rewound(&cluster, second, third);
+    assert_ne!(third.query_one(deleted).unwrap(), "0");
+}
+
 #[test]
-#[ignore = "long: ten clusters"]
+fn the_hint_bits_of_a_discarded_commit_do_not_survive_on_a_standby() {
+    read_discarded_rows_on_a_standby(support::quick_cluster());
+}
+
+/// An index scan marks the entries of deleted rows as dead, in pages that the first checkpoint after a promotion then writes.
+#[test]
+fn the_dead_index_entries_of_a_discarded_deletion_do_not_survive_on_a_new_primary() {
+    let cluster =
+        with_accounts(support::quick_cluster().data(2).witness(1).setting("checkpoint_timeout = 1d"));
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    first
+        .query("CREATE TABLE keys AS SELECT generate_series(1, 1000) id; CREATE INDEX ON keys (id)")
+        .unwrap();
+    assert!(second.signal_titled(&["checkpointer"], Signal::STOP).unwrap());
+    first.stop_postgres(StopMode::Fast).unwrap();
+    first.kill_node().unwrap();
+    cluster.wait_primary(Some("node1"), within(30)).unwrap();
+    support::boot(first);
+    support::wait_followed(&cluster, second, &["node1"], within(30));
+    stop_receiver(&cluster, first);
+    let by_index =
+        "SET enable_seqscan = off; SET enable_bitmapscan = off; SELECT count(xmin) FROM keys WHERE id > 0";
+    second.query("DELETE FROM keys WHERE id <= 300").unwrap();
+    assert_eq!(second.query_one(by_index).unwrap(), "700");
+    second.signal_titled(&["checkpointer"], Signal::CONT).unwrap();
+    second.query("CHECKPOINT").unwrap();
+    lose(&cluster, second, || {});
+    assert_rewound(&cluster, first, second);
+    // A standby ignores the marks.
+    support::switchover::ready(first, "node2");
+    support::expect(first, "switchover --to node2 --drain 0s", 0);
+    assert_eq!(second.query_one(by_index).unwrap(), "1000");
+}
+
+#[test]
+fn data_without_the_primarys_checksums_is_rebuilt() {
+    let cluster = pair(support::quick_cluster());
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    let has_checksums = first.query_one("SHOW data_checksums").unwrap() == "on";
+    let set_checksums = |node: &Node, option: &str| {
+        let (bin, data) =
+            (cluster.sandbox().postgres().dir().display(), node.data_directory().unwrap().display());
+        crate::histories::shell(&cluster, &format!("{bin}/pg_checksums --no-sync {option} -D {data}"));
+    };
+    if !has_checksums {
+        second.stop_daemon().unwrap();
+        second.stop_postgres(StopMode::Fast).unwrap();
+        set_checksums(second, "--enable");
+        support::boot(second);
+        cluster.wait_streaming(first, 1, within(30)).unwrap();
+    }
+    disconnect(&cluster, first, second);
+    first.query(&assign(1, "lost")).unwrap();
+    first.stop_postgres(StopMode::Fast).unwrap();
+    lose(&cluster, first, || {
+        if has_checksums {
+            set_checksums(first, "--disable");
+        }
+    });
+    let (code, lines) = rejoin(first, &[]);
+    assert!(code == 5 && said(&lines, "result")["why"].to_string().contains("data checksums"), "{lines:?}");
+    assert_eq!(rejoin(first, &["--rebuild"]).0, 0);
+    assert_same_accounts(&cluster, second, first);
+}
+
+/// The new timeline begins in a segment that only the archive has, and `restore_command` fails for PostgreSQL's first request.
+#[test]
+fn a_failed_restore_does_not_replay_the_discarded_wal() {
+    let archive = tempfile::tempdir().unwrap();
+    fs::set_permissions(archive.path(), fs::Permissions::from_mode(0o777)).unwrap();
+    let dir = archive.path().display();
+    let restore = format!(
+        "case %f:%p in 00000002*:pg_wal/RECOVERYXLOG) ! rm {dir}/hiccup || exit 1;; esac; cp {dir}/%f %p"
+    );
+    let cluster = pair(support::quick_cluster().setting(&format!(
+        "archive_mode = on\narchive_command = 'cp %p {dir}/%f'\nrestore_command = '{restore}'\nwal_keep_size = 0\nmax_slot_wal_keep_size = 0"
+    )));
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    disconnect(&cluster, first, second);
+    first.query("TRUNCATE accounts").unwrap();
+    lose(&cluster, first, || {});
+    let fork = second.query_one("SELECT pg_walfile_name(pg_current_wal_lsn())").unwrap();
+    eventually(&cluster, "the primary to remove the first segment of its timeline", || {
+        for sql in [MESSAGE, "SELECT pg_switch_wal()", "CHECKPOINT"] {
+            second.query(sql).unwrap();
+        }
+        !second.data_directory().unwrap().join("pg_wal").join(&fork).exists()
+    });
+    fs::write(archive.path().join("hiccup"), "").unwrap();
+    assert_rewound(&cluster, second, first);
+    assert!(!archive.path().join("hiccup").exists(), "no request has failed");
+}
+
+#[test]
+#[ignore = "long: fifteen clusters"]
 fn the_conditions_of_a_rewind_hold_in_each_version() {
     for major in 14..=18 {
         let postgres_bin = Some(support::postgres(major).dir().into());
         let builder =
             support::quick_cluster().sandbox(SandboxOptions { postgres_bin, ..SandboxOptions::default() });
         lose_a_primary_before_its_first_checkpoint(builder.clone());
+        read_discarded_rows_on_a_standby(builder.clone());
         stop_a_standby_during_its_recovery(builder);
     }
 }
@@ -170,6 +305,7 @@ fn a_former_primary_with_a_torn_end_rejoins_automatically() {
     erase(&hole);
     let primary = cluster.wait_primary(Some("node1"), within(30)).unwrap();
     support::boot(old);
+    support::wait_followed(&cluster, primary, &["node1"], within(60));
     assert_same_accounts(&cluster, primary, old);
 }
 
@@ -193,4 +329,30 @@ fn data_with_changes_that_its_wal_has_lost_is_rebuilt() {
         assert_eq!(rejoin(old, &["--rebuild"]).0, 0);
         assert_same_accounts(&cluster, primary, old);
     }
+}
+
+#[test]
+fn only_a_complete_backup_replaces_the_data() {
+    let cluster = pair(support::quick_cluster());
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    let bin = cluster.sandbox().postgres().dir().display().to_string();
+    let rebuild_and = |then: &str| {
+        let command =
+            format!("{bin}/pg_basebackup -c fast -N -d '{}' -D %d && {then}", first.conninfo().unwrap());
+        let (code, lines) = rejoin(second, &["--rebuild", "--copy-command", &command]);
+        (code, said(&lines, "result")["why"].to_string())
+    };
+    let (code, why) = rebuild_and("rm %d/backup_label");
+    assert!(code == 70 && why.contains("without a backup_label") && why.contains("--from-primary"), "{why}");
+    assert_same_accounts(&cluster, first, second);
+
+    // The old data cannot be moved aside, and the copy is damaged before the next run.
+    assert_eq!(rebuild_and("chmod u-w %d/..").0, 70);
+    let room = second.data_directory().unwrap().with_extension("pgfo");
+    fs::set_permissions(&room, fs::Permissions::from_mode(0o700)).unwrap();
+    fs::remove_file(room.join("new/backup_label")).unwrap();
+    let (code, lines) = rejoin(second, &[]);
+    assert!(code == 5 && said(&lines, "result")["why"].to_string().contains("--rebuild"), "{lines:?}");
+    assert_eq!(rejoin(second, &["--rebuild", "--from-primary"]).0, 0);
+    assert_same_accounts(&cluster, first, second);
 }

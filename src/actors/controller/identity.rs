@@ -187,6 +187,7 @@ mod tests {
             system_id: SystemId(1),
             in_recovery: false,
             timeline: None,
+            checkpoint_lsn: None,
             checkpoint_timeline: Timeline(1),
             recovery_end_timeline: None,
             write_lsn: None,

@@ -28,7 +28,8 @@ const ORIGIN: &str = "origin.json";
 /// The directory in which a backup is recovered. It holds only a copy, so an unfinished one can be discarded.
 pub(super) const STAGING: &str = "restoring";
 /// The files that tie data to its former cluster.
-const TIES: [&str; 8] = [
+const TIES: [&str; 9] = [
+    pgfo_postgres::CHECKPOINT_LIST,
     seal::SEAL_FILE,
     seal::MARK_FILE,
     ArchiveGap::FILE,

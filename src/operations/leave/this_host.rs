@@ -244,6 +244,7 @@ fn forget(config: &Config, file: &Path) -> anyhow::Result<()> {
     state.chain(of_config).try_for_each(|path| files::remove(&path))?;
     if let Some(data) = config.postgres.as_ref().map(|it| &it.data_directory) {
         files::remove(&data.join(seal::MARK_FILE))?;
+        files::remove(&data.join(pgfo_postgres::CHECKPOINT_LIST))?;
         copy_members(data, None).context("could not remove the member list")?;
     }
     Ok(())

@@ -1,11 +1,16 @@
 //! Access to the operator's WAL archive, for WAL that neither server has any more. A seal and a freeze hide the operator's
 //! `restore_command`.
 
+use super::copy;
 use super::error::{RejoinError, at};
 use super::tools::Tools;
+use crate::LocalWal;
 use crate::restore_tool::{NO_PREFETCH, for_one_file};
+use crate::sql::timeline_of_file;
 use crate::{CommandEnd, StartOptions, run_command, shell_quote};
+use pgfo_system::control_file::ControlFile;
 use pgfo_system::restore_command::{hides_other, is_pgfos, original};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -31,9 +36,9 @@ impl Archive {
         let own = if hides_other(&value) {
             // To see the value from the other configuration files, query a directory that has no postgresql.auto.conf.
             let empty = spare.join("rejoin.empty");
-            super::copy::make_dir(&empty).map_err(at("could not create", &empty))?;
+            copy::make_dir(&empty).map_err(at("could not create", &empty))?;
             let value = setting(tools, data_dir, "restore_command", Some(&empty));
-            super::copy::remove(&empty).map_err(at("could not remove", &empty))?;
+            copy::remove(&empty).map_err(at("could not remove", &empty))?;
             value?
         } else if is_pgfos(&value) {
             original(&value).unwrap_or_default()
@@ -45,6 +50,30 @@ impl Archive {
 
     pub(super) fn command(&self) -> &str {
         &self.command
+    }
+
+    /// Adds a segment to the `pg_wal` of `data` durably, and returns whether the archive has delivered all of it.
+    pub(super) fn fetch_segment(&self, tools: &Tools, name: &str, data: &Path) -> Result<bool, RejoinError> {
+        // PostgreSQL removes a file with this name when it starts.
+        let (wal, part) = (data.join("pg_wal"), data.join("pg_wal/xlogtemp.pgfo"));
+        copy::remove_file(&part).map_err(at("could not remove", &part))?;
+        if !self.fetch(tools, name, &part) {
+            return Ok(false);
+        }
+        let add = || {
+            let timeline = timeline_of_file(name).unwrap_or_default();
+            if !LocalWal::open(data, ControlFile::read(data)?.system_id(), timeline)?
+                .is_whole_segment(name, &part)?
+            {
+                return Ok(false);
+            }
+            File::open(&part)?.sync_all()?;
+            // The segment must not be archived again after a promotion.
+            copy::write(&wal.join(format!("archive_status/{name}.done")), b"")?;
+            std::fs::rename(&part, wal.join(name))?;
+            copy::flush_dir(&wal).map(|()| true)
+        };
+        add().map_err(at("could not write", &wal.join(name)))
     }
 
     /// Fetches one file, and returns whether the file arrived. An exit status of 0 without a file does not count.

@@ -21,8 +21,9 @@ pub(super) struct ControlData {
     pub(super) page_bytes: usize,
     /// Whether the data is a backup that has not reached consistency yet.
     pub(super) restores_backup: bool,
-    /// Whether `pg_rewind` can determine which blocks were changed.
-    pub(super) tracks_changes: bool,
+    /// The `wal_log_hints` of the primary that wrote the last WAL.
+    pub(super) logs_hints: bool,
+    pub(super) has_checksums: bool,
     /// The settings in [`STANDBY_MINIMUMS`], with their values.
     pub(super) sizes: Vec<(&'static str, String)>,
 }
@@ -46,8 +47,8 @@ impl ControlData {
             segment_bytes: field(text, "Bytes per WAL segment").filter(|n| *n > 0)?,
             page_bytes: field(text, "Database block size").filter(|bytes| *bytes >= 1024)?,
             restores_backup: field::<Lsn>(text, "Backup start location")? > Lsn(0),
-            tracks_changes: field::<String>(text, "wal_log_hints setting")? == "on"
-                || field::<u32>(text, "Data page checksum version")? != 0,
+            logs_hints: field::<String>(text, "wal_log_hints setting")? == "on",
+            has_checksums: field::<u32>(text, "Data page checksum version")? != 0,
             sizes: STANDBY_MINIMUMS
                 .iter()
                 .filter_map(|(name, label)| Some((*name, field(text, label)?)))

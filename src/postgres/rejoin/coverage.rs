@@ -2,7 +2,7 @@
 //!
 //! `pg_rewind` copies the blocks that the target's WAL mentions, from the last checkpoint before the fork point up to
 //! `minRecoveryPoint` or the end of the last checkpoint record. Recovery then begins at that common checkpoint. The result is correct
-//! under three conditions, none of which `pg_rewind` checks:
+//! under five conditions, none of which `pg_rewind` checks:
 //!
 //! 1. It reads all WAL that may have changed a page. A primary keeps the `minRecoveryPoint` of its promotion until its first checkpoint,
 //!    so after a crash that position is too low. [`RewindProof::apply`] therefore raises it to the end of the intact WAL. A record that
@@ -11,21 +11,29 @@
 //!    damage looks the same. The pages decide if there is any sign of further WAL.
 //! 3. The pages have every change before the common checkpoint. A standby that is stopped while it repeats its recovery records a clean
 //!    shutdown, although its last restartpoint may be older.
+//! 4. No page outside that WAL has hint bits from after the fork point. The rewind therefore begins at an earlier checkpoint, unless the
+//!    common one was complete on this data before the fork ([`CheckpointList`]).
+//! 5. The pages have checksums if the primary's do, because the data gets the primary's control file.
 
 use super::alias::Alias;
+use super::archive::{Archive, setting};
 use super::control_edit::replace_min_recovery_point;
 use super::controldata::ControlData;
 use super::error::{RejoinError, at};
-use super::histories::{self, timeline_before};
+use super::histories::{self, file_name, timeline_before, timeline_of_segment};
 use super::own::Own;
 use super::plan::FRESH;
 use super::primary::Primary;
 use super::tools::Tools;
 use super::{Job, page_lsns};
+use crate::checkpoint_list::{CheckpointList, RewindStart};
 use crate::wal_store::WalExtent;
 use pgfo_events::Lsn;
 use pgfo_events::rejoin::News;
 use std::path::Path;
+
+const HINTS: &str = "pg_rewind cannot find the changed blocks without wal_log_hints = on or data checksums";
+const CHECKSUMS: &str = "its pages lack the data checksums that the primary has";
 
 /// A proof, or the reason why the files allow none.
 pub(super) type Proven<T> = Result<T, String>;
@@ -35,6 +43,8 @@ pub(super) struct RewindProof {
     own: Own,
     wal: WalExtent,
     fork: Lsn,
+    /// What `pg_rewind` has to take for the fork point.
+    apparent_fork: Lsn,
 }
 
 /// The data has no change after the fork point, so its WAL from there on may be removed.
@@ -46,6 +56,8 @@ pub(super) struct UnreplayedProof {
 pub(super) struct Prover<'p> {
     pub(super) tools: &'p Tools,
     pub(super) job: &'p Job,
+    /// The data directory, also while the data is in the work area.
+    pub(super) home: &'p Path,
     pub(super) primary: &'p Primary<'p>,
     pub(super) on_news: &'p mut dyn FnMut(News),
 }
@@ -66,7 +78,45 @@ impl Prover<'_> {
         {
             return Ok(Err(format!("its WAL is damaged or missing after {}, and {why}", wal.intact)));
         }
-        Ok(Ok(RewindProof { own, wal, fork }))
+        if lacks_checksums(&own, self.primary)? {
+            return Ok(Err(CHECKSUMS.to_owned()));
+        }
+        Ok(self.apparent_fork(&own, fork)?.map(|apparent_fork| RewindProof { own, wal, fork, apparent_fork }))
+    }
+
+    /// Returns the fork point with which `pg_rewind` satisfies the fourth condition. Fetches the WAL that this needs.
+    pub(super) fn apparent_fork(&self, own: &Own, fork: Lsn) -> Result<Proven<Lsn>, RejoinError> {
+        let completed = match rewind_start(self.home, &self.job.member, own, fork)? {
+            Err(why) => return Ok(Err(why)),
+            Ok(RewindStart::LastCheckpoint) => return Ok(Ok(fork)),
+            Ok(RewindStart::At(completed)) => completed,
+        };
+        let lacks = |what: String| {
+            let redo = completed.redo;
+            Ok(Err(format!(
+                "a rewind has to begin at {redo}, its last restartpoint before the fork point, but {what}"
+            )))
+        };
+        let (data, segment) = (&self.job.data_dir, own.control.segment_bytes);
+        let archive = Archive::find(self.tools, self.home, &self.job.state_dir)?;
+        for number in completed.redo.0 / segment..fork.0 / segment {
+            let name =
+                file_name(timeline_of_segment(&own.history, number, segment), Lsn(number * segment), segment);
+            let path = data.join("pg_wal").join(&name);
+            if !path.exists()
+                && !self.primary.fetch_wal(&name, &path)?
+                && !archive.as_ref().map_or(Ok(false), |it| it.fetch_segment(self.tools, &name, data))?
+            {
+                return lacks(format!("the WAL file {name} is no longer available"));
+            }
+        }
+        // `pg_rewind` begins at the last checkpoint record before the fork point.
+        let wal = own.wal_from(data, completed.checkpoint)?;
+        let apparent = wal.next_checkpoint.map_or(fork, |next| next.min(fork));
+        if wal.intact < apparent {
+            return lacks(format!("its WAL is damaged at {}", wal.intact));
+        }
+        Ok(Ok(apparent))
     }
 
     pub(super) fn unreplayed(mut self, fork: Lsn) -> Result<Proven<UnreplayedProof>, RejoinError> {
@@ -144,7 +194,7 @@ impl RewindProof {
             ));
         }
         raise_min_recovery_point(tools, data, &self.own, &self.wal)?;
-        Alias::if_needed(&self.own, &theirs, self.fork).map_or(Ok(()), |alias| alias.create(data))
+        Alias::if_needed(&self.own, &theirs, self.apparent_fork).map_or(Ok(()), |alias| alias.create(data))
     }
 }
 
@@ -152,6 +202,40 @@ impl UnreplayedProof {
     pub(super) const fn fork(&self) -> Lsn {
         self.fork
     }
+}
+
+/// Returns why no rewind to `fork` can be proven, as far as that is known while PostgreSQL runs.
+pub(super) fn obstacle(
+    tools: &Tools,
+    job: &Job,
+    primary: &Primary<'_>,
+    own: &Own,
+    fork: Lsn,
+) -> Result<Option<String>, RejoinError> {
+    // A standby without its own `wal_log_hints` writes hint bits to pages that were clean.
+    let logs_hints = || {
+        Ok::<_, RejoinError>(
+            own.control.logs_hints && setting(tools, &job.data_dir, "wal_log_hints", None)? == "on",
+        )
+    };
+    if !own.control.has_checksums && !logs_hints()? {
+        return Ok(Some(HINTS.to_owned()));
+    }
+    if lacks_checksums(own, primary)? {
+        return Ok(Some(CHECKSUMS.to_owned()));
+    }
+    Ok(rewind_start(&job.data_dir, &job.member, own, fork)?.err())
+}
+
+fn lacks_checksums(own: &Own, primary: &Primary<'_>) -> Result<bool, RejoinError> {
+    Ok(!own.control.has_checksums && primary.value("SHOW data_checksums")? == "on")
+}
+
+fn rewind_start(home: &Path, member: &str, own: &Own, fork: Lsn) -> Result<Proven<RewindStart>, RejoinError> {
+    let list = CheckpointList::read(home).map_err(at("could not read the list of checkpoints in", home))?;
+    Ok(list.start_for(member, fork, timeline_before(&own.history, fork)).ok_or_else(|| {
+        "pgfo has seen no checkpoint on its data before the fork point, so hint bits of discarded transactions could survive".to_owned()
+    }))
 }
 
 /// Returns whether the data needs more recovery before it satisfies the third condition. `wal` begins at its checkpoint.

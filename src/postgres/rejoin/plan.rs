@@ -14,7 +14,8 @@ use super::primary::Primary;
 use super::room::data_in;
 use super::source::Source;
 use super::tools::Tools;
-use super::{Allowed, Job, discard, redundant};
+use super::{Allowed, Job, coverage, discard, redundant};
+use crate::sessionless::waiting_logins;
 use crate::tablespaces::foreign_entry;
 use pgfo_events::rejoin::{Loss, Method, Plan};
 use pgfo_events::{Lsn, Timeline};
@@ -28,7 +29,6 @@ const SAMPLE_BYTES: u64 = 4 << 20;
 pub(super) const FRESH: &str = "backup_label";
 const ORDERED: &str = "the operator requested a rebuild";
 const REMEDY: &str = "`pgfo rejoin --rebuild` takes a new base backup, and keeps the old data next to it";
-const HINTS: &str = "pg_rewind cannot find the changed blocks without wal_log_hints = on or data checksums";
 
 /// The plan, with the table names that only a running PostgreSQL instance can provide.
 #[derive(Clone, Debug)]
@@ -62,7 +62,9 @@ pub fn inspect(job: &Job) -> Result<Inspection, RejoinError> {
         return unexamined(method, why);
     }
     // If PostgreSQL is not running or accepts no connections, its files are examined instead.
-    let link = tools.open(&job.local).ok();
+    let is_locked =
+        waiting_logins(&job.data_dir, job.local.conninfo()).is_ok_and(|logins| !logins.is_empty());
+    let link = if is_locked { None } else { tools.open(&job.local).ok() };
     let found =
         match Own::inspect(&tools, job, link.as_ref()).and_then(|own| find(&tools, job, &primary, own)) {
             Err(RejoinError::Failed(why)) if job.allowed.always_rebuild => {
@@ -93,7 +95,9 @@ pub fn inspect(job: &Job) -> Result<Inspection, RejoinError> {
         discard::needs_copy(job, found.method, &diverged)?;
         let discard::Diverged { reading, found: divergence, end, .. } = diverged;
         changed = reading.changed_bytes();
-        names::learn(&tools, &job.local, reading.tables.keys(), &mut names);
+        if link.is_some() {
+            names::learn(&tools, &job.local, reading.tables.keys(), &mut names);
+        }
         primary.learn_names(job, reading.common(), &mut names);
         loss = Some(reading.named(divergence.fork, end, &names));
     }
@@ -279,14 +283,14 @@ pub(super) fn find(
         (HistoryRelation::Behind { at, .. }, None) => {
             (Method::Follow, format!("all of its WAL, up to {at}, is in the primary's history"))
         }
-        (HistoryRelation::Past { fork, .. }, None) if own.control.tracks_changes => {
-            match endangered_entry(job, &job.data_dir)? {
-                None => (Method::Rewind, past(fork)),
-                Some(why) => (Method::BaseBackup, why),
-            }
-        }
         (HistoryRelation::Past { fork, .. }, None) => {
-            (Method::BaseBackup, format!("{}, and {HINTS}", past(fork)))
+            match coverage::obstacle(tools, job, primary, &own, *fork)? {
+                Some(why) => (Method::BaseBackup, format!("{}, and {why}", past(fork))),
+                None => match endangered_entry(job, &job.data_dir)? {
+                    None => (Method::Rewind, past(fork)),
+                    Some(why) => (Method::BaseBackup, why),
+                },
+            }
         }
         (HistoryRelation::Unknown { why }, _) => (Method::BaseBackup, why.clone()),
         (_, Some(gone)) => (Method::BaseBackup, gone),

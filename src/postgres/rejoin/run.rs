@@ -184,7 +184,13 @@ impl Run<'_> {
     }
 
     fn prover<'p>(&'p mut self, job: &'p Job) -> Prover<'p> {
-        Prover { tools: self.tools, job, primary: &self.primary, on_news: self.on_news }
+        Prover {
+            tools: self.tools,
+            job,
+            home: &self.job.data_dir,
+            primary: &self.primary,
+            on_news: self.on_news,
+        }
     }
 
     /// Checks the prerequisites. Returns the number of bytes that the operation needs on the file system of the work area.

@@ -10,6 +10,7 @@ mod progress;
 mod settings;
 
 pub use logins::terminate_waiting_logins;
+pub(crate) use logins::waiting_logins;
 
 use crate::answer::{Answer, PostmasterStart, ProbeOutcome};
 use crate::conninfo::ConnInfo;

@@ -23,6 +23,7 @@ use std::io;
 pub(super) struct Progress {
     /// Whether replay was seen at rest with consistent data.
     is_consistent: bool,
+    checkpoint: Option<Lsn>,
     checkpoint_timeline: Timeline,
     timeline: Timeline,
     /// The beginning of the last verified record. The next scan repeats it, so that it checks the link to the following one.
@@ -85,6 +86,7 @@ impl Progress {
             system_id: wal.layout().system_id,
             in_recovery: true,
             timeline: Some(self.timeline),
+            checkpoint_lsn: self.checkpoint,
             checkpoint_timeline: self.checkpoint_timeline,
             recovery_end_timeline: Some(self.timeline),
             write_lsn: None,
@@ -133,6 +135,7 @@ impl Progress {
             (self.unread, self.milestones) = (None, BTreeSet::new());
         }
         self.timeline = timeline;
+        self.checkpoint = Some(control.checkpoint());
         // A restartpoint recycles the earlier segments.
         (self.last_record, self.replayed) =
             (self.last_record.max(control.redo()), self.replayed.max(control.redo()));

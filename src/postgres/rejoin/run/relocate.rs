@@ -1,6 +1,7 @@
 //! Moves the data out of the data directory, and back into it.
 
 use super::{Done, Run, require_unused};
+use crate::checkpoint_list::CheckpointList;
 use crate::guard::seal;
 use crate::rejoin::archive::{Archive, setting};
 use crate::rejoin::controldata::ControlData;
@@ -10,6 +11,8 @@ use crate::rejoin::room::Room;
 use crate::rejoin::state::State;
 use crate::rejoin::{copy, logs, timelines};
 use pgfo_events::rejoin::{Method, Step};
+use pgfo_system::limited;
+use pgfo_system::os::if_there;
 use std::path::Path;
 
 impl Run<'_> {
@@ -67,6 +70,10 @@ impl Run<'_> {
         }
         room.take_over_missing(&from)?;
         Room::relocate(&from, data)?;
+        let label = if_there(limited::read_to_string(data.join(plan::FRESH)));
+        label
+            .and_then(|label| CheckpointList::of_backup(&label.unwrap_or_default()).write(data))
+            .map_err(at("could not reset the list of checkpoints in", data))?;
         logs::put_back(room)?;
         if method == Method::Rewind {
             // PostgreSQL may start as soon as the state is gone.

@@ -49,7 +49,9 @@ impl Run<'_> {
             HistoryRelation::Past { .. } | HistoryRelation::Behind { .. } => return Ok(planned),
             HistoryRelation::Unknown { why } => return Err(RejoinError::Failed(why)),
         };
-        let needs = self.try_rewind(&work, &own, Alias::if_needed(&own, &theirs, fork).as_ref())??;
+        let apparent_fork = self.prover(job).apparent_fork(&own, fork)?.map_err(RejoinError::Failed)?;
+        let needs =
+            self.try_rewind(&work, &own, Alias::if_needed(&own, &theirs, apparent_fork).as_ref())??;
         saved::save_wal(&work, &wal, needs.first_segment, own.control.segment_bytes)?;
         if let Some(diverged) = discard::measure(self.tools, job, &own, &relation)? {
             // R4: the earlier verdict covered less WAL.

@@ -35,6 +35,10 @@ impl Run<'_> {
         let job = self.job;
         // Fail early if the log directory is unknown, because the member's logs could not be protected.
         logs::directory(self.tools, &job.data_dir)?;
+        let apparent_fork = match self.prover(job).apparent_fork(&found.own, diverged.found.fork)? {
+            Ok(apparent_fork) => apparent_fork,
+            Err(why) => return self.rebuild_instead(Some(diverged), &RejoinError::Failed(why), None),
+        };
         self.step(Step::Checkpoint);
         self.primary.checkpoint()?;
         let room = Room::make(&job.data_dir)?;
@@ -44,7 +48,7 @@ impl Run<'_> {
             stamp: unused_stamp(&room),
             primary: job.primary.clone(),
         };
-        let alias = Alias::if_needed(&found.own, &found.theirs, diverged.found.fork);
+        let alias = Alias::if_needed(&found.own, &found.theirs, apparent_fork);
         if alias.is_some() {
             // A start that was allowed just before this rejoin began may have happened since.
             require_unused(&job.data_dir)?;
@@ -156,6 +160,7 @@ impl Run<'_> {
             self.primary = Primary::open(self.tools, job)?;
         }
         consistency::complete_wal(self.tools, &self.primary, &work, begin)?;
+        consistency::fetch_timeline_starts(self.tools, job, &self.primary, &work)?;
         remove_inherited_mark(&work)?;
         saved::fill_wal(&kept.join("wal"), &work, fork.0 / segment, segment)?;
         State { phase: Phase::PuttingBack, ..state.clone() }.save(&job.state_dir)?;
