@@ -101,13 +101,18 @@ impl CheckpointList {
         Ok(text.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default())
     }
 
-    /// Returns the list of rewound or copied data, whose recovery begins with no dirty buffer.
-    pub(crate) fn of_backup(label: &str) -> Self {
+    /// Returns the list of rewound or copied data, whose recovery begins with no dirty buffer. The copy of a standby may have
+    /// hint bits up to `replayed`, because that standby's restartpoint ended later than the checkpoint.
+    pub(crate) fn of_backup(label: &str, replayed: Lsn) -> Self {
         let lsn =
             |name| label.lines().find_map(|line| line.strip_prefix(name)?.split(' ').next()?.parse().ok());
         let first = lsn("CHECKPOINT LOCATION: ").zip(lsn("START WAL LOCATION: "));
-        let first =
-            first.map(|(checkpoint, redo)| Completed { checkpoint, redo, by: checkpoint, written_by: None });
+        let first = first.map(|(checkpoint, redo)| Completed {
+            checkpoint,
+            redo,
+            by: replayed.max(checkpoint),
+            written_by: None,
+        });
         Self { completed: first.into_iter().collect() }
     }
 

@@ -262,12 +262,14 @@ fn a_failed_restore_does_not_replay_the_discarded_wal() {
         "case %f:%p in 00000002*:pg_wal/RECOVERYXLOG) ! rm {dir}/hiccup || exit 1;; esac; cp {dir}/%f %p"
     );
     let cluster = pair(support::quick_cluster().setting(&format!(
-        "archive_mode = on\narchive_command = 'cp %p {dir}/%f'\nrestore_command = '{restore}'\nwal_keep_size = 0\nmax_slot_wal_keep_size = 0"
+        "archive_mode = on\narchive_command = 'cp %p {dir}/%f'\nrestore_command = '{restore}'\nwal_keep_size = 0"
     )));
     let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
     disconnect(&cluster, first, second);
     first.query("TRUNCATE accounts").unwrap();
     lose(&cluster, first, || {});
+    second.query("ALTER SYSTEM SET max_slot_wal_keep_size = 0").unwrap();
+    second.query("SELECT pg_reload_conf()").unwrap();
     let fork = second.query_one("SELECT pg_walfile_name(pg_current_wal_lsn())").unwrap();
     eventually(&cluster, "the primary to remove the first segment of its timeline", || {
         for sql in [MESSAGE, "SELECT pg_switch_wal()", "CHECKPOINT"] {
@@ -275,6 +277,8 @@ fn a_failed_restore_does_not_replay_the_discarded_wal() {
         }
         !second.data_directory().unwrap().join("pg_wal").join(&fork).exists()
     });
+    second.query("ALTER SYSTEM RESET max_slot_wal_keep_size").unwrap();
+    second.query("SELECT pg_reload_conf()").unwrap();
     fs::write(archive.path().join("hiccup"), "").unwrap();
     assert_rewound(&cluster, second, first);
     assert!(!archive.path().join("hiccup").exists(), "no request has failed");

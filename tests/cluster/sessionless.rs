@@ -5,6 +5,7 @@ use crate::support::{self, await_primary_above, finish, within, writing};
 use crate::wal_store::{await_status, await_synchronous};
 use pgfo_events::{Event, Observation};
 use pgfo_lab::testbed::{Builder, Cluster, Node, StopMode};
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::time::Duration;
 
@@ -97,20 +98,25 @@ fn a_primary_is_elected_after_an_outage_while_a_catalog_is_locked() {
 fn logins_that_wait_for_a_locked_catalog_do_not_use_up_the_connections() {
     let cluster = build(with_witness().setting("max_connections = 100"));
     let first = cluster.node("node1");
+    // A slow probe would otherwise lead to a failover, because its retries need a login.
+    support::expect(first, "pause", 0);
     let mut open = first.session().unwrap();
     open.query("BEGIN; LOCK pg_attribute", STATEMENT_MAX).unwrap();
-    std::thread::scope(|scope| {
-        for _ in 0..30 {
+    let mut waiting = || -> BTreeSet<_> {
+        open.query("SELECT pid FROM pg_locks WHERE NOT granted", STATEMENT_MAX).unwrap().into_iter().collect()
+    };
+    let abandoned = std::thread::scope(|scope| {
+        for _ in 0..40 {
             scope.spawn(|| assert!(first.session().is_err()));
         }
+        let are_many = || Some(waiting()).filter(|it| it.len() >= 20).ok_or_else(String::new);
+        cluster.wait_until("the logins to wait", within(10), are_many).unwrap()
     });
-    let has_few = || {
-        let rows = open.query("SELECT count(*) FROM pg_locks WHERE NOT granted", STATEMENT_MAX).unwrap();
-        let waiting: u32 = rows[0][0].as_ref().unwrap().parse().unwrap();
-        if waiting < 15 { Ok(()) } else { Err(format!("{waiting} wait")) }
-    };
-    cluster.wait_until("the waiting logins to end", within(20), has_few).unwrap();
+    // The sessions that were open before the lock keep waiting.
+    let are_gone = || (waiting().intersection(&abandoned).count() < 12).then_some(()).ok_or_else(String::new);
+    cluster.wait_until("the waiting logins to end", within(20), are_gone).unwrap();
     open.query("ROLLBACK", STATEMENT_MAX).unwrap();
+    support::expect(first, "resume", 0);
     cluster.wait_quorum(2, within(60)).unwrap();
     finish(cluster);
 }

@@ -21,6 +21,28 @@ pub(super) const PROBE: &str = "rejoin.probe";
 const FILE_MAX: Duration = Duration::from_secs(300);
 const ASK_MAX: Duration = Duration::from_secs(10);
 
+/// Receives a segment that is not verified yet. PostgreSQL removes a file with this name when it starts.
+pub(super) const PART: &str = "pg_wal/xlogtemp.pgfo";
+
+/// Durably makes [`PART`] the segment `name` of `data`. Returns false if it is not that whole segment.
+pub(super) fn add_segment(data: &Path, name: &str) -> Result<bool, RejoinError> {
+    let (wal, part) = (data.join("pg_wal"), data.join(PART));
+    let add = || {
+        let timeline = timeline_of_file(name).unwrap_or_default();
+        if !LocalWal::open(data, ControlFile::read(data)?.system_id(), timeline)?
+            .is_whole_segment(name, &part)?
+        {
+            return Ok(false);
+        }
+        File::open(&part)?.sync_all()?;
+        // The segment must not be archived again after a promotion.
+        copy::write(&wal.join(format!("archive_status/{name}.done")), b"")?;
+        std::fs::rename(&part, wal.join(name))?;
+        copy::flush_dir(&wal).map(|()| true)
+    };
+    add().map_err(at("could not write", &wal.join(name)))
+}
+
 /// A `restore_command`.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Archive {
@@ -52,28 +74,11 @@ impl Archive {
         &self.command
     }
 
-    /// Adds a segment to the `pg_wal` of `data` durably, and returns whether the archive has delivered all of it.
+    /// Adds a segment to the `pg_wal` of `data`, and returns whether the archive has delivered all of it.
     pub(super) fn fetch_segment(&self, tools: &Tools, name: &str, data: &Path) -> Result<bool, RejoinError> {
-        // PostgreSQL removes a file with this name when it starts.
-        let (wal, part) = (data.join("pg_wal"), data.join("pg_wal/xlogtemp.pgfo"));
+        let part = data.join(PART);
         copy::remove_file(&part).map_err(at("could not remove", &part))?;
-        if !self.fetch(tools, name, &part) {
-            return Ok(false);
-        }
-        let add = || {
-            let timeline = timeline_of_file(name).unwrap_or_default();
-            if !LocalWal::open(data, ControlFile::read(data)?.system_id(), timeline)?
-                .is_whole_segment(name, &part)?
-            {
-                return Ok(false);
-            }
-            File::open(&part)?.sync_all()?;
-            // The segment must not be archived again after a promotion.
-            copy::write(&wal.join(format!("archive_status/{name}.done")), b"")?;
-            std::fs::rename(&part, wal.join(name))?;
-            copy::flush_dir(&wal).map(|()| true)
-        };
-        add().map_err(at("could not write", &wal.join(name)))
+        Ok(self.fetch(tools, name, &part) && add_segment(data, name)?)
     }
 
     /// Fetches one file, and returns whether the file arrived. An exit status of 0 without a file does not count.

@@ -1,19 +1,17 @@
 //! The WAL that rewound data has to replay before it is consistent. `pg_rewind` does not copy the part that its source wrote during
 //! the rewind. If the source then fails, no other server may have that part, and the data could neither start nor be rewound again.
 
-use super::Job;
-use super::archive::Archive;
 use super::controldata::ControlData;
 use super::copy;
 use super::error::{RejoinError, at};
-use super::histories::{self, Stretch, file_name, timeline_of_segment};
+use super::histories::{self, Stretch, file_name};
 use super::own::history_in;
 use super::plan::begins_at;
 use super::primary::{PART_BYTES, Primary};
 use super::timeline_identity::begins_alike;
 use super::tools::Tools;
 use crate::format::wal::PAGE_BYTES;
-use crate::{archived_history, end_of_wal, local_history};
+use crate::{end_of_wal, local_history};
 use pgfo_events::{Lsn, Timeline};
 use std::fs::File;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
@@ -56,41 +54,6 @@ pub(super) fn complete_wal(
         write().map_err(at("could not write", &wal.join(&name)))?;
     }
     copy::flush_dir(&wal).map_err(at("could not fsync", &wal))
-}
-
-/// Fetches the first segment of each later timeline from the archive, if the rewound `data` lacks it. After a single failure of
-/// `restore_command`, PostgreSQL would read the parent timeline's segment instead (`XLogFileReadAnyTLI`), and replay the discarded WAL.
-pub(super) fn fetch_timeline_starts(
-    tools: &Tools,
-    job: &Job,
-    primary: &Primary<'_>,
-    data: &Path,
-) -> Result<(), RejoinError> {
-    let (theirs, begin) = (primary.history(primary.position()?.0)?, begins_at(data).unwrap_or_default());
-    let segment = ControlData::read(tools, data)?.segment_bytes;
-    for line in theirs.iter().skip(1).filter(|line| line.begin > begin) {
-        let timeline = timeline_of_segment(&theirs, line.begin.0 / segment, segment);
-        let name = file_name(timeline, line.begin, segment);
-        if data.join("pg_wal").join(&name).exists() {
-            continue;
-        }
-        let lacks = || {
-            RejoinError::Failed(format!(
-                "the rewound data needs the WAL file {name}, which neither {} nor the archive has delivered: run `pgfo rejoin` again, or \
-                 run it with --rebuild",
-                job.primary
-            ))
-        };
-        let archive = Archive::find(tools, &job.data_dir, &job.state_dir)?.ok_or_else(lacks)?;
-        // Another server may have archived its own timeline under that ID.
-        let archived = tools.wait(archived_history(&job.data_dir, archive.command(), timeline));
-        let is_foreign =
-            matches!(archived, Ok(Some(history)) if Some(&history) != local_history(data, timeline).as_ref());
-        if is_foreign || !archive.fetch_segment(tools, &name, data)? {
-            return Err(lacks());
-        }
-    }
-    Ok(())
 }
 
 /// Returns whether data that was rewound or copied, and has not been started since, needs WAL that is not in the primary's history.

@@ -19,11 +19,13 @@ use super::alias::Alias;
 use super::archive::{Archive, setting};
 use super::control_edit::replace_min_recovery_point;
 use super::controldata::ControlData;
+use super::copy::free_bytes;
 use super::error::{RejoinError, at};
 use super::histories::{self, file_name, timeline_before, timeline_of_segment};
 use super::own::Own;
 use super::plan::FRESH;
 use super::primary::Primary;
+use super::rewind::FETCHED_MAX;
 use super::tools::Tools;
 use super::{Job, page_lsns};
 use crate::checkpoint_list::{CheckpointList, RewindStart};
@@ -99,12 +101,20 @@ impl Prover<'_> {
         };
         let (data, segment) = (&self.job.data_dir, own.control.segment_bytes);
         let archive = Archive::find(self.tools, self.home, &self.job.state_dir)?;
-        for number in completed.redo.0 / segment..fork.0 / segment {
-            let name =
-                file_name(timeline_of_segment(&own.history, number, segment), Lsn(number * segment), segment);
-            let path = data.join("pg_wal").join(&name);
-            if !path.exists()
-                && !self.primary.fetch_wal(&name, &path)?
+        let name = |number| {
+            file_name(timeline_of_segment(&own.history, number, segment), Lsn(number * segment), segment)
+        };
+        let dir = data.join("pg_wal");
+        let names = (completed.redo.0 / segment..fork.0 / segment).map(name);
+        let missing: Vec<String> =
+            names.filter(|name| !dir.join(name).exists()).take(FETCHED_MAX + 1).collect();
+        // The rewind needs space too.
+        let free = free_bytes(&dir).map_err(at("could not examine", &dir))?;
+        if missing.len() > FETCHED_MAX || missing.len() as u64 * segment > free / 2 {
+            return lacks("too much of the WAL since then would have to be fetched".to_owned());
+        }
+        for name in missing {
+            if !self.primary.fetch_wal(&name, &dir.join(&name))?
                 && !archive.as_ref().map_or(Ok(false), |it| it.fetch_segment(self.tools, &name, data))?
             {
                 return lacks(format!("the WAL file {name} is no longer available"));

@@ -45,6 +45,7 @@ mod state;
 mod streaming;
 mod thin;
 mod timeline_identity;
+mod timeline_starts;
 mod timelines;
 mod tools;
 mod unused;

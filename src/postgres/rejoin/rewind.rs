@@ -21,7 +21,7 @@ use std::time::Duration;
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// After this many missing WAL files were fetched for the old data, no further dry run starts. A thousand files are 16 GB.
-const FETCHED_MAX: usize = 1000;
+pub(super) const FETCHED_MAX: usize = 1000;
 
 /// An upper bound on the size of a checkpoint record.
 const CHECKPOINT_BYTES_MAX: u64 = 256;

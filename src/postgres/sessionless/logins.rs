@@ -4,12 +4,16 @@
 use super::processes::Children;
 use crate::conninfo::ConnInfo;
 use crate::process::{Postmaster, PostmasterError, signal_member};
+use pgfo_system::os::{ProcessStat, boot_now};
 use rustix::process::Signal;
 use std::io;
 use std::path::Path;
 
 /// The number of waiting logins that stay. They show that the lock is still held.
 const WAITING_MAX: usize = 2;
+/// pgfo has given up a login of this age, in clock ticks of 10 ms. It would take the termination of a younger one for a shutdown.
+const ABANDONED_TICKS: u64 = 600;
+const NANOS_PER_TICK: u64 = 10_000_000;
 
 /// Returns the processes whose login has the role and the database of `login`, and waits for a lock. The oldest comes first.
 pub(crate) fn waiting_logins(data_dir: &Path, login: &ConnInfo) -> io::Result<Vec<i32>> {
@@ -19,9 +23,14 @@ pub(crate) fn waiting_logins(data_dir: &Path, login: &ConnInfo) -> io::Result<Ve
     }
 }
 
-/// Terminates all but the newest of the waiting logins, and returns their number.
+/// Terminates the abandoned logins except the newest, and returns their number.
 pub fn terminate_waiting_logins(data_dir: &Path, login: &ConnInfo) -> io::Result<usize> {
     let waiting = waiting_logins(data_dir, login)?;
-    let older = waiting.iter().rev().skip(WAITING_MAX);
-    older.map(|pid| signal_member(data_dir, *pid, Signal::TERM).map(usize::from)).sum()
+    let (now, mut terminated) = (boot_now().0 / NANOS_PER_TICK, 0);
+    for pid in waiting.into_iter().rev().skip(WAITING_MAX) {
+        if ProcessStat::read(pid)?.is_some_and(|it| it.start_ticks + ABANDONED_TICKS <= now) {
+            terminated += usize::from(signal_member(data_dir, pid, Signal::TERM)?);
+        }
+    }
+    Ok(terminated)
 }

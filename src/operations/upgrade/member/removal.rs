@@ -53,6 +53,7 @@ pub(super) fn is_data(entry: &Path) -> bool {
     let name = name(entry);
     pgfo_postgres::rejoin::is_data(&name)
         || STATE.contains(&&*name)
+        || name.trim_end_matches(".new") == pgfo_postgres::CHECKPOINT_LIST
         || [START_LOG, "pgfo.archive.json", "pg_upgrade_output.d"].contains(&&*name)
         || name.strip_prefix("pgsql_tmp.").is_some_and(|rest| rest.bytes().all(|it| it.is_ascii_hexdigit()))
 }

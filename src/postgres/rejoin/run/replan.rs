@@ -22,8 +22,12 @@ impl Run<'_> {
     pub(super) fn rewind_again(&mut self, room: &Room, state: &State) -> Result<Done, RejoinError> {
         let job = self.job.with_data_in(&room.work());
         let fork = self.replan(room, &room.kept(&state.stamp));
-        match fork.and_then(|fork| self.prover(&job).rewind(fork)?.map_err(RejoinError::Failed)) {
-            Ok(proof) => self.rewind_in_room(room, state, proof),
+        match fork.and_then(|fork| self.prove_rewind(room, &job, fork)) {
+            Ok(Ok(proof)) => self.rewind_in_room(room, state, proof),
+            Ok(Err(why)) => {
+                plan::allowed(Method::BaseBackup, &why, self.job, self.allowed)?;
+                self.rebuild_instead(None, &RejoinError::Failed(why), Some(state))
+            }
             Err(why @ RejoinError::Failed(_)) => self.rebuild_instead(None, &why, Some(state)),
             Err(why) => Err(why),
         }

@@ -3,7 +3,7 @@
 use super::{Done, Run, require_unused, unused_stamp};
 use crate::rejoin::alias::{self, Alias};
 use crate::rejoin::archive::Archive;
-use crate::rejoin::coverage::RewindProof;
+use crate::rejoin::coverage::{Proven, RewindProof};
 use crate::rejoin::discard::Diverged;
 use crate::rejoin::divergence::remove_inherited_mark;
 use crate::rejoin::error::{RejoinError, at};
@@ -13,8 +13,10 @@ use crate::rejoin::primary::Primary;
 use crate::rejoin::room::Room;
 use crate::rejoin::source::Source;
 use crate::rejoin::state::{Phase, State};
-use crate::rejoin::{consistency, copy, kept, logs, rewind, saved};
+use crate::rejoin::timeline_starts::TimelineStarts;
+use crate::rejoin::{Job, consistency, copy, kept, logs, rewind, saved};
 use crate::tablespaces::remove_old_links;
+use pgfo_events::Lsn;
 use pgfo_events::rejoin::{Method, Step};
 use std::path::Path;
 
@@ -71,7 +73,8 @@ impl Run<'_> {
         }
         saved::save_wal(&job.data_dir, &kept.join("wal"), needs.first_segment, segment)?;
         self.report_loss(diverged, &kept)?;
-        let proof = match self.prover(job).rewind(diverged.found.fork)? {
+        copy::remove(&room.before()).map_err(at("could not remove", &room.before()))?;
+        let proof = match self.prove_rewind(&room, job, diverged.found.fork)? {
             Ok(proof) => proof,
             Err(why) => {
                 // The data itself still has everything that was saved.
@@ -86,6 +89,28 @@ impl Run<'_> {
         state.save(&job.state_dir)?;
         self.vacate(&room, &room.work())?;
         self.rewind_in_room(&room, &state, proof)
+    }
+
+    /// Proves a rewind of the data of `examined`, and that its recovery will find the primary's WAL. The first run does that before it moves
+    /// the data, because pgBackRest reads the archive only for a complete data directory.
+    pub(super) fn prove_rewind(
+        &mut self,
+        room: &Room,
+        examined: &Job,
+        fork: Lsn,
+    ) -> Result<Proven<RewindProof>, RejoinError> {
+        let (job, tools) = (self.job, self.tools);
+        let proof = match self.prover(examined).rewind(fork)? {
+            Ok(proof) => proof,
+            Err(why) => return Ok(Err(why)),
+        };
+        let segment = proof.control().segment_bytes;
+        // The source of an interrupted run may have failed, and its successor may lack the WAL.
+        if let Some(why) = plan::wal_gone(tools, job, &self.primary, fork, segment)? {
+            return Ok(Err(why));
+        }
+        let starts = TimelineStarts::of(job, room, &self.primary, segment)?;
+        Ok(starts.fetch(tools, &self.primary, &examined.data_dir, fork)?.map(|()| proof))
     }
 
     /// Runs `pg_rewind` as a dry run, and adds the WAL that it lacks. The inner error says why the data cannot be rewound. After the
@@ -132,10 +157,7 @@ impl Run<'_> {
         let (work, kept) = (room.work(), room.kept(&state.stamp));
         let fork = proof.fork();
         let segment = proof.control().segment_bytes;
-        // The source of an interrupted run may have failed, and its successor may lack the WAL.
-        if let Some(why) = plan::wal_gone(self.tools, job, &self.primary, fork, segment)?
-            .or(plan::endangered_entry(job, &work)?)
-        {
+        if let Some(why) = plan::endangered_entry(job, &work)? {
             allowed(Method::BaseBackup, &why, job, self.allowed)?;
             return self.rebuild_instead(None, &RejoinError::Failed(why), Some(state));
         }
@@ -160,9 +182,11 @@ impl Run<'_> {
             self.primary = Primary::open(self.tools, job)?;
         }
         consistency::complete_wal(self.tools, &self.primary, &work, begin)?;
-        consistency::fetch_timeline_starts(self.tools, job, &self.primary, &work)?;
         remove_inherited_mark(&work)?;
         saved::fill_wal(&kept.join("wal"), &work, fork.0 / segment, segment)?;
+        if let Err(why) = TimelineStarts::of(job, room, &self.primary, segment)?.install(&work)? {
+            return self.rebuild_instead(None, &RejoinError::Failed(why), Some(state));
+        }
         State { phase: Phase::PuttingBack, ..state.clone() }.save(&job.state_dir)?;
         let done = self.put_back(room, state, Method::Rewind)?;
         kept::drop_common_wal(&kept, fork.0 / segment, segment)?;
