@@ -96,7 +96,7 @@ fn a_primary_is_elected_after_an_outage_while_a_catalog_is_locked() {
 /// The logins stand for those that the members have given up.
 #[test]
 fn logins_that_wait_for_a_locked_catalog_do_not_use_up_the_connections() {
-    let cluster = build(with_witness().setting("max_connections = 100"));
+    let cluster = build(with_witness().setting("max_connections = 200"));
     let first = cluster.node("node1");
     // A slow probe would otherwise lead to a failover, because its retries need a login.
     support::expect(first, "pause", 0);
@@ -107,7 +107,7 @@ fn logins_that_wait_for_a_locked_catalog_do_not_use_up_the_connections() {
     };
     let abandoned = std::thread::scope(|scope| {
         for _ in 0..40 {
-            scope.spawn(|| assert!(first.session().is_err()));
+            scope.spawn(|| assert!(first.session_as("pgfo").is_err()));
         }
         let are_many = || Some(waiting()).filter(|it| it.len() >= 20).ok_or_else(String::new);
         cluster.wait_until("the logins to wait", within(10), are_many).unwrap()

@@ -87,6 +87,11 @@ impl Row {
                 let secs = std::env::var("PGFO_TEST_STALL").map_or(self.stall_secs, |it| it.parse().unwrap());
                 std::thread::sleep(Duration::from_secs(secs));
             }
+            // The rejoin may have ended before the replay does.
+            Fault::Kill if self.work == Work::Replay => {
+                support::signal_all(&[pid], Signal::KILL);
+                node.kill_postmaster().unwrap();
+            }
             Fault::Kill => support::signal(pid, Signal::KILL),
             Fault::PowerCut => cluster.cut_power(node).unwrap(),
         }
