@@ -5,6 +5,7 @@ use crate::observer::Observer;
 use crate::service::ServiceLimits;
 use pgfo_core::Nanos;
 use pgfo_events::{Observation, SessionFailure};
+use pgfo_postgres::rejected_line::findings_without_session;
 use pgfo_postgres::{
     Answer, ConnInfo, PostmasterStart, Probe, ProbeOutcome, Prober, Sessionless, StartupWait, Step,
 };
@@ -177,8 +178,7 @@ pub(super) async fn findings(failure: SessionFailure, data_dir: &Path) -> Vec<Fi
             )]
         };
         found.extend(
-            standby
-                .configuration_findings(Instant::now() + CONFIGURATION_CHECK_MAX)
+            findings_without_session(&standby, Instant::now() + CONFIGURATION_CHECK_MAX)
                 .await
                 .unwrap_or_else(unchecked),
         );

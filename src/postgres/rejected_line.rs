@@ -4,6 +4,7 @@
 use crate::data_directory::{is_mount, refusal};
 use crate::outcome::{OperationError, Outcome};
 use crate::session::Session;
+use crate::sessionless::Sessionless;
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::limited;
 use pgfo_system::os::{if_there, write_whole};
@@ -159,6 +160,21 @@ impl RejectedLine {
         });
         std::iter::once(Finding::new(Check::Configuration, what, remedy)).chain(stuck).collect()
     }
+}
+
+/// Returns the findings about the files of a standby that grants no session. pgfo can read no setting from files that PostgreSQL rejects,
+/// even if a reload would skip only an invalid value.
+pub async fn findings_without_session(standby: &Sessionless, deadline: Instant) -> Outcome<Vec<Finding>> {
+    let of_error = |error: String| {
+        let stuck = || {
+            let what = format!(
+                "a failover needs a reload, which pgfo cannot check without a session because of this error: {error}"
+            );
+            vec![Finding::new(Check::ConfigurationStuck, what, "correct that, and reload PostgreSQL")]
+        };
+        RejectedLine::named_in(&error).map_or_else(stuck, |line| line.findings(&error))
+    };
+    standby.read(deadline, move |settings| Ok(settings.rejection()?.map(of_error).unwrap_or_default())).await
 }
 
 /// Returns whether a line begins with `name`, apart from two typing errors in a long name or one in a medium one, or with its last words.

@@ -6,6 +6,9 @@ use crate::format::control_data::{STANDBY_MINIMUMS, field};
 use pgfo_events::{Lsn, SystemId, Timeline};
 use std::path::Path;
 
+/// The file that rewound or copied data contains until its first start.
+pub(super) const FRESH: &str = "backup_label";
+
 /// The control file fields that a rejoin needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ControlData {

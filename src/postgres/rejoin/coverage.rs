@@ -16,16 +16,14 @@
 //! 5. The pages have checksums if the primary's do, because the data gets the primary's control file.
 
 use super::alias::Alias;
-use super::archive::{Archive, setting};
+use super::archive::{Archive, FETCHED_MAX, setting};
 use super::control_edit::replace_min_recovery_point;
-use super::controldata::ControlData;
+use super::controldata::{ControlData, FRESH};
 use super::copy::free_bytes;
 use super::error::{RejoinError, at};
 use super::histories::{self, file_name, timeline_before, timeline_of_segment};
 use super::own::Own;
-use super::plan::FRESH;
 use super::primary::Primary;
-use super::rewind::FETCHED_MAX;
 use super::tools::Tools;
 use super::{Job, page_lsns};
 use crate::checkpoint_list::{CheckpointList, RewindStart};

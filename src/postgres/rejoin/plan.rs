@@ -3,7 +3,7 @@
 
 use super::archive::{Archive, PROBE};
 use super::comparison::HistoryRelation;
-use super::controldata::ControlData;
+use super::controldata::{ControlData, FRESH};
 use super::divergence::compare;
 use super::error::{RejoinError, at};
 use super::histories::{History, parse_name, timeline_of_segment};
@@ -25,8 +25,6 @@ use std::time::Instant;
 
 /// The amount of the primary's WAL that is fetched to measure the transfer rate.
 const SAMPLE_BYTES: u64 = 4 << 20;
-/// The file that rewound or copied data contains until its first start.
-pub(super) const FRESH: &str = "backup_label";
 const ORDERED: &str = "the operator requested a rebuild";
 const REMEDY: &str = "`pgfo rejoin --rebuild` takes a new base backup, and keeps the old data next to it";
 

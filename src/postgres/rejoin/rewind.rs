@@ -1,6 +1,7 @@
 //! Runs `pg_rewind`, first as a dry run and then for real.
 
 use super::Job;
+use super::archive::FETCHED_MAX;
 use super::coverage::RewindProof;
 use super::error::{RejoinError, at};
 use super::histories::{Stretch, file_name, parse_name};
@@ -19,9 +20,6 @@ use std::time::Duration;
 
 /// A primary whose host is silent for this long has usually been replaced.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-
-/// After this many missing WAL files were fetched for the old data, no further dry run starts. A thousand files are 16 GB.
-pub(super) const FETCHED_MAX: usize = 1000;
 
 /// An upper bound on the size of a checkpoint record.
 const CHECKPOINT_BYTES_MAX: u64 = 256;

@@ -3,10 +3,10 @@
 //! `restore_command` once the standby is streaming.
 
 use super::archive::{Archive, PROBE};
-use super::controldata::ControlData;
+use super::controldata::{ControlData, FRESH};
 use super::error::{RejoinError, at};
 use super::histories::{self, Stretch};
-use super::plan::{FRESH, begins_at, missing};
+use super::plan::{begins_at, missing};
 use super::primary::Primary;
 use super::timeline_identity::begins_alike;
 use super::tools::Tools;

@@ -16,9 +16,6 @@ use crate::answer::{Answer, PostmasterStart, ProbeOutcome};
 use crate::conninfo::ConnInfo;
 use crate::outcome::{OperationError, Outcome};
 use crate::process::{Postmaster, PostmasterError, Scheduling, lock_file_time, open_member};
-use crate::rejected_line::RejectedLine;
-use crate::start_check::setting_at_start;
-use pgfo_system::finding::{Check, Finding};
 use pgfo_system::os::{ProcessStat, has_ended, if_there};
 use processes::Children;
 use progress::Progress;
@@ -141,20 +138,6 @@ impl Sessionless {
     /// Returns whether an earlier login still waits for a lock. It keeps its connection slot even if its client is gone.
     pub fn blocks_login(&self, local: &ConnInfo) -> io::Result<bool> {
         Ok(Children::of(self.postmaster.pid())?.waiting_logins(local).next().is_some())
-    }
-
-    /// Returns the findings about configuration files that PostgreSQL rejects. Without a session, pgfo can read no setting from
-    /// them, even if a reload would skip only an invalid value.
-    pub async fn configuration_findings(&self, deadline: Instant) -> Outcome<Vec<Finding>> {
-        self.read(deadline, |settings| {
-            let Err(error) = setting_at_start(&settings.bin_dir, &settings.data_dir, "port")? else { return Ok(Vec::new()) };
-            let stuck = || {
-                let what = format!("a failover needs a reload, which pgfo cannot check without a session because of this error: {error}");
-                vec![Finding::new(Check::ConfigurationStuck, what, "correct that, and reload PostgreSQL")]
-            };
-            Ok(RejectedLine::named_in(&error).map_or_else(stuck, |line| line.findings(&error)))
-        })
-        .await
     }
 
     /// Returns what a probe would find, with the startup process as its backend. Returns `None` until replay has come to rest with

@@ -90,7 +90,12 @@ impl Settings {
 
     /// Fails if PostgreSQL rejects its files. No session could show that it has ignored a reload.
     pub(super) fn check(&self) -> io::Result<()> {
-        setting_at_start(&self.bin_dir, &self.data_dir, "port")?.map(drop).map_err(io::Error::other)
+        self.rejection()?.map_or(Ok(()), |why| Err(io::Error::other(why)))
+    }
+
+    /// Returns PostgreSQL's reason for rejecting its files, if it does.
+    pub(crate) fn rejection(&self) -> io::Result<Option<String>> {
+        Ok(setting_at_start(&self.bin_dir, &self.data_dir, "port")?.err())
     }
 
     fn auto_conf(&self) -> io::Result<Vec<u8>> {

@@ -4,7 +4,7 @@ use super::{Done, Run, require_unused};
 use crate::checkpoint_list::CheckpointList;
 use crate::guard::seal;
 use crate::rejoin::archive::{Archive, setting};
-use crate::rejoin::controldata::ControlData;
+use crate::rejoin::controldata::{ControlData, FRESH};
 use crate::rejoin::error::{RejoinError, at};
 use crate::rejoin::plan::{self, begins_at};
 use crate::rejoin::room::Room;
@@ -73,7 +73,7 @@ impl Run<'_> {
         Room::relocate(&from, data)?;
         let replayed =
             if method == Method::Rewind { Lsn(0) } else { ControlData::read(self.tools, data)?.replayed };
-        let label = if_there(limited::read_to_string(data.join(plan::FRESH)));
+        let label = if_there(limited::read_to_string(data.join(FRESH)));
         label
             .and_then(|label| CheckpointList::of_backup(&label.unwrap_or_default(), replayed).write(data))
             .map_err(at("could not reset the list of checkpoints in", data))?;
