@@ -261,7 +261,7 @@ fn a_failed_restore_does_not_replay_the_discarded_wal() {
     let restore = format!(
         "case %f:%p in 00000002*:pg_wal/RECOVERYXLOG) ! rm {dir}/hiccup || exit 1;; esac; cp {dir}/%f %p"
     );
-    let cluster = pair(support::quick_cluster().setting(&format!(
+    let cluster = pair(support::quick_cluster().setting(format!(
         "archive_mode = on\narchive_command = 'cp %p {dir}/%f'\nrestore_command = '{restore}'\nwal_keep_size = 0"
     )));
     let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
