@@ -254,7 +254,8 @@ fn another_host_finishes_a_takeover_whose_host_is_lost() {
             });
             let (code, text) = take_over(other);
             // Once the promotion was announced, the takeover is complete, and this is the loss of a primary.
-            if code == 5 && step == "was promoted" {
+            // On a busy machine, the power may fail only that late after an election has begun.
+            if code == 5 && step != "applied the new member list" {
                 assert!(text.contains("`pgfo adopt node4`"), "{text}");
                 // A failover needs no operator if the new primary had a synchronous standby already.
                 eventually(&cluster, "a failover or the advice", || {

@@ -96,9 +96,9 @@ fn the_guide_leads_from_the_first_backup_to_a_point_in_time_restore() {
         assert_eq!(hosts.sql(host, "select count(*) from orders").as_deref(), Some("3"), "{host}");
     }
 
-    // The first backup is in the cluster's history, and the second one is from the timeline that was abandoned.
+    // The last backup before the restore is from the timeline that was abandoned. On Sundays, the first one has expired.
     let abandoned =
-        "set=$(runuser -u postgres -- pgbackrest info --output=json | jq -r '.[0].backup[1].label')
+        "set=$(runuser -u postgres -- pgbackrest info --output=json | jq -r '.[0].backup[-2].label')
         pgfo rejoin --rebuild --copy-command \"pgbackrest --stanza=main --set=$set --pg1-path=%d restore\"";
     let refusal = hosts.try_run(old, abandoned);
     let said = String::from_utf8_lossy(&[refusal.stdout, refusal.stderr].concat()).into_owned();
