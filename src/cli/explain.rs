@@ -1,5 +1,5 @@
 //! `pgfo explain`: prints a report about a failover, or about a failover that did not happen, from the log of one member or of
-//! all members. It audits the logs first, and must always warn before it uses a damaged or diverged log.
+//! all members. It audits the records that it reads, and must always warn before it uses a damaged or diverged log.
 
 pub(super) mod excerpts;
 pub(super) mod html;
@@ -17,16 +17,17 @@ use pgfo_events::Settings;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_log::analysis::Moment;
 use pgfo_log::analysis::incidents::{
-    Both, Choice, Gathered, Incident, Page, Stretch, both_wrote, gather, incidents, no_primary,
+    Both, Choice, Gathered, Incident, Page, Stretch, both_wrote, gather_eventful, incidents, no_primary,
 };
 use pgfo_system::control::CONTROL_SOCKET;
 use serde::Serialize;
 use std::io::{self, Write};
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 
 /// Arguments of `pgfo explain`.
 ///
-/// The exit codes are those of `pgfo replay`: 0 if the logs are intact and all decisions were reproduced, 1 if a decision
+/// The exit codes are those of `pgfo replay`: 0 if the records read are intact and all decisions were reproduced, 1 if a decision
 /// differs, 2 for a usage error or an incident that does not exist, 3 if a log is unreadable from some record on, 4 if a
 /// decision differs but another core revision recorded it.
 #[derive(Clone, Debug, Args)]
@@ -100,7 +101,11 @@ struct LogReport<'a> {
     /// The path, with invalid UTF-8 replaced.
     path: std::borrow::Cow<'a, str>,
     member: Option<&'a str>,
+    /// The number of records that were read. The verdict covers only these.
     records: u64,
+    /// The number of records in the quiet periods that were not read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    records_skipped: Option<NonZeroU64>,
     verdict: &'static str,
     /// How far this member's clock was ahead of the majority's at the end of the log, in nanoseconds.
     clock_ahead_ns: i64,
@@ -159,7 +164,10 @@ impl Explanation {
             excerpts.combine(self.logs).map(|logs| Self::of(logs, &ExplainArgs { at, term, ..args.clone() }));
         let Some(mut combined) = combined.filter(|combined| !combined.pages.is_empty()) else {
             excerpts.notes.push("This report uses only the event log of this host.".to_owned());
-            return Ok((Self::of(gather(&args.logs).map_err(anyhow::Error::msg)?, args), excerpts.notes));
+            return Ok((
+                Self::of(gather_eventful(&args.logs).map_err(anyhow::Error::msg)?, args),
+                excerpts.notes,
+            ));
         };
         // The numbers are those that `--list` shows.
         (combined.pages[0].number, combined.count) = (page.number, self.count);
@@ -180,7 +188,7 @@ pub fn run_to(args: &ExplainArgs, out: &mut impl Write, err: &mut impl Write) ->
     let own = args.logs.is_empty().then(|| super::own_config(args.config.as_deref())).transpose()?;
     let logs = own.as_ref().map_or_else(|| args.logs.clone(), |config| vec![config.log.directory.clone()]);
     let args = &ExplainArgs { logs, ..args.clone() };
-    let mut found = match gather(&args.logs) {
+    let mut found = match gather_eventful(&args.logs) {
         Ok(logs) => Explanation::of(logs, args),
         Err(error) => {
             writeln!(err, "error: {error}")?;
@@ -216,6 +224,7 @@ pub fn run_to(args: &ExplainArgs, out: &mut impl Write, err: &mut impl Write) ->
     };
     match written.and_then(|()| out.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
+        Ok(()) if !args.json && args.html.is_none() => Ok(text::skipped(logs, err).map(|()| exit)?),
         Ok(()) | Err(_) => Ok(exit),
     }
 }
@@ -257,6 +266,7 @@ fn json(
             path: file.path.to_string_lossy(),
             member: file.audit.member(),
             records: file.audit.records,
+            records_skipped: NonZeroU64::new(file.audit.records_skipped()),
             verdict: file.audit.verdict().word(),
             clock_ahead_ns: log.ahead_nanos(),
             clock_set: log.stretches.iter().filter_map(clock_set).collect(),

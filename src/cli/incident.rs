@@ -13,7 +13,7 @@ use comfy_table::{Table, presets::NOTHING};
 use pgfo_events::{Event, Observation};
 use pgfo_host::exit::Exit;
 use pgfo_log::analysis::incidents::Choice;
-use pgfo_log::analysis::{Bound, Moment, live};
+use pgfo_log::analysis::{Bound, Moment, excerpt, live};
 use pgfo_log::retention::{INCIDENTS_DIR, IncidentFile, IncidentName, Span, cut, list, open_state, windows};
 use pgfo_log::{Damage, LogReader};
 use pgfo_replay::{Seq, WallNanos};
@@ -248,15 +248,10 @@ fn find(args: &ShowArgs) -> anyhow::Result<PathBuf> {
 }
 
 fn export(args: &ExportArgs, out: &mut impl Write, err: &mut impl Write) -> anyhow::Result<Exit> {
-    // A running daemon holds its log open, and provides a consistent copy.
-    let live = live::copy(&args.log);
-    let log = live.as_ref().map_or(args.log.as_path(), live::Copy::path);
-    let (span, name, damage) = if args.from.is_some() || args.to.is_some() {
-        let (span, damage) = span(args, log, (args.from, args.to))?;
-        (span, format!("records-{}-{}.pgfo", span.first.0, span.last.0), damage)
+    let (bounds, name) = if args.from.is_some() || args.to.is_some() {
+        ((args.from, args.to), None)
     } else {
-        let choice = Choice { at: args.at, term: args.term };
-        let chosen = chosen::choose(log, &args.log, choice)?;
+        let chosen = chosen::choose(&args.log, Choice { at: args.at, term: args.term })?;
         if !chosen.others.is_empty() {
             let others = chosen.others.join("\n");
             writeln!(
@@ -265,9 +260,13 @@ fn export(args: &ExportArgs, out: &mut impl Write, err: &mut impl Write) -> anyh
             )?;
         }
         let Span { first, last } = chosen.span;
-        let (span, damage) = span(args, log, (Some(Bound::Record(first)), Some(Bound::Record(last))))?;
-        (span, chosen.name.file_name(), damage)
+        ((Some(Bound::Record(first)), Some(Bound::Record(last))), Some(chosen.name.file_name()))
     };
+    // A running daemon holds its log open, and provides a consistent copy.
+    let copy = excerpt(&args.log, bounds.0, bounds.1).or_else(|| live::copy(&args.log));
+    let log = copy.as_ref().map_or(args.log.as_path(), live::Copy::path);
+    let (span, damage) = span(args, log, bounds)?;
+    let name = name.unwrap_or_else(|| format!("records-{}-{}.pgfo", span.first.0, span.last.0));
     // The member's name keeps the files of several members apart in one directory.
     let name = member(log)?.map_or(name.clone(), |member| format!("{member}-{name}"));
     let path = if args.out.is_dir() { args.out.join(name) } else { args.out.clone() };

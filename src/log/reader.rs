@@ -20,6 +20,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The size of sled's cache for a copy that is read once, in bytes.
 const CACHE_BYTES: u64 = 8 * 1024 * 1024;
@@ -58,6 +59,8 @@ pub struct LogReader<E> {
     first: Seq,
     last_hint: Seq,
     base: Option<Checkpoint>,
+    /// `None` for a flat file. It must also be dropped before `_evidence`.
+    store: Option<Arc<Store>>,
     _evidence: Option<Evidence>,
     _event: PhantomData<fn() -> E>,
 }
@@ -208,7 +211,8 @@ impl<E: DeserializeOwned> LogReader<E> {
             Ok(base) => base,
             Err(error) => return Self::of_error(error),
         };
-        let source = match CopiedStore::new(store) {
+        let store = Arc::new(store);
+        let source = match CopiedStore::new(&store, Seq(1)) {
             Ok(source) => source,
             Err(error) => return Self::of_error(error),
         };
@@ -217,6 +221,7 @@ impl<E: DeserializeOwned> LogReader<E> {
         reader.origin = header.origin;
         reader.incarnation = header.origin;
         reader.last_hint = last_hint;
+        reader.store = Some(store);
         reader.begin_with(base);
         if let End::Head(head) = end {
             reader.incarnation = head.incarnation;
@@ -242,6 +247,23 @@ impl<E: DeserializeOwned> LogReader<E> {
         self.base.as_ref()
     }
 
+    /// Continues after a later checkpoint, as if the log began there. The records in between are not verified. Returns `false` and
+    /// changes nothing if the checkpoint does not belong to this log, or if the log is a flat file.
+    pub fn skip_to(&mut self, checkpoint: &Checkpoint) -> bool {
+        let is_ahead =
+            self.damage.is_none() && Self::position(self).is_some_and(|(seq, _)| seq <= checkpoint.seq);
+        let store = self.store.as_ref().filter(|_| is_ahead);
+        let Some(stream) = store.and_then(|store| FrameStream::after(store, checkpoint.seq)) else {
+            return false;
+        };
+        let belongs = stream.verifier().last() == (checkpoint.seq, checkpoint.hash);
+        if belongs {
+            (self.stream, self.first, self.base) =
+                (Some(stream), checkpoint.seq.next(), Some(checkpoint.clone()));
+        }
+        belongs
+    }
+
     /// Returns the incarnation that the log began with.
     pub const fn origin(&self) -> Incarnation {
         self.origin
@@ -262,6 +284,7 @@ impl<E: DeserializeOwned> LogReader<E> {
             first: at.next,
             last_hint: Seq(at.next.0 - 1),
             base: None,
+            store: None,
             _evidence: None,
             _event: PhantomData,
         })

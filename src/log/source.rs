@@ -31,12 +31,13 @@ pub(crate) trait EntrySource: Send {
 pub(crate) struct CopiedStore {
     entries: Entries,
     /// Held open for `entries`.
-    _store: Store,
+    _store: Arc<Store>,
 }
 
 impl CopiedStore {
-    pub(crate) fn new(store: Store) -> Result<Self, StoreError> {
-        Ok(Self { entries: store.entries(Seq(1))?, _store: store })
+    /// Starts at the entry that begins at or after `from`.
+    pub(crate) fn new(store: &Arc<Store>, from: Seq) -> Result<Self, StoreError> {
+        Ok(Self { entries: store.entries(from)?, _store: Arc::clone(store) })
     }
 }
 
@@ -144,6 +145,17 @@ impl FrameStream {
             }
         }
         Ok((stream, end))
+    }
+
+    /// Starts a stream over a copied store after record `last`. Returns `None` if that record cannot be read.
+    pub(crate) fn after(store: &Arc<Store>, last: Seq) -> Option<Self> {
+        let (first, _) = store.entry_before(last).ok()??;
+        let at = Verifier { next: first, previous: store.hash_before(first).ok()? };
+        let mut stream = Self::new(Box::new(CopiedStore::new(store, first).ok()?), at).ok()?;
+        while stream.verifier().next <= last {
+            stream.next_with(|_| ())?.ok()?;
+        }
+        Some(stream)
     }
 
     pub(crate) const fn verifier(&self) -> Verifier {

@@ -73,8 +73,7 @@ pub(crate) fn check(store: &Store, wanted: Option<Seq>) -> Result<Option<Checked
                     return Err(CheckError::Damaged(Damage { seq: due, what }));
                 }
                 let next = Seq(due.0 + u64::from(packed.count));
-                walk = Walk::new(Verifier { next, previous: packed.last })
-                    .map_err(|error| CheckError::Environment(error.to_string()))?;
+                walk.reposition(Verifier { next, previous: packed.last });
             }
             parsed => {
                 if hot_first.is_none() && matches!(parsed, Ok(Entry::Hot(_))) {

@@ -20,6 +20,7 @@ mod log_append;
 mod log_damage;
 mod log_kill;
 mod log_support;
+mod quiet_periods;
 mod releases;
 mod replay_cli;
 mod replay_sets;

@@ -5,7 +5,8 @@ use crate::events::ClusterEvent;
 use pgfo_config::Config;
 use pgfo_events::{Event, Record};
 use pgfo_log::analysis::time;
-use pgfo_log::{Damage, EventLog, LogReader, ReadError};
+use pgfo_log::retention::{LEAD_NANOS, open_after};
+use pgfo_log::{Damage, EventLog, ReadError};
 use pgfo_replay::{Seq, WallNanos};
 use std::collections::VecDeque;
 
@@ -55,6 +56,8 @@ pub fn first_since(log: &EventLog<Event>, since: WallNanos) -> Seq {
 /// # Errors
 /// Returns an error if there is no log, or if it cannot be copied.
 pub fn of_stopped_daemon(config: &Config, count: usize, since: WallNanos) -> Result<Found, ReadError> {
-    let (records, since) = (LogReader::<Event>::open(&config.log.directory)?, time(since));
+    let unwanted_until = since.0.saturating_sub(LEAD_NANOS);
+    let records = open_after(&config.log.directory, |period| period.ended.0 < unwanted_until)?;
+    let since = time(since);
     Ok(collect(records, &mut Deriver::new(config.settings()), count, |event| event.time >= since))
 }

@@ -52,6 +52,18 @@ pub fn reservations(logs: &[Gathered], out: &mut impl Write) -> io::Result<()> {
     missing(missing_senders(&audits), out)
 }
 
+/// Says how much of the logs the report and its exit code do not cover.
+pub(super) fn skipped(logs: &[Gathered], out: &mut impl Write) -> io::Result<()> {
+    match logs.iter().map(|log| log.audit().records_skipped()).sum() {
+        0 => Ok(()),
+        count => writeln!(
+            out,
+            "note: skipped {} routine records of quiet periods; `pgfo replay` verifies whole logs",
+            grouped(count)
+        ),
+    }
+}
+
 /// Prints the members that accepted writes at the same time. This comes first because it is the most serious finding.
 pub(super) fn both_wrote(found: &[Both], out: &mut impl Write) -> io::Result<()> {
     for both in found {

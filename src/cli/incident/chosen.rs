@@ -2,7 +2,9 @@
 
 use crate::replay::text::printable;
 use pgfo_events::Term;
-use pgfo_log::analysis::incidents::{Choice, Gathered, Incident, Page, gather, incidents, no_primary};
+use pgfo_log::analysis::incidents::{
+    Choice, Gathered, Incident, Page, gather_eventful, incidents, no_primary,
+};
 use pgfo_log::analysis::time;
 use pgfo_log::detection::Outcome;
 use pgfo_log::retention::{IncidentName, LEAD_NANOS, SETTLE_NANOS, Span, Window};
@@ -18,9 +20,9 @@ pub(super) struct Chosen {
     pub(super) others: Vec<String>,
 }
 
-/// Selects an incident in the same way as `pgfo explain`. `named` is the path of the log as the operator gave it.
-pub(super) fn choose(log: &Path, named: &Path, choice: Choice) -> anyhow::Result<Chosen> {
-    let logs = gather(&[log.to_owned()]).map_err(anyhow::Error::msg)?;
+/// Selects an incident in the same way as `pgfo explain`.
+pub(super) fn choose(log: &Path, choice: Choice) -> anyhow::Result<Chosen> {
+    let logs = gather_eventful(&[log.to_owned()]).map_err(anyhow::Error::msg)?;
     let found = incidents(&logs);
     let reported =
         |page: &Page| format!("  {}  {}", time(WallNanos(page.began_ns)), printable(&page.headline));
@@ -38,7 +40,7 @@ pub(super) fn choose(log: &Path, named: &Path, choice: Choice) -> anyhow::Result
             [] => ("", "; export a range of records with --from and --to".to_owned()),
             there => ("such ", format!("; available incidents:\n{}", there.join("\n"))),
         };
-        anyhow::bail!("no {such}incident in {}{readable}{remedy}", named.display());
+        anyhow::bail!("no {such}incident in {}{readable}{remedy}", log.display());
     };
     let incident = &found[at];
     // A term is won only once, but several incidents may contain an election for it.

@@ -4,8 +4,8 @@
 use pgfo_api::status::HealthFault;
 use pgfo_core::{MemberView, States};
 use pgfo_events::{Event, Observation, Settings};
-use pgfo_log::retention::open_state;
-use pgfo_log::{LogReader, is_open};
+use pgfo_log::is_open;
+use pgfo_log::retention::{open_after, open_state};
 use pgfo_system::control::{Client, Request};
 use pgfo_system::runbook::Heading;
 use std::path::Path;
@@ -42,7 +42,7 @@ fn reported_names(control: &Path) -> Option<Vec<String>> {
 /// Returns the settings of the last daemon that wrote the log. If the log is unreadable, the daemon reports that when it
 /// starts.
 fn last_settings(dir: &Path) -> Option<Settings> {
-    let log = LogReader::<Event>::open(dir).ok()?;
+    let log = open_after(dir, |_| true).ok()?;
     let before = log.checkpoint().and_then(|checkpoint| open_state(checkpoint).ok()?.start);
     let started = log.filter_map(|record| match record.ok()?.event {
         Event::Observed(Observation::ProcessStarted(start)) => Some(start),

@@ -158,6 +158,7 @@ impl Feed<'_> {
                 self.past = Some(states.clone());
             }
             Seen::Record(record) => self.see(record),
+            Seen::Skipped { .. } => unreachable!("the whole log is read"),
         }
     }
 

@@ -10,6 +10,7 @@ use pgfo_events::{
 };
 use pgfo_replay::{Auditor, BootNanos, Divergence, Ensemble, Seq, WallNanos};
 use pgfo_story::{Folded, Line, StoryMemory, describe, describe_record};
+use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The maximum number of differences that are kept for display. Most later differences are consequences of the first one.
@@ -69,7 +70,7 @@ pub struct Deviation {
 /// The result of an audit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The whole log was read, and every derived decision equals the recorded one.
+    /// No record is damaged, and every derived decision equals the recorded one.
     Identical,
     Diverged,
     /// Some decisions differ, but another core revision recorded them.
@@ -90,6 +91,25 @@ impl Verdict {
     }
 }
 
+/// An input of the audit.
+pub(super) enum Item {
+    Read(Result<Record, Damage>),
+    /// Whole batches that were not read, and the state after them.
+    Skipped {
+        records: RangeInclusive<Seq>,
+        states: Box<States>,
+    },
+}
+
+/// Records that an audit did not read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Skipped {
+    pub first: Seq,
+    pub last: Seq,
+    /// The number of records that were skipped in this and all earlier ranges.
+    total: u64,
+}
+
 /// What the audit of one log found.
 #[derive(Clone, Debug, Default)]
 pub struct Audit {
@@ -108,7 +128,10 @@ pub struct Audit {
     /// The system identifiers of the primaries that the log mentions, in order of appearance.
     pub system_ids: Vec<SystemId>,
     pub starts: u64,
+    /// The number of records that were read.
     pub records: u64,
+    /// The quiet periods that were not read, in order. The verdict does not cover them.
+    pub skipped: Vec<Skipped>,
     pub first: Option<(Seq, WallNanos)>,
     pub last: Option<(Seq, WallNanos)>,
     /// The number of decisions that were derived again and compared.
@@ -130,7 +153,7 @@ pub struct Audit {
     pub story: Vec<StoryLine>,
     /// The number of records that were omitted from `story`.
     pub folded: Folded,
-    /// The wall clock of every record, if requested.
+    /// The wall clock of every record that was read, if requested.
     pub walls: Vec<WallNanos>,
     /// The received messages, if requested.
     pub receipts: Vec<Receipt>,
@@ -145,6 +168,31 @@ impl Audit {
 
     pub fn cluster(&self) -> Option<String> {
         self.settings.as_ref().map(Settings::cluster_title)
+    }
+
+    /// Returns the number of records that were not read.
+    pub fn records_skipped(&self) -> u64 {
+        self.skipped.last().map_or(0, |skipped| skipped.total)
+    }
+
+    /// Returns the index of a record among those that were read, unless it was skipped or precedes the log.
+    pub(super) fn index_of(&self, seq: Seq) -> Option<usize> {
+        let before = self.skipped[..self.skipped.partition_point(|skipped| skipped.first <= seq)].last();
+        if before.is_some_and(|skipped| seq <= skipped.last) {
+            return None;
+        }
+        usize::try_from(seq.0.checked_sub(self.first?.0.0)? - before.map_or(0, |skipped| skipped.total)).ok()
+    }
+
+    /// Returns the numbers of the records that were read, and then all later numbers.
+    pub(super) fn numbers(&self) -> impl Iterator<Item = Seq> {
+        let firsts = self
+            .first
+            .map(|(first, _)| first)
+            .into_iter()
+            .chain(self.skipped.iter().map(|it| it.last.next()));
+        let ends = self.skipped.iter().map(|skipped| skipped.first.0).chain([u64::MAX]);
+        firsts.zip(ends).flat_map(|(first, end)| first.0..end).map(Seq)
     }
 
     pub fn verdict(&self) -> Verdict {
@@ -168,6 +216,15 @@ pub fn audit_from(
     reader: impl Iterator<Item = Result<Record, Damage>>,
     options: AuditOptions,
 ) -> Audit {
+    audit_items(checkpoint, reader.map(Item::Read), options)
+}
+
+/// Like [`audit_from`], for a log of which parts may be skipped.
+pub(super) fn audit_items(
+    checkpoint: Option<&Checkpoint>,
+    items: impl Iterator<Item = Item>,
+    options: AuditOptions,
+) -> Audit {
     let mut auditing = Auditing::new(options, roles);
     if let Some(checkpoint) = checkpoint {
         auditing.audit.checkpoint = Some(checkpoint.seq);
@@ -176,7 +233,7 @@ pub fn audit_from(
             Err(why) => auditing.audit.checkpoint_unused = Some(why),
         }
     }
-    auditing.run(reader)
+    auditing.run(items)
 }
 
 /// Like [`audit_reader`], with state machines that the caller provides.
@@ -185,7 +242,7 @@ pub fn audit_with(
     options: AuditOptions,
     machines: impl Fn(&Settings) -> Ensemble<Role>,
 ) -> Audit {
-    Auditing::new(options, machines).run(reader)
+    Auditing::new(options, machines).run(reader.map(Item::Read))
 }
 
 struct Auditing<F> {
@@ -217,11 +274,12 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         }
     }
 
-    fn run(mut self, reader: impl Iterator<Item = Result<Record, Damage>>) -> Audit {
-        for item in reader {
+    fn run(mut self, items: impl Iterator<Item = Item>) -> Audit {
+        for item in items {
             match item {
-                Ok(record) => self.take(record),
-                Err(damage) => self.audit.damage = Some(damage),
+                Item::Read(Ok(record)) => self.take(record),
+                Item::Read(Err(damage)) => self.audit.damage = Some(damage),
+                Item::Skipped { records, states } => self.skip(&records, &states),
             }
         }
         self.end()
@@ -247,6 +305,16 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         self.auditor = Some(Auditor::new(states.roles()));
     }
 
+    /// Continues after a quiet period, in which no process started and no peer connected.
+    fn skip(&mut self, records: &RangeInclusive<Seq>, states: &States) {
+        self.finish(true);
+        let (first, last) = (*records.start(), *records.end());
+        let total = self.audit.records_skipped() + (last.0 + 1 - first.0);
+        self.audit.skipped.push(Skipped { first, last, total });
+        let before = self.auditor.replace(Auditor::new(states.roles()));
+        self.audit.decisions_checked += before.as_ref().map_or(0, Auditor::decisions_checked);
+    }
+
     fn take(&mut self, record: Record) {
         if record.cause.is_none() {
             self.finish(true);
@@ -258,7 +326,7 @@ impl<F: Fn(&Settings) -> Ensemble<Role>> Auditing<F> {
         // Damage may have truncated the last batch, so decisions that are missing from it are not a divergence.
         let whole = self.audit.damage.is_none();
         self.finish(whole);
-        self.audit.decisions_checked = self.auditor.as_ref().map_or(0, Auditor::decisions_checked);
+        self.audit.decisions_checked += self.auditor.as_ref().map_or(0, Auditor::decisions_checked);
         add(&mut self.audit.folded, self.memory.take_folded());
         self.audit
     }

@@ -12,9 +12,10 @@ mod progress;
 mod read;
 mod senders;
 pub mod sets;
+mod skim;
 
 pub use audit::{
-    Audit, AuditOptions, DIVERGENCES_KEPT_MAX, Deviation, Receipt, StoryLine, Verdict, audit_from,
+    Audit, AuditOptions, DIVERGENCES_KEPT_MAX, Deviation, Receipt, Skipped, StoryLine, Verdict, audit_from,
     audit_reader, audit_with,
 };
 pub use merge::{Timeline, TimelineEntry, merge};
@@ -26,3 +27,4 @@ pub use past::{in_order, key, same_past};
 pub use read::Log;
 pub use read::{Seen, audit_path};
 pub use senders::{Missing, Senders, Sent, missing};
+pub use skim::excerpt;

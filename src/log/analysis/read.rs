@@ -1,13 +1,14 @@
 //! Reads a log from any location, including the live log of a running daemon, and audits it on the way.
 
-use super::audit::{Audit, AuditOptions, audit_from};
-use super::live;
+use super::audit::{Audit, AuditOptions, Item, audit_items};
 use super::progress::Progress;
-use crate::retention::open_state;
-use crate::{LogReader, ReadError};
+use super::skim::Skim;
+use crate::ReadError;
+use crate::retention::{QuietPeriod, open_state};
 use pgfo_core::States;
-use pgfo_events::{Event, Record};
-use std::path::PathBuf;
+use pgfo_events::Record;
+use pgfo_replay::Seq;
+use std::path::{Path, PathBuf};
 
 /// An audited log and its path.
 #[derive(Clone, Debug, Default)]
@@ -21,27 +22,36 @@ pub enum Seen<'a> {
     /// The state of the checkpoint after which the log begins. It is always the first item.
     Beginning(&'a States),
     Record(&'a Record),
+    /// A quiet period was skipped after the record `after`, and ended with this state. [`audit_path`] skips nothing.
+    Skipped {
+        after: Seq,
+        states: &'a States,
+    },
 }
 
 /// Audits the log at `path`, and passes every item that is read to `see`.
-pub fn audit_path(
-    path: &std::path::Path,
+pub fn audit_path(path: &Path, options: AuditOptions, see: impl FnMut(Seen<'_>)) -> Result<Audit, ReadError> {
+    audit_without(path, |_| false, options, see)
+}
+
+/// Like [`audit_path`], but skips the quiet periods that are `unwanted`.
+pub(super) fn audit_without(
+    path: &Path,
+    unwanted: impl Fn(&QuietPeriod) -> bool,
     options: AuditOptions,
     mut see: impl FnMut(Seen<'_>),
 ) -> Result<Audit, ReadError> {
-    // A live log is locked by its daemon, which provides a consistent copy.
-    let live = live::copy(path);
-    let reader = LogReader::<Event>::open(live.as_ref().map_or(path, live::Copy::path))?;
-    let progress = Progress::of(path, reader.count_hint());
-    let checkpoint = reader.checkpoint().cloned();
+    let skim = Skim::open(path, unwanted)?;
+    let progress = Progress::of(path, skim.count_hint());
+    let checkpoint = skim.checkpoint().cloned();
     // The audit reports a checkpoint that this release cannot read.
     if let Some(states) = checkpoint.as_ref().and_then(|checkpoint| open_state(checkpoint).ok()) {
         see(Seen::Beginning(&states));
     }
-    let records = progress.watch(reader).inspect(|item| {
-        if let Ok(record) = item {
-            see(Seen::Record(record));
-        }
+    let items = progress.watch(skim).inspect(|item| match item {
+        Item::Read(Ok(record)) => see(Seen::Record(record)),
+        Item::Read(Err(_)) => {}
+        Item::Skipped { records, states } => see(Seen::Skipped { after: Seq(records.start().0 - 1), states }),
     });
-    Ok(audit_from(checkpoint.as_ref(), records, options))
+    Ok(audit_items(checkpoint.as_ref(), items, options))
 }

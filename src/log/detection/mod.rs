@@ -5,7 +5,9 @@ mod actions;
 mod detector;
 mod inferred;
 mod reading;
+mod routine;
 
 pub use actions::{MemberAction, What};
 pub use detector::{Case, Detector, Outcome};
 pub use reading::{Reading, Shown, is_drawn_on};
+pub use routine::{CLOCK_STEP_NANOS, Routine};

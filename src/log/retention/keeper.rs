@@ -1,9 +1,10 @@
-//! The keeper thread, which follows the log in the background. It folds the flushed records, writes incident files and
-//! checkpoints, and removes old records. It must never block the daemon's loop. It logs each failure and retries the failed
-//! work.
+//! The keeper thread, which follows the log in the background. It folds the flushed records, writes incident files,
+//! checkpoints and the index, and removes old records. It must never block the daemon's loop. It logs each failure and retries the
+//! failed work.
 
 use super::expiry::{Limits, RETAIN_PACE, RetainError, retain};
 use super::incident::{self, IncidentName};
+use super::indexer::Indexer;
 use super::recover::{fold_all, states_at};
 use super::state::{LogPoint, seal_state};
 use super::watcher::{IncidentWatcher, Window};
@@ -123,6 +124,7 @@ struct Following {
     states: States,
     place: LogPoint,
     watcher: IncidentWatcher,
+    indexer: Indexer,
     /// The newest checkpoint that is on disk.
     kept: Seq,
     pending: Vec<Window>,
@@ -152,6 +154,7 @@ impl Following {
             states: begun.states,
             place,
             watcher,
+            indexer: Indexer::default(),
             kept: begun.from.unwrap_or(Seq(0)),
             pending: Vec::new(),
             retained: None,
@@ -164,7 +167,7 @@ impl Following {
             .follow()
             .and_then(|()| self.write_incidents())
             .and_then(|()| self.keep_checkpoint(last))
-            .and_then(|()| if last { Ok(()) } else { self.retain() });
+            .and_then(|()| if last { Ok(()) } else { self.retain().and_then(|()| self.index()) });
         match result {
             Ok(()) => self.trouble = None,
             Err(why) if self.trouble.as_ref() == Some(&why) => {}
@@ -183,7 +186,7 @@ impl Following {
         }
         let mut records = self.config.log.records(self.place.seq.next());
         let (watcher, pending, place) = (&mut self.watcher, &mut self.pending, &mut self.place);
-        let followed = fold_all(&mut self.states, &mut records, flushed, |batch, at| {
+        let followed = fold_all(&mut self.states, &mut records, flushed, |batch, at, _| {
             pending.extend(watcher.see(batch));
             *place = at;
         });
@@ -246,6 +249,10 @@ impl Following {
         self.kept = self.place.seq;
         debug!(self.config.logger, "event log checkpoint written"; "record" => self.place.seq.0);
         Ok(())
+    }
+
+    fn index(&mut self) -> Result<(), String> {
+        self.indexer.step(&self.config.log, &self.config.settings).map(drop)
     }
 
     /// Removes old records that a checkpoint on disk covers.

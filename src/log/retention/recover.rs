@@ -55,7 +55,7 @@ pub fn fold_all(
     states: &mut States,
     records: &mut Records<Event>,
     until: Seq,
-    mut each: impl FnMut(&[Record], LogPoint),
+    mut each: impl FnMut(&[Record], LogPoint, &States),
 ) -> Result<(Option<LogPoint>, u64), Damage> {
     let mut batch: Vec<Record> = Vec::new();
     let mut place = None;
@@ -65,7 +65,7 @@ pub fn fold_all(
         let at = LogPoint { seq: last.seq, hash, boot: last.boot, wall: last.wall };
         states.fold(batch);
         folded += batch.len() as u64;
-        each(batch, at);
+        each(batch, at, states);
         batch.clear();
         place = Some(at);
     };
@@ -103,7 +103,7 @@ pub fn states_at(log: &EventLog<Event>, settings: &Settings, at: Seq) -> Result<
     for checkpoint in checkpoints.into_iter().filter(|c| c.seq <= at) {
         match usable(log, &checkpoint, first) {
             Ok((mut states, mut records)) => {
-                let (place, folded) = fold_all(&mut states, &mut records, at, |_, _| {})?;
+                let (place, folded) = fold_all(&mut states, &mut records, at, |_, _, _| {})?;
                 let place = place.or(Some(place_of(&checkpoint)));
                 return Ok(Recovered { states, place, from: Some(checkpoint.seq), folded, unused });
             }
@@ -114,7 +114,7 @@ pub fn states_at(log: &EventLog<Event>, settings: &Settings, at: Seq) -> Result<
         return Err(Unrecoverable::Beginning { first, unused });
     }
     let mut states = States::new(settings);
-    let (place, folded) = fold_all(&mut states, &mut log.records(Seq(1)), at, |_, _| {})?;
+    let (place, folded) = fold_all(&mut states, &mut log.records(Seq(1)), at, |_, _, _| {})?;
     Ok(Recovered { states, place, from: None, folded, unused })
 }
 

@@ -261,7 +261,11 @@ fn footer(logs: &[Gathered]) -> Markup {
     let audits: Vec<String> = audits
         .map(|audit| {
             let member = audit.member().unwrap_or("unknown member");
-            format!("{member} ({} records, {})", grouped(audit.records), audit.verdict().word())
+            let skipped = match audit.records_skipped() {
+                0 => String::new(),
+                count => format!("; {} routine records were skipped", grouped(count)),
+            };
+            format!("{member} ({} records, {}{skipped})", grouped(audit.records), audit.verdict().word())
         })
         .collect();
     let version = env!("CARGO_PKG_VERSION");

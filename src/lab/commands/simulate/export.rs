@@ -3,7 +3,8 @@
 
 use crate::commands::append;
 use anyhow::{Context, bail};
-use pgfo_events::{Event, Record};
+use pgfo_events::{Event, Record, Settings};
+use pgfo_log::retention::Indexer;
 use pgfo_log::{Condition, Durability, EventLog, LogOptions};
 use pgfo_simulator::World;
 use std::path::Path;
@@ -17,7 +18,7 @@ pub(super) fn write_logs(world: &World, dir: &Path) -> anyhow::Result<()> {
     for node in &world.nodes {
         let name = node.settings.name(node.id);
         let write = |log: String, records: &[Record]| {
-            write_log(&dir.join(log), records)
+            write_log(&dir.join(log), records, &node.settings)
                 .with_context(|| format!("could not write the event log of {name}"))
         };
         write(name.to_owned(), &node.log.records)?;
@@ -28,17 +29,22 @@ pub(super) fn write_logs(world: &World, dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn write_log(dir: &Path, records: &[Record]) -> anyhow::Result<()> {
+fn write_log(dir: &Path, records: &[Record], settings: &Settings) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir).with_context(|| format!("could not create directory {}", dir.display()))?;
     let opened = EventLog::<Event>::open(dir, LogOptions::default())?;
     if opened.condition != Condition::Fresh {
         bail!("{} already contains an event log: use an empty or new directory for --out", dir.display());
     }
-    let mut last = None;
-    for batch in records.chunk_by(|_, next| next.cause.is_some()) {
-        last = Some(append(&opened.log, batch.to_vec(), Durability::Buffered)?);
+    let mut batches = records.chunk_by(|_, next| next.cause.is_some());
+    let last = batches.next_back();
+    for batch in batches {
+        append(&opened.log, batch.to_vec(), Durability::Buffered)?;
     }
-    last.map_or(Ok(()), |receipt| receipt.wait().map(drop))?;
+    if let Some(batch) = last {
+        append(&opened.log, batch.to_vec(), Durability::Flushed)?.wait()?;
+    }
+    let mut indexer = Indexer::default();
+    while indexer.step(&opened.log, settings).map_err(anyhow::Error::msg)? {}
     opened.log.close()?;
     Ok(())
 }

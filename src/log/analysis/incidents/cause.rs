@@ -266,8 +266,11 @@ impl<'a> Case<'a> {
         let (name, starts) = (self.name(), &log.audit().processes);
         // After a stall, a probe may succeed before the fence is recorded.
         let from = log.at(served.min(ended.unwrap_or(served))) - self.heartbeats(1);
-        let gaps = log.times().zip(log.times().skip(1)).filter(|((_, last), (seq, next))| {
-            (from <= *next || served < *seq) && ended.map_or(*last <= self.until, |end| *seq <= end)
+        let gaps = log.times().zip(log.times().skip(1)).filter(|((before, last), (seq, next))| {
+            // Skipped records are not a gap in the log.
+            before.next() == *seq
+                && (from <= *next || served < *seq)
+                && ended.map_or(*last <= self.until, |end| *seq <= end)
         });
         let causes = gaps.filter_map(|((_, last), (seq, next))| {
             let start = starts.iter().position(|(at, _)| *at == seq).filter(|at| *at > 0);

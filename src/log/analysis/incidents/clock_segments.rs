@@ -2,15 +2,13 @@
 //! wall clock does not affect the boot-time clock, so a comparison of the two reveals the step. Drift must never be mistaken
 //! for a step.
 
+use crate::detection::CLOCK_STEP_NANOS;
 use pgfo_core::States;
 use pgfo_events::{BootId, Event, Observation, Record};
 use pgfo_replay::{BootNanos, Seq, WallNanos};
 
-/// The wall clock was set if it deviates from the boot-time clock by more than this between two records.
-const STEP_NANOS: i64 = 250_000_000;
-
-/// The deviation must also exceed one part in this many of the time between the records. Two clocks of one host drift less than
-/// that.
+/// A step must exceed [`CLOCK_STEP_NANOS`] by one part in this many of the time between two records. Two clocks of one host drift
+/// less than that.
 const DRIFT_PARTS: i64 = 50;
 
 /// A segment of a log within which the wall clock was not set.
@@ -57,7 +55,7 @@ impl ClockWatch {
 fn step(before: (BootNanos, WallNanos), after: (BootNanos, WallNanos)) -> Option<i64> {
     let passed = i64::try_from(after.0.nanos_since(before.0)).unwrap_or(i64::MAX);
     let by = after.1.0.saturating_sub(before.1.0).saturating_sub(passed);
-    (by.saturating_abs() > STEP_NANOS.saturating_add(passed / DRIFT_PARTS)).then_some(by)
+    (by.saturating_abs() > CLOCK_STEP_NANOS.saturating_add(passed / DRIFT_PARTS)).then_some(by)
 }
 
 /// Returns the index of the segment that contains a record.

@@ -7,9 +7,11 @@ use super::gathered::{
     Foretold, Gathered, Glance, HeartbeatSummary, Kept, Met, Paused, ReportedEligibility, SyncFact, SyncNote,
 };
 use crate::ReadError;
-use crate::analysis::{AuditOptions, Log, Seen, audit_path, audit_reader, key, part, same_past, sets};
+use crate::analysis::read::audit_without;
+use crate::analysis::{AuditOptions, Log, Seen, audit_reader, key, part, same_past, sets};
 use crate::detection::{Reading, Shown};
-use pgfo_core::MemberView;
+use crate::retention::QuietPeriod;
+use pgfo_core::{MemberView, States};
 use pgfo_events::{
     Answer, Decision, Event, Heartbeat, MemberId, Message, Observation, ProbeReport, Record, SignOfLife, Term,
 };
@@ -48,8 +50,16 @@ pub fn combine(mut logs: Vec<Gathered>) -> Result<Vec<Gathered>, String> {
 impl Gathered {
     /// Reads and audits the log at `path`.
     pub fn read(path: &Path) -> Result<Self, ReadError> {
+        Self::read_without(path, |_| false)
+    }
+
+    /// Like [`Self::read`], but skips the quiet periods that are `unwanted`.
+    pub(super) fn read_without(
+        path: &Path,
+        unwanted: impl Fn(&QuietPeriod) -> bool,
+    ) -> Result<Self, ReadError> {
         let mut gathering = Gathering::default();
-        let audit = audit_path(path, OPTIONS, |seen| gathering.take(seen))?;
+        let audit = audit_without(path, unwanted, OPTIONS, |seen| gathering.take(seen))?;
         Ok(gathering.finish(Log { path: path.to_owned(), audit }))
     }
 
@@ -99,6 +109,21 @@ impl Gathering {
                 }
             }
             Seen::Record(record) => self.see(record),
+            Seen::Skipped { after, states } => self.skip(after, states),
+        }
+    }
+
+    /// Continues after a quiet period. Of the facts that outlast their record, only readiness findings change in such a period.
+    fn skip(&mut self, after: Seq, states: &States) {
+        let view = self.view.insert(states.view.clone());
+        for who in view.settings.ids() {
+            let known = self.found.foretold.iter().rfind(|it| it.who == who).map(|it| &*it.found);
+            let found = view.readiness_of(who).filter(|found| Some(*found) != known).cloned();
+            self.found.foretold.extend(found.map(|found| Foretold {
+                seq: after,
+                who,
+                found: Arc::new(found),
+            }));
         }
     }
 
@@ -198,7 +223,10 @@ impl Gathering {
         }
         let Some(settings) = self.reading.settings() else { return };
         let line = describe_record(record, settings, &mut self.memory);
-        let is_new = |_: &Shown| !self.found.kept.iter().rev().any(|k| is_same_fence(&k.record, record));
+        let is_new = |shown: &Shown| {
+            !shown.action.what.is_of_fence()
+                || !self.found.kept.iter().rev().any(|k| is_same_fence(&k.record, record))
+        };
         let Some(Shown { action, known, words }) = shown.filter(is_new) else { return };
         let text = words
             .or(line.map(|line| line.text))

@@ -28,7 +28,7 @@ impl Still {
     }
 }
 
-/// Returns the periods in which this member was stalled, in order.
+/// Returns the periods in which this member was stalled, in order. The whole log must have been read.
 pub fn stills(log: &Gathered) -> Vec<Still> {
     let heartbeat = log.settings().map_or(0, |s| s.heartbeat_interval.0);
     let longest = i64::try_from(heartbeat).unwrap_or(i64::MAX).saturating_add(LATE_NANOS);

@@ -262,17 +262,15 @@ impl Gathered {
         self.at(seq).saturating_sub_unsigned(late)
     }
 
-    /// Returns every record of this log with its common time.
+    /// Returns every record that was read, with its common time.
     pub fn times(&self) -> impl Iterator<Item = (Seq, i64)> {
-        let first = self.audit().first.map_or(1, |(first, _)| first.0);
-        let walls = (first..).map(Seq).zip(&self.audit().walls);
+        let walls = self.audit().numbers().zip(&self.audit().walls);
         walls.map(|(seq, wall)| (seq, self.common(seq, *wall)))
     }
 
-    /// Returns the wall clock of a record, if this log contains the record.
+    /// Returns the wall clock of a record, if it was read from this log.
     pub fn wall_of(&self, seq: Seq) -> Option<WallNanos> {
-        let at = usize::try_from(seq.0.checked_sub(self.audit().first?.0.0)?).ok()?;
-        self.audit().walls.get(at).copied()
+        self.audit().walls.get(self.audit().index_of(seq)?).copied()
     }
 
     /// Returns the common time of a record. A record that is not in this log gets a time in the distant past.
