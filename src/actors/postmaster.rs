@@ -9,7 +9,9 @@ use pgfo_events::Observation;
 use pgfo_postgres::guard::procs::Watched;
 use pgfo_postgres::guard::protocol::{Postmaster as Named, ProcessId, StartTicks};
 use pgfo_postgres::guard::seal;
-use pgfo_postgres::{DeathWatch, Postmaster, PostmasterError, Remains, end_of_wal, scan, unit_of};
+use pgfo_postgres::{
+    DeathWatch, Postmaster, PostmasterError, Remains, end_of_wal, processes_in, scan, unit_of,
+};
 use pgfo_system::os::names_postgres;
 use slog::Logger;
 use std::io;
@@ -138,9 +140,9 @@ pub(super) async fn note_remains(data_dir: &Path, held: &Held, complaint: &Compl
 /// Returns a process of PostgreSQL that is known to work in a data directory without a postmaster. If the scan fails, the next start
 /// reports the cause.
 fn orphan_in(data_dir: &Path) -> Option<ProcessId> {
-    scan(data_dir)
+    processes_in(data_dir)
         .ok()?
-        .iter()
+        .map_while(Result::ok)
         .find(|process| names_postgres(&process.name) && !process.is_logger())
         .map(|process| ProcessId(process.pid))
 }

@@ -3,6 +3,8 @@
 //! process that is being forked.
 
 use super::process::{self, LiveProcess, ScanError};
+use crate::guard::procs::await_exits;
+use crate::guard::protocol::ProcessId;
 use pgfo_system::wait::{Expired, Wait};
 use rustix::process::Signal;
 use std::path::Path;
@@ -63,5 +65,6 @@ fn scan_until_empty(data_dir: &Path, deadline: Instant, mut kill: impl FnMut(&Li
         if let Err(Expired) = Wait::until(deadline, SCAN_INTERVAL).pause() {
             return Sweep::Remains { killed, left };
         }
+        await_exits(&left.iter().map(|process| ProcessId(process.pid)).collect::<Vec<_>>());
     }
 }

@@ -76,15 +76,20 @@ pub enum ScanError {
 /// # Errors
 /// Returns an error if something could not be examined. That does not mean that no process exists.
 pub fn scan(data_dir: &Path) -> Result<Vec<LiveProcess>, ScanError> {
+    processes_in(data_dir)?.collect()
+}
+
+/// Like [`scan`], but inspects the processes only as far as the caller reads.
+pub fn processes_in(
+    data_dir: &Path,
+) -> Result<impl Iterator<Item = Result<LiveProcess, ScanError>>, ScanError> {
     let unreadable = |path: &Path, source| ScanError::Unreadable { path: path.to_path_buf(), source };
     let meta = fs::metadata(data_dir).map_err(|e| unreadable(data_dir, e))?;
     let (dir, owner) = ((meta.dev(), meta.ino()), meta.uid());
-    let mut found = Vec::new();
-    for pid in pids() {
-        let pid = pid.map_err(|e| unreadable(Path::new("/proc"), e))?;
-        found.extend(inspect_process(pid.0, dir, owner)?);
-    }
-    Ok(found)
+    Ok(pids().filter_map(move |pid| {
+        let pid = pid.map_err(|e| unreadable(Path::new("/proc"), e));
+        pid.and_then(|pid| inspect_process(pid.0, dir, owner)).transpose()
+    }))
 }
 
 fn inspect_process(pid: i32, dir: Inode, owner: u32) -> Result<Option<LiveProcess>, ScanError> {
@@ -134,17 +139,9 @@ pub(super) fn age(pid: i32) -> io::Result<Duration> {
 
 /// Returns the live direct children of `pid`.
 pub(super) fn children(pid: i32) -> io::Result<Vec<i32>> {
-    // A kernel may be built without this list.
-    if let Ok(list) = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")) {
-        let listed = list.split_whitespace().filter_map(|child| child.parse().ok());
-        return Ok(listed.filter(|child| !matches!(live_stat(ProcessId(*child)), Ok(None))).collect());
-    }
-    let mut found = Vec::new();
-    for child in pids() {
-        let child = child?;
-        found.extend(live_stat(child)?.filter(|stat| stat.parent == pid).map(|_| child.0));
-    }
-    Ok(found)
+    // A zombie has no working directory, which is quicker to read than the state.
+    let lives = |child: &ProcessId| cwd_inode(child.0).is_ok() || !matches!(live_stat(*child), Ok(None));
+    Ok(procs::children(ProcessId(pid))?.into_iter().filter(lives).map(|child| child.0).collect())
 }
 
 /// Returns a descriptor for `pid` if its working directory is `data_dir`. The directory is checked after the descriptor is

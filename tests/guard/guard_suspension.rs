@@ -6,12 +6,12 @@ use pgfo_postgres::guard::{GuardEvents, seal};
 use pgfo_replay::BootNanos;
 use rustix::process::Signal;
 
-fn after(millis: u64) -> BootNanos {
+pub(crate) fn after(millis: u64) -> BootNanos {
     now().plus_nanos(millis * 1_000_000)
 }
 
 /// Waits for the suspension, and returns when it began.
-async fn suspended(daemon: &Daemon, events: &mut GuardEvents) -> BootNanos {
+pub(crate) async fn suspended(daemon: &Daemon, events: &mut GuardEvents) -> BootNanos {
     let notice =
         expect_notice(events, |n| matches!(n, Notice::Suspended { .. } | Notice::FenceStarted { .. })).await;
     let Notice::Suspended { since, .. } = notice else { panic!("{notice}") };
@@ -61,7 +61,7 @@ async fn any_interference_with_a_suspended_primary_kills_it() {
         assert_eq!(daemon.arm(term, after(1_200)).await, Reply::Ok);
         suspended(&daemon, &mut events).await;
         let postmaster = status(&daemon.client).await.postmaster.unwrap().pid;
-        let child = bed.processes().iter().find(|it| it.parent == postmaster).unwrap().pid;
+        let child = bed.processes().into_iter().find(|pid| *pid != postmaster).unwrap();
         match signal {
             Some((signal, to_postmaster)) => bed.kill(if to_postmaster { postmaster } else { child }, signal),
             None => while !seal::unseal(&bed.data_dir()).unwrap() {},

@@ -2,6 +2,7 @@
 
 mod guard_hostile;
 mod guard_process;
+mod guard_sessions;
 mod guard_support;
 mod guard_suspension;
 #[path = "../shared/once.rs"]

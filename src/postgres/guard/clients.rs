@@ -27,6 +27,8 @@ struct Client {
     inbox: Vec<u8>,
     outbox: Vec<u8>,
     subscribed: bool,
+    /// Whether the client has set the reserve. The daemon makes a connection for that alone.
+    has_set_reserve: bool,
     /// Why the connection is to be dropped.
     broken: Option<String>,
 }
@@ -61,6 +63,7 @@ impl Clients {
             inbox: Vec::with_capacity(INBOX_BYTES),
             outbox: Vec::with_capacity(OUTBOX_BYTES),
             subscribed: false,
+            has_set_reserve: false,
             broken: None,
         });
     }
@@ -90,7 +93,7 @@ impl Clients {
                     let other = frame::take::<ReserveFrame>(&mut client.inbox).ok().flatten();
                     match other.and_then(|it| Some((it.number, it.reserve()?))) {
                         Some((number, wanted)) => {
-                            *reserve = wanted;
+                            (*reserve, client.has_set_reserve) = (wanted, true);
                             client.send(&GuardFrame::Reply { number, reply: Reply::Ok });
                         }
                         None => client.broken = Some(e.to_string()),
@@ -135,12 +138,12 @@ impl Clients {
         self.all.iter_mut().for_each(Client::flush);
     }
 
-    /// Drops the broken connections, and returns each with the reason.
-    pub(super) fn sweep(&mut self) -> Vec<(ClientId, String)> {
+    /// Drops the broken connections, and returns each with the reason, if that is worth logging.
+    pub(super) fn sweep(&mut self) -> Vec<(ClientId, Option<String>)> {
         let mut gone = Vec::new();
         self.all.retain_mut(|c| match c.broken.take() {
             Some(why) => {
-                gone.push((c.id, why));
+                gone.push((c.id, (c.subscribed || !c.has_set_reserve).then_some(why)));
                 false
             }
             None => true,

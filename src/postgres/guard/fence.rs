@@ -3,14 +3,14 @@
 //! The caller repeats it while [`FenceOutcome::is_complete`] is false.
 
 use super::disk::SealResult;
-use super::procs::EMPTY_SCANS_MIN;
-use super::procs::{self, DataDir, Scan, Watched};
-use super::protocol::{FenceOutcome, Postmaster, ProcessId, StartTicks};
+use super::procs::{self, DataDir, EMPTY_SCANS_MIN, MANY_PROCESSES, Scan, Watched};
+use super::protocol::{FenceOutcome, ProcessId};
 use super::seal::{self, Sealed};
 use pgfo_core::Nanos;
 use pgfo_replay::BootNanos;
 use pgfo_system::os::boot_now;
 use rustix::process::Signal;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd as _;
@@ -107,11 +107,12 @@ pub(super) fn fence(
 ) -> FenceOutcome {
     let started = boot_now();
     let mut pass =
-        Pass { dir, head, sealer, killed: Vec::new(), scans: 0, last: Scan::default(), seal: None };
+        Pass { dir, head, sealer, killed: BTreeSet::new(), scans: 0, last: Scan::default(), seal: None };
     pass.seal(seal_wait(by, started));
     match head {
         Head::Gone => {}
         Head::Unknown => pass.quit(by),
+        Head::Watched(postmaster) if has_many_children(postmaster) => pass.stop_all(postmaster),
         Head::Watched(postmaster) => pass.quit_watched(postmaster, by),
     }
     let until = boot_now().plus_nanos(PASS_MAX.0);
@@ -127,6 +128,10 @@ pub(super) fn fence(
         }
     };
     pass.outcome(started, clear)
+}
+
+fn has_many_children(postmaster: &Watched) -> bool {
+    procs::children(postmaster.postmaster.pid).is_ok_and(|children| children.len() >= MANY_PROCESSES)
 }
 
 /// Returns half of the remaining lease time after subtracting the grace period, within the bounds above.
@@ -145,7 +150,7 @@ struct Pass<'a> {
     dir: &'a DataDir,
     head: Head<'a>,
     sealer: &'a mut dyn FnMut(Duration) -> SealResult,
-    killed: Vec<(ProcessId, StartTicks)>,
+    killed: BTreeSet<ProcessId>,
     scans: u32,
     last: Scan,
     /// The last known state of the seal: present, or the reason why that is unknown.
@@ -177,7 +182,7 @@ impl Pass<'_> {
         }
         for root in procs::roots(&self.last.found) {
             // If this fails, SIGKILL follows anyway.
-            procs::signal(self.dir, root.pid, Signal::QUIT).ok();
+            procs::signal(self.dir, root, Signal::QUIT).ok();
         }
         while boot_now() < kill_at {
             self.pause();
@@ -197,15 +202,20 @@ impl Pass<'_> {
         self.kill_watched(postmaster);
     }
 
+    /// Takes the place of the immediate shutdown of many processes. The first ones to exit would take the CPU from the process that signals
+    /// the others, and those could commit meanwhile. Stopping a process takes a fiftieth of that time.
+    fn stop_all(&self, postmaster: &Watched) {
+        postmaster.signal(Signal::STOP);
+        // SIGKILL follows, and its scans report what cannot be inspected.
+        procs::scan_with(|pid| procs::signal(self.dir, pid, Signal::STOP));
+    }
+
     fn kill_watched(&mut self, postmaster: &Watched) {
         if postmaster.has_ended() {
             return;
         }
         postmaster.signal(Signal::KILL);
-        let Postmaster { pid, start } = postmaster.postmaster;
-        if !self.killed.contains(&(pid, start)) {
-            self.killed.push((pid, start));
-        }
+        self.killed.insert(postmaster.postmaster.pid);
     }
 
     fn head_lives(&self) -> bool {
@@ -216,18 +226,19 @@ impl Pass<'_> {
     fn kill_until_clear(&mut self, until: BootNanos) -> bool {
         let mut empty = 0;
         loop {
-            empty = if self.scan() && !self.head_lives() { empty + 1 } else { 0 };
+            self.scan_and_kill();
+            empty = if self.last.is_empty() && !self.head_lives() { empty + 1 } else { 0 };
             if empty >= EMPTY_SCANS_MIN {
                 return true;
             }
             if boot_now() >= until {
                 return false;
             }
-            self.kill();
             // After an empty scan there is nothing to wait for. A process that a fork hid from this scan is visible to the
             // next.
             if empty == 0 {
                 self.pause();
+                procs::await_exits(&self.last.found);
             }
         }
     }
@@ -236,17 +247,22 @@ impl Pass<'_> {
         std::thread::sleep(if self.scans < QUICK_SCANS_MAX { SCAN_PAUSE } else { SCAN_PAUSE_LATER });
     }
 
-    fn kill(&mut self) {
+    /// Kills each process as soon as it is found, and only once. One that cannot be signalled is tried again in the next scan.
+    fn scan_and_kill(&mut self) {
         if let Head::Watched(postmaster) = self.head {
             self.kill_watched(postmaster);
         }
-        for process in &self.last.found {
-            let sent = procs::signal(self.dir, process.pid, Signal::KILL).unwrap_or(false);
-            let one = (process.pid, process.start);
-            if sent && !self.killed.contains(&one) {
-                self.killed.push(one);
+        self.scans += 1;
+        self.last = procs::scan_with(|pid| {
+            let is_found = self.dir.is_cwd_of(pid)?;
+            if is_found
+                && !self.killed.contains(&pid)
+                && procs::signal(self.dir, pid, Signal::KILL).unwrap_or(false)
+            {
+                self.killed.insert(pid);
             }
-        }
+            Ok(is_found)
+        });
     }
 
     /// `clear` means that enough consecutive scans were empty since the last seal. A single empty scan proves nothing (D3).
@@ -255,6 +271,8 @@ impl Pass<'_> {
         let left = self.last.left();
         let seal = self.seal.unwrap_or_else(|| Err("not tried".into()));
         let sealed = seal.is_ok();
+        let is_stuck =
+            |pid: &&ProcessId| matches!(procs::live_stat(**pid), Ok(Some(it)) if it.is_uninterruptible());
         let unseen = self.last.unseen.map(|e| format!("the data is sealed, but {e}"));
         FenceOutcome {
             sealed,
@@ -262,7 +280,7 @@ impl Pass<'_> {
             killed: count(self.killed.len()),
             scans: self.scans,
             left: if left == 0 && !clear { u32::MAX } else { left },
-            uninterruptible: count(self.last.found.iter().filter(|p| p.uninterruptible).count()),
+            uninterruptible: count(self.last.found.iter().filter(is_stuck).count()),
             started,
             took: Nanos(boot_now().nanos_since(started)),
         }
@@ -308,6 +326,27 @@ mod tests {
         assert!(outcome.is_complete() && outcome.scans >= EMPTY_SCANS_MIN);
         assert_eq!(outcome.killed, 1);
         assert_eq!(orphan.wait().unwrap().code(), None);
+    }
+
+    #[test]
+    fn many_processes_are_all_killed_without_a_grace_period() {
+        let dir = seal::fake_data_dir();
+        let script = format!(
+            "trap 'touch asked' QUIT; for _ in $(seq {MANY_PROCESSES}); do sleep 60 & done; echo ready; wait"
+        );
+        let mut postmaster = Command::new("sh")
+            .args(["-c", &script])
+            .stdout(std::process::Stdio::piped())
+            .current_dir(dir.path())
+            .spawn()
+            .unwrap();
+        std::io::Read::read_exact(postmaster.stdout.as_mut().unwrap(), &mut [0; 6]).unwrap();
+        let data = DataDir::resolve(dir.path()).unwrap();
+        let watched = procs::hold(ProcessId(i32::try_from(postmaster.id()).unwrap())).unwrap().unwrap();
+        let outcome = fence_directly(&data, Some(&watched));
+        assert_eq!(outcome.killed as usize, MANY_PROCESSES + 1);
+        assert_eq!(postmaster.wait().unwrap().code(), None);
+        assert!(!dir.path().join("asked").exists());
     }
 
     /// An operator replaces the data directory, wrongly believing that PostgreSQL is stopped.
@@ -424,7 +463,7 @@ mod tests {
             dir: &dir_data,
             head: Head::Unknown,
             sealer: &mut none,
-            killed: Vec::new(),
+            killed: BTreeSet::new(),
             scans: 0,
             last: Scan::default(),
             seal: None,

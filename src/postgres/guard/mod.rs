@@ -7,6 +7,7 @@
 pub mod client;
 mod clients;
 mod clocks;
+mod cost;
 pub mod describe;
 mod disk;
 mod error;
@@ -29,6 +30,7 @@ mod stopped;
 mod targets;
 
 pub use client::{GuardClient, GuardEvent, GuardEvents};
+pub use cost::SuspensionCost;
 pub use error::GuardError;
 pub use pgfo_core::guard::{facts, protocol, state};
 pub use place::{LOCK_FILE, SOCKET_FILE};

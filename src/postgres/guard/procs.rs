@@ -11,10 +11,16 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 /// The number of consecutive empty scans that proves no process is left. A fork between two reads of `/proc` can hide one
 /// process from one scan (D3).
 pub const EMPTY_SCANS_MIN: u32 = 3;
+/// From this number of processes on, the time to stop an instance depends on that number. Each exit takes about a millisecond.
+pub const MANY_PROCESSES: usize = 256;
+/// The longest wait between two scans, for each process that the first one found. It is ten times the cost of scanning it.
+const EXIT_WAIT_EACH: Duration = Duration::from_micros(100);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Device and inode, which identify a directory regardless of its name.
 pub(crate) type Inode = (u64, u64);
@@ -144,16 +150,6 @@ pub(super) fn inode_of(path: &Path) -> Option<(u64, u64)> {
     rustix::fs::stat(path).ok().map(|s| (s.st_dev, s.st_ino))
 }
 
-/// A process whose working directory is the data directory; never a zombie.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Process {
-    pub pid: ProcessId,
-    pub parent: ProcessId,
-    pub start: StartTicks,
-    /// Whether it is in uninterruptible sleep: SIGKILL reaches it only when it wakes.
-    pub uninterruptible: bool,
-}
-
 /// Returns the kernel's information about a running process. Returns `None` if the process is gone or is a zombie, which holds
 /// no socket and acknowledges nothing.
 ///
@@ -182,8 +178,8 @@ fn hidden_postgres(pid: ProcessId, error: &io::Error) -> Option<String> {
 /// The result of a scan.
 #[derive(Debug, Default)]
 pub struct Scan {
-    /// The processes whose working directory is the data directory.
-    pub found: Vec<Process>,
+    /// The processes whose working directory is the data directory. A zombie has none.
+    pub found: Vec<ProcessId>,
     /// The error for a process that could not be inspected. If set, there may be more processes.
     pub unseen: Option<io::Error>,
 }
@@ -221,31 +217,49 @@ pub(crate) fn pids() -> impl Iterator<Item = io::Result<ProcessId>> {
 /// Finds the processes, other than this one, whose working directory is the data directory. A process that cannot be inspected
 /// does not prevent the others from being found.
 pub fn scan(dir: &DataDir) -> Scan {
+    scan_with(|pid| dir.is_cwd_of(pid))
+}
+
+/// Like [`scan`], but `is_found` inspects each process, and may signal it without waiting for the end of the scan.
+pub(super) fn scan_with(mut is_found: impl FnMut(ProcessId) -> io::Result<bool>) -> Scan {
     let mut scan = Scan::default();
     for pid in pids() {
-        match pid.and_then(|pid| process_in(dir, pid)) {
-            Ok(process) => scan.found.extend(process),
+        match pid.and_then(|pid| Ok(is_found(pid)?.then_some(pid))) {
+            Ok(pid) => scan.found.extend(pid),
             Err(e) => scan.unseen = scan.unseen.or(Some(e)),
         }
     }
     scan
 }
 
-fn process_in(dir: &DataDir, pid: ProcessId) -> io::Result<Option<Process>> {
-    if !dir.is_cwd_of(pid)? {
-        return Ok(None);
+/// Pauses between two scans until these processes have exited, but only briefly. It watches one at a time, because further scans
+/// would take the CPU from them. Its return proves nothing.
+pub(crate) fn await_exits(processes: &[ProcessId]) {
+    let until = Instant::now() + EXIT_WAIT_EACH * u32::try_from(processes.len()).unwrap_or(u32::MAX);
+    for pid in processes {
+        while cwd_inode(pid.0).is_ok() {
+            if Instant::now() >= until {
+                return;
+            }
+            std::thread::sleep(EXIT_POLL_INTERVAL);
+        }
     }
-    Ok(live_stat(pid)?.map(|stat| Process {
-        pid,
-        parent: ProcessId(stat.parent),
-        start: StartTicks(stat.start_ticks),
-        uninterruptible: stat.is_uninterruptible(),
-    }))
+}
+
+/// Returns the direct children of a process, including zombies.
+pub(crate) fn children(parent: ProcessId) -> io::Result<Vec<ProcessId>> {
+    // A kernel may be built without this list.
+    if let Ok(list) = std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")) {
+        return Ok(list.split_whitespace().filter_map(|child| child.parse().ok()).map(ProcessId).collect());
+    }
+    let scan = scan_with(|pid| Ok(ProcessStat::read(pid)?.is_some_and(|stat| stat.parent == parent.0)));
+    scan.unseen.map_or(Ok(scan.found), Err)
 }
 
 /// Returns the processes in `found` whose parent is not among them: the postmaster and any stray processes.
-pub fn roots(found: &[Process]) -> impl Iterator<Item = &Process> {
-    found.iter().filter(|p| !found.iter().any(|q| q.pid == p.parent))
+pub fn roots(found: &[ProcessId]) -> impl Iterator<Item = ProcessId> {
+    let is_child = |pid| matches!(live_stat(pid), Ok(Some(stat)) if found.contains(&ProcessId(stat.parent)));
+    found.iter().copied().filter(move |pid| !is_child(*pid))
 }
 
 /// Sends a signal to a process if it still runs in the data directory, and returns whether the signal was sent. The pidfd is
@@ -343,7 +357,7 @@ mod tests {
         let dir = DataDir::resolve(inside.path()).unwrap();
         let found = scan(&dir).found;
         let pid = ProcessId(i32::try_from(child.id()).unwrap());
-        assert_eq!(found.iter().map(|p| p.pid).collect::<Vec<_>>(), [pid]);
+        assert_eq!(found, [pid]);
         assert_eq!(roots(&found).count(), 1);
 
         let outsider = ProcessId(i32::try_from(other.id()).unwrap());
@@ -405,13 +419,13 @@ mod tests {
         const CHILD: &str = "PGFO_TEST_SHORT_OF_FILES_IN";
         if let Some(dir) = std::env::var_os(CHILD) {
             let dir = DataDir::resolve(Path::new(&dir)).unwrap();
-            // Allow one descriptor for listing the processes, and no more.
+            // Allow no descriptor for listing the processes.
             let free = std::fs::File::open("/").unwrap();
             let number = u64::try_from(std::os::fd::AsRawFd::as_raw_fd(&free)).unwrap();
             drop(free);
             let limit = rustix::process::Resource::Nofile;
             let limits = rustix::process::getrlimit(limit);
-            rustix::process::setrlimit(limit, Rlimit { current: Some(number + 1), ..limits }).unwrap();
+            rustix::process::setrlimit(limit, Rlimit { current: Some(number), ..limits }).unwrap();
             let unseen = scan(&dir).unseen.unwrap();
             assert_eq!(unseen.raw_os_error(), Some(Errno::MFILE.raw_os_error()));
             return;

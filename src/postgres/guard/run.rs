@@ -232,7 +232,9 @@ impl Loop {
         self.keep_deadline();
         self.clients.flush();
         for (client, why) in self.clients.sweep() {
-            self.say(Priority::Info, format!("connection {} closed: {why}", client.0));
+            if let Some(why) = why {
+                self.say(Priority::Info, format!("connection {} closed: {why}", client.0));
+            }
             self.step(Input::ClientGone(client));
         }
         self.write_lines();

@@ -7,7 +7,7 @@ use super::protocol::{Postmaster, ProcessId, StartTicks};
 use pgfo_replay::BootNanos;
 use pgfo_system::os::{boot_now, if_there};
 use rustix::process::Signal;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 /// The signals with which PostgreSQL is shut down.
@@ -18,7 +18,10 @@ const CHECKED_AT_ONCE: usize = 16;
 /// The processes that the guard has stopped.
 pub(super) struct Stopped {
     postmaster: Postmaster,
-    all: BTreeSet<(ProcessId, StartTicks)>,
+    /// The processes that were seen to be stopped.
+    all: BTreeMap<ProcessId, StartTicks>,
+    /// The processes that were sent the signal, but not yet seen to be stopped.
+    signalled: BTreeSet<ProcessId>,
     /// The index at which the next check begins.
     next: usize,
 }
@@ -31,7 +34,7 @@ impl Stopped {
             return Err(io::Error::other("the postmaster was not running"));
         }
         procs::send(&watched.pidfd, Signal::STOP)?;
-        Ok(Self { postmaster, all: BTreeSet::from([(postmaster.pid, postmaster.start)]), next: 0 })
+        Ok(Self { postmaster, all: BTreeMap::new(), signalled: BTreeSet::from([postmaster.pid]), next: 0 })
     }
 
     /// Stops the other processes, which takes no longer than killing them. Fails if a later scan finds one running after `by`.
@@ -39,7 +42,7 @@ impl Stopped {
         self.stop_found(dir)?;
         let mut quiet_scans = 0;
         while quiet_scans < EMPTY_SCANS_MIN {
-            if !self.stop_found(dir)? && running(self.all.iter().copied())?.is_none() {
+            if !self.stop_found(dir)? && self.confirm_signalled()? {
                 quiet_scans += 1;
             } else if boot_now() < by {
                 quiet_scans = 0;
@@ -51,21 +54,39 @@ impl Stopped {
         Ok(())
     }
 
-    /// Scans once, and returns whether there was a new process to stop.
+    /// Scans once, and returns whether there was a new process to stop. A known process is not inspected again. It keeps its PID,
+    /// because a stopped process does not exit, and a stopped postmaster reaps none that another program kills.
     fn stop_found(&mut self, dir: &DataDir) -> io::Result<bool> {
-        let (scan, known) = (procs::scan(dir), self.all.len());
-        for process in scan.found {
-            if self.all.insert((process.pid, process.start)) {
-                procs::signal(dir, process.pid, Signal::STOP)?;
+        let mut has_new = false;
+        let scan = procs::scan_with(|pid| {
+            let is_known = self.signalled.contains(&pid) || self.all.contains_key(&pid);
+            let is_new = !is_known && dir.is_cwd_of(pid)?;
+            has_new |= is_new;
+            Ok(is_new && procs::signal(dir, pid, Signal::STOP)?)
+        });
+        self.signalled.extend(&scan.found);
+        scan.unseen.map_or(Ok(has_new), Err)
+    }
+
+    /// Reads the state of each process that was not yet seen to be stopped, and returns whether all have stopped or exited.
+    fn confirm_signalled(&mut self) -> io::Result<bool> {
+        for pid in self.signalled.clone() {
+            if let Some(stat) = procs::live_stat(pid)? {
+                let start = StartTicks(stat.start_ticks);
+                if stat.state != 'T' && may_run(pid, start)? {
+                    continue;
+                }
+                self.all.insert(pid, start);
             }
+            self.signalled.remove(&pid);
         }
-        scan.unseen.map_or(Ok(self.all.len() > known), Err)
+        Ok(self.signalled.is_empty())
     }
 
     /// Checks the postmaster and the next few processes. Fails if one was continued, or if a shutdown is waiting, because a service
     /// manager continues the processes that it stops.
     pub(super) fn verify(&mut self) -> io::Result<()> {
-        let some = self.all.iter().copied().skip(self.next).take(CHECKED_AT_ONCE);
+        let some = self.all.iter().skip(self.next).take(CHECKED_AT_ONCE).map(|(pid, start)| (*pid, *start));
         if let Some(pid) = running(some.chain([(self.postmaster.pid, self.postmaster.start)]))? {
             return Err(io::Error::other(format!("another program has continued or killed process {pid}")));
         }
@@ -79,11 +100,8 @@ impl Stopped {
     /// Kills the children without waiting for the disk, because another program may have continued them. The postmaster is only
     /// stopped again, so that it keeps another one from starting until the fence has checked the seal.
     pub(super) fn kill(self, dir: &DataDir) {
-        let children = self
-            .all
-            .iter()
-            .map(|(pid, _)| (*pid, Signal::KILL))
-            .filter(|(pid, _)| *pid != self.postmaster.pid);
+        let known = self.all.into_keys().chain(self.signalled);
+        let children = known.filter(|pid| *pid != self.postmaster.pid).map(|pid| (pid, Signal::KILL));
         for (pid, signal) in [(self.postmaster.pid, Signal::STOP)].into_iter().chain(children) {
             // The fence that follows finds and reports whatever is left.
             procs::signal(dir, pid, signal).ok();

@@ -6,7 +6,7 @@
 use pgfo_core::Nanos;
 use pgfo_events::{Incarnation, Term};
 use pgfo_lab::testbed::{PortBlock, PostgresBin, release_shared_memory};
-use pgfo_postgres::guard::procs::{self, DataDir, Process};
+use pgfo_postgres::guard::procs::{self, DataDir};
 use pgfo_postgres::guard::protocol::{Notice, ProcessId, Reply, Request, Status};
 use pgfo_postgres::guard::{GuardClient, GuardError, GuardEvent, GuardEvents, LOCK_FILE, spawn};
 use pgfo_replay::BootNanos;
@@ -50,13 +50,18 @@ impl Bed {
 
     /// A running server that flushes, with one database.
     pub fn with_postgres() -> Self {
+        Self::with_connections(100)
+    }
+
+    /// Like [`Self::with_postgres`], with this `max_connections`.
+    pub fn with_connections(connections: usize) -> Self {
         let bed = Self::without_postgres();
         bed.give(&bed.data_dir());
         crate::once::data_directory("guard-tests", &bed.data_dir(), |data| {
             done(bed.server_command("initdb").args(["-A", "trust", "-N", "-D"]).arg(data));
         });
         let conf = format!(
-            "port={}\nlisten_addresses='127.0.0.1'\nunix_socket_directories=''\nshared_buffers='16MB'\n",
+            "port={}\nlisten_addresses='127.0.0.1'\nunix_socket_directories=''\nshared_buffers='16MB'\nmax_connections={connections}\n",
             bed.port
         );
         let path = bed.data_dir().join("postgresql.auto.conf");
@@ -161,7 +166,7 @@ impl Bed {
         if status.success() { Ok(text(&stdout)) } else { Err(text(&stderr)) }
     }
 
-    pub fn processes(&self) -> Vec<Process> {
+    pub fn processes(&self) -> Vec<ProcessId> {
         procs::scan(&DataDir::resolve(&self.data_dir()).unwrap()).found
     }
 
@@ -234,14 +239,19 @@ impl Bed {
         child
     }
 
+    pub async fn connect(&self) -> tokio_postgres::Client {
+        let dsn = format!("host=127.0.0.1 port={} user={USER} dbname=postgres", self.port);
+        let (client, connection) = tokio_postgres::connect(&dsn, tokio_postgres::NoTls).await.unwrap();
+        tokio::spawn(async move { connection.await.ok() });
+        client
+    }
+
     /// Sessions that insert one row after another, each until its connection ends; each returns how
     /// many were acknowledged, and when the last was.
     pub async fn start_writers(&self, count: usize) -> Vec<JoinHandle<(u64, Option<BootNanos>)>> {
         let mut writers = Vec::new();
         for _ in 0..count {
-            let dsn = format!("host=127.0.0.1 port={} user={USER} dbname=postgres", self.port);
-            let (client, connection) = tokio_postgres::connect(&dsn, tokio_postgres::NoTls).await.unwrap();
-            tokio::spawn(async move { connection.await.ok() });
+            let client = self.connect().await;
             writers.push(tokio::spawn(async move {
                 let (mut acknowledged, mut last) = (0, None);
                 while client.execute("insert into load values (1)", &[]).await.is_ok() {
