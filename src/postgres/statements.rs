@@ -13,14 +13,14 @@ pub(super) const WRITES: &str =
 
 /// Finds the sessions that the startup process waits for: those that hold a lock on the same relation, or whose open
 /// transaction holds a snapshot, a pinned page or a temporary file. PostgreSQL identifies the holder of a lock. For the other
-/// conflicts it reports only that one exists.
+/// conflicts it reports only that one exists. A correlated subquery would scan all locks once for each session.
 pub(super) const IN_THE_WAY: &str = "\
 SELECT b.pid FROM pg_stat_activity s JOIN pg_stat_activity b \
  ON b.backend_type = 'client backend' AND b.pid <> pg_backend_pid() \
 WHERE s.backend_type = 'startup' AND CASE \
- WHEN s.wait_event_type = 'Lock' THEN EXISTS (SELECT FROM pg_locks w JOIN pg_locks h \
+ WHEN s.wait_event_type = 'Lock' THEN b.pid IN (SELECT h.pid FROM pg_locks w JOIN pg_locks h \
   ON h.locktype = w.locktype AND h.database = w.database AND h.relation = w.relation \
-  WHERE w.pid = s.pid AND NOT w.granted AND h.pid = b.pid AND h.granted) \
+  WHERE NOT w.granted AND h.granted AND w.pid = ANY (ARRAY(SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'))) \
  WHEN s.wait_event IN ('BufferPin', 'BufferCleanup', 'RecoveryConflictSnapshot') THEN b.backend_xmin IS NOT NULL \
  ELSE s.wait_event = 'RecoveryConflictTablespace' AND b.xact_start IS NOT NULL END";
 
