@@ -17,6 +17,8 @@ const IS_CLEANED: &str = "SELECT 1 WHERE current_setting('archive_cleanup_comman
 pub(super) struct Audit {
     /// When the history files were last verified.
     histories: Option<(Situation, Instant)>,
+    /// How often they have been verified.
+    rounds: u32,
     /// How far PostgreSQL had archived at that instant. Those segments are read back after [`GRACE`].
     archived: Option<(Lsn, Instant)>,
     is_unreadable: bool,
@@ -63,7 +65,8 @@ impl Audit {
         let mut gap = watch.load().await?;
         gap.verified_before = gap.verified_before.or(archived.map(|(before, _)| before));
         if are_histories_due {
-            gap.audit(&archive, samples).await.map_err(anyhow::Error::msg)?;
+            gap.audit(&archive, samples, self.rounds).await.map_err(anyhow::Error::msg)?;
+            self.rounds = self.rounds.wrapping_add(1);
         }
         if let Some(until) = visible {
             gap.read_back(&archive, until, segment_bytes, is_cleaned).await.map_err(anyhow::Error::msg)?;

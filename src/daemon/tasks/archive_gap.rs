@@ -275,8 +275,8 @@ async fn archived_by(
          UNION ALL SELECT name FROM pg_ls_archive_statusdir(), pg_control_checkpoint() c, pg_control_recovery() r \
          WHERE greatest(c.timeline_id, r.min_recovery_end_timeline) < {newest}) s \
          WHERE name ~ '^[0-9A-F]{{24}}[.]done$' AND left(name, 8) < '{newest:08X}' COLLATE \"C\" \
-         AND NOT EXISTS (SELECT FROM pg_ls_archive_statusdir() w \
-          WHERE w.name ~ '^[0-9A-F]{{24}}[.]ready$' AND w.name < s.name COLLATE \"C\")"
+         AND coalesce(name COLLATE \"C\" < (SELECT min(w.name COLLATE \"C\") FROM pg_ls_archive_statusdir() w \
+          WHERE w.name ~ '^[0-9A-F]{{24}}[.]ready$'), true)"
     );
     let link = context.connect(former).await?;
     Ok((rows(&link, &sql).await?.concat().concat(), gap_of(&link).await?.archived))

@@ -7,11 +7,24 @@ use crate::timelines::{history_name, is_segment_name};
 use pgfo_events::{Lsn, Timeline};
 use tokio::time::Instant;
 
+/// A round reads this many of the newest history files, and at most as many older ones.
+const HISTORIES_PER_ROUND: u32 = 32;
+
 impl ArchiveGap {
     /// Lists the history files that the archive lacks or has in a damaged form, and those of the archived `segments` that are damaged.
-    pub async fn audit(&mut self, archive: &Archive, segments: Vec<String>) -> Result<(), String> {
+    /// It always reads the newest history files. The older ones take turns, which `round` counts.
+    pub async fn audit(
+        &mut self,
+        archive: &Archive,
+        segments: Vec<String>,
+        round: u32,
+    ) -> Result<(), String> {
+        let older = archive.timeline.0.saturating_sub(HISTORIES_PER_ROUND);
+        let turns = older.div_ceil(HISTORIES_PER_ROUND).max(1);
+        let due =
+            (2..=archive.timeline.0).filter(|number| *number > older || number % turns == round % turns);
         let mut has_earlier = false;
-        for name in (2..=archive.timeline.0).map(|number| history_name(Timeline(number))).chain(segments) {
+        for name in due.map(|number| history_name(Timeline(number))).chain(segments) {
             let Some(found) = self.look_up_new(archive, &name).await? else { continue };
             // The oldest history files may have expired with their backups. They are archived again only if that is possible.
             let can_supply = || !archive.archive_command.is_empty() && history_text(archive, &name).is_some();

@@ -117,7 +117,7 @@ async fn every_timeline_number_needs_a_history_file_until_that_is_dismissed() {
     let archive = primary(dir.path(), "test ! -e archive/%f && cp %p archive/%f", "cp archive/%f %p");
     let mut gap = ArchiveGap::default();
     let mut verify = async |is_dismissed: bool| {
-        gap.audit(&archive, Vec::new()).await.unwrap();
+        gap.audit(&archive, Vec::new(), 0).await.unwrap();
         gap.fill(&archive).await;
         if is_dismissed { gap.dismiss() } else { gap.missing.clone() }
     };
@@ -143,6 +143,21 @@ async fn a_refused_segment_counts_as_a_duplicate_only_on_the_timeline_of_an_acce
     gap.fill(&primary(dir.path(), &format!("test %f = {}", SEGMENTS[2]), "")).await;
     assert_eq!(gap.missing, SEGMENTS[..1]);
     assert!(gap.failure.is_some());
+}
+
+#[tokio::test]
+async fn the_older_history_files_are_read_in_turns() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = Archive { timeline: Timeline(100), ..primary(dir.path(), "", "echo %f >> read; false") };
+    let (file, mut seen) = (dir.path().join("read"), std::collections::BTreeSet::new());
+    for round in 0..3 {
+        ArchiveGap::default().audit(&archive, Vec::new(), round).await.unwrap();
+        let read = fs::read_to_string(&file).unwrap();
+        fs::remove_file(&file).unwrap();
+        assert!(read.lines().count() <= 64 && read.ends_with("00000064.history\n"), "{read}");
+        seen.extend(read.lines().map(str::to_owned));
+    }
+    assert_eq!(seen.len(), 99);
 }
 
 #[tokio::test]
