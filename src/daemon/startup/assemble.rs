@@ -4,6 +4,7 @@ use super::background;
 use super::parts::Parts;
 use super::recovery::recover;
 use super::signals::Running;
+use super::start_timeout::extending_start_timeout;
 use crate::event_feed::serve::EventServer;
 use crate::handle::Daemon;
 use crate::listen::{self, Listening};
@@ -43,7 +44,7 @@ pub(crate) async fn serve(
     text: LogFlusher,
 ) -> anyhow::Result<Exit> {
     let address = config.this_member().address.clone();
-    let recovery = match recover(&mut config, &logger)? {
+    let recovery = match extending_start_timeout(|| recover(&mut config, &logger))? {
         ControlFlow::Continue(recovery) => recovery,
         ControlFlow::Break(exit) => return Ok(exit),
     };

@@ -11,3 +11,4 @@ mod recovery;
 mod retiming;
 mod shutdown;
 mod signals;
+mod start_timeout;
