@@ -12,7 +12,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const INTERVAL: Duration = Duration::from_secs(5);
-const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The check scans `pg_attribute` and `pg_depend`, which can take gigabytes, and a new primary has cached neither.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The number of databases that are reported and checked again at a time.
 const REPORTED_MAX: usize = 4;
 
