@@ -16,10 +16,11 @@ use pgfo_system::wait::{Expired, Wait};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
-/// A standby that needs longer to replay the primary's last checkpoint is rebuilt. It does that while `pg_upgrade` runs.
+/// A standby whose replay stands still for this long before the primary's last checkpoint is rebuilt. It replays while `pg_upgrade` runs.
 const REPLAYED_WITHIN: Duration = Duration::from_secs(10);
 const STOPPED_WITHIN: Duration = Duration::from_secs(600);
 const STARTED_WITHIN: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) fn checkpoint(member: &Member) -> anyhow::Result<()> {
     let major = pgfo_postgres::program_major(&mut std::process::Command::new(
@@ -37,7 +38,7 @@ pub(super) fn checkpoint(member: &Member) -> anyhow::Result<()> {
 pub(super) fn renew_checkpoint(member: &Member, warnings: &mut Vec<String>) -> anyhow::Result<()> {
     let sql = "SELECT (full_page_writes OR NOT current_setting('full_page_writes')::bool)::text FROM pg_control_checkpoint()";
     let server = member.connect(None)?;
-    let mut wait = Wait::within(REPLAYED_WITHIN, Duration::from_millis(20));
+    let mut wait = Wait::within(REPLAYED_WITHIN, POLL_INTERVAL);
     checkpoint(member)?;
     while server.value(sql)? != "true" {
         if let Err(Expired) = wait.pause() {
@@ -61,11 +62,22 @@ pub(super) fn note_slots(member: &Member, carried: &mut Carried) -> anyhow::Resu
     Ok(())
 }
 
-/// Waits a limited time for a standby to replay the record at `lsn`. Only its control file proves that it has (U2).
+/// Waits for a standby to replay the record at `lsn`, for as long as its replay advances. Only its control file proves that it has (U2).
+/// The progress of a delayed standby does not count, because the outage would last as long as its delay.
 pub(super) fn await_replay(member: &Member, lsn: u64) -> anyhow::Result<()> {
     let Ok(server) = member.connect(None) else { return Ok(()) };
-    let sql = format!("SELECT (pg_last_wal_replay_lsn() > '{}')::text", Lsn(lsn));
-    let _proven_later = await_that("the replay", REPLAYED_WITHIN, || Ok(server.value(&sql)? == "true"));
+    let sql = format!(
+        "SELECT CASE current_setting('recovery_min_apply_delay') WHEN '0' THEN replayed - '0/0'::pg_lsn ELSE 0 END::text \
+         FROM pg_last_wal_replay_lsn() replayed WHERE replayed <= '{}'",
+        Lsn(lsn)
+    );
+    let mut wait = Wait::while_progressing(REPLAYED_WITHIN, POLL_INTERVAL);
+    while let Some(replayed) = server.value(&sql).ok().and_then(|it| it.parse().ok()) {
+        wait.note_work(Some(replayed));
+        if let Err(Expired) = wait.pause() {
+            break;
+        }
+    }
     Ok(())
 }
 
