@@ -215,3 +215,20 @@ async fn a_new_slot_keeps_wal_at_once() {
     assert!(done(primary.connector().provide_slot("n2", "n2", deadline(20_000)).await));
     assert_eq!(primary.sql("SELECT restart_lsn IS NOT NULL FROM pg_replication_slots"), "t");
 }
+
+#[test]
+fn the_segment_that_a_standby_replays_is_known_without_a_session() {
+    let primary = Cluster::primary();
+    let standby = Cluster::standby_of(&primary);
+    for table in ["one", "two"] {
+        primary.sql("SELECT pg_switch_wal()");
+        primary.sql(&format!("CREATE TABLE {table} ()"));
+        standby.wait_for(&format!("SELECT 1 FROM pg_class WHERE relname = '{table}'"));
+        let segment = pgfo_postgres::recovering_segment(&standby.data()).unwrap().unwrap();
+        assert_eq!(
+            format!("00000001{segment:016X}"),
+            primary.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
+        );
+    }
+    assert_eq!(pgfo_postgres::recovering_segment(&primary.data()).unwrap(), None);
+}

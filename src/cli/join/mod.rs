@@ -1,6 +1,7 @@
 //! `pgfo join`: makes this host the member that an invitation names. It writes the member's files, copies the data, starts
 //! PostgreSQL and pgfo, and finally gives the member its vote. After any interruption, the next run continues.
 
+mod catch_up;
 pub(crate) mod configuration;
 mod paths;
 mod place;
@@ -77,9 +78,10 @@ pub struct JoinArgs {
     /// Prints JSON.
     #[arg(long)]
     json: bool,
-    /// How long to wait for replication to start after the copy.
-    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = read_duration)]
-    timeout: Nanos,
+    /// How long to wait for replication to start after the copy. By default, the wait ends once the standby has not gained on the
+    /// primary for 10 minutes.
+    #[arg(long, value_name = "TIME", value_parser = read_duration)]
+    timeout: Option<Nanos>,
 }
 
 /// Runs the command.
@@ -252,7 +254,13 @@ fn join(args: &JoinArgs, report: &mut Report) -> Result<(), Refusal> {
         postgres_port = Some(instance.port);
     }
     let was_here = place.is_some_and(|place| !matches!(place.data, Data::Empty(_)));
-    become_member(&home, &config, Duration::from_nanos(args.timeout.0), was_here, postgres_port)?;
+    become_member(
+        &home,
+        &config,
+        args.timeout.map(|it| Duration::from_nanos(it.0)),
+        was_here,
+        postgres_port,
+    )?;
     match &mut former {
         Some(former) => former.complete()?,
         None => advise(&config),
@@ -384,6 +392,7 @@ fn data_member(
                 .map(|address| address.host().to_owned())
                 .unwrap_or_default(),
             held_bytes: 0,
+            is_alone: false,
             free_bytes: free_bytes(&instance.data_dir).context("could not determine the free disk space")?,
             only: former.is_none().then(|| configuration.set_by_pgfo()),
         };
@@ -502,7 +511,7 @@ fn registered(config: &Config, me: &str) -> Result<Members, Refusal> {
 pub(super) fn become_member(
     home: &Home,
     config: &Config,
-    within: Duration,
+    within: Option<Duration>,
     was_here: bool,
     postgres_port: Option<u16>,
 ) -> Result<(), Refusal> {
@@ -519,7 +528,8 @@ pub(super) fn become_member(
             false => Err(format!("the state of the local PostgreSQL is \"{}\"", own.state.label())),
         }
     };
-    if was_here && host::await_report(config, FOLLOWS_WITHIN.min(within), &mut takes_part).is_err() {
+    let follows_within = within.map_or(FOLLOWS_WITHIN, |it| it.min(FOLLOWS_WITHIN));
+    if was_here && host::await_report(config, follows_within, &mut takes_part).is_err() {
         // The data of a standby that was offline may need a rejoin. A new copy needs none, but may replay WAL from the archive
         // for a long time.
         let rejoined = home
@@ -531,7 +541,10 @@ pub(super) fn become_member(
             say("`pgfo rejoin` did not succeed; still waiting for replication");
         }
     }
-    host::await_report(config, within, takes_part)?;
+    match within {
+        Some(within) => host::await_report(config, within, takes_part)?,
+        None => catch_up::await_report(config, takes_part)?,
+    }
     if let Some(postgres) = config.postgres.as_ref().filter(|_| home.supervised.is_none()) {
         // L11: PostgreSQL runs now, so systemd knows which unit owns it.
         Units::of(postgres, Path::new(CONFIG)).install_or_refuse()?;

@@ -69,7 +69,7 @@ pub(super) fn run(supervisor: &Arc<Supervisor>) -> Result<(), Refusal> {
     // The daemon's log shows why it cannot reach the others.
     retry(false, || renew_membership(supervisor, &config))?;
     if exists(&joining)? {
-        retry(true, || join::become_member(home, &config, ATTEMPT_MAX, had_data, None))?;
+        retry(true, || join::become_member(home, &config, Some(ATTEMPT_MAX), had_data, None))?;
         files::remove(&joining)?;
     }
     Ok(())

@@ -11,6 +11,7 @@ mod settings;
 
 pub use logins::terminate_waiting_logins;
 pub(crate) use logins::waiting_logins;
+pub use processes::recovering_segment;
 
 use crate::answer::{Answer, PostmasterStart, ProbeOutcome};
 use crate::conninfo::ConnInfo;

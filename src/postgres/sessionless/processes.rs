@@ -1,10 +1,11 @@
 //! What the kernel shows about the processes of a standby: their titles, their open WAL segments and their connections.
 
 use crate::conninfo::{ConnInfo, Host};
-use crate::process::{Scheduling, children, title};
+use crate::process::{Postmaster, Scheduling, children, title};
 use crate::timelines::is_segment_name;
 use pgfo_system::os::if_there;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::path::Path;
 use std::{fs, io};
 
 /// The children of a postmaster, each with its title after the cluster's name. PostgreSQL does not translate the titles.
@@ -54,6 +55,14 @@ impl Children {
             |title: &str| [" authentication", " startup"].iter().any(|phase| title.ends_with(phase));
         self.waiters(Some(login)).filter(move |(_, title)| logs_in(title)).map(|(pid, _)| pid)
     }
+}
+
+/// Returns the WAL segment that a standby is replaying or waiting for, without its timeline. That shows the progress of a
+/// copy that is not consistent yet. Returns `None` with `update_process_title = off`. The call blocks.
+pub fn recovering_segment(data_dir: &Path) -> io::Result<Option<u64>> {
+    let children = Children::of(Postmaster::open(data_dir).map_err(io::Error::other)?.pid())?;
+    let name = children.find("startup").and_then(|(_, it)| it.split(' ').find(|word| is_segment_name(word)));
+    Ok(name.and_then(|name| u64::from_str_radix(name.get(8..)?, 16).ok()))
 }
 
 /// The title of a session begins with its role and its database. The role of a witness has a suffix.
