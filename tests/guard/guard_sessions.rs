@@ -56,7 +56,7 @@ async fn suspend_and_fence(count: usize, crashes: bool) {
     println!("the fence took {}; its first pass: {first:?}", Nanos(now().nanos_since(began)));
     assert!(bed.processes().is_empty());
     assert!(crashes || first.killed as usize > count, "{first:?}");
-    // A pass lasts 1.5 s at most, and waits up to 0.1 ms for each remaining process before it scans again.
+    // A pass waits up to 0.1 ms for each remaining process before it scans again.
     assert!(count < 2_000 || first.scans < 100, "{first:?}");
 }
 

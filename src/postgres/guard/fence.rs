@@ -27,8 +27,10 @@ pub const SCAN_PAUSE: Duration = Duration::from_millis(1);
 pub const SCAN_PAUSE_LATER: Duration = Duration::from_millis(5);
 /// The number of scans in one pass that are [`SCAN_PAUSE`] apart.
 pub const QUICK_SCANS_MAX: u32 = 16;
-/// The longest duration of a pass after the seal. The caller then replies to its clients and tries again.
+/// The longest duration of a pass without progress. The caller then replies to its clients and tries again.
 pub const PASS_MAX: Nanos = Nanos::from_millis(1_500);
+/// How much longer a pass lasts while processes keep exiting. The daemon waits 5 s for the reply.
+const PASS_EXTENSION_MAX: Nanos = Nanos::from_millis(2_000);
 /// The longest wait for the seal. A flush under load takes tens of ms; a hung disk never finishes.
 pub const SEAL_WAIT_MAX: Nanos = Nanos::from_millis(500);
 /// The shortest wait for the seal, even after the deadline. An unsealed PostgreSQL instance could be restarted writable, so an
@@ -223,10 +225,14 @@ impl Pass<'_> {
     }
 
     /// Kills and scans until enough consecutive scans are empty. Returns whether that was achieved in time.
-    fn kill_until_clear(&mut self, until: BootNanos) -> bool {
-        let mut empty = 0;
+    fn kill_until_clear(&mut self, mut until: BootNanos) -> bool {
+        let (mut empty, latest) = (0, until.plus_nanos(PASS_EXTENSION_MAX.0));
         loop {
+            let before = self.last.found.len();
             self.scan_and_kill();
+            if self.last.found.len() != before {
+                until = latest.min(boot_now().plus_nanos(PASS_MAX.0));
+            }
             empty = if self.last.is_empty() && !self.head_lives() { empty + 1 } else { 0 };
             if empty >= EMPTY_SCANS_MIN {
                 return true;
@@ -291,6 +297,7 @@ impl Pass<'_> {
 mod tests {
     use super::*;
     use std::cell::Cell;
+    use std::os::unix::process::CommandExt as _;
     use std::process::Command;
 
     #[test]
@@ -332,10 +339,12 @@ mod tests {
     fn many_processes_are_all_killed_without_a_grace_period() {
         let dir = seal::fake_data_dir();
         let script = format!(
-            "trap 'touch asked' QUIT; for _ in $(seq {MANY_PROCESSES}); do sleep 60 & done; echo ready; wait"
+            "trap '' HUP; trap 'touch asked' QUIT; for _ in $(seq {MANY_PROCESSES}); do sleep 60 & done; echo ready; wait"
         );
         let mut postmaster = Command::new("sh")
             .args(["-c", &script])
+            // The kernel sends SIGHUP to an orphaned process group that has stopped members.
+            .process_group(0)
             .stdout(std::process::Stdio::piped())
             .current_dir(dir.path())
             .spawn()
