@@ -10,7 +10,8 @@ use tokio_postgres::row::RowIndex;
 use tokio_postgres::types::{FromSql, PgLsn, Type};
 
 /// The full probe. Functions that raise an error on the wrong side of recovery are inside a CASE. A promotion during the query
-/// raises 55000, and the probe is then repeated once. A role without `pg_read_all_settings` gets NULLs.
+/// raises 55000, and the probe is then repeated once. A role without `pg_read_all_settings` gets NULLs. A primary does not read
+/// `pg_stat_activity`, which copies the state of every session.
 pub(super) const PROBE: &str = "\
 SELECT s.system_identifier AS system_id, r.in_recovery, \
  CASE WHEN NOT r.in_recovery THEN pg_walfile_name(pg_current_wal_lsn()) END AS walfile, \
@@ -28,12 +29,13 @@ SELECT s.system_identifier AS system_id, r.in_recovery, \
  CASE WHEN p.all_settings THEN current_setting('primary_conninfo') = '' END AS conninfo_empty, \
  CASE WHEN p.all_settings THEN current_setting('restore_command') = '' END AS restore_empty, \
  current_setting('synchronous_standby_names') AS sync_names, \
- (SELECT count(*) FROM pg_stat_replication) AS standbys, pg_backend_pid() AS backend_pid \
+ (SELECT count(*) FROM pg_stat_get_wal_senders()) AS standbys, pg_backend_pid() AS backend_pid \
 FROM (SELECT pg_is_in_recovery() AS in_recovery OFFSET 0) r \
  CROSS JOIN pg_control_system() s CROSS JOIN pg_control_checkpoint() c CROSS JOIN pg_control_recovery() m \
  CROSS JOIN (SELECT pg_has_role('pg_read_all_settings', 'USAGE') AS all_settings OFFSET 0) p \
  LEFT JOIN pg_stat_wal_receiver w ON true \
- LEFT JOIN pg_stat_activity a ON a.backend_type = 'startup' \
+ LEFT JOIN LATERAL (SELECT pid, wait_event FROM pg_stat_activity \
+ WHERE r.in_recovery AND backend_type = 'startup' OFFSET 0) a ON true \
 LIMIT 1";
 
 /// A text value that may contain bytes that are not UTF-8, as any setting may.
