@@ -81,6 +81,14 @@ impl Config {
         }
         self
     }
+
+    /// Returns the longest `fencing.reserve` that the other timing settings allow, in whole milliseconds.
+    pub fn longest_reserve(&self) -> Nanos {
+        let times = LeaseTimes::of(self);
+        let spare = self.lease.counted().0.saturating_sub(times.one_lost_heartbeat().0);
+        let limit = Nanos(spare.min(times.lease.0 / 2).saturating_sub(1));
+        Nanos::from_millis(limit.as_millis()).max(times.reserve)
+    }
 }
 
 impl LeaseTimes {
@@ -108,12 +116,16 @@ impl LeaseTimes {
         Err(ConfigFault::new(problem, remedy))
     }
 
+    const fn one_lost_heartbeat(self) -> Nanos {
+        Nanos(self.heartbeat.0.saturating_mul(2).saturating_add(self.timeout.0))
+    }
+
     /// Checks that the lease survives one lost heartbeat.
     pub fn outlasts_one_lost_heartbeat(self) -> Result<(), ConfigFault> {
         let Self { lease, reserve, heartbeat, timeout } = self;
         let counted = Lease { duration: lease }.counted();
         let usable = Nanos(counted.0.saturating_sub(reserve.0));
-        let needed = Nanos(heartbeat.0.saturating_mul(2).saturating_add(timeout.0));
+        let needed = self.one_lost_heartbeat();
         if usable > needed {
             return Ok(());
         }

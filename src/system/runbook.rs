@@ -66,6 +66,7 @@ headings! {
     ChangePending = "change-pending", "A membership change is pending";
     TwoVoters = "two-voters", "There are only two voters";
     Unguarded = "unguarded", "A member is unguarded";
+    FencingSlow = "fencing-slow", "Fencing would take too long";
     LoginRefused = "login-refused", "PostgreSQL rejects pgfo's login";
     FailoverWouldFail = "failover-would-fail", "A failover would fail";
     WouldNotStart = "would-not-start", "PostgreSQL would not start again";

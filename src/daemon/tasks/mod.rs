@@ -19,6 +19,7 @@ pub(super) mod own_settings;
 pub(super) mod places;
 pub(super) mod rejoin;
 pub(super) mod renewed_files;
+pub(super) mod reserve;
 pub(super) mod runner;
 pub(super) mod shadow;
 pub(super) mod slot_sync;
