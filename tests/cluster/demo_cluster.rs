@@ -3,9 +3,9 @@
 use crate::support;
 
 use pgfo_lab::testbed::floor::{measure, spread};
-use pgfo_lab::testbed::takeover::TakeoverFault;
+use pgfo_lab::testbed::takeover::{self, TakeoverFault};
 use pgfo_lab::testbed::{
-    Auth, Client, ClientOptions, Cluster, Deadline, LogMark, Node, SandboxOptions, StopMode,
+    Auth, Client, ClientOptions, Cluster, Deadline, Load, LogMark, Node, SandboxOptions, StopMode,
 };
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -241,8 +241,29 @@ fn daemons_are_started_asked_and_ended() {
 #[test]
 fn the_floor_is_measured() {
     let retry = Some(Duration::from_millis(100));
-    let run = measure(TakeoverFault::Postmaster, 2, retry, 0, &SandboxOptions::default()).unwrap();
+    let load = Load { sessions: 5, ..Load::default() };
+    let run = measure(TakeoverFault::Instance, 2, retry, 0, load, &SandboxOptions::default()).unwrap();
     assert!(run.outage < Duration::from_secs(10) && run.lost < 100, "{run:?}");
+}
+
+#[test]
+fn a_restart_is_measured_under_the_load_that_was_asked_for() {
+    let load = Load { dirty_mb: 40, sessions: 70, rate: 20 };
+    let cluster = support::cluster().data(2).setting(load.settings(0)).build().unwrap();
+    let primary = cluster.node("node1");
+    takeover::prepare(&cluster, primary).unwrap();
+    let _running = load.start(&cluster, primary).unwrap();
+    let sessions = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgfo_load'";
+    assert_eq!(primary.query_one(sessions).unwrap(), "70");
+    let dirty = "CREATE EXTENSION pg_buffercache; SELECT count(*) / 128 FROM pg_buffercache \
+                 WHERE isdirty AND relfilenode = pg_relation_filenode('pages')";
+    assert_eq!(primary.query_one(dirty).unwrap(), "40");
+
+    let within = Duration::from_secs(60);
+    let run =
+        takeover::measure(&cluster, primary, TakeoverFault::StopAndStart, 0, within, || Ok(())).unwrap();
+    assert!(run.new_primary == "node1" && run.lost == 0 && !run.outage.is_zero(), "{run:?}");
+    assert_eq!(primary.query_one(sessions).unwrap(), "0");
 }
 
 /// Prints the baseline for the benchmark. The figures depend on the machine, so the test asserts nothing.
@@ -250,7 +271,10 @@ fn the_floor_is_measured() {
 #[ignore = "a measurement of a minute or two"]
 fn the_floor_over_many_runs() {
     for interval in [None, Some(Duration::from_millis(100))] {
-        let run = |_| measure(TakeoverFault::Postmaster, 2, interval, 0, &SandboxOptions::default()).unwrap();
+        let run = |_| {
+            measure(TakeoverFault::Postmaster, 2, interval, 0, Load::default(), &SandboxOptions::default())
+                .unwrap()
+        };
         let runs: Vec<_> = (0..12).map(run).collect();
         let outages = spread(runs.iter().map(|run| run.outage).collect());
         let kills = spread(runs.iter().map(|run| run.kill_to_first_ack).collect());

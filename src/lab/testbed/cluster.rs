@@ -97,6 +97,11 @@ impl Cluster {
         self.networks.is_some()
     }
 
+    /// Returns how many bytes `node` has received from the other nodes, or `None` without network namespaces.
+    pub fn received(&self, node: &str) -> Result<Option<u64>> {
+        self.networks.as_ref().map(|networks| networks.received(node)).transpose()
+    }
+
     /// Drops this percentage of the packets to every node. 0 ends the packet loss. Requires `nftables`.
     pub fn lose(&self, percent: u8) -> Result<()> {
         self.networks()?.lose(percent)

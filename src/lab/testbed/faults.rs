@@ -20,6 +20,14 @@ impl Node {
         Ok(postmaster.pid)
     }
 
+    /// Returns the processes of the PostgreSQL instance, the postmaster first.
+    pub(super) fn instance(&self) -> Result<Vec<Pid>> {
+        let (postmaster, data) = (self.require_postmaster()?.pid, self.data_directory()?);
+        let others =
+            processes::below(data).into_iter().filter(|one| one.runs_in(data) && one.pid != postmaster);
+        Ok(std::iter::once(postmaster).chain(others.map(|one| one.pid)).collect())
+    }
+
     /// Stops PostgreSQL with a fast shutdown, and returns when the postmaster has exited. `pg_ctl` would poll only ten times
     /// per second.
     pub(super) fn stop_postmaster(&self) -> Result<()> {

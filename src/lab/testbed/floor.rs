@@ -1,19 +1,20 @@
 //! The floor: the duration of a takeover that needs no failure detection. The postmaster is killed or stopped, and a standby is
-//! promoted immediately over a connection that is already open. No daemon is involved.
+//! promoted immediately over a connection that is already open, or the primary is started again. No daemon is involved.
 
 use super::cluster::Cluster;
 use super::error::Result;
+use super::load::Load;
 use super::sandbox::SandboxOptions;
 use super::takeover::{self, Takeover, TakeoverFault};
 use std::time::Duration;
 
 /// A promotion just after the primary's failure can wait for `wal_retrieve_retry_interval`, which is 5 s by default. The
-/// timeout is twice that plus a margin.
-const PROMOTED_WITHIN: Duration = Duration::from_secs(15);
+/// exit of thousands of sessions takes seconds too.
+const PROMOTED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Returns the setting that allows `clients` connections in addition to the usual ones.
 pub fn room_for(clients: u16) -> String {
-    format!("max_connections = {}", 60 + u32::from(clients))
+    Load::default().settings(clients)
 }
 
 /// Returns the minimum, median and maximum of `values`, or zeros if there are none.
@@ -30,18 +31,23 @@ pub fn measure(
     data: u8,
     retry: Option<Duration>,
     clients: u16,
+    load: Load,
     sandbox: &SandboxOptions,
 ) -> Result<Takeover> {
-    let mut builder = Cluster::builder().data(data).setting(room_for(clients)).sandbox(sandbox.clone());
+    let mut builder = Cluster::builder().data(data).setting(load.settings(clients)).sandbox(sandbox.clone());
     if let Some(interval) = retry {
         builder = builder.setting(format!("wal_retrieve_retry_interval = '{}ms'", interval.as_millis()));
     }
     let cluster = builder.build()?;
     let (old, new) = (cluster.node("node1"), cluster.node("node2"));
     takeover::prepare(&cluster, old)?;
+    let _running = load.start(&cluster, old)?;
     let mut promoter = new.session()?;
     promoter.query("SELECT 1", PROMOTED_WITHIN)?;
     takeover::measure(&cluster, old, fault, clients, PROMOTED_WITHIN, || {
+        if fault.is_restart() {
+            return Ok(());
+        }
         promoter.query("SELECT pg_promote(false)", PROMOTED_WITHIN).map(drop)
     })
 }

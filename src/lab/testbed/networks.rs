@@ -143,6 +143,17 @@ impl Networks {
         at.into_iter().try_for_each(|node| ip(&format!("netns exec {} nft {commands}", self.namespace(node))))
     }
 
+    /// Returns how many bytes `node` has received from the other nodes.
+    pub(crate) fn received(&self, node: &str) -> Result<u64> {
+        let links = ip_output(&format!("-n {} -json -stats link show", self.namespace(node)))?;
+        let is_cable = |link: &&serde_json::Value| link["ifname"] != "lo";
+        let bytes = |link: &serde_json::Value| link["stats64"]["rx"]["bytes"].as_u64();
+        let sum = serde_json::from_str::<Vec<_>>(&links)
+            .ok()
+            .and_then(|links| links.iter().filter(is_cable).map(bytes).sum());
+        sum.ok_or_else(|| DemoError::State(format!("could not read the traffic of {node} from: {links}")))
+    }
+
     fn lay_cable(&self, low: usize, high: usize) -> Result<()> {
         let (switch, bridge) = (self.switch(), bridge(low, high));
         ip(&format!("-n {switch} link add {bridge} type bridge"))?;
@@ -205,8 +216,12 @@ fn port(from: usize, to: usize) -> String {
 }
 
 pub(super) fn ip(arguments: &str) -> Result<()> {
+    ip_output(arguments).map(drop)
+}
+
+fn ip_output(arguments: &str) -> Result<String> {
     let program = Path::new("ip");
     let mut command = Command::new(program);
     command.args(arguments.split_whitespace()).current_dir("/");
-    run_to_end(&format!("ip {arguments}"), program, &mut command).map(drop)
+    run_to_end(&format!("ip {arguments}"), program, &mut command)
 }

@@ -181,8 +181,13 @@ impl Node {
 
     /// Starts PostgreSQL, detached, and does not wait for it.
     pub fn launch_postgres(&self) -> Result<()> {
+        self.await_leftovers(&self.require_postgres()?.data);
+        self.launch_after_shutdown()
+    }
+
+    /// Like [`Self::launch_postgres`], for an instance that has left no processes behind.
+    pub(super) fn launch_after_shutdown(&self) -> Result<()> {
         let postgres = self.require_postgres()?;
-        self.await_leftovers(&postgres.data);
         self.run("pg_ctl", |command| {
             command.args(["start", "--no-wait", "--silent", "--pgdata"]).arg(&postgres.data);
             command.arg("--log").arg(&postgres.log);
@@ -293,6 +298,20 @@ impl Node {
             }
         })?;
         self.host.as_ref().map(Host::flush).transpose()?;
+        self.start_postgres()
+    }
+
+    /// Makes this stopped or killed node a standby of `primary` with `pg_rewind`, and starts it.
+    pub fn rewind_from(&self, primary: &Self) -> Result<()> {
+        let (data, source) = (self.data_directory()?, primary.conninfo()?);
+        self.await_leftovers(data);
+        self.run("pg_rewind", |command| {
+            command.arg("--target-pgdata").arg(data).args([
+                "--source-server",
+                &source,
+                "--write-recovery-conf",
+            ]);
+        })?;
         self.start_postgres()
     }
 

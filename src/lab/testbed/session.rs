@@ -2,6 +2,7 @@
 //! means an unknown outcome, never a failure.
 
 use super::error::{DemoError, Result};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -24,16 +25,8 @@ pub struct Session {
 impl Session {
     /// Connects to `conninfo` with the timeout `within`. `peer` is the name used in errors.
     pub fn open(peer: &str, conninfo: &str, within: Duration) -> Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime =
-            runtime.map_err(|e| DemoError::State(format!("could not start the async runtime: {e}")))?;
-        let connected = runtime
-            .block_on(async { tokio::time::timeout(within, tokio_postgres::connect(conninfo, NoTls)).await });
-        let (client, connection) = match connected {
-            Ok(Ok(both)) => both,
-            Ok(Err(error)) => return Err(postgres_error(peer, "connect", &error)),
-            Err(_elapsed) => return Err(unknown(peer, "connect", within)),
-        };
+        let runtime = new_runtime()?;
+        let (client, connection) = connect(&runtime, peer, conninfo, within)?;
         let warnings = Arc::new(AtomicU32::new(0));
         runtime.spawn(drive(connection, Arc::clone(&warnings)));
         Ok(Self { client, runtime, warnings, peer: peer.to_owned() })
@@ -62,7 +55,45 @@ impl Session {
     }
 }
 
-async fn drive(mut connection: Connection<Socket, NoTlsStream>, warnings: Arc<AtomicU32>) {
+/// Connections that stay idle. They share one runtime, so that each needs only one file descriptor.
+pub(super) struct IdleSessions {
+    _open: Vec<(Client, Link)>,
+    _runtime: Runtime,
+}
+
+impl IdleSessions {
+    /// Opens `count` connections, each with the timeout `within`.
+    pub(super) fn open(peer: &str, conninfo: &str, count: u16, within: Duration) -> Result<Self> {
+        let limit = getrlimit(Resource::Nofile);
+        if limit.current.is_some_and(|files| files < 2 * u64::from(count)) {
+            setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).map_err(|errno| {
+                DemoError::State(format!("could not raise the limit on open files: {errno}"))
+            })?;
+        }
+        let runtime = new_runtime()?;
+        let open = (0..count).map(|_| connect(&runtime, peer, conninfo, within)).collect::<Result<_>>()?;
+        Ok(Self { _open: open, _runtime: runtime })
+    }
+}
+
+type Link = Connection<Socket, NoTlsStream>;
+
+fn new_runtime() -> Result<Runtime> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|e| DemoError::State(format!("could not start the async runtime: {e}")))
+}
+
+fn connect(runtime: &Runtime, peer: &str, conninfo: &str, within: Duration) -> Result<(Client, Link)> {
+    match runtime
+        .block_on(async { tokio::time::timeout(within, tokio_postgres::connect(conninfo, NoTls)).await })
+    {
+        Ok(Ok(both)) => Ok(both),
+        Ok(Err(error)) => Err(postgres_error(peer, "connect", &error)),
+        Err(_elapsed) => Err(unknown(peer, "connect", within)),
+    }
+}
+
+async fn drive(mut connection: Link, warnings: Arc<AtomicU32>) {
     // If the connection ends, the pending query fails and reports the error.
     while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
         if let AsyncMessage::Notice(notice) = message

@@ -1,10 +1,11 @@
 //! Measures one takeover. One client writes continuously to the old primary, while other clients try every standby each
 //! millisecond over connections that are already open. The same clients measure every method of promotion, so that the methods
-//! can be compared. This module does not promote a standby itself.
+//! can be compared. A restart counts as a takeover by the primary's next postmaster. This module promotes no standby.
 
 use super::cluster::Cluster;
 use super::error::{DemoError, Result};
 use super::node::Node;
+use super::processes::{self, Signal};
 use super::session::Session;
 use super::wait::Deadline;
 use pgfo_replay::BootNanos;
@@ -21,24 +22,43 @@ const WARM_UP_COMMITS: u64 = 100;
 /// The pause between two write attempts on a standby, which is also the resolution of the measurement. Without a pause, the
 /// client would keep a core busy and slow down the promotion.
 const TRY_PAUSE: Duration = Duration::from_millis(1);
+/// The pause after a connection has failed. Each attempt makes the postmaster start a process.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(5);
 
 /// The way in which the old primary is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TakeoverFault {
     /// SIGKILL to the postmaster only.
     Postmaster,
+    /// SIGKILL to the postmaster, and then to each of its children.
+    Instance,
     /// SIGKILL to all processes of the node at once: PostgreSQL, daemon and guard.
     Node,
     /// Like `Node`, and the host no longer responds at all. The cluster must have network namespaces.
     Host,
     /// Nothing is killed. `pgfo switchover` is sent to a standby's daemon.
     Switchover,
-    /// Nothing is killed. A checkpoint is followed by a fast shutdown.
+    /// Nothing is killed. Two checkpoints are followed by a fast shutdown.
     Stop,
+    /// `pgfo restart` is sent to the primary's daemon.
+    Restart,
+    /// Like `Stop`, and `pg_ctl` then starts the instance again.
+    StopAndStart,
 }
 
-/// The timeout for a switchover, from the request to its completion.
-const SWITCHED_OVER_WITHIN: Duration = Duration::from_secs(90);
+impl TakeoverFault {
+    /// Returns whether the old primary accepts writes again afterwards.
+    pub const fn is_restart(self) -> bool {
+        matches!(self, Self::Restart | Self::StopAndStart)
+    }
+
+    const fn is_planned(self) -> bool {
+        self.is_restart() || matches!(self, Self::Switchover | Self::Stop)
+    }
+}
+
+/// The timeout for a checkpoint, or for a command that includes checkpoints.
+const PLANNED_WITHIN: Duration = Duration::from_secs(900);
 
 /// The measurements of one takeover.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,7 +116,7 @@ impl Crowd {
     }
 }
 
-/// Kills `old` under load, calls `at_the_kill` immediately, and measures the time until a standby accepts writes.
+/// Kills `old` under load, calls `at_the_kill` immediately, and measures the time until writes are accepted again.
 pub fn measure(
     cluster: &Cluster,
     old: &Node,
@@ -107,14 +127,18 @@ pub fn measure(
 ) -> Result<Takeover> {
     let (found, first) = channel();
     let stop = Arc::new(AtomicBool::new(false));
-    let trying: Vec<_> = standbys(cluster, old)
-        .map(|standby| try_to_write(standby, found.clone(), Arc::clone(&stop), within))
+    let successors = if fault.is_restart() { vec![old] } else { standbys(cluster, old).collect() };
+    let trying: Vec<_> = successors
+        .into_iter()
+        .map(|node| try_to_write(node, fault.is_restart(), found.clone(), Arc::clone(&stop), within))
         .collect::<Result<_>>()?;
-    if fault == TakeoverFault::Switchover {
+    if matches!(fault, TakeoverFault::Switchover | TakeoverFault::Restart) {
+        let command = if fault.is_restart() { "restart" } else { "switchover" };
         // The primary decides from the heartbeats that it has received, and a member that has just started has reported little
         // about itself.
-        cluster.wait_until("a switchover to be possible", Deadline::secs(30), || {
-            switch_over(cluster, old, &["--dry-run"]).map_err(|why| why.to_string())
+        let how = quiet_dry_run(old, command)?;
+        cluster.wait_until(&format!("a {command} to be possible"), Deadline::secs(30), || {
+            order(cluster, old, command, how).map_err(|why| why.to_string())
         })?;
     }
     let crowd = Crowd::start(old, clients, within)?;
@@ -122,20 +146,26 @@ pub fn measure(
     writer.await_commits(WARM_UP_COMMITS)?;
     let none = || DemoError::State("there is no standby to send the request to".into());
     let asked = standbys(cluster, old).next().ok_or_else(none)?;
+    let instance = if fault == TakeoverFault::Instance { old.instance()? } else { Vec::new() };
     let (killed_at, killed) = (Instant::now(), os::boot_now());
     match fault {
         TakeoverFault::Postmaster => drop(old.signal_postmaster_kill()?),
+        TakeoverFault::Instance => {
+            instance.into_iter().try_for_each(|pid| processes::send(pid, Signal::KILL))?
+        }
         TakeoverFault::Node => old.kill_node()?,
         TakeoverFault::Host => cluster.cut_power(old)?,
-        TakeoverFault::Switchover => switch_over(cluster, asked, &["--drain", "0"])?,
-        TakeoverFault::Stop => old.query("CHECKPOINT").and_then(|_| old.stop_postmaster())?,
+        TakeoverFault::Switchover => order(cluster, asked, "switchover", &["--drain", "0"])?,
+        TakeoverFault::Stop => shut_down(old)?,
+        TakeoverFault::Restart => order(cluster, old, "restart", &[])?,
+        TakeoverFault::StopAndStart => shut_down(old).and_then(|()| old.launch_after_shutdown())?,
     }
     at_the_kill()?;
     let deadline = Deadline::after(within);
     let first = first.recv_timeout(within);
     stop.store(true, Ordering::Relaxed);
     let (new_primary, first_ack) = first.map_err(|why| {
-        DemoError::timed_out("a standby to accept writes", deadline, why.to_string(), cluster.evidence())
+        DemoError::timed_out("a member to accept writes", deadline, why.to_string(), cluster.evidence())
     })?;
     for one in trying {
         one.join().map_err(|_| DemoError::State("a client panicked".into()))?;
@@ -144,8 +174,7 @@ pub fn measure(
     crowd.finish()?;
     // A busy backend outlives its postmaster and keeps acknowledging commits that will be lost. That does not count as
     // service, so the outage begins with the last commit before the kill.
-    let counts =
-        |at: Instant| at <= killed_at || matches!(fault, TakeoverFault::Switchover | TakeoverFault::Stop);
+    let counts = |at: Instant| at <= killed_at || fault.is_planned();
     let last_ack = acked.iter().rev().find(|(_, at)| counts(*at)).map_or(killed_at, |(_, at)| *at);
     let rows = cluster.node(&new_primary).query("SELECT id FROM takeover")?;
     let present: BTreeSet<&str> = rows.iter().filter_map(|row| row.first()?.as_deref()).collect();
@@ -159,43 +188,70 @@ pub fn measure(
     })
 }
 
-fn switch_over(cluster: &Cluster, asked: &Node, how: &[&str]) -> Result<()> {
+/// Stops a primary with the shortest outage: the second checkpoint writes what became dirty during the first.
+fn shut_down(primary: &Node) -> Result<()> {
+    primary.session()?.query("CHECKPOINT; CHECKPOINT", PLANNED_WITHIN)?;
+    primary.stop_postmaster()
+}
+
+/// Returns the options of a dry run that leaves the buffers dirty. In earlier releases, every dry run does.
+fn quiet_dry_run(node: &Node, command: &str) -> Result<&'static [&'static str]> {
+    let has_option = node.pgfo(&[command, "--no-estimate", "--help"], PLANNED_WITHIN)?.status.success();
+    Ok(if has_option { &["--dry-run", "--no-estimate"] } else { &["--dry-run"] })
+}
+
+fn order(cluster: &Cluster, asked: &Node, command: &str, how: &[&str]) -> Result<()> {
     let config = asked.config_file().to_string_lossy().into_owned();
-    let arguments = [&["switchover", "--config", &config], how].concat();
-    let output = asked.pgfo(&arguments, SWITCHED_OVER_WITHIN)?;
+    let arguments = [&[command, "--config", &config], how].concat();
+    let output = asked.pgfo(&arguments, PLANNED_WITHIN)?;
     if output.status.success() {
         return Ok(());
     }
     let said =
         String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
     let evidence = cluster.evidence();
-    Err(DemoError::State(format!("pgfo switchover failed with {}: {said}\n{evidence}", output.status)))
+    Err(DemoError::State(format!("pgfo {command} failed with {}: {said}\n{evidence}", output.status)))
 }
 
 fn standbys<'a>(cluster: &'a Cluster, old: &'a Node) -> impl Iterator<Item = &'a Node> {
     cluster.data_nodes().filter(|node| node.name() != old.name())
 }
 
-/// Tries to write to one standby until the write succeeds.
+/// Tries to write to one member until the write succeeds. With `awaits_restart`, the running postmaster gets no write.
 fn try_to_write(
-    standby: &Node,
+    node: &Node,
+    awaits_restart: bool,
     found: Sender<(String, Instant)>,
     stop: Arc<AtomicBool>,
     within: Duration,
 ) -> Result<JoinHandle<()>> {
-    let mut session = standby.session()?;
-    let name = standby.name().to_owned();
+    let mut session = node.session()?;
+    let (name, conninfo) =
+        (node.name().to_owned(), node.require_postgres()?.access.superuser("pgfo_harness"));
     // Use a unique negative id, so that it cannot collide with the old primary's rows.
-    let row = 0 - i64::from(standby.postgres_port()?);
-    let sql = format!("INSERT INTO takeover VALUES ({row})");
+    let row = 0 - i64::from(node.postgres_port()?);
+    let sql = if awaits_restart {
+        let started = node.query_one("SELECT pg_postmaster_start_time()")?;
+        format!(
+            "INSERT INTO takeover SELECT {row} WHERE pg_postmaster_start_time() > '{started}' RETURNING id"
+        )
+    } else {
+        format!("INSERT INTO takeover VALUES ({row}) RETURNING id")
+    };
     Ok(std::thread::spawn(move || {
         while !stop.load(Ordering::Relaxed) {
-            if session.query(&sql, within).is_ok() {
-                // Only the first result is received.
-                let _ignored = found.send((name, Instant::now()));
-                return;
+            match session.query(&sql, within) {
+                Ok(rows) if !rows.is_empty() => {
+                    // Only the first result is received.
+                    let _ignored = found.send((name, Instant::now()));
+                    return;
+                }
+                Err(_) if awaits_restart => {
+                    std::thread::sleep(RECONNECT_PAUSE);
+                    session = Session::open(&name, &conninfo, within).unwrap_or(session);
+                }
+                _ => std::thread::sleep(TRY_PAUSE),
             }
-            std::thread::sleep(TRY_PAUSE);
         }
     }))
 }

@@ -70,6 +70,7 @@ fn one_run(bench: &Bench, ways: &[Through]) -> anyhow::Result<Run> {
     }
     network.wait_held(old.name(), address(), soon())?;
     old.query(Watcher::TABLE)?;
+    let _running = bench.load.start(&cluster, old)?;
     let parameters = parameters(old)?;
     let (_proxies, watchers) = network.on_client(|| {
         let (mut proxies, mut watchers) = (Vec::new(), Vec::new());

@@ -10,6 +10,7 @@ mod idle;
 mod log;
 mod lost_host;
 mod machine;
+mod manual;
 mod members;
 mod noise;
 mod outage;
@@ -21,7 +22,7 @@ mod through;
 mod upgrade;
 
 use crate::testbed::{
-    Builder, Cluster, Deadline, SandboxOptions, clean_up_on_interrupt, floor, networks_possible,
+    Builder, Cluster, Deadline, Load, SandboxOptions, clean_up_on_interrupt, networks_possible,
 };
 use members::{Members, Replication, Timing, read_settings};
 use pgfo_cli::pipe;
@@ -43,6 +44,8 @@ enum What {
     Node,
     /// Write outage during a switchover, compared with the floor.
     Switchover,
+    /// Write outage during `pgfo restart` of the primary, compared with a restart by hand.
+    Restart,
     /// Time until a diverged former primary streams again.
     Rejoin,
     /// CPU time, memory and event log growth of an idle cluster.
@@ -62,17 +65,20 @@ enum What {
     Commits,
     /// Write outage of a major upgrade, compared with pg_upgrade --link on one instance.
     Upgrade,
-    /// All benchmarks except endurance, noise, durability, commits and upgrade.
+    /// All benchmarks except restart, endurance, noise, durability, commits and upgrade.
     All,
 }
 
 impl What {
     const fn is_takeover(self) -> bool {
-        matches!(self, Self::Outage | Self::Node | Self::Switchover)
+        matches!(self, Self::Outage | Self::Node | Self::Switchover | Self::Restart)
     }
 
     const fn is_part_of_all(self) -> bool {
-        !matches!(self, Self::Endurance | Self::Noise | Self::Durability | Self::Commits | Self::Upgrade)
+        !matches!(
+            self,
+            Self::Restart | Self::Endurance | Self::Noise | Self::Durability | Self::Commits | Self::Upgrade
+        )
     }
 }
 
@@ -91,6 +97,19 @@ pub struct BenchArgs {
     /// number of clients that measure the throughput, 8 by default.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=500))]
     clients: u16,
+    /// Sets --dirty to 120 times N, --sessions to 60 times N, and --rate to 100. With this option, the outage benchmark also
+    /// measures a switchover and a restart.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
+    size: Option<u16>,
+    /// Megabytes of dirty buffers on the primary when it fails or is stopped.
+    #[arg(long, value_name = "MEGABYTES", value_parser = clap::value_parser!(u32).range(..=1_000_000))]
+    dirty: Option<u32>,
+    /// Number of open sessions on the primary. All are idle except the ten of pgbench.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=10_000))]
+    sessions: Option<u16>,
+    /// Runs pgbench on the primary with this many transactions per second.
+    #[arg(long, value_name = "N")]
+    rate: Option<u32>,
     /// In the outage benchmark, compares a client that connects in these ways with one that connects directly. In the noise
     /// benchmark, adds a session for each way.
     #[arg(long, value_enum, value_name = "WAY", value_delimiter = ',')]
@@ -133,7 +152,7 @@ pub struct BenchArgs {
     #[arg(long, value_enum, value_name = "FAULT", value_delimiter = ',')]
     only: Vec<durability::Kind>,
     /// The members' replication mode. The default is quorum in the durability benchmark and in the noise benchmark's comparison,
-    /// and asynchronous elsewhere. The outage, node and switchover benchmarks compare both modes if both are given.
+    /// and asynchronous elsewhere. The outage, node, switchover and restart benchmarks compare both modes if both are given.
     #[arg(long, value_enum, value_name = "MODE", value_delimiter = ',')]
     replication: Vec<Replication>,
     /// The members' timing preset. With this option, the outage benchmark also measures a lost host.
@@ -175,6 +194,10 @@ impl BenchArgs {
                 "--through applies only to `pgfo bench outage`, and without --lose-host to `noise`",
             ),
             (
+                !self.load().is_none() && !what.is_takeover() && what != What::Rejoin,
+                "--size, --dirty, --sessions and --rate apply only to `pgfo bench outage`, `node`, `switchover`, `restart` and `rejoin`",
+            ),
+            (
                 self.http && ![What::Idle, What::All].contains(&what),
                 "--http applies only to `pgfo bench idle`",
             ),
@@ -204,10 +227,20 @@ impl BenchArgs {
             ),
             (
                 self.modes().len() > 1 && !(what.is_takeover() && self.through.is_empty()),
-                "only `pgfo bench outage` without --through, `node` and `switchover` compare two replication modes; choose one",
+                "only `pgfo bench outage` without --through, `node`, `switchover` and `restart` compare two replication modes; choose one",
             ),
         ];
         rules.into_iter().find_map(|(is_broken, message)| is_broken.then_some(message))
+    }
+
+    /// Returns the load of --size, as changed by the other options.
+    fn load(&self) -> Load {
+        let size = self.size.unwrap_or(0);
+        Load {
+            dirty_mb: self.dirty.unwrap_or_else(|| 120 * u32::from(size)),
+            sessions: self.sessions.unwrap_or(60 * size),
+            rate: self.rate.unwrap_or(if size > 0 { 100 } else { 0 }),
+        }
     }
 
     /// Returns the replication modes to measure, asynchronous first. There is at least one.
@@ -226,6 +259,7 @@ struct Bench {
     pgfo: PathBuf,
     sandbox: SandboxOptions,
     members: Members,
+    load: Load,
     /// The replication mode of a benchmark that measures only one.
     replication: Replication,
     /// Whether to print progress. Progress goes to standard error, so that standard output contains only the table or the JSON.
@@ -268,7 +302,7 @@ impl Bench {
     fn builder_for(&self, replication: Replication, clients: u16) -> Builder {
         Cluster::builder()
             .data(3)
-            .setting(floor::room_for(clients))
+            .setting(self.load.settings(clients))
             .toml(&self.members.toml("", replication))
             .pgfo(&self.pgfo)
             .sandbox(self.sandbox.clone())
@@ -317,16 +351,27 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
     };
     let members = Members { with: args.with.first().cloned().unwrap_or_default(), timing: args.timing };
     let (modes, runs) = (args.modes(), args.runs.unwrap_or(RUNS));
-    let bench = Bench { pgfo, sandbox, members, replication: modes[0], shows_progress: !args.json };
+    let bench = Bench {
+        pgfo,
+        sandbox,
+        members,
+        load: args.load(),
+        replication: modes[0],
+        shows_progress: !args.json,
+    };
     let wants = |what: What| args.what == what || args.what == What::All && what.is_part_of_all();
     let machine = machine::Machine::inspect(&bench, args.what != What::Simulate)?;
     let kinds = [
         (What::Outage, outage::POSTMASTER),
         (What::Node, outage::NODE),
         (What::Switchover, outage::SWITCHOVER),
+        (What::Restart, outage::RESTART),
     ];
     let mut kinds: Vec<_> =
         kinds.into_iter().filter(|(what, _)| wants(*what)).map(|(_, kind)| kind).collect();
+    if args.what == What::Outage && args.size.is_some() {
+        kinds.extend([outage::SWITCHOVER, outage::RESTART]);
+    }
     if args.what == What::Outage && args.timing.is_some() {
         kinds.push(if networks_possible() { outage::HOST } else { outage::NODE });
     }
@@ -394,13 +439,16 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
     let reached = parts.iter().all(|(_, part)| part.as_ref().is_none_or(|part| part.reached));
     let mut out = pipe::stdout();
     if args.json {
-        let mut report = json!({ "machine": machine });
+        let mut report = json!({ "machine": machine, "load": bench.load });
         for (name, part) in parts {
             report[name] = part.map_or(Value::Null, |part| part.json);
         }
         writeln!(out, "{}", serde_json::to_string_pretty(&report)?)?;
     } else {
         writeln!(out, "{described}\n")?;
+        if !bench.load.is_none() {
+            writeln!(out, "{}\n", bench.load)?;
+        }
         for part in parts.into_iter().filter_map(|(_, part)| part) {
             writeln!(out, "{}", part.text)?;
         }

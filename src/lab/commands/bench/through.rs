@@ -57,12 +57,24 @@ impl Through {
                 let (proxy, _) = proxies::haproxy(&cluster, cluster.node(&primary))?;
                 // The kill must not always hit the same phase of HAProxy's checks.
                 std::thread::sleep(Duration::from_millis(rand::random_range(0..1_000)));
-                fail_over(&cluster, &primary, &[application::conninfo("127.0.0.1", proxy.port)], clients)
+                fail_over(
+                    bench,
+                    &cluster,
+                    &primary,
+                    &[application::conninfo("127.0.0.1", proxy.port)],
+                    clients,
+                )
             }
             Self::Pgbouncer => {
                 let (cluster, primary) = bench.cluster(clients)?;
                 let proxy = proxies::pgbouncer(&cluster, cluster.node(&primary))?;
-                fail_over(&cluster, &primary, &[application::conninfo("127.0.0.1", proxy.port)], clients)
+                fail_over(
+                    bench,
+                    &cluster,
+                    &primary,
+                    &[application::conninfo("127.0.0.1", proxy.port)],
+                    clients,
+                )
             }
             Self::Vip => through_vip(bench, clients),
             Self::ConnectionString => anyhow::bail!("--through connection-string needs --lose-host"),
@@ -82,12 +94,20 @@ fn through_vip(bench: &Bench, clients: u16) -> anyhow::Result<Seen> {
     let (old, address) = (cluster.node(&primary), VIP_V4.split('/').next().unwrap_or_default());
     network.wait_held(&primary, address, Deadline::after(TAKEN_OVER_WITHIN))?;
     takeover::prepare(&cluster, old)?;
+    let _running = bench.load.start(&cluster, old)?;
     let conninfos = [application::conninfo(address, SHARED_PORT)];
     Ok(network.on_client(|| application::measure(old, &conninfos, clients, TAKEN_OVER_WITHIN))?)
 }
 
-fn fail_over(cluster: &Cluster, primary: &str, conninfos: &[String], clients: u16) -> anyhow::Result<Seen> {
+fn fail_over(
+    bench: &Bench,
+    cluster: &Cluster,
+    primary: &str,
+    conninfos: &[String],
+    clients: u16,
+) -> anyhow::Result<Seen> {
     takeover::prepare(cluster, cluster.node(primary))?;
+    let _running = bench.load.start(cluster, cluster.node(primary))?;
     Ok(application::measure(cluster.node(primary), conninfos, clients, TAKEN_OVER_WITHIN)?)
 }
 
@@ -96,7 +116,7 @@ pub(super) fn measure(bench: &Bench, runs: u32, clients: u16, ways: &[Through]) 
     let (mut direct, mut routed) = (Vec::new(), vec![Vec::new(); ways.len()]);
     for run in 1..=runs {
         let (cluster, primary) = bench.cluster(clients)?;
-        let seen = fail_over(&cluster, &primary, &application::direct(&cluster), clients)?;
+        let seen = fail_over(bench, &cluster, &primary, &application::direct(&cluster), clients)?;
         drop(cluster);
         direct.push(seen);
         let mut line = format!("run {run} of {runs}: direct {:.1} ms", ms(&seen));

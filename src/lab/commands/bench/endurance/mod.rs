@@ -5,7 +5,8 @@ mod acts;
 mod growth;
 
 use super::spread::Spread;
-use super::{Bench, HEALTHY_WITHIN_SECS, Measured, floor, word};
+use super::{Bench, HEALTHY_WITHIN_SECS, Measured, word};
+use crate::testbed::floor;
 use crate::testbed::{Ack, Client, ClientOptions, Cluster, Deadline, Ledger, networks_possible, read_back};
 use acts::Act;
 use growth::Held;
