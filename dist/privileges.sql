@@ -14,7 +14,7 @@ GRANT ALTER SYSTEM ON PARAMETER recovery_target, recovery_target_lsn, recovery_t
 GRANT EXECUTE ON FUNCTION pg_promote(boolean, integer) TO pgfo;
 -- Manage quorum commit.
 GRANT ALTER SYSTEM ON PARAMETER synchronous_standby_names, restart_after_crash TO pgfo;
--- Run pg_rewind and the checkpoint before it, compare a standby's WAL with the primary's, and read the primary's archive gap.
+-- Shorten a shutdown by checkpoints, run pg_rewind, compare a standby's WAL with the primary's, and read the primary's archive gap.
 GRANT pg_checkpoint TO pgfo;
 GRANT EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean), pg_read_binary_file(text),
   pg_read_binary_file(text, bigint, bigint, boolean) TO pgfo;

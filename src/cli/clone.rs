@@ -5,7 +5,7 @@ use super::rejoin::output::ProgressPrinter;
 use super::standby_configuration as configuration;
 use super::{Target, load_to_act, owner, pipe, rejoin};
 use anyhow::Context as _;
-use pgfo_config::{Config, Conninfo, Postgres, read_duration};
+use pgfo_config::{ByteCount, Config, Conninfo, Postgres, read_copy_rate, read_duration};
 use pgfo_core::Nanos;
 use pgfo_events::rejoin::{Method, News, Outcome};
 use pgfo_host::exit::{Exit, Refusal};
@@ -58,6 +58,9 @@ pub struct CopyArgs {
     /// \'ssh postgres@node2\' main latest %d`.
     #[arg(long, value_name = "COMMAND", conflicts_with = "from")]
     copy_command: Option<String>,
+    /// Limits the bytes per second of pg_basebackup, such as `100MB`. The default is rejoin.copy_rate_max.
+    #[arg(long, value_name = "SIZE", value_parser = read_copy_rate, conflicts_with = "copy_command")]
+    max_rate: Option<ByteCount>,
     /// Continues although the primary's configuration refers to a directory, program or file that this host lacks.
     #[arg(long)]
     pub(super) allow_missing: bool,
@@ -71,8 +74,13 @@ impl CopyArgs {
 
     /// Returns the options as command-line arguments for another process.
     pub(super) fn words(&self) -> Vec<String> {
-        let delay = self.delay_ms();
-        let options = [("--from", &self.from), ("--copy-command", &self.copy_command), ("--delay", &delay)];
+        let (delay, rate) = (self.delay_ms(), self.max_rate.map(|rate| rate.to_string()));
+        let options = [
+            ("--from", &self.from),
+            ("--copy-command", &self.copy_command),
+            ("--delay", &delay),
+            ("--max-rate", &rate),
+        ];
         let given =
             options.iter().filter_map(|(option, value)| Some([(*option).to_owned(), (*value).clone()?]));
         given.flatten().chain(self.allow_missing.then(|| "--allow-missing".to_owned())).collect()
@@ -137,6 +145,7 @@ fn clone(
     let mut job = local_postgres::job(config, postgres, &primary.name, true)?;
     job.source = (source.name != primary.name).then(|| source.connector.clone());
     job.copy_command.clone_from(&args.copy.copy_command);
+    job.copy_rate_max = args.copy.max_rate.map(|rate| rate.0).or(job.copy_rate_max);
     let begun = rejoin::begun(&job, printer)?;
     let inspection = if begun { None } else { Some(inspect(&job)?) };
     if let Some(plan) = inspection.as_ref().map(|inspection| &inspection.plan) {

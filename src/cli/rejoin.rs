@@ -17,23 +17,24 @@ use instance::{Starter, runs, stop};
 use output::ProgressPrinter;
 use pgfo_api::rejoin::SILENCE_MAX;
 use pgfo_api::status::StatusReport;
-use pgfo_config::{Config, Postgres, read_duration};
+use pgfo_config::{ByteCount, Config, Postgres, read_copy_rate, read_duration};
 use pgfo_core::Nanos;
 use pgfo_events::loss::Limit;
 use pgfo_events::rejoin::{Method, News, Outcome, Plan, RunId, Step};
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::local_postgres::job;
-use pgfo_postgres::rejoin::{self, Done, Job, Lock, RejoinError, RejoinState};
+use pgfo_postgres::rejoin::{self, Done, Job, Lock, RejoinError, RejoinState, StreamingLimit};
 use pgfo_postgres::scan;
 use pgfo_system::control::Command;
 use reporter::Reporter;
 use serde::de::IgnoredAny;
 use std::os::unix::process::CommandExt as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// How long a rejoin waits for another process to leave the data directory.
 const UNUSED_WITHIN: Duration = Duration::from_secs(15);
+const STREAMS_WITHIN: Nanos = Nanos::from_millis(600_000);
 /// The exit code that a shell reports for a process that SIGINT terminated.
 const INTERRUPTED: i32 = 130;
 
@@ -61,9 +62,12 @@ pub struct RejoinArgs {
     /// Copies the primary with pg_basebackup for --rebuild, although rejoin.copy_command is set.
     #[arg(long, requires = "rebuild", conflicts_with = "copy_command")]
     from_primary: bool,
-    /// How long to wait for replication to start at the end.
-    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = read_duration)]
-    timeout: Nanos,
+    /// Limits the bytes per second of a base backup, such as `100MB`. The default is rejoin.copy_rate_max.
+    #[arg(long, value_name = "SIZE", value_parser = read_copy_rate, conflicts_with = "copy_command")]
+    max_rate: Option<ByteCount>,
+    /// How long to wait for replication to start at the end. The default is 10m after the recovery has stopped making progress.
+    #[arg(long, value_name = "TIME", value_parser = read_duration)]
+    timeout: Option<Nanos>,
     /// Prints one JSON object per line.
     #[arg(long)]
     json: bool,
@@ -93,9 +97,9 @@ fn refused<T>(why: impl Into<String>) -> Result<T, Refusal> {
 pub fn run(args: &RejoinArgs, before_step: fn(&Step)) -> anyhow::Result<Exit> {
     let config = load_to_act(&args.target.config)?;
     if let Some(name) = args.name.as_deref().filter(|name| *name != config.node.name) {
-        if args.copy_command.is_some() || args.from_primary {
+        if args.copy_command.is_some() || args.from_primary || args.max_rate.is_some() {
             let why = format!(
-                "--copy-command and --from-primary apply only to this member: run the command on {name}"
+                "--copy-command, --from-primary and --max-rate apply only to this member: run the command on {name}"
             );
             return Ok(Refusal::refused(why).report());
         }
@@ -112,7 +116,8 @@ pub fn run(args: &RejoinArgs, before_step: fn(&Step)) -> anyhow::Result<Exit> {
     };
     if let Some((mut command, _)) = owner::this_program(&postgres.data_directory)? {
         command.arg("rejoin").arg("--config").arg(std::path::absolute(&args.target.config)?);
-        command.arg("--timeout").arg(format!("{}ms", args.timeout.as_millis())).current_dir("/");
+        command.args(args.timeout.map(|time| format!("--timeout={}ms", time.as_millis()))).current_dir("/");
+        command.args(args.max_rate.map(|rate| format!("--max-rate={rate}")));
         let options = [
             (args.dry_run, "--dry-run"),
             (args.rebuild, "--rebuild"),
@@ -159,7 +164,8 @@ fn control_socket(config: &Config) -> std::path::PathBuf {
 
 /// Asks the local daemon to forward the request to another member, and prints the reports of that member's rejoin.
 fn rejoin_there(args: &RejoinArgs, config: &Config, name: &str) -> Exit {
-    let (dry_run, rebuild, timeout_ms) = (args.dry_run, args.rebuild, args.timeout.as_millis());
+    let (dry_run, rebuild) = (args.dry_run, args.rebuild);
+    let timeout_ms = args.timeout.unwrap_or(STREAMS_WITHIN).as_millis();
     let command = Command::Rejoin { name: name.to_owned(), dry_run, rebuild, timeout_ms };
     let (mut printer, mut exit) = (ProgressPrinter::new(args.json, name), None);
     // If the daemon does not answer, the request below reports that.
@@ -191,6 +197,7 @@ fn rejoin(
     outcome.primary = Some(primary.clone());
     let mut job = job(config, postgres, &primary, args.rebuild)?;
     job.allowed.always_rebuild = args.rebuild;
+    job.copy_rate_max = args.max_rate.map(|rate| rate.0).or(job.copy_rate_max);
     job.copy_command = copy_command(args, config, &job, printer)?;
     if args.dry_run {
         print_dry_run(&job, printer, outcome)?;
@@ -274,7 +281,12 @@ fn rejoin(
     };
     record_result(outcome, &done?);
     started?;
-    match rejoin::await_streaming(&job, Instant::now() + Duration::from_nanos(args.timeout.0))? {
+    // A request from another member always has a timeout, and the default is not marked as such.
+    let limit = match args.timeout.filter(|time| args.run.is_none() || *time != STREAMS_WITHIN) {
+        Some(time) => StreamingLimit::Total(Duration::from_nanos(time.0)),
+        None => StreamingLimit::WithoutProgress(Duration::from_nanos(STREAMS_WITHIN.0)),
+    };
+    match rejoin::await_streaming(&job, limit)? {
         Ok(timeline) => {
             (outcome.streams, outcome.timeline) = (true, Some(timeline));
             Ok(())

@@ -189,6 +189,8 @@ table! {
         /// Sets a command that [restores a backup](backups.md#rebuild-a-member-from-the-backup) for each rebuild of this member,
         /// instead of `pg_basebackup`. `%d` is the directory to fill. A member with tablespaces ignores it.
         copy_command: Option<CommandLine> = none, values::copy_command, Live, Own, Settable, Command, NotToWitness;
+        /// Limits the bytes per second with which `pg_basebackup` copies the data to this member, from `"32kB"` to `"1GB"`.
+        copy_rate_max: Option<ByteCount> = none, values::copy_rate, Live, Own, Settable, Plain, NotToWitness;
         /// Selects what is saved before a rewind. `"wal"` saves the WAL after the fork point. `"copy"` also saves a copy of all
         /// data, if there is enough disk space. With such a copy, an automatic rejoin may exceed `rejoin.loss_max` and
         /// `rejoin.loss_span_max`.

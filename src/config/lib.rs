@@ -266,6 +266,12 @@ pub fn read_duration(text: &str) -> Result<pgfo_core::Nanos, String> {
     units::parse_duration(text).map_err(|fault| format!("{}: {}", fault.problem, fault.remedy))
 }
 
+/// Parses a value of `rejoin.copy_rate_max`.
+pub fn read_copy_rate(text: &str) -> Result<ByteCount, String> {
+    let rate = units::parse_size(text).and_then(values::valid_copy_rate);
+    rate.map_err(|fault| format!("{}: {}", fault.problem, fault.remedy))
+}
+
 /// Parses a size in the syntax of the configuration file, such as `16MB`.
 pub fn read_size(text: &str) -> Result<ByteCount, String> {
     units::parse_size(text).map_err(|fault| format!("{}: {}", fault.problem, fault.remedy))

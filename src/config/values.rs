@@ -11,6 +11,7 @@ use super::reader::type_name;
 use super::units::{self, ByteCount};
 use super::words::{Word, parse_word};
 use pgfo_core::Nanos;
+use pgfo_postgres::rejoin::COPY_RATES;
 use pgfo_postgres::{ConnInfo, ConnInfoError, expand};
 use pgfo_system::text::invisible;
 use std::net::SocketAddr;
@@ -104,6 +105,20 @@ pub(super) fn size(value: &DeValue<'_>) -> Result<ByteCount, ConfigFault> {
         DeValue::Integer(number) => Err(units::bare_size(number.as_str())),
         _ => units::parse_size(text(value, "write a size in quotes, such as \"16MB\"")?),
     }
+}
+
+pub(super) fn copy_rate(value: &DeValue<'_>) -> Result<ByteCount, ConfigFault> {
+    size(value).and_then(valid_copy_rate)
+}
+
+pub(super) fn valid_copy_rate(rate: ByteCount) -> Result<ByteCount, ConfigFault> {
+    let (least, most) = (ByteCount(*COPY_RATES.start()), ByteCount(*COPY_RATES.end()));
+    COPY_RATES.contains(&rate.0).then_some(rate).ok_or_else(|| {
+        ConfigFault::new(
+            format!("pg_basebackup cannot be limited to {rate} per second"),
+            format!("write a size from {least} to {most}"),
+        )
+    })
 }
 
 pub(super) fn boolean(value: &DeValue<'_>) -> Result<bool, ConfigFault> {

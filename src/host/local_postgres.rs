@@ -54,6 +54,7 @@ pub fn job(config: &Config, postgres: &Postgres, primary: &str, rebuild: bool) -
         primary_connector: connector(conninfo.expose(), primary)?,
         source: None,
         copy_command: None,
+        copy_rate_max: config.rejoin.copy_rate_max.map(|rate| rate.0),
         daemon: None,
         allowed: Allowed {
             rebuild: rebuild || config.rejoin.mode == RejoinMode::Rebuild,

@@ -7,23 +7,27 @@ use rustix::process::Signal;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use support::rejoin::{ask_kept, past_the_fork, rejoin, said};
 use support::{finish, healthy, wait_followed, within};
 
-/// Suspends the checkpointer and returns its process ID. A rewind does not start until the primary has written a checkpoint.
-fn hold_rewinds(primary: &Node) -> u32 {
-    let checkpointer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'";
-    let checkpointer = primary.query_one(checkpointer).unwrap().parse().unwrap();
-    support::signal(checkpointer, Signal::STOP);
-    checkpointer
+fn with_halts(builder: Builder) -> Cluster {
+    healthy(builder.daemon_environment("PGFO_HALT", "@{dir}/halt"))
 }
 
-/// Waits until one member shows that the rejoin of another waits for that checkpoint.
+/// Halts the member's next rejoin before its rewind, until the returned file is removed.
+fn hold_rewind(cluster: &Cluster, node: &Node) -> PathBuf {
+    cluster.sandbox().write(&node.dir().join("halt"), "Step::Rewind").unwrap();
+    node.dir().join("halt.pid")
+}
+
+/// Waits until one member shows that the rejoin of another is halted.
 fn await_held(cluster: &Cluster, asked: &Node, name: &str) -> Result<(), String> {
     let seen = cluster.wait_until("the rejoin to be shown", within(20), || {
         let member = support::member_status(asked, name)?;
-        if member["rejoin"]["step"] == "checkpoint" { Ok(()) } else { Err(member.to_string()) }
+        let is_held =
+            member["rejoin"]["step"] == "rewind" && cluster.node(name).dir().join("halt.pid").exists();
+        if is_held { Ok(()) } else { Err(member.to_string()) }
     });
     seen.map_err(|why| why.to_string())
 }
@@ -62,7 +66,7 @@ fn a_rejoin_ends_a_wait_that_has_taken_every_connection() {
 #[test]
 #[ignore = "takes long: run `make test-long`"]
 fn a_rejoin_is_asked_for_and_watched_from_another_member() {
-    let cluster = healthy(support::quick_cluster().data(2).witness(1));
+    let cluster = with_halts(support::quick_cluster().data(2).witness(1));
     let (old, witness) = (cluster.node("node1"), cluster.node("witness1"));
     for (name, code, why) in [
         ("node1", 5, "node1 is the primary"),
@@ -87,11 +91,11 @@ fn a_rejoin_is_asked_for_and_watched_from_another_member() {
 
     assert_eq!(rejoin(witness, &["node1"]).0, 5, "a witness may not discard data");
 
-    let checkpointer = hold_rewinds(primary);
+    let halted = hold_rewind(&cluster, old);
     let (seen, (code, lines)) = std::thread::scope(|scope| {
         let asked = scope.spawn(|| rejoin(primary, &["node1"]));
         let seen = await_held(&cluster, primary, "node1");
-        support::signal(checkpointer, Signal::CONT);
+        fs::remove_file(&halted).unwrap();
         (seen, asked.join().unwrap())
     });
     seen.unwrap();
@@ -108,7 +112,7 @@ fn a_rejoin_is_asked_for_and_watched_from_another_member() {
 /// R2: if the operator rejoins two members at once, only one PostgreSQL instance is stopped at a time.
 #[test]
 fn a_second_rejoin_waits_for_the_first() {
-    let cluster = healthy(support::quick_cluster().data(3).witness(2));
+    let cluster = with_halts(support::quick_cluster().data(3).witness(2));
     let (old, other, primary) = (cluster.node("node1"), cluster.node("node2"), cluster.node("node3"));
     // node2 receives WAL that node3 does not. Both node1 and node2 are down during the election, because either would win it.
     primary.query("ALTER SYSTEM SET primary_conninfo = ''").unwrap();
@@ -124,7 +128,7 @@ fn a_second_rejoin_waits_for_the_first() {
         support::await_said(&cluster, node, mark, "cannot follow the primary");
     }
 
-    let checkpointer = hold_rewinds(primary);
+    let halted = hold_rewind(&cluster, old);
     let (seen, first, second) = std::thread::scope(|scope| {
         let first = scope.spawn(|| rejoin(old, &[]).0);
         let held = await_held(&cluster, other, "node1");
@@ -134,7 +138,7 @@ fn a_second_rejoin_waits_for_the_first() {
         let mut lines = BufReader::new(second.stdout.take().unwrap()).lines().map(Result::unwrap);
         let reported = lines.find(|line| line.contains("note") || line.contains("step"));
         let seen = (held, reported, other.query_one("SELECT count(*) FROM lost"));
-        support::signal(checkpointer, Signal::CONT);
+        fs::remove_file(&halted).unwrap();
         lines.for_each(|line| println!("{line}"));
         (seen, first.join().unwrap(), second.wait().unwrap().code())
     });
@@ -555,5 +559,37 @@ fn a_diverged_standby_with_the_new_primarys_timeline_id_is_rebuilt() {
     assert_eq!(code, 0, "{lines:?}");
     wait_followed(&cluster, primary, &["node1"], within(20));
     support::assert_same_contents(&cluster);
+    finish(&cluster);
+}
+
+/// The primary keeps far less WAL than it writes during the backup.
+#[test]
+fn a_slow_base_backup_survives_the_wal_that_is_written_meanwhile() {
+    let builder = support::quick_cluster().data(2).witness(1).small_wal_segments();
+    let cluster = healthy(builder.setting("wal_keep_size = 0"));
+    let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
+    primary.query(support::rejoin::ACCOUNTS).unwrap();
+    let (code, lines) = rejoin(standby, &["--rebuild", "--max-rate", "16kB"]);
+    assert_eq!((code, lines.len()), (2, 0));
+    let held = "SELECT coalesce(max(restart_lsn)::text, '') FROM pg_replication_slots WHERE slot_name = 'pgfo_rejoin_node2'";
+    let mut positions = std::collections::BTreeSet::new();
+    let (code, lines) = std::thread::scope(|scope| {
+        let rebuild = scope.spawn(|| rejoin(standby, &["--rebuild", "--max-rate", "4MB"]));
+        let ended = cluster.wait_until("the rebuild to end", within(90), || {
+            if positions.len() < 5 {
+                for sql in [&support::rejoin::assign(1, "busy"), "SELECT pg_switch_wal()", "CHECKPOINT"] {
+                    primary.query(sql).unwrap();
+                }
+                positions.insert(primary.query_one(held).unwrap());
+            }
+            if rebuild.is_finished() { Ok(()) } else { Err("it is running".to_owned()) }
+        });
+        ended.unwrap();
+        rebuild.join().unwrap()
+    });
+    assert_eq!((code, &said(&lines, "result")["method"]), (0, &"base-backup".into()), "{lines:?}");
+    assert!(positions.len() > 2, "the slot follows the backup: {positions:?}");
+    assert!(said(&lines, "plan")["copy_s"].as_u64() >= Some(5), "the plan allows for the limit: {lines:?}");
+    support::rejoin::assert_same_accounts(&cluster, primary, standby);
     finish(&cluster);
 }

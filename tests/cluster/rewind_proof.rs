@@ -110,6 +110,28 @@ fn pages_beyond_the_minimum_recovery_point_are_rewound() {
     lose_a_primary_before_its_first_checkpoint(support::quick_cluster());
 }
 
+/// The new primary's control file shows the former timeline, and its files lack changes from before the last common checkpoint.
+fn rewind_from_a_primary_without_a_checkpoint(builder: Builder) {
+    let cluster = with_accounts(builder.data(2).witness(1).setting("checkpoint_timeout = 1d"));
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    assert!(second.signal_titled(&["checkpointer"], Signal::STOP).unwrap());
+    for sql in [&assign(1, "kept"), "SELECT pg_switch_wal()", "CHECKPOINT"] {
+        first.query(sql).unwrap();
+    }
+    disconnect(&cluster, first, second);
+    first.query(&format!("{} AND id % 2 = 0", assign(1, "lost"))).unwrap();
+    first.query("CHECKPOINT").unwrap();
+    lose(&cluster, first, || {});
+    second.query(&assign(2, "new")).unwrap();
+    assert_rewound(&cluster, second, first);
+    assert_eq!(second.query_one("SELECT timeline_id FROM pg_control_checkpoint()").unwrap(), "1");
+}
+
+#[test]
+fn a_rewind_needs_no_checkpoint_on_the_primary() {
+    rewind_from_a_primary_without_a_checkpoint(support::quick_cluster());
+}
+
 /// A standby has replayed a checkpoint without a restartpoint, crashes, and is shut down before its recovery gets there again.
 fn stop_a_standby_during_its_recovery(builder: Builder) {
     let cluster = with_accounts(builder.data(3).witness(2));
@@ -285,13 +307,14 @@ fn a_failed_restore_does_not_replay_the_discarded_wal() {
 }
 
 #[test]
-#[ignore = "long: fifteen clusters"]
+#[ignore = "long: twenty clusters"]
 fn the_conditions_of_a_rewind_hold_in_each_version() {
     for major in 14..=18 {
         let postgres_bin = Some(support::postgres(major).dir().into());
         let builder =
             support::quick_cluster().sandbox(SandboxOptions { postgres_bin, ..SandboxOptions::default() });
         lose_a_primary_before_its_first_checkpoint(builder.clone());
+        rewind_from_a_primary_without_a_checkpoint(builder.clone());
         read_discarded_rows_on_a_standby(builder.clone());
         stop_a_standby_during_its_recovery(builder);
     }

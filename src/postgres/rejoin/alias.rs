@@ -1,5 +1,5 @@
 //! Makes `pg_rewind` begin at the fork point that pgfo has determined. `pg_rewind` compares only timeline IDs and their start
-//! positions, and before PostgreSQL 16 it knows only the timeline of the last checkpoint. If that would mislead it, the stopped
+//! positions, and before PostgreSQL 16 it knows only the timeline of each server's last checkpoint. If that would mislead it, the stopped
 //! data appears for one run on an alias timeline, which begins at the fork point and which no server has.
 //!
 //! `pg_rewind` uses the target's timeline only to find the fork point and the names of the WAL files. It then replaces the control
@@ -9,6 +9,7 @@ use super::control_edit::replace_timeline;
 use super::error::{RejoinError, at};
 use super::histories::{self, History, file_name, parse_name, timeline_of_segment};
 use super::own::Own;
+use super::primary::Primary;
 use super::{copy, saved};
 use crate::history_name;
 use pgfo_events::{Lsn, Timeline};
@@ -32,11 +33,16 @@ pub(super) struct Alias<'a> {
 
 impl<'a> Alias<'a> {
     /// Returns `None` if `pg_rewind` finds `fork` by itself.
-    pub(super) fn if_needed(own: &'a Own, theirs: &'a History, fork: Lsn) -> Option<Self> {
+    pub(super) fn if_needed(
+        own: &'a Own,
+        (primary, theirs): (&Primary<'_>, &'a History),
+        fork: Lsn,
+    ) -> Result<Option<Self>, RejoinError> {
         let is_found = !own.lacks_first_checkpoint()
+            && !primary.lacks_first_checkpoint()?
             && theirs.last().is_some_and(|line| line.timeline != own.control.timeline)
             && histories::fork(&own.history, theirs).and_then(|found| found.at) == Some(fork);
-        (!is_found).then_some(Self { own, theirs, fork })
+        Ok((!is_found).then_some(Self { own, theirs, fork }))
     }
 
     /// Puts the data on the alias timeline. The history file comes first, because [`remove`] needs it.

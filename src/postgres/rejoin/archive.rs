@@ -17,8 +17,6 @@ use tokio::time::Instant;
 
 /// The file in the state directory that receives an archived segment for a check.
 pub(super) const PROBE: &str = "rejoin.probe";
-/// The number of missing WAL files that are fetched for a rewind. A thousand files are 16 GB.
-pub(super) const FETCHED_MAX: usize = 1000;
 /// Timeout for fetching one file from the archive.
 const FILE_MAX: Duration = Duration::from_secs(300);
 const ASK_MAX: Duration = Duration::from_secs(10);

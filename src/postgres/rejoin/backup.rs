@@ -4,6 +4,7 @@ use super::Job;
 use super::backup_proof::{BackupProof, Original};
 use super::copy;
 use super::error::{RejoinError, at};
+use super::held_wal::backup_name;
 use super::mounts::Mounts;
 use super::places::{PREFIX, Places};
 use super::primary::Primary;
@@ -11,11 +12,12 @@ use super::progress::Meter;
 use super::room::Room;
 use super::saved::files;
 use super::settings;
-use super::source::Source;
-use super::tools::{Tools, succeeded};
+use super::source::{BackupCheckpoint, Source};
+use super::tools::{STALL_MAX, Tools, succeeded};
 use crate::stall::{Stall, group_work};
 use crate::{ConnInfo, expand};
 use pgfo_events::rejoin::{News, Step};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -23,6 +25,8 @@ use std::time::Duration;
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// A backup tool may prepare its files on another host for a long time.
 const COPY_STALL_MAX: Duration = Duration::from_secs(3600);
+/// The bytes per second to which `pg_basebackup` can be limited.
+pub const COPY_RATES: RangeInclusive<u64> = 32 << 10..=1 << 30;
 /// The label of the base backups that become a member's data.
 pub const COPY_LABEL: &str = "pgfo copy";
 /// The file that lists the directories outside the work area while they are being filled.
@@ -65,12 +69,15 @@ pub(super) fn take(
     } else {
         let mut arguments = vec![format!("--pgdata={}", new.display())];
         arguments.extend(wal.map(|wal| format!("--waldir={}", wal.display())));
-        for (oid, location) in Source::open(tools, job, primary)?.tablespaces()? {
+        let source = Source::open(tools, job, primary)?;
+        for (oid, location) in source.tablespaces()? {
             let dir = create_in(&places.tablespace(&oid, Path::new(&location)))?.display().to_string();
             let escaped = |path: &str| path.replace('=', "\\=");
             arguments.push(format!("--tablespace-mapping={}={}", escaped(&location), escaped(&dir)));
         }
-        stream(tools, job, &arguments, on_news)?;
+        let checkpoint = source.backup_checkpoint()?;
+        drop(source);
+        stream(tools, job, &arguments, &checkpoint, on_news)?;
     }
     let proof = original.prove(tools, &new)?.map_err(|what| {
         let remedy =
@@ -90,6 +97,7 @@ fn stream(
     tools: &Tools,
     job: &Job,
     directories: &[String],
+    checkpoint: &BackupCheckpoint,
     on_news: &mut dyn FnMut(News),
 ) -> Result<(), RejoinError> {
     let source = job
@@ -97,21 +105,30 @@ fn stream(
         .as_ref()
         .unwrap_or(&job.primary_connector)
         .conninfo()
-        .for_program("pgfo rejoin", SILENCE_MAX);
+        .for_program(&backup_name(job), SILENCE_MAX);
     let (source, password) = ConnInfo::password_apart(&source);
     let source = format!("--dbname={source}");
-    let mut arguments =
-        vec![source.as_str(), "--wal-method=stream", "--checkpoint=fast", "--progress", "--no-password"];
+    let mode = if checkpoint.is_spread { "--checkpoint=spread" } else { "--checkpoint=fast" };
     let label = format!("--label={COPY_LABEL}");
-    arguments.push(&label);
-    arguments.extend(directories.iter().map(String::as_str));
+    let rate = job.copy_rate_max.map(|rate| format!("--max-rate={}k", rate >> 10));
+    let mut arguments = vec![&source, "--wal-method=stream", mode, "--progress", "--no-password", &label];
+    arguments.extend(directories.iter().chain(&rate).map(String::as_str));
+    if checkpoint.is_spread {
+        on_news(News::Note(format!(
+            "the backup begins after a spread checkpoint on {}, in at most {} minutes; CHECKPOINT there ends that wait",
+            job.primary,
+            checkpoint.length_max.as_secs().div_ceil(60)
+        )));
+    }
+    let stall = Stall { max: STALL_MAX + checkpoint.length_max, work: &group_work };
     let mut meter = Meter::new(Step::BaseBackup);
     let env = password.as_deref().map(|password| ("PGPASSWORD", password));
-    let report = tools.run("pg_basebackup", &arguments, env.as_slice(), &mut |_| {}, &mut |bytes| {
-        if let Some(progress) = meter.read(bytes) {
-            on_news(News::Progress(progress));
-        }
-    });
+    let report =
+        tools.run_until(stall, "pg_basebackup", &arguments, env.as_slice(), &mut |_| {}, &mut |bytes| {
+            if let Some(progress) = meter.read(bytes) {
+                on_news(News::Progress(progress));
+            }
+        });
     succeeded("pg_basebackup", &report)
 }
 

@@ -1,10 +1,11 @@
 //! The WAL that rewound data has to replay before it is consistent. `pg_rewind` does not copy the part that its source wrote during
 //! the rewind. If the source then fails, no other server may have that part, and the data could neither start nor be rewound again.
 
+use super::control_edit::replace_min_recovery_point;
 use super::controldata::ControlData;
 use super::copy;
 use super::error::{RejoinError, at};
-use super::histories::{self, Stretch, file_name};
+use super::histories::{self, Stretch, file_name, timeline_of_segment};
 use super::own::history_in;
 use super::plan::begins_at;
 use super::primary::{PART_BYTES, Primary};
@@ -30,6 +31,16 @@ pub(super) fn complete_wal(
         let why = "the primary was restarted during the rewind: run `pgfo rejoin` again";
         return Err(RejoinError::Failed(why.to_owned()));
     }
+    // Before PostgreSQL 16, `pg_rewind` records the timeline of the source's last checkpoint, which may precede its promotion.
+    replace_min_recovery_point(
+        data,
+        (control.replayed, control.replayed_timeline),
+        (control.replayed, timeline),
+    )
+    .map_err(at("could not correct the minimum recovery point in", data))?;
+    if ControlData::read(tools, data)?.replayed_timeline != timeline {
+        return Err(at("could not correct the minimum recovery point in", data)("its timeline is unchanged"));
+    }
     let mode = wal.metadata().map_err(at("could not examine", &wal))?.permissions().mode() & 0o640;
     while from < flushed.0 {
         let (name, offset) = (file_name(timeline, Lsn(from), segment_bytes), from % segment_bytes);
@@ -54,6 +65,29 @@ pub(super) fn complete_wal(
         write().map_err(at("could not write", &wal.join(&name)))?;
     }
     copy::flush_dir(&wal).map_err(at("could not fsync", &wal))
+}
+
+/// Returns whether the recovery of rewound data begins at the primary's former restartpoint `redo`, and the primary's first checkpoint
+/// has removed that WAL during the rewind. Another rewind would not need it.
+pub(super) fn has_lost_beginning(
+    primary: &Primary<'_>,
+    data: &Path,
+    (redo, fork): (Lsn, Lsn),
+    segment_bytes: u64,
+) -> Result<bool, RejoinError> {
+    if begins_at(data) != Some(redo) || primary.redo()? == redo {
+        return Ok(false);
+    }
+    let theirs = primary.history(primary.position()?.0)?;
+    let name = |number| {
+        file_name(
+            timeline_of_segment(&theirs, number, segment_bytes),
+            Lsn(number * segment_bytes),
+            segment_bytes,
+        )
+    };
+    Ok((redo.0 / segment_bytes..fork.0 / segment_bytes)
+        .any(|number| !data.join("pg_wal").join(name(number)).exists()))
 }
 
 /// Returns whether data that was rewound or copied, and has not been started since, needs WAL that is not in the primary's history.

@@ -1,4 +1,4 @@
-//! Changes the two fields of a stopped instance's control file that determine which WAL `pg_rewind` reads.
+//! Changes the two fields of a stopped instance's control file that determine which WAL `pg_rewind` and the recovery read.
 
 use super::saved::CONTROL;
 use pgfo_events::{Lsn, Timeline};

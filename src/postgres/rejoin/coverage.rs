@@ -16,7 +16,7 @@
 //! 5. The pages have checksums if the primary's do, because the data gets the primary's control file.
 
 use super::alias::Alias;
-use super::archive::{Archive, FETCHED_MAX, setting};
+use super::archive::{Archive, setting};
 use super::control_edit::replace_min_recovery_point;
 use super::controldata::{ControlData, FRESH};
 use super::copy::free_bytes;
@@ -104,12 +104,12 @@ impl Prover<'_> {
         };
         let dir = data.join("pg_wal");
         let names = (completed.redo.0 / segment..fork.0 / segment).map(name);
-        let missing: Vec<String> =
-            names.filter(|name| !dir.join(name).exists()).take(FETCHED_MAX + 1).collect();
         // The rewind needs space too.
-        let free = free_bytes(&dir).map_err(at("could not examine", &dir))?;
-        if missing.len() > FETCHED_MAX || missing.len() as u64 * segment > free / 2 {
-            return lacks("too much of the WAL since then would have to be fetched".to_owned());
+        let fitting = free_bytes(&dir).map_err(at("could not examine", &dir))? / 2 / segment;
+        let missing: Vec<String> =
+            names.filter(|name| !dir.join(name).exists()).take(fitting as usize + 1).collect();
+        if missing.len() as u64 > fitting {
+            return lacks(format!("the WAL since then does not fit into {}", dir.display()));
         }
         for name in missing {
             if !self.primary.fetch_wal(&name, &dir.join(&name))?
@@ -202,7 +202,8 @@ impl RewindProof {
             ));
         }
         raise_min_recovery_point(tools, data, &self.own, &self.wal)?;
-        Alias::if_needed(&self.own, &theirs, self.apparent_fork).map_or(Ok(()), |alias| alias.create(data))
+        Alias::if_needed(&self.own, (primary, &theirs), self.apparent_fork)?
+            .map_or(Ok(()), |alias| alias.create(data))
     }
 }
 

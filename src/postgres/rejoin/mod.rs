@@ -19,6 +19,7 @@ mod coverage;
 mod discard;
 mod divergence;
 mod error;
+mod held_wal;
 mod histories;
 mod kept;
 mod logs;
@@ -50,20 +51,21 @@ mod timelines;
 mod tools;
 mod unused;
 
-pub use backup::COPY_LABEL;
+pub use backup::{COPY_LABEL, COPY_RATES};
 pub use copy::free_bytes;
 pub use discard::count_loss;
 pub use divergence::{Compared, DivergenceMark, compare_history};
 pub use error::RejoinError;
+pub use held_wal::{WalHeld, hold_wal};
 pub use places::{forget_wal_place, has_tablespaces, record_places};
 pub use plan::{Inspection, inspect};
-pub use primary::{WalHeld, hold_wal, slot_name};
+pub use primary::slot_name;
 pub use room::is_data;
 pub use run::{Done, run};
 pub use settings::set as set_settings;
 pub use settle::PrivateInstance;
 pub use state::{Lock, RejoinState, StartLock, noted_in, rejoin_state, wait_for_end};
-pub use streaming::await_streaming;
+pub use streaming::{StreamingLimit, await_streaming};
 pub use timelines::close_archive_for_start;
 pub use unused::set_aside_unused;
 
@@ -105,6 +107,8 @@ pub struct Job {
     pub source: Option<Connector>,
     /// A command that creates the copy instead, for example by restoring a backup. `%d` is the directory to fill.
     pub copy_command: Option<String>,
+    /// The limit on the bytes per second of `pg_basebackup`.
+    pub copy_rate_max: Option<u64>,
     /// The control socket of the daemon that records the loss, or `None` in a dry run.
     pub daemon: Option<PathBuf>,
     pub allowed: Allowed,

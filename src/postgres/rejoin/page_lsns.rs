@@ -25,7 +25,7 @@ pub(super) fn find_later(
     let mut files = saved::files(data).map_err(at("could not list the files in", data))?;
     files.retain(|(name, _)| is_main_fork(name));
     let total_bytes = files.iter().map(|(_, size)| size).sum();
-    let meter = Meter::new(Step::Settle);
+    let mut meter = Meter::new(Step::Settle);
     let mut done_bytes = 0;
     for (name, size) in files {
         let path = data.join(&name);

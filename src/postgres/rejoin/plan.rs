@@ -21,10 +21,7 @@ use pgfo_events::rejoin::{Loss, Method, Plan};
 use pgfo_events::{Lsn, Timeline};
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::Instant;
 
-/// The amount of the primary's WAL that is fetched to measure the transfer rate.
-const SAMPLE_BYTES: u64 = 4 << 20;
 const ORDERED: &str = "the operator requested a rebuild";
 const REMEDY: &str = "`pgfo rejoin --rebuild` takes a new base backup, and keeps the old data next to it";
 
@@ -215,31 +212,15 @@ fn plan(
     changed: u64,
 ) -> Result<Plan, RejoinError> {
     let (timeline, _) = primary.position()?;
-    let wal_bytes = || Ok::<u64, RejoinError>(primary.wal_files()?.iter().map(|(_, size)| size).sum());
-    let copy_bytes = match method {
-        Method::Nothing | Method::Follow => 0,
-        Method::Rewind => changed + wal_bytes()?,
-        Method::BaseBackup => primary.size_bytes()? + wal_bytes()?,
-    };
     // Check before PostgreSQL is stopped. Each step checks again once its exact needs are known.
-    prerequisites::check(tools, job, primary, &Work { method, data: &job.data_dir, rewind_bytes: 0 })?;
+    let needs =
+        prerequisites::check(tools, job, primary, &Work { method, data: &job.data_dir, rewind_bytes: 0 })?;
     Source::open(tools, job, primary)?.check(method)?;
-    let copy_s = if copy_bytes == 0 { None } else { speed(primary)?.map(|speed| copy_bytes.div_ceil(speed)) };
+    let copy_bytes = needs.copied_whole + if method == Method::Rewind { changed } else { 0 };
+    let speed = if copy_bytes == 0 { None } else { prerequisites::copy_speed(job, primary, method)? };
+    let copy_s = speed.map(|speed| copy_bytes.div_ceil(speed));
     let (primary, timeline) = (job.primary.clone(), timeline.0);
     Ok(Plan { method, why, primary, timeline, loss, copy_bytes, copy_s })
-}
-
-/// Returns the transfer rate from the primary in bytes per second, or `None` if the primary has no file to measure with.
-fn speed(primary: &Primary<'_>) -> Result<Option<u64>, RejoinError> {
-    let Some((file, _)) = primary.wal_files()?.into_iter().find(|(_, size)| *size >= SAMPLE_BYTES) else {
-        return Ok(None);
-    };
-    let begun = Instant::now();
-    let sample =
-        format!("SELECT encode(pg_read_binary_file('pg_wal/{file}', 0, {SAMPLE_BYTES}, true), 'hex')");
-    let came = primary.value(&sample)?;
-    let millis = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
-    Ok(Some(came.len() as u64 * 1000 / millis).filter(|speed| *speed > 0))
 }
 
 /// Compares the member with the primary, and chooses the method.

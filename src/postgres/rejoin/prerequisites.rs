@@ -19,7 +19,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// The space reserved for the WAL of a base backup, which includes only the WAL written while the backup runs.
+/// The space for the WAL of a base backup from an idle primary.
 const BACKUP_WAL_BYTES: u64 = 64 << 20;
 
 /// The operation to check.
@@ -41,16 +41,24 @@ struct Area {
     location: Option<PathBuf>,
 }
 
-/// Refuses an operation that would fail. Returns the number of bytes that the operation needs on the file system of the data
-/// directory.
+/// The bytes that an operation needs.
+#[derive(Default)]
+pub(super) struct Needs {
+    /// On the file system of the data directory.
+    pub(super) beside_data: u64,
+    /// What is copied regardless of the divergence: everything for a base backup, and `pg_wal` for a rewind.
+    pub(super) copied_whole: u64,
+}
+
+/// Refuses an operation that would fail.
 pub(super) fn check(
     tools: &Tools,
     job: &Job,
     primary: &Primary<'_>,
     work: &Work<'_>,
-) -> Result<u64, RejoinError> {
+) -> Result<Needs, RejoinError> {
     if !matches!(work.method, Method::Rewind | Method::BaseBackup) {
-        return Ok(0);
+        return Ok(Needs::default());
     }
     programs(job, primary, work.method)?;
     replication_login(tools, job)?;
@@ -73,7 +81,7 @@ pub(super) fn check(
     if work.method == Method::Rewind {
         rewindable(work.data, &own)?;
     }
-    let needs = needs(job, primary, work, &data_dir, &own)?;
+    let (needs, copied_whole) = needs(job, primary, work, &data_dir, &own)?;
     let mut by_device: BTreeMap<u64, (&Path, u64)> = BTreeMap::new();
     let device = |dir: &Path| fs::metadata(dir).map(|meta| meta.dev()).map_err(at("could not examine", dir));
     for (dir, bytes) in &needs {
@@ -82,17 +90,36 @@ pub(super) fn check(
         by_device.entry(device(dir)?).or_insert((dir, 0)).1 += bytes;
     }
     by_device.values().try_for_each(|(dir, bytes)| has_room(*bytes, dir))?;
-    Ok(by_device.get(&device(&data_dir)?).map_or(0, |(_, bytes)| *bytes))
+    Ok(Needs { beside_data: by_device.get(&device(&data_dir)?).map_or(0, |(_, bytes)| *bytes), copied_whole })
 }
 
-/// Returns each directory that is written to, with the bytes that are added there.
+/// Returns the bytes per second at which a method copies, if that can be measured.
+pub(super) fn copy_speed(
+    job: &Job,
+    primary: &Primary<'_>,
+    method: Method,
+) -> Result<Option<u64>, RejoinError> {
+    let limit = job.copy_rate_max.filter(|_| method == Method::BaseBackup && job.copy_command.is_none());
+    Ok(primary.speed()?.into_iter().chain(limit).min())
+}
+
+/// Returns the WAL that `pg_basebackup` receives while it copies this much data.
+fn backup_wal(job: &Job, primary: &Primary<'_>, data_bytes: u64) -> Result<u64, RejoinError> {
+    if job.copy_command.is_some() {
+        return Ok(0);
+    }
+    let seconds = copy_speed(job, primary, Method::BaseBackup)?.map_or(0, |speed| data_bytes / speed);
+    Ok(primary.wal_rate()?.saturating_mul(seconds))
+}
+
+/// Returns each directory that is written to, with the bytes that are added there, and the bytes that are copied in any case.
 fn needs(
     job: &Job,
     primary: &Primary<'_>,
     work: &Work<'_>,
     data_dir: &Path,
     own: &[(String, u64)],
-) -> Result<Vec<(PathBuf, u64)>, RejoinError> {
+) -> Result<(Vec<(PathBuf, u64)>, u64), RejoinError> {
     let (rewinds, begins) = (work.method == Method::Rewind, work.data == job.data_dir);
     let own_bytes = |name: &Path| -> u64 {
         own.iter().filter(|(file, _)| Path::new(file).starts_with(name)).map(|(_, size)| size).sum()
@@ -101,7 +128,12 @@ fn needs(
     let wal_bytes: u64 = wal.iter().map(|(_, size)| size).sum();
     let mut areas = tablespaces(primary)?;
     let elsewhere: u64 = areas.iter().filter(|area| area.name != "base").map(|area| area.bytes).sum();
-    let bytes = if rewinds { wal_bytes } else { wal_bytes.min(BACKUP_WAL_BYTES) };
+    let data_bytes = if rewinds { 0 } else { areas.iter().map(|area| area.bytes).sum() };
+    let bytes = if rewinds {
+        wal_bytes
+    } else {
+        wal_bytes.min(BACKUP_WAL_BYTES) + backup_wal(job, primary, data_bytes)?
+    };
     areas.push(Area { name: "pg_wal".to_owned(), bytes, location: None });
 
     // A rewind saves the old WAL first.
@@ -149,7 +181,7 @@ fn needs(
         needs
             .extend([(data_dir.to_path_buf(), present), (point.clone(), afterwards.saturating_sub(present))]);
     }
-    Ok(needs)
+    Ok((needs, data_bytes + bytes))
 }
 
 fn tablespaces(primary: &Primary<'_>) -> Result<Vec<Area>, RejoinError> {
@@ -160,7 +192,7 @@ fn tablespaces(primary: &Primary<'_>) -> Result<Vec<Area>, RejoinError> {
         let (name, bytes) = (row.next()?, row.next()?.parse().ok()?);
         Some(Area { name, bytes, location: row.next().map(PathBuf::from).filter(|dir| dir.is_absolute()) })
     };
-    Ok(primary.rows(sql)?.into_iter().filter_map(area).collect())
+    Ok(primary.rows_about_files(sql)?.into_iter().filter_map(area).collect())
 }
 
 fn programs(job: &Job, primary: &Primary<'_>, method: Method) -> Result<(), RejoinError> {

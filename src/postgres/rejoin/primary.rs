@@ -1,20 +1,17 @@
-//! The queries that a rejoin sends to the new primary. The only changes that they make there are a checkpoint, an empty commit
-//! and a replication slot for this standby.
+//! The queries that a rejoin sends to the new primary. The only changes that they make there are an empty commit and a
+//! replication slot for this standby.
 
 use super::error::{RejoinError, at};
 use super::histories::{self, History};
-use super::tools::{ANSWER_MAX, Tools};
+use super::tools::{ANSWER_MAX, FILES_MAX, Tools};
 use super::{Job, names::Names};
 use crate::Link;
 use pgfo_events::{Lsn, SystemId, Timeline};
-use pgfo_system::wait::{Expired, Wait};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-const MAY_CHECKPOINT: &str =
-    "SELECT current_setting('is_superuser')::bool OR current_setting('server_version_num')::int >= 150000";
-const CHECKPOINT_WAIT_MAX: Duration = Duration::from_secs(600);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The amount of the primary's WAL that is fetched to measure the transfer rate.
+const SAMPLE_BYTES: u64 = 4 << 20;
 
 /// The number of bytes of a WAL file that one query fetches. They arrive as hex text of twice that size.
 pub(super) const PART_BYTES: u64 = 4 << 20;
@@ -44,6 +41,11 @@ impl<'t> Primary<'t> {
 
     pub(super) fn rows(&self, sql: &str) -> Result<Vec<Vec<Option<String>>>, RejoinError> {
         self.rows_within(sql, ANSWER_MAX)
+    }
+
+    /// Like [`Self::rows`], for a query that examines every file of the data.
+    pub(super) fn rows_about_files(&self, sql: &str) -> Result<Vec<Vec<Option<String>>>, RejoinError> {
+        self.rows_within(sql, FILES_MAX)
     }
 
     fn rows_within(&self, sql: &str, time: Duration) -> Result<Vec<Vec<Option<String>>>, RejoinError> {
@@ -170,29 +172,39 @@ impl<'t> Primary<'t> {
         Ok(self.value(&format!("SELECT size IS NULL FROM pg_stat_file(E'{path}', true)"))? != "t")
     }
 
-    /// Returns the total size of the primary's databases.
-    pub(super) fn size_bytes(&self) -> Result<u64, RejoinError> {
-        self.parsed("SELECT coalesce(sum(pg_database_size(oid)), 0)::bigint FROM pg_database")
+    /// Returns the transfer rate from the primary in bytes per second, or `None` if the primary has no file to measure with.
+    pub(super) fn speed(&self) -> Result<Option<u64>, RejoinError> {
+        let Some((file, _)) = self.wal_files()?.into_iter().find(|(_, size)| *size >= SAMPLE_BYTES) else {
+            return Ok(None);
+        };
+        let begun = Instant::now();
+        let came = self.value(&format!(
+            "SELECT encode(pg_read_binary_file('pg_wal/{file}', 0, {SAMPLE_BYTES}, true), 'hex')"
+        ))?;
+        let millis = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
+        Ok(Some(came.len() as u64 * 1000 / millis).filter(|speed| *speed > 0))
+    }
+
+    /// Returns the bytes of WAL per second since the last completed checkpoint began.
+    pub(super) fn wal_rate(&self) -> Result<u64, RejoinError> {
+        self.parsed(
+            "SELECT (greatest(pg_current_wal_lsn() - redo_lsn, 0) \
+             / greatest(extract(epoch FROM now() - checkpoint_time), 1))::bigint FROM pg_control_checkpoint()",
+        )
     }
 
     pub(super) const fn link(&self) -> &Link {
         &self.link
     }
 
-    /// Runs a checkpoint. After a promotion, the control file shows the previous timeline until the next checkpoint.
-    pub(super) fn checkpoint(&self) -> Result<(), RejoinError> {
-        if self.value(MAY_CHECKPOINT)? == "t" {
-            return self.rows_within("CHECKPOINT", CHECKPOINT_WAIT_MAX).map(drop);
-        }
-        // PostgreSQL 14 has no such privilege. The primary's daemon runs a checkpoint after the promotion.
-        let mut wait = Wait::within(CHECKPOINT_WAIT_MAX, POLL_INTERVAL);
-        while self.parsed::<u32>("SELECT timeline_id FROM pg_control_checkpoint()")? != self.position()?.0.0 {
-            if let Err(Expired) = wait.pause() {
-                let why = "the primary has completed no checkpoint since its promotion: run CHECKPOINT there as a superuser";
-                return Err(RejoinError::Refused(why.to_owned()));
-            }
-        }
-        Ok(())
+    /// Returns the redo position of the last completed checkpoint or restartpoint.
+    pub(super) fn redo(&self) -> Result<Lsn, RejoinError> {
+        self.parsed("SELECT redo_lsn FROM pg_control_checkpoint()")
+    }
+
+    /// Returns whether the control file still shows an earlier timeline, as it does until the first checkpoint after a promotion.
+    pub(super) fn lacks_first_checkpoint(&self) -> Result<bool, RejoinError> {
+        Ok(self.parsed::<u32>("SELECT timeline_id FROM pg_control_checkpoint()")? != self.position()?.0.0)
     }
 
     /// Creates a replication slot that reserves WAL immediately, unless the slot exists. A temporary slot is dropped when this
@@ -232,21 +244,4 @@ fn from_hex(mut text: &[u8]) -> Vec<u8> {
 pub fn slot_name(prefix: &str, member: &str) -> String {
     let is_part = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     format!("{prefix}_{}", member.to_ascii_lowercase().replace(|c: char| !is_part(c), "_"))
-}
-
-/// Makes the new primary retain its WAL during a rejoin, because the member needs all WAL from this point on.
-#[derive(Debug)]
-pub struct WalHeld {
-    // The connection is declared first, so that it is closed before its runtime is dropped.
-    _link: Link,
-    _tools: Tools,
-}
-
-/// Retains the primary's WAL until the returned value is dropped or this process exits.
-pub fn hold_wal(job: &Job) -> Result<WalHeld, RejoinError> {
-    let tools = Tools::new(&job.bin_dir)?;
-    let primary = Primary::open(&tools, job)?;
-    primary.make_slot(&slot_name("pgfo_rejoin", &job.member), true)?;
-    let link = primary.link;
-    Ok(WalHeld { _link: link, _tools: tools })
 }

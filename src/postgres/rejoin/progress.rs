@@ -3,16 +3,19 @@
 use pgfo_events::rejoin::{Progress, Step};
 use std::time::{Duration, Instant};
 
+const RATE_KNOWN_AFTER_MS: u64 = 100;
+
 /// Measures one copy. PostgreSQL's programs report kilobytes in lines such as `1234/56789 kB (2%) copied`.
 pub(super) struct Meter {
     step: Step,
-    begun: Instant,
+    /// When the program began to copy.
+    begun: Option<Instant>,
     rest: Vec<u8>,
 }
 
 impl Meter {
     pub(super) fn new(step: Step) -> Self {
-        Self { step, begun: Instant::now(), rest: Vec::new() }
+        Self { step, begun: None, rest: Vec::new() }
     }
 
     /// Consumes a chunk of a program's output, and returns the progress if the chunk reports any.
@@ -25,13 +28,14 @@ impl Meter {
         Some(self.progress(done * 1024, total * 1024))
     }
 
-    pub(super) fn progress(&self, done_bytes: u64, total_bytes: u64) -> Progress {
-        self.at(done_bytes, total_bytes, self.begun.elapsed())
+    pub(super) fn progress(&mut self, done_bytes: u64, total_bytes: u64) -> Progress {
+        let took = self.begun.get_or_insert_with(Instant::now).elapsed();
+        self.at(done_bytes, total_bytes, took)
     }
 
     fn at(&self, done: u64, total: u64, took: Duration) -> Progress {
-        let millis = u64::try_from(took.as_millis()).unwrap_or(u64::MAX).max(1);
-        let bytes_per_s = done.saturating_mul(1000) / millis;
+        let millis = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+        let bytes_per_s = if millis < RATE_KNOWN_AFTER_MS { 0 } else { done.saturating_mul(1000) / millis };
         let left_s = total.saturating_sub(done).checked_div(bytes_per_s);
         Progress { step: self.step, done_bytes: done, total_bytes: total.max(done), bytes_per_s, left_s }
     }

@@ -1,7 +1,6 @@
 //! Runs `pg_rewind`, first as a dry run and then for real.
 
 use super::Job;
-use super::archive::FETCHED_MAX;
 use super::coverage::RewindProof;
 use super::error::{RejoinError, at};
 use super::histories::{Stretch, file_name, parse_name};
@@ -11,15 +10,20 @@ use super::plan::begins_at;
 use super::primary::Primary;
 use super::progress::Meter;
 use super::room::is_data;
-use super::tools::{Tools, last_words, succeeded};
+use super::tools::{STALL_MAX, Tools, last_words, succeeded};
+use crate::stall::{Stall, group_work};
 use crate::{CommandReport, ConnInfo};
 use pgfo_events::rejoin::{News, Step};
 use pgfo_events::{Lsn, Timeline};
 use std::path::Path;
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// A primary whose host is silent for this long has usually been replaced.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
+
+/// Begins the line with which `pg_rewind` ends its planning. It then only reads the source.
+const NEEDS: &str = "need to copy ";
 
 /// An upper bound on the size of a checkpoint record.
 const CHECKPOINT_BYTES_MAX: u64 = 256;
@@ -32,7 +36,7 @@ pub(super) struct Trial {
     pub(super) copy_bytes: u64,
 }
 
-/// Runs `pg_rewind` as a dry run. The only change is that missing WAL files are added: `fetch` copies a file to the given path,
+/// Runs `pg_rewind` as a dry run until it knows what to copy, because even a dry run would then fetch all of that. The only change is that missing WAL files are added: `fetch` copies a file to the given path,
 /// and returns whether it succeeded.
 pub(super) fn trial(
     tools: &Tools,
@@ -43,19 +47,23 @@ pub(super) fn trial(
 ) -> Result<Trial, RejoinError> {
     let (segment_bytes, mut fetched) = (own.control.segment_bytes, 0);
     let wal = data.join("pg_wal");
-    while fetched < FETCHED_MAX {
-        let mut said = Vec::new();
-        let report = rewind(tools, job, data, &["--dry-run", "--progress"], &mut |bytes| {
-            said.extend_from_slice(bytes)
-        });
-        let said = String::from_utf8_lossy(&said).into_owned();
+    loop {
+        let (mut said, planned) = (String::new(), Notify::new());
+        let mut hear = |bytes: &[u8]| {
+            said.push_str(&String::from_utf8_lossy(bytes));
+            if said.split_once(NEEDS).is_some_and(|(_, rest)| rest.contains('\n')) {
+                planned.notify_one();
+            }
+        };
+        let report = rewind(tools, job, data, &["--dry-run", "--progress"], &mut hear, planned.notified());
+        let Some(report) = report else { return Ok(parse(&said)) };
         let Err(why) = succeeded("pg_rewind", &report) else { return Ok(parse(&said)) };
         if failed_outside_the_data(&said, data) {
             return Ok(parse(&said));
         }
         let Some(file) = lacking(&said) else { return Err(why) };
         let Some((timeline, number)) = parse_name(file, segment_bytes) else { return Err(why) };
-        if !fetch(file, &wal.join(file))? {
+        if wal.join(file).exists() || !fetch(file, &wal.join(file))? {
             return Err(why);
         }
         // Each dry run reads the WAL again up to the first missing file, so the number of files is doubled each time.
@@ -73,7 +81,6 @@ pub(super) fn trial(
             }
         }
     }
-    Err(RejoinError::Failed("pg_rewind needs too many missing WAL files to fetch them all".to_owned()))
 }
 
 /// Rewinds the data in a directory. The alias timeline may exist afterwards.
@@ -87,11 +94,9 @@ pub(super) fn run(
 ) -> Result<(), RejoinError> {
     proof.apply(tools, primary, data)?;
     let mut meter = Meter::new(Step::Rewind);
-    let report = rewind(tools, job, data, &["--progress"], &mut |bytes| {
-        if let Some(progress) = meter.read(bytes) {
-            on_news(News::Progress(progress));
-        }
-    });
+    let mut hear = |bytes: &[u8]| meter.read(bytes).into_iter().for_each(|it| on_news(News::Progress(it)));
+    let report = rewind(tools, job, data, &["--progress"], &mut hear, std::future::pending());
+    let report = report.ok_or_else(|| RejoinError::Failed("pg_rewind was stopped".to_owned()))?;
     succeeded("pg_rewind", &report)?;
     // `pg_rewind` also succeeds if it finds nothing to do.
     let Some(begin) = begins_at(data) else {
@@ -107,13 +112,15 @@ pub(super) fn run(
     Ok(())
 }
 
+/// Returns `None` if `enough` completes before the program.
 fn rewind(
     tools: &Tools,
     job: &Job,
     data: &Path,
     more: &[&str],
     said: &mut dyn FnMut(&[u8]),
-) -> CommandReport {
+    enough: impl Future<Output = ()>,
+) -> Option<CommandReport> {
     let relay = tools.relay_if_full(&job.primary_connector);
     let (source, password) =
         relay.as_ref().map_or_else(|| source(job), |(relayed, _)| (relayed.clone(), None));
@@ -122,7 +129,13 @@ fn rewind(
     let mut arguments = vec![source.as_str(), &target, "--no-ensure-shutdown"];
     arguments.extend(more);
     let env = password.as_deref().map(|password| ("PGPASSWORD", password));
-    tools.run("pg_rewind", &arguments, env.as_slice(), &mut |_| {}, said)
+    let (stall, ignored) = (Stall { max: STALL_MAX, work: &group_work }, &mut |_: &[u8]| {});
+    tools.wait(async {
+        tokio::select! {
+            report = tools.running(stall, "pg_rewind", &arguments, env.as_slice(), ignored, said) => Some(report),
+            () = enough => None,
+        }
+    })
 }
 
 /// Returns the connection string for PostgreSQL's programs and, separately, the password. Command-line arguments are visible to
@@ -137,7 +150,7 @@ fn parse(said: &str) -> Trial {
         let mut words = rest.split_whitespace();
         Some((words.next()?.parse().ok()?, Timeline(words.nth(2)?.parse().ok()?)))
     });
-    let megabytes: u64 = after("need to copy ").and_then(|number| number.parse().ok()).unwrap_or(0);
+    let megabytes: u64 = after(NEEDS).and_then(|number| number.parse().ok()).unwrap_or(0);
     Trial { checkpoint, copy_bytes: megabytes << 20 }
 }
 
@@ -145,8 +158,7 @@ fn parse(said: &str) -> Trial {
 /// are `lost+found`, and a `log` that is a link on this host but a directory on the primary.
 fn failed_outside_the_data(said: &str, data: &Path) -> bool {
     let Some((_, rest)) = said.split_once("reading target file list") else { return false };
-    // After this line, the dry run only reads the source, as the real run does.
-    if rest.contains("need to copy") {
+    if rest.contains(NEEDS) {
         return false;
     }
     let Some(file) = rest.split('"').nth(1).map(Path::new) else { return false };

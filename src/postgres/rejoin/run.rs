@@ -195,7 +195,8 @@ impl Run<'_> {
 
     /// Checks the prerequisites. Returns the number of bytes that the operation needs on the file system of the work area.
     fn check(&self, method: Method, data: &Path, rewind_bytes: u64) -> Result<u64, RejoinError> {
-        prerequisites::check(self.tools, self.job, &self.primary, &Work { method, data, rewind_bytes })
+        let work = Work { method, data, rewind_bytes };
+        Ok(prerequisites::check(self.tools, self.job, &self.primary, &work)?.beside_data)
     }
 
     fn done(&self, method: Method, kept: PathBuf) -> Result<Done, RejoinError> {

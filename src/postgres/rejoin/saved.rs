@@ -11,7 +11,7 @@ use pgfo_system::os::if_there;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
-use std::io;
+use std::io::{self, BufRead as _};
 use std::path::{Path, PathBuf};
 
 pub(super) const CONTROL: &str = "global/pg_control";
@@ -86,17 +86,23 @@ fn note_files(data: &Path, before: &Path) -> Result<(), RejoinError> {
     copy::write(&before.join(FILES), list.as_bytes()).map_err(at("could not write", &before.join(FILES)))
 }
 
+/// The list grows with the number of files, so it has no size limit.
+fn read_files(list: &Path) -> io::Result<BTreeMap<String, u64>> {
+    let mut sizes = BTreeMap::new();
+    for line in io::BufReader::new(fs::File::open(list)?).lines() {
+        sizes.extend(
+            line?.split_once(' ').and_then(|(size, path)| Some((path.to_owned(), size.parse().ok()?))),
+        );
+    }
+    Ok(sizes)
+}
+
 /// Prepares partly rewound data for another rewind. Everything that the interrupted rewind added is removed, and the WAL and
 /// the control file are restored.
 pub(super) fn prepare_another_rewind(room: &Room, saved_wal: &Path) -> Result<(), RejoinError> {
     let (work, before) = (room.work(), room.before());
     let saved_files = fs::read_dir(saved_wal).map_err(at("could not read", saved_wal))?;
-    let list = pgfo_system::limited::read_to_string(before.join(FILES))
-        .map_err(at("could not read", &before.join(FILES)))?;
-    let known: BTreeMap<&str, u64> = list
-        .lines()
-        .filter_map(|line| line.split_once(' ').and_then(|(n, p)| Some((p, n.parse().ok()?))))
-        .collect();
+    let known = read_files(&before.join(FILES)).map_err(at("could not read", &before.join(FILES)))?;
     for (path, size) in files(&work).map_err(at("could not list the files in", &work))? {
         let file = work.join(&path);
         // A segment may have been overwritten in part. Those that the rewind needs are among the saved ones.
@@ -144,6 +150,17 @@ pub(super) fn files(data: &Path) -> io::Result<Vec<(String, u64)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_list_of_a_million_files_is_read_whole() {
+        let list = tempfile::NamedTempFile::new().unwrap();
+        let path = |n: u32| format!("pg_tblspc/16384/PG_15_202209061/16385/{n:0>160}");
+        // As long as a million ordinary lines, but quicker to sort.
+        fs::write(&list, (0..150_000).map(|n| format!("{n} {}\n", path(n))).collect::<Vec<_>>().concat())
+            .unwrap();
+        let sizes = read_files(list.path()).unwrap();
+        assert_eq!((sizes.len(), sizes[&path(149_999)]), (150_000, 149_999));
+    }
 
     #[test]
     fn data_that_was_half_rewound_is_ready_for_the_next_rewind() {

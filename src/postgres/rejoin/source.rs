@@ -6,10 +6,11 @@ use super::error::RejoinError;
 use super::mounts::names_in;
 use super::primary::Primary;
 use super::room::is_data;
-use super::tools::{Tools, last_words};
+use super::tools::{FILES_MAX, Tools, last_words};
 use crate::{CommandEnd, ConnInfo, Link};
 use pgfo_events::rejoin::Method;
 use std::fmt::Write as _;
+use std::time::Duration;
 
 /// Matches the paths that neither program reads.
 const NEVER_READ: &str =
@@ -18,10 +19,18 @@ const NEVER_READ: &str =
 const MISSING_FUNCTIONS: &str = "SELECT f FROM unnest(ARRAY['pg_ls_dir(text, boolean, boolean)', 'pg_stat_file(text, boolean)', \
     'pg_read_binary_file(text)', 'pg_read_binary_file(text, bigint, bigint, boolean)']) f \
     WHERE NOT has_function_privilege(f, 'EXECUTE')";
-/// Returns whether the role can get a checkpoint, and whether `full_page_writes` is on.
-const FOR_REWIND: &str = "SELECT current_setting('is_superuser')::bool \
-    OR current_setting('server_version_num')::int < 150000 OR EXISTS (SELECT FROM pg_roles \
-    WHERE rolname = 'pg_checkpoint' AND pg_has_role(oid, 'USAGE')), current_setting('full_page_writes')::bool";
+/// Returns whether commits wait for a standby, and whether much may be dirty. Each changed page needs only a few bytes of WAL.
+const BEFORE_BACKUP: &str = "SELECT NOT pg_is_in_recovery() AND current_setting('synchronous_standby_names') <> '', \
+    pg_size_bytes(current_setting('shared_buffers')) > (256 << 20) \
+    AND CASE WHEN pg_is_in_recovery() THEN false ELSE pg_current_wal_lsn() - redo_lsn > (4 << 20) END, \
+    (SELECT setting FROM pg_settings WHERE name = 'checkpoint_timeout') FROM pg_control_checkpoint()";
+
+/// The checkpoint with which a base backup begins.
+pub(super) struct BackupCheckpoint {
+    pub(super) is_spread: bool,
+    /// A spread checkpoint may have to wait for another one.
+    pub(super) length_max: Duration,
+}
 
 /// A session with the source.
 pub(super) struct Source<'s> {
@@ -51,6 +60,18 @@ impl<'s> Source<'s> {
         Ok(self.rows(sql)?.into_iter().filter_map(pair).collect())
     }
 
+    /// An immediate checkpoint competes with the clients for the disk. Until it ends, PostgreSQL also cannot release the commits that
+    /// wait for a lost standby. It is therefore used only if it is short, or if neither commits nor a rate limit ask for care.
+    pub(super) fn backup_checkpoint(&self) -> Result<BackupCheckpoint, RejoinError> {
+        let found = self.rows(BEFORE_BACKUP)?.concat();
+        let is_true = |column: usize| found.get(column).is_some_and(|value| value == "t");
+        let timeout_s = found.get(2).and_then(|text| text.parse().ok()).unwrap_or(0);
+        Ok(BackupCheckpoint {
+            is_spread: is_true(1) && (is_true(0) || self.job.copy_rate_max.is_some()),
+            length_max: 2 * Duration::from_secs(timeout_s),
+        })
+    }
+
     /// Refuses a method that could not read the source.
     pub(super) fn check(&self, method: Method) -> Result<(), RejoinError> {
         match method {
@@ -74,11 +95,8 @@ impl<'s> Source<'s> {
     }
 
     fn check_role_for_rewind(&self) -> Result<(), RejoinError> {
-        let mut missing: Vec<String> =
+        let missing: Vec<String> =
             self.rows(MISSING_FUNCTIONS)?.concat().iter().map(|name| format!("EXECUTE on {name}")).collect();
-        let found = self.rows(FOR_REWIND)?.concat();
-        let is_false = |column: usize| found.get(column).is_some_and(|value| value == "f");
-        missing.extend(is_false(0).then(|| "the privilege to run CHECKPOINT".to_owned()));
         let name = self.name();
         if !missing.is_empty() {
             let why =
@@ -87,7 +105,7 @@ impl<'s> Source<'s> {
                 "{why}; grant them as /usr/share/doc/pgfo/privileges.md describes"
             )));
         }
-        if is_false(1) && !self.job.allowed.rebuild {
+        if self.rows("SHOW full_page_writes")?.concat() == ["off"] && !self.job.allowed.rebuild {
             let why =
                 format!("pg_rewind needs full_page_writes = on on {name}: turn it on, or use --rebuild");
             return Err(RejoinError::Refused(why));
@@ -137,7 +155,8 @@ impl<'s> Source<'s> {
              SELECT count(pg_read_binary_file(path, 0, 0, true)) FROM files \
              WHERE NOT isdir AND size >= {size_min} AND path !~ '{NEVER_READ}' AND path || '/' !~ '{unlisted}'"
         );
-        match self.tools.query(self.link(), &sql) {
+        let deadline = tokio::time::Instant::now() + FILES_MAX;
+        match self.tools.wait(self.link().rows(&sql, deadline)) {
             Err(error) if error.is_denied() => Err(RejoinError::Refused(format!(
                 "PostgreSQL on {} cannot read all of its data directory ({}): give PostgreSQL's user access there, or move \
                  that entry away",

@@ -4,6 +4,7 @@ use super::Job;
 use super::error::RejoinError;
 use super::primary::Primary;
 use super::tools::Tools;
+use crate::service::recovery_work;
 use pgfo_system::wait::{Expired, Wait};
 use std::time::{Duration, Instant};
 
@@ -11,9 +12,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STATE_QUERY: &str = "SELECT coalesce(w.status, 'stopped'), w.received_tli, coalesce(pg_last_wal_replay_lsn() >= $, false), \
     pg_last_wal_replay_lsn() FROM (VALUES (1)) AS v LEFT JOIN pg_stat_wal_receiver w ON true";
 
+/// A recovery that only retries to get WAL does less work than this between two checks.
+const WORK_LEAST: u64 = 1 << 20;
+const WORK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long to wait for a standby to stream.
+#[derive(Clone, Copy, Debug)]
+pub enum StreamingLimit {
+    Total(Duration),
+    /// PostgreSQL first replays all WAL in `pg_wal`, which takes hours after a long base backup.
+    WithoutProgress(Duration),
+}
+
 /// Waits until the local standby streams the primary's timeline and has replayed up to the start of that timeline. Returns the
 /// timeline, or the last observed state after a timeout. Fails if the primary is lost, because the next run has to plan again.
-pub fn await_streaming(job: &Job, until: Instant) -> Result<Result<u32, String>, RejoinError> {
+pub fn await_streaming(job: &Job, limit: StreamingLimit) -> Result<Result<u32, String>, RejoinError> {
+    let (StreamingLimit::Total(time) | StreamingLimit::WithoutProgress(time)) = limit;
+    let (mut until, mut worked) = (Instant::now() + time, (Instant::now(), 0));
     let tools = Tools::new(&job.bin_dir)?;
     let mut primary = Primary::open(&tools, job)?;
     let (timeline, _) = primary.position()?;
@@ -37,6 +52,13 @@ pub fn await_streaming(job: &Job, until: Instant) -> Result<Result<u32, String>,
             }
             Err(why) => why,
         };
+        if matches!(limit, StreamingLimit::WithoutProgress(_)) && worked.0.elapsed() >= WORK_INTERVAL {
+            let work = recovery_work(&job.data_dir).unwrap_or(worked.1);
+            if work > worked.1 + WORK_LEAST {
+                until = Instant::now() + time;
+            }
+            worked = (Instant::now(), work);
+        }
         if let Err(Expired) = Wait::until(until, POLL_INTERVAL).pause() {
             return Ok(Err(seen));
         }

@@ -9,10 +9,12 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
-/// How long a program may make no progress. A base backup first waits for a checkpoint on its source.
+/// How long a program may make no progress.
 pub(super) const STALL_MAX: Duration = Duration::from_nanos(pgfo_events::rejoin::STUCK_AFTER.0);
 /// Timeout for one connection attempt or query.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(60);
+/// Timeout for a query that examines every file, and shows no progress. It allows a million files 3 ms each.
+pub(super) const FILES_MAX: Duration = Duration::from_secs(3_000);
 /// Whether so few ordinary connections are left that clients may take them before a program has started.
 const NEARLY_FULL: &str = "SELECT count(*) + 5 + current_setting('superuser_reserved_connections')::int \
  + coalesce(current_setting('reserved_connections', true)::int, 0) > current_setting('max_connections')::int \
@@ -63,6 +65,19 @@ impl Tools {
         output: &mut dyn FnMut(&[u8]),
         said: &mut dyn FnMut(&[u8]),
     ) -> CommandReport {
+        self.wait(self.running(stall, program, arguments, env, output, said))
+    }
+
+    /// Like [`Self::run_until`]. The program is killed if the future is dropped.
+    pub(super) async fn running(
+        &self,
+        stall: Stall<'_>,
+        program: &str,
+        arguments: &[&str],
+        env: &[(&str, &str)],
+        output: &mut dyn FnMut(&[u8]),
+        said: &mut dyn FnMut(&[u8]),
+    ) -> CommandReport {
         let mut line = format!("exec {}", shell_quote(&self.bin_dir.join(program).display().to_string()));
         for argument in arguments {
             line.push(' ');
@@ -73,7 +88,7 @@ impl Tools {
         let options =
             format!("-c jit=off {} {NO_TIMEOUT_OPTIONS}", std::env::var("PGOPTIONS").unwrap_or_default());
         let env: Vec<_> = env.iter().copied().chain([("LC_ALL", "C"), ("PGOPTIONS", &options)]).collect();
-        self.wait(run_watched(&line, &env, stall, output, said))
+        run_watched(&line, &env, stall, output, said).await
     }
 
     /// Runs a shell command to completion.

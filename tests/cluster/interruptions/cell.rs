@@ -30,8 +30,6 @@ pub(super) enum Work {
     Own,
     /// A process of the member has made this many writes to the data.
     Writes(usize),
-    /// The step waits for the writes of this other member.
-    WritesOf(&'static str),
     /// In this step or a later one, PostgreSQL has reached a consistent state and has more WAL to replay.
     Replay,
 }
@@ -120,10 +118,9 @@ impl Row {
             remove(node, "halt.pid");
             pid = halted();
         }
-        let (writer, writes) = match self.work {
+        let writes = match self.work {
             Work::Own => return pid,
-            Work::Writes(writes) => (node, writes),
-            Work::WritesOf(other) => (cluster.node(other), 0),
+            Work::Writes(writes) => writes,
             Work::Replay => {
                 let count = || fs::metadata(node.dir().join("slow")).unwrap().len();
                 let enough = count() + REPLAY_WRITES;
@@ -136,12 +133,12 @@ impl Row {
                         .unwrap();
                     count() >= enough
                 });
-                (node, 0)
+                0
             }
         };
-        cluster.sandbox().write(&writer.dir().join("stall"), &".".repeat(writes)).unwrap();
+        cluster.sandbox().write(&node.dir().join("stall"), &".".repeat(writes)).unwrap();
         remove(node, "halt.pid");
-        cluster.wait_until("a write in the step", within(15), || read(writer, "stalled")).unwrap();
+        cluster.wait_until("a write in the step", within(15), || read(node, "stalled")).unwrap();
         pid
     }
 

@@ -57,7 +57,6 @@ matrix! {
             rebuild_stop: Rebuild, node2, Work::Writes(0), REJOIN;
         }
         Settle { rewind_settle: RewindAfterCrash, node2, Work::Writes(50), REJOIN; }
-        Checkpoint { rewind_checkpoint: Rewind, node2, Work::WritesOf("node1"), REJOIN; }
         Save { rewind_save: Rewind, node2, Work::Writes(1), REJOIN; }
         ReportLoss { rewind_report_loss: Rewind, node2, Work::Writes(0), REJOIN; }
         Rewind { rewind_copy: Rewind, node2, Work::Writes(200), REJOIN; }
@@ -68,6 +67,8 @@ matrix! {
         }
         Start { rewind_start: Rewind, node2, Work::Writes(50), REJOIN; }
     }
+    // Only earlier releases report this step.
+    except Checkpoint
 }
 
 matrix! {

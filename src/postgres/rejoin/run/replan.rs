@@ -14,7 +14,7 @@ use crate::rejoin::room::Room;
 use crate::rejoin::state::State;
 use crate::rejoin::{kept, plan, saved};
 use pgfo_events::Lsn;
-use pgfo_events::rejoin::{Method, Step};
+use pgfo_events::rejoin::Method;
 use std::path::Path;
 
 impl Run<'_> {
@@ -44,8 +44,6 @@ impl Run<'_> {
         let own = Own::inspect(self.tools, job, None)?;
         plan::same_system(job, &self.primary, &own.control)?;
         self.check(Method::Rewind, &work, 0)?;
-        self.step(Step::Checkpoint);
-        self.primary.checkpoint()?;
         let theirs = self.primary.history(self.primary.position()?.0)?;
         let relation = by_timelines(&own, &self.primary, job, &theirs)?;
         let fork = match relation {
@@ -54,8 +52,8 @@ impl Run<'_> {
             HistoryRelation::Unknown { why } => return Err(RejoinError::Failed(why)),
         };
         let apparent_fork = self.prover(job).apparent_fork(&own, fork)?.map_err(RejoinError::Failed)?;
-        let needs =
-            self.try_rewind(&work, &own, Alias::if_needed(&own, &theirs, apparent_fork).as_ref())??;
+        let alias = Alias::if_needed(&own, (&self.primary, &theirs), apparent_fork)?;
+        let needs = self.try_rewind(&work, &own, alias.as_ref())??;
         saved::save_wal(&work, &wal, needs.first_segment, own.control.segment_bytes)?;
         if let Some(diverged) = discard::measure(self.tools, job, &own, &relation)? {
             // R4: the earlier verdict covered less WAL.

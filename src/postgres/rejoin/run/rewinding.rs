@@ -41,8 +41,6 @@ impl Run<'_> {
             Ok(apparent_fork) => apparent_fork,
             Err(why) => return self.rebuild_instead(Some(diverged), &RejoinError::Failed(why), None),
         };
-        self.step(Step::Checkpoint);
-        self.primary.checkpoint()?;
         let room = Room::make(&job.data_dir)?;
         let state = State {
             phase: Phase::Saving,
@@ -50,7 +48,7 @@ impl Run<'_> {
             stamp: unused_stamp(&room),
             primary: job.primary.clone(),
         };
-        let alias = Alias::if_needed(&found.own, &found.theirs, apparent_fork);
+        let alias = Alias::if_needed(&found.own, (&self.primary, &found.theirs), apparent_fork)?;
         if alias.is_some() {
             // A start that was allowed just before this rejoin began may have happened since.
             require_unused(&job.data_dir)?;
@@ -136,17 +134,20 @@ impl Run<'_> {
             }
             Ok(came)
         };
+        let primary_redo = self.primary.redo()?;
         let created = alias.map_or(Ok(()), |alias| alias.create(data));
         let trial = created.and_then(|()| rewind::trial(self.tools, job, data, own, &fetch));
         alias::remove(data)?;
         Ok(trial.and_then(|trial| {
             let unseen = || RejoinError::Failed("pg_rewind does not detect the divergence".to_owned());
             let redo = rewind::redo_of(self.tools, &wal, trial.checkpoint.ok_or_else(unseen)?, own)?;
-            Ok(Needs { first_segment: redo.0 / own.control.segment_bytes, copy_bytes: trial.copy_bytes })
+            // Recovery begins at the primary's last restartpoint if that is earlier.
+            let first_segment = redo.min(primary_redo).0 / own.control.segment_bytes;
+            Ok(Needs { first_segment, copy_bytes: trial.copy_bytes })
         }))
     }
 
-    /// Rewinds the data in the work area. The primary must have completed a checkpoint on its timeline.
+    /// Rewinds the data in the work area.
     pub(super) fn rewind_in_room(
         &mut self,
         room: &Room,
@@ -169,7 +170,7 @@ impl Run<'_> {
             }
         }
         remove_old_links(&work).map_err(at("could not remove the old version's links in", &work))?;
-        let begin = self.primary.position()?;
+        let (begin, primary_redo) = (self.primary.position()?, self.primary.redo()?);
         self.lock.share(true)?;
         let rewound = rewind::run(self.tools, job, &self.primary, &work, proof, self.on_news);
         self.lock.share(false)?;
@@ -184,6 +185,9 @@ impl Run<'_> {
         consistency::complete_wal(self.tools, &self.primary, &work, begin)?;
         remove_inherited_mark(&work)?;
         saved::fill_wal(&kept.join("wal"), &work, fork.0 / segment, segment)?;
+        if consistency::has_lost_beginning(&self.primary, &work, (primary_redo, fork), segment)? {
+            return self.rewind_again(room, state);
+        }
         if let Err(why) = TimelineStarts::of(job, room, &self.primary, segment)?.install(&work)? {
             return self.rebuild_instead(None, &RejoinError::Failed(why), Some(state));
         }

@@ -1,0 +1,56 @@
+//! Makes the primary retain the WAL that a rejoining member needs, with a temporary replication slot.
+//!
+//! A base backup streams the WAL that is written while it runs. The slot follows that stream. Otherwise it would hold hours of WAL,
+//! and fill the primary's disk or exceed `max_slot_wal_keep_size` before the member needs it.
+
+use super::Job;
+use super::error::RejoinError;
+use super::primary::{Primary, slot_name};
+use super::tools::Tools;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::time::Duration;
+
+const ADVANCE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The slot is dropped with this value, or when the process exits.
+#[derive(Debug)]
+pub struct WalHeld {
+    _held: Sender<()>,
+}
+
+/// Returns the `application_name` of a member's base backup.
+pub(super) fn backup_name(job: &Job) -> String {
+    let mut name = slot_name("pgfo_copy", &job.member);
+    // PostgreSQL would truncate it to `NAMEDATALEN`.
+    name.truncate(63);
+    name
+}
+
+pub fn hold_wal(job: &Job) -> Result<WalHeld, RejoinError> {
+    let ((held, released), (made, has_made), job) = (channel(), channel(), job.clone());
+    let holder = std::thread::spawn(move || hold(&job, &made, &released));
+    if has_made.recv().is_err() {
+        holder.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+    }
+    Ok(WalHeld { _held: held })
+}
+
+/// A temporary slot belongs to its session, so one thread creates and advances it. If the primary is lost later, the rejoin's own
+/// session reports that.
+fn hold(job: &Job, made: &Sender<()>, released: &Receiver<()>) -> Result<(), RejoinError> {
+    let tools = Tools::new(&job.bin_dir)?;
+    let (primary, slot) = (Primary::open(&tools, job)?, slot_name("pgfo_rejoin", &job.member));
+    primary.make_slot(&slot, true)?;
+    let advance = format!(
+        "SELECT pg_replication_slot_advance(s.slot_name, r.flush_lsn) FROM pg_replication_slots s, pg_stat_replication r \
+         WHERE s.active_pid = pg_backend_pid() AND r.application_name = '{}' AND r.flush_lsn > s.restart_lsn LIMIT 1",
+        backup_name(job)
+    );
+    if made.send(()).is_ok() {
+        while released.recv_timeout(ADVANCE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            // A slot that does not advance only retains more WAL.
+            let _advanced = primary.rows(&advance);
+        }
+    }
+    Ok(())
+}
