@@ -28,6 +28,7 @@ mod synchronize;
 pub(super) mod unguarded;
 mod wal_end;
 mod wal_fetch;
+mod wal_reader;
 mod wal_repair;
 pub(super) mod wal_source;
 mod written_wal;
@@ -36,6 +37,7 @@ use super::complaint::Complaint;
 use super::held::Held;
 use super::observer::Observer;
 use super::peers::Envelope;
+use super::planned_shutdown::PlannedShutdown;
 use super::poolers::Poolers;
 use actix::prelude::*;
 use config::ControllerConfig;
@@ -89,6 +91,7 @@ pub struct ControllerShared {
     /// Publishes whether a guard is connected.
     pub guard: watch::Sender<GuardSeen>,
     pub poolers: Poolers,
+    pub shutdown: PlannedShutdown,
     pub fetcher: wal_source::WalFetcher,
     /// In shadow mode only: whether another member's PostgreSQL accepts writes.
     pub shadow: Option<watch::Receiver<bool>>,
@@ -139,6 +142,7 @@ impl PostgresController {
             notes,
             guard,
             poolers,
+            shutdown,
             fetcher,
             shadow,
         } = shared;
@@ -173,6 +177,7 @@ impl PostgresController {
                     observer,
                     peers,
                     poolers,
+                    shutdown,
                     fetcher,
                     notes,
                     unseen_targets: Rc::new(Complaint::new(logger.clone())),
@@ -357,6 +362,9 @@ impl PostgresController {
 
     fn fence(&mut self, why: FenceReason) {
         self.tools.poolers.revoke();
+        if !matches!(why, FenceReason::PostmasterGone | FenceReason::FoundDown | FenceReason::SwitchedOver) {
+            self.tools.shutdown.note_forced(&fence_reason(&why));
+        }
         for old in [self.under_way.take(), self.starting.take()].into_iter().flatten() {
             old.abort();
         }

@@ -25,6 +25,8 @@ pub struct Held {
     pub(super) orphan: Rc<Cell<Option<ProcessId>>>,
     /// The log of the postmaster that was stopped for a planned restart, until another one answers.
     pub(super) server_log: Rc<RefCell<Option<ServerLog>>>,
+    /// Whether the postmaster was asked to stop for a restart, so that clients are waiting for the next one.
+    pub(super) is_restarting: Rc<Cell<bool>>,
     /// Whether an instance has ended after its first answer. If that answer arrived after the report of the exit, the core takes the
     /// instance for a new one that is running.
     pub(super) must_repeat_exit: Rc<Cell<bool>>,

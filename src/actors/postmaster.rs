@@ -41,6 +41,7 @@ pub async fn watch_postmaster(
             let pid = u32::try_from(watch.pid()).unwrap_or(0);
             held.left.take();
             held.orphan.take();
+            held.is_restarting.take();
             observer.report(Observation::PostmasterSeen { pid, sealed: sealed() }).await;
             match unit_of(watch.pid()) {
                 Ok(found) if found != unit => {
@@ -79,6 +80,10 @@ pub async fn watch_postmaster(
         if !reported_gone && gone && known {
             observer.report(Observation::PostmasterGone { sealed: sealed() }).await;
             reported_gone = true;
+            // A postmaster that was asked to stop exits after its last process, so the two checks need no pause.
+            if held.is_restarting.take() && note_remains(&data_dir, &held, &unseen).await && is_final(&held) {
+                reported_remains = report_remains(&data_dir, &observer, &held, &unseen).await;
+            }
         } else if reported_gone && gone && !reported_remains {
             reported_remains = report_remains(&data_dir, &observer, &held, &unseen).await;
         } else if gone && held.orphan.get().is_some() {
@@ -91,6 +96,10 @@ pub async fn watch_postmaster(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+fn is_final(held: &Held) -> bool {
+    held.orphan.get().is_none() && held.left().is_some_and(|left| left.was_stopped_cleanly())
 }
 
 /// Reports the state that PostgreSQL left on disk, once two checks agree: processes that outlive a postmaster may still write

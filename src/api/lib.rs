@@ -29,6 +29,7 @@ pub mod requests;
 pub mod restart;
 pub mod routing;
 pub mod set_settings;
+pub mod shutdown;
 pub mod stalls;
 pub mod status;
 pub mod switchover;

@@ -4,6 +4,7 @@
 use super::locations::Site;
 use super::operation::OperationSeen;
 use super::replication::Replication;
+use super::shutdown::ShutdownProgress;
 use super::stalls::StallMargin;
 use super::words::words;
 use pgfo_core::TAKEOVER_GAP_MAX;
@@ -131,6 +132,8 @@ pub struct StatusReport {
     /// A switchover that is in progress or was recently aborted.
     #[serde(default)]
     pub switchover: Option<SwitchoverSeen>,
+    /// A long step of a switchover or a restart.
+    pub shutdown: Option<ShutdownProgress>,
     /// The long operation that runs, or that has left something to do.
     #[serde(default)]
     pub operation: Option<OperationSeen>,

@@ -50,6 +50,9 @@ pub struct Answer {
     pub last: Option<u64>,
     /// Whether the primary was asked to start the switchover.
     pub begins: bool,
+    /// The estimated time without writes. The command adds it after the primary's checkpoints.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage_ms: Option<u64>,
 }
 
 /// Returns the unlogged relations of a member's PostgreSQL, by database.

@@ -51,6 +51,7 @@ pub mod restart;
 pub mod rotate;
 pub mod select;
 mod servers;
+mod shutdown;
 mod standby_configuration;
 pub mod status;
 pub mod supervise;

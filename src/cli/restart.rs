@@ -2,7 +2,7 @@
 
 use super::pause::{print_paused, print_resumed};
 use super::switchover::{print_checks, print_outcome};
-use super::{Target, load, pipe};
+use super::{Target, load, pipe, shutdown};
 use pgfo_config::read_duration;
 use pgfo_core::Nanos;
 use pgfo_host::exit::Exit;
@@ -14,7 +14,8 @@ use std::sync::Arc;
 /// Arguments of `pgfo restart`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "If you interrupt the command while it restarts a primary in place, the cluster stays paused until --timeout has \
+    after_help = "Each instance first runs checkpoints to shorten its shutdown. If you interrupt the command after them, while it \
+         restarts a primary in place, the cluster stays paused until --timeout has \
          passed, the start has failed, or you run `pgfo resume`.\n\nExit codes: 0 done; 1 commits wait for a standby; 5 refused; \
          6 an instance did not start or come back in time (later standbys are not restarted, and a primary is replaced by failover); 7 the \
          daemon is unreachable."
@@ -29,15 +30,20 @@ pub struct RestartArgs {
     /// place.
     #[arg(long)]
     all: bool,
-    /// Only checks the configuration, and lists the members to restart with their pending settings.
+    /// Only checks the configuration, lists the members to restart with their pending settings, and runs the primary's checkpoints
+    /// to estimate the outage.
     #[arg(long)]
     dry_run: bool,
+    /// Omits the checkpoints and the estimate from a dry run.
+    #[arg(long, requires = "dry_run")]
+    no_estimate: bool,
     /// Skips the checks of whether PostgreSQL would start, and whether the standbys could follow the primary afterwards.
     #[arg(long)]
     no_check: bool,
-    /// How long to wait for each instance to come back.
-    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = read_duration)]
-    timeout: Nanos,
+    /// How long to wait for each instance's checkpoints, and then for it to come back. By default, the checkpoints run while they
+    /// make progress, and the instance gets 10m.
+    #[arg(long, value_name = "TIME", value_parser = read_duration)]
+    timeout: Option<Nanos>,
     /// Prints one JSON object per line.
     #[arg(long)]
     json: bool,
@@ -48,8 +54,15 @@ pub struct RestartArgs {
 /// Runs the command.
 pub fn run(args: &RestartArgs) -> anyhow::Result<Exit> {
     let (name, json) = (args.name.clone(), args.json);
-    let request =
-        Request { name, all: args.all, dry_run: args.dry_run, checks: !args.no_check, timeout: args.timeout };
+    let request = Request {
+        name,
+        all: args.all,
+        dry_run: args.dry_run,
+        checks: !args.no_check,
+        estimates: !args.no_estimate,
+        timeout: args.timeout,
+        show_shutdown: shutdown::show_progress(),
+    };
     // Output that cannot be written must not end the command between a pause and its end.
     let show = Arc::new(move |event: Event<'_>| {
         print(event, json)
@@ -69,20 +82,12 @@ fn print(event: Event<'_>, json: bool) -> io::Result<()> {
         Event::Planned(planned) => print_planned(&planned, json)?,
         Event::Restarting(_) if json => {}
         Event::Restarting(name) => writeln!(pipe::stdout(), "restarting {name}")?,
-        Event::Restarted { name, took, .. } if json => {
-            writeln!(
-                pipe::stdout(),
-                "{}",
-                json!({ "changed": true, "restarted": name, "took_ms": took.as_millis() })
-            )?;
-        }
-        Event::Restarted { name, is_standby, took } => {
-            let what = if is_standby { "streams" } else { "accepts writes" };
-            writeln!(
-                pipe::stdout(),
-                "{name} was restarted, and {what} again, after {:.1} s",
-                took.as_secs_f32()
-            )?;
+        Event::Restarted { name, is_standby, took, forced } => {
+            let mut line = json!({ "changed": true, "restarted": name, "took_ms": took.as_millis() });
+            shutdown::report_forced(name, forced.as_deref(), &mut line);
+            let (what, seconds) = (if is_standby { "streams" } else { "accepts writes" }, took.as_secs_f32());
+            let text = format!("{name} was restarted, and {what} again, after {seconds:.1} s");
+            writeln!(pipe::stdout(), "{}", if json { line.to_string() } else { text })?;
         }
         Event::Paused(paused) => print_paused(paused, json)?,
         Event::Resumed(seen) => _ = print_resumed(seen, json)?,
@@ -93,7 +98,7 @@ fn print(event: Event<'_>, json: bool) -> io::Result<()> {
 }
 
 fn print_planned(
-    &Planned { name, run, switches_over, warnings }: &Planned<'_>,
+    &Planned { name, run, switches_over, warnings, ref outage }: &Planned<'_>,
     json: bool,
 ) -> io::Result<()> {
     if json {
@@ -101,6 +106,7 @@ fn print_planned(
         if let Some(switches_over) = switches_over {
             line["switchover"] = json!(switches_over);
             line["warnings"] = json!(warnings);
+            line["outage_ms"] = json!(outage.as_ref().map(|(ms, _)| ms));
         }
         return writeln!(pipe::stdout(), "{line}");
     }
@@ -114,5 +120,6 @@ fn print_planned(
         "" => "none",
         names => names,
     };
-    writeln!(pipe::stdout(), "{name} {how}; settings pending restart: {pending}")
+    writeln!(pipe::stdout(), "{name} {how}; settings pending restart: {pending}")?;
+    outage.iter().try_for_each(|(_, text)| writeln!(pipe::stdout(), "{text}"))
 }

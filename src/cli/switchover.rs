@@ -1,13 +1,13 @@
 //! `pgfo switchover`: switches the primary role to a standby and waits for the promotion.
 
-use super::{Target, load, pipe, writable};
+use super::{Target, load, pipe, shutdown, writable};
 use pgfo_api::requests::Primary;
 use pgfo_api::switchover::{Answer, Check};
 use pgfo_config::{Config, read_duration};
 use pgfo_core::Nanos;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_log::analysis::Moment;
-use pgfo_operations::client::switchover::{Outcome, Request, Switchover};
+use pgfo_operations::client::switchover::{Extent, Outcome, Request, Switchover};
 use serde_json::json;
 use std::io::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -17,7 +17,8 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Arguments of `pgfo switchover`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit codes: 0 the standby is the new primary, and a new session has committed there; 1 its commits wait \
+    after_help = "Before clients are disconnected, the primary runs checkpoints to shorten its shutdown. If you interrupt the \
+         command during them, nothing else happens. Later, the switchover continues without the command.\n\nExit codes: 0 the standby is the new primary, and a new session has committed there; 1 its commits wait \
          for a standby, or another member took over; 5 refused; 6 outcome unknown, check `pgfo status` before \
          retrying; 7 the daemon is unreachable."
 )]
@@ -32,12 +33,16 @@ pub struct SwitchoverArgs {
     /// How long to wait for open transactions to finish. 0 means no wait.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = read_drain)]
     drain: Nanos,
-    /// How long to wait for the promotion, in addition to --drain.
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = read_duration)]
-    timeout: Nanos,
-    /// Runs the checks without switching over.
+    /// How long to wait for the checkpoints and the promotion, in addition to --drain. By default, the checkpoints run while they
+    /// make progress, and the promotion gets 60s more than three times the estimated outage.
+    #[arg(long, value_name = "TIME", value_parser = read_duration)]
+    timeout: Option<Nanos>,
+    /// Runs the checks and the checkpoints, and estimates the outage, without switching over.
     #[arg(long)]
     dry_run: bool,
+    /// Omits the checkpoints and the estimate from a dry run.
+    #[arg(long, requires = "dry_run")]
+    no_estimate: bool,
     /// Prints JSON.
     #[arg(long)]
     json: bool,
@@ -78,8 +83,13 @@ fn moment_after(text: &str, now: SystemTime) -> Option<SystemTime> {
 /// Sends the request to the daemon and waits for the outcome.
 pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
+    let extent = match (args.dry_run, args.no_estimate) {
+        (false, _) => Extent::Switchover,
+        (true, false) => Extent::Estimate,
+        (true, true) => Extent::Checks,
+    };
     if let Some(at) = args.at {
-        if let Err(exit) = asked(args, &config, true)? {
+        if let Err(exit) = asked(args, &config, if args.dry_run { extent } else { Extent::Checks })? {
             return Ok(exit);
         }
         if args.dry_run {
@@ -91,7 +101,7 @@ pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
             std::thread::sleep(left.min(Duration::from_secs(1)));
         }
     }
-    let switchover = match asked(args, &config, args.dry_run)? {
+    let switchover = match asked(args, &config, extent)? {
         Ok(asked) => asked,
         Err(exit) => return Ok(exit),
     };
@@ -113,10 +123,12 @@ pub(super) fn print_outcome(answer: &Answer, outcome: &Outcome, json: bool) -> s
     };
     let took_ms = u64::try_from(outcome.took.as_millis()).unwrap_or(u64::MAX);
     let Primary { primary, term } = &seen.on;
-    let document = json!({ "changed": true, "primary": primary, "term": term, "took_ms": took_ms });
+    let mut document = json!({ "changed": true, "primary": primary, "term": term, "took_ms": took_ms });
     let mut success = format!("{primary} is the primary of term {term}, {took_ms} ms after the request");
+    shutdown::report_forced(&answer.primary, outcome.forced.as_deref(), &mut document);
     if *primary != answer.primary {
-        success += &format!("\n{} will come back as a standby within seconds", answer.primary);
+        let when = if outcome.forced.is_some() { "after any crash recovery" } else { "within seconds" };
+        success += &format!("\n{} will come back as a standby {when}", answer.primary);
     }
     let exit = writable::report(seen, json.then_some(document), &success)?;
     let Some(to) = answer.to.as_ref().filter(|to| *to != primary) else { return Ok(exit) };
@@ -128,14 +140,15 @@ pub(super) fn print_outcome(answer: &Answer, outcome: &Outcome, json: bool) -> s
 fn asked<'a>(
     args: &SwitchoverArgs,
     config: &'a Config,
-    dry_run: bool,
+    extent: Extent,
 ) -> anyhow::Result<Result<Switchover<'a>, Exit>> {
-    let request = Request { to: args.to.clone(), drain: args.drain, timeout: args.timeout, dry_run };
+    let (to, show) = (args.to.clone(), shutdown::show_progress());
+    let request = Request { to, drain: args.drain, timeout: args.timeout, extent, show };
     let switchover = match Switchover::request(config, request) {
         Ok(requested) => requested,
         Err(refusal) => return Ok(Err(refusal.report())),
     };
-    print_checks(&switchover.answer, dry_run, args.json)?;
+    print_checks(&switchover.answer, extent != Extent::Switchover, args.json)?;
     Ok(if switchover.is_forbidden() { Err(Exit::Refused) } else { Ok(switchover) })
 }
 

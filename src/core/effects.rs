@@ -222,6 +222,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::FenceDated(_)
         | Observation::SwitchoverFailed(_)
         | Observation::SwitchoverPrepared
+        | Observation::SwitchoverProgressed
         | Observation::RejoinBegun
         | Observation::StandbyConfigured(_)
         | Observation::RejoinChecked(_)

@@ -351,4 +351,10 @@ changes! {
     StoppedRejoinIsRepeated = 19,
     /// D2: a sign of life does not count once the primary's daemon reports that its instance is in recovery.
     ReportedRecoveryIsDown = 19,
+    /// G3: the shutdown of a switchover is not limited by the time for which a primary may fail to serve.
+    SwitchoverShutdownMayLast = 19,
+    /// G5: the former primary of a switchover is started as soon as its successor is announced.
+    FormerPrimaryStartsAtOnce = 19,
+    /// E3: a standby that has reached the fork on its own timeline gets no time to attach by itself.
+    StandbyAtForkIsNotAwaited = 19,
 }

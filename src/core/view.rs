@@ -65,7 +65,7 @@ pub use quorum_commit::{LossRisk, QuorumCommit};
 use reach::LocalReach;
 use serde::{Deserialize, Serialize};
 pub use serving::{NoRestart, Unserved};
-pub(crate) use switchover::{BegunSwitchover, RefusedSwitchover, Stop};
+pub(crate) use switchover::{BegunSwitchover, RefusedSwitchover, SWITCHOVER_MAX, Stop};
 pub use voting::{Freeze, Promise, Vote, Voting};
 pub use winners::Winners;
 

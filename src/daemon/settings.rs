@@ -160,6 +160,7 @@ pub(crate) fn operator(config: &Config) -> anyhow::Result<Option<ControllerConfi
             .collect(),
         others: config.membership.iter().map(|(id, _)| id).filter(|id| *id != config.me()).collect(),
         passive: config.membership.passive_members(),
+        witnesses: witnesses(config),
         starter: Starter {
             control: control(postgres)?,
             configured: postgres.start_command.is_some(),
@@ -208,4 +209,10 @@ pub(crate) fn poolers(config: &Config) -> anyhow::Result<Vec<Pooler>> {
         })
     };
     config.poolers.iter().map(driven).collect()
+}
+
+/// Returns the names of the witnesses, under which their WAL stores stream.
+pub(crate) fn witnesses(config: &Config) -> Vec<String> {
+    let members = config.membership.members().iter();
+    members.filter(|it| it.role == pgfo_config::MemberRole::Witness).map(|it| it.name.clone()).collect()
 }

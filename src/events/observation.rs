@@ -353,4 +353,6 @@ pub enum Observation {
         /// The exact start time of the same postmaster.
         postmaster_started: i64,
     },
+    /// The checkpoints or the shutdown of a switchover are still making progress (G3).
+    SwitchoverProgressed,
 }

@@ -9,6 +9,7 @@ mod archive_reader;
 mod auto_conf;
 mod before_adoption;
 mod certificates;
+mod checkpoint;
 mod checkpoint_list;
 mod client_commit;
 mod collations;
@@ -94,6 +95,7 @@ pub use archive_gap::ArchiveGap;
 pub use archive_reader::{ArchiveReader, ArchivedSegment, Patience};
 pub use auto_conf::write_raw_bytes;
 pub use before_adoption::{BeforeAdoption, before_adoption};
+pub use checkpoint::{Checkpoint, checkpoint};
 pub use checkpoint_list::{CHECKPOINT_LIST, SeenCheckpoint};
 pub use client_commit::{ClientCommit, commit_as_client};
 pub use collations::{changed_collations, database_names};
@@ -124,7 +126,8 @@ pub use outcome::{OperationError, Outcome};
 pub use pg_ctl::{ControlError, PgCtl, PgCtlCommands, START_LOG, STARTED_BY_PGFO, StopMode};
 pub use probe::{Probe, Prober};
 pub use process::{
-    LiveProcess, Postmaster, PostmasterError, ProcessState, ScanError, lock_file_time, postmaster_pid, scan,
+    LiveProcess, Postmaster, PostmasterError, ProcessState, ScanError, lock_file_time, postmaster_pid,
+    processes_in, scan,
 };
 pub use promotion::{Promoted, Promotion, WORKER_GRACE};
 pub use readiness::{
@@ -142,7 +145,7 @@ pub use restart::{Run, current_run, has_lost_shared_memory, wal_position};
 pub use role_password::{NO_STATEMENT_LOG, accepts_login, set_role_password};
 pub use service::{Proven, recovery_work, sending_work};
 pub use session::Session;
-pub use sessionless::{Sessionless, terminate_waiting_logins};
+pub use sessionless::{Sessionless, recovering_segment, terminate_waiting_logins};
 pub use setting_change::SettingChange;
 pub use setting_editor::{EditError, SettingEditor, SettingReport, SettingState};
 pub use settings::{Setting, UpstreamSettings};
@@ -170,6 +173,9 @@ pub use unlogged::{Unlogged, unlogged};
 pub use version::{MAJOR_MIN, MAJOR_TESTED, checkpoint_before_shutdown, program_major};
 pub use wal_end::{end_of_wal, first_checksum, last_whole_record};
 pub use wal_store::{
-    Continuation, ImportStart, Joint, LocalWal, RecordScanner, Removal, SetAside, StoreError, TimelineSpan,
-    WalDamage, WalFiles, WalImport, WalLayout,
+    Continuation, Histories, ImportStart, Joint, LocalWal, RecordScanner, Removal, SetAside, StoreError,
+    TimelineSpan, WalDamage, WalFiles, WalImport, WalLayout,
 };
+
+/// The deadline of a request that ends by another limit, such as its progress.
+const UNBOUNDED: std::time::Duration = std::time::Duration::from_secs(7 * 24 * 3_600);

@@ -5,11 +5,15 @@ use super::command::{CommandEnd, CommandReport, run_command};
 use super::expand::{ExpandError, expand};
 use super::limits;
 use super::process::Postmaster;
-use super::shutdown::{SHUTDOWN_MAX, Shutdown, ShutdownLimits};
+use super::session::since;
+use super::shutdown::{Shutdown, ShutdownLimits};
 use super::start_options::{NoConfigFile, StartOptions};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The limit on a stop command while the progress of its shutdown cannot be seen.
+const UNWATCHED_MAX: Duration = Duration::from_secs(300);
 
 /// How to stop a PostgreSQL instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,19 +118,21 @@ impl PgCtl {
         // If no postmaster can be opened, the command reports why, or has privileges that this process lacks.
         let postmaster = Postmaster::open(&self.data_dir).ok();
         let enforcing = async {
-            if let Some(postmaster) = &postmaster {
-                let ended = match Shutdown::take_over(&self.data_dir, postmaster, ShutdownLimits::STOP).await
-                {
-                    Ok(shutdown) => shutdown.complete(&mut warn).await,
-                    Err(why) => Err(why),
-                };
-                ended.unwrap_or_else(|why| warn(format!("could not watch the shutdown: {why}")));
+            let Some(postmaster) = &postmaster else { return sleep(UNWATCHED_MAX).await };
+            let begun = Shutdown::take_over(&self.data_dir, postmaster, ShutdownLimits::STOP);
+            let Ok(begun) = timeout(UNWATCHED_MAX, begun).await else { return };
+            match async { begun?.complete(&mut warn).await }.await {
+                Ok(()) => sleep(COMMAND_MAX).await,
+                Err(why) => {
+                    warn(format!("could not watch the shutdown: {why}"));
+                    sleep(UNWATCHED_MAX).await;
+                }
             }
-            std::future::pending().await
         };
+        let begun = Instant::now();
         tokio::select! {
-            report = self.stop(StopMode::Fast, Instant::now() + SHUTDOWN_MAX + COMMAND_MAX) => report,
-            never = enforcing => never,
+            report = self.stop(StopMode::Fast, begun + crate::UNBOUNDED) => report,
+            () = enforcing => Ok(CommandReport { end: CommandEnd::TimedOut, output_tail: String::new(), took: since(begun) }),
         }
     }
 

@@ -4,9 +4,12 @@
 use super::outcome::Outcome;
 use super::session::Session;
 use tokio::time::Instant;
+use tokio_postgres::Row;
 
 /// The largest lag of a receiver that a shutdown may wait for (G3). A network sends this amount in a fraction of a second.
 pub const BEHIND_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// Even a slow link delivers this lag without a noticeable delay.
+const MOMENTARY_BYTES_MAX: i64 = 1024 * 1024;
 
 /// A shutdown aborts a base backup, so backups are excluded. The lag is the WAL that has not been sent, because some receivers
 /// confirm their position only every few seconds, or when the shutdown asks them to. A receiver that does not read stops its
@@ -34,14 +37,21 @@ impl Session {
         Ok(Some(Receiver { name: row.try_get(0)?, behind_bytes: u64::try_from(behind).unwrap_or(0) }))
     }
 
-    /// Returns the process IDs of the WAL senders that serve the receivers with these names.
-    pub async fn senders_to(&mut self, names: &[String], deadline: Instant) -> Outcome<Vec<i32>> {
+    /// Returns the process IDs of the WAL senders that serve the receivers in `names`, or those in `if_behind` that lag.
+    pub async fn senders_to(
+        &mut self,
+        names: &[String],
+        if_behind: &[String],
+        deadline: Instant,
+    ) -> Outcome<Vec<i32>> {
         self.open(deadline).await?;
         let rows = self.rows(RECEIVERS, deadline).await?;
-        rows.iter().filter(|row| has_name(row, names)).map(|row| Ok(row.try_get("pid")?)).collect()
+        let lags = |row: &Row| row.try_get("behind").is_ok_and(|bytes: i64| bytes > MOMENTARY_BYTES_MAX);
+        let chosen = rows.iter().filter(|row| has_name(row, names) || has_name(row, if_behind) && lags(row));
+        chosen.map(|row| Ok(row.try_get("pid")?)).collect()
     }
 }
 
-fn has_name(row: &tokio_postgres::Row, names: &[String]) -> bool {
+fn has_name(row: &Row, names: &[String]) -> bool {
     row.try_get("application_name").is_ok_and(|name| names.contains(&name))
 }

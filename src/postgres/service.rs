@@ -5,11 +5,11 @@
 use super::link::{Link, LinkError};
 use super::probe::Prober;
 use super::process::{Postmaster, ScanError, children, scan, signal_member};
+use crate::UNBOUNDED;
 use pgfo_system::program::stall::done_by;
 use rustix::process::Signal;
 use std::io;
 use std::path::Path;
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// Writes a WAL record and takes a transaction ID. Without both, PostgreSQL does not flush at commit
@@ -22,15 +22,13 @@ const WRITTEN: &str = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text AS n
 /// How far WAL is flushed, if a process is waiting for a write of WAL.
 const WAITS_FOR_WAL: &str = "SELECT pg_current_wal_flush_lsn()::text WHERE EXISTS (SELECT FROM pg_stat_activity \
  WHERE lower(wait_event) IN ('walwrite', 'walsync', 'walinitwrite', 'walinitsync'))";
-/// A commit ends when the disk has completed it. No timeout may interrupt it.
-const UNBOUNDED: Duration = Duration::from_secs(24 * 3_600);
 
 /// The ID of the last test transaction. Any later write has a higher ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Proven(u64);
 
 impl Link {
-    /// Commits a test transaction, and returns once it is on disk.
+    /// Commits a test transaction, and returns once it is on disk. No timeout may interrupt that.
     pub async fn commit(&self) -> Result<Proven, LinkError> {
         let rows = self.rows(COMMIT, Instant::now() + UNBOUNDED).await?;
         let number = rows.iter().find_map(|row| row.first()?.as_deref()?.parse().ok());

@@ -237,16 +237,6 @@ impl Session {
         }
     }
 
-    /// Runs `CHECKPOINT` on a separate connection, so that this session stays free.
-    pub async fn checkpoint(&self, deadline: Instant) -> Outcome<Nanos> {
-        let started = Instant::now();
-        let link = self.connector.open_needed(None, deadline).await;
-        let link = link.map_err(|e| OperationError::before_sending(&e))?;
-        let statement = crate::checkpoint_before_shutdown(link.major);
-        let result = link.within(link.client.simple_query(statement), deadline).await;
-        result.map(|_| since(started)).map_err(|e| after_sending(&e, "CHECKPOINT"))
-    }
-
     /// Runs the probe query on the local PostgreSQL over this session. A new connection would fail if clients hold all
     /// connection slots.
     pub async fn ask(&mut self, deadline: Instant) -> Outcome<Answer> {
@@ -414,7 +404,7 @@ pub(super) fn since(started: Instant) -> Nanos {
 }
 
 /// A request that the server refused had no effect. After any other error, the request may have taken effect.
-fn after_sending(error: &LinkError, what: &str) -> OperationError {
+pub(super) fn after_sending(error: &LinkError, what: &str) -> OperationError {
     // The first words identify the query well enough. A whole query can fill a page.
     let what: String = what.chars().take(48).collect();
     // An error that ends the session says nothing about the request that was in progress.

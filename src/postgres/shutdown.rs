@@ -1,5 +1,5 @@
-//! Watches a fast shutdown, and forces one that hangs. Every phase has a limit that no client can extend: only processes that
-//! ran when the shutdown began count as busy, and a slow receiver of WAL gets a fixed time.
+//! Watches a fast shutdown, and forces one that hangs. The checkpoint may take as long as it makes progress. No client can
+//! extend a phase: only processes that ran when the shutdown began count as busy, and a slow receiver of WAL gets a fixed time.
 
 use super::process::{Postmaster, children, signal_member};
 use super::service::{cpu_ticks, is_titled, signal_children};
@@ -8,13 +8,12 @@ use crate::guard::procs::live_stat;
 use crate::guard::protocol::ProcessId;
 use pgfo_system::wait::{Expired, Wait};
 use rustix::process::Signal;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The limit for a whole shutdown. Only a checkpoint that makes progress gets this far.
-pub(super) const SHUTDOWN_MAX: Duration = Duration::from_secs(300);
 /// The time allowed once all is written, sent and archived. PostgreSQL would wait for each connection that has not sent its
 /// startup message.
 const LEFT_MAX: Duration = Duration::from_millis(500);
@@ -23,6 +22,8 @@ const EXIT_MAX: Duration = Duration::from_secs(1);
 /// The delay before the first progress check. Most shutdowns finish earlier.
 const FIRST_CHECK_DELAY: Duration = Duration::from_millis(300);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// A check reads every process, so with thousands of sessions the interval is this multiple of its duration.
+const CHECK_COST_FACTOR: u32 = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Keepalive messages do not count as progress.
 const WORK_LEAST: u64 = 64 * 1024;
@@ -36,6 +37,8 @@ const STATUS_LINE: usize = 7;
 pub struct ShutdownLimits {
     /// Without any progress.
     idle: Duration,
+    /// In addition to that during the checkpoint, because a slow `fsync` shows no progress.
+    quiet: Duration,
     /// For sessions that compute or wait for the disk while they end, for example to remove temporary files.
     sessions: Duration,
     /// For a checkpointer that computes or waits for the disk without visible progress.
@@ -52,6 +55,7 @@ impl ShutdownLimits {
     /// The receivers of WAL resume after the restart. An immediate shutdown would only add crash recovery to a wait for the disk.
     pub const RESTART: Self = Self {
         idle: Duration::from_secs(2),
+        quiet: Duration::ZERO,
         sessions: Duration::from_secs(30),
         sync: Duration::from_secs(60),
         sending: Duration::from_secs(5),
@@ -73,11 +77,18 @@ impl ShutdownLimits {
         unseen: Duration::from_secs(10),
         ..Self::STOP
     };
+
+    /// Allows for a disk on which the checkpoint just before the shutdown has taken this long.
+    #[must_use]
+    pub fn after_checkpoint(self, took: Duration) -> Self {
+        Self { quiet: 2 * took, ..self }
+    }
 }
 
 /// What one check found besides the phase.
 #[derive(Clone, Copy, Debug, Default)]
 struct Activity {
+    sessions: usize,
     are_sessions_busy: bool,
     is_checkpointer_busy: bool,
     has_archiver: bool,
@@ -89,13 +100,14 @@ struct Patience {
     begun: Instant,
     pace: Pace,
     busy_at: Instant,
+    sessions: usize,
     /// The phase without its measure of work, and when it began.
     phase: Option<(std::mem::Discriminant<Stopping>, Instant)>,
 }
 
 impl Patience {
     fn new(limits: ShutdownLimits, begun: Instant, now: Instant) -> Self {
-        Self { limits, begun, pace: Pace::begin(now, WORK_LEAST), busy_at: now, phase: None }
+        Self { limits, begun, pace: Pace::begin(now, WORK_LEAST), busy_at: now, sessions: 0, phase: None }
     }
 
     /// Returns the limit that the shutdown has exceeded, as a clause.
@@ -104,22 +116,23 @@ impl Patience {
         self.phase.take_if(|(known, _)| *known != kind);
         let in_phase = now - self.phase.get_or_insert((kind, now)).1;
         let idle = self.pace.idle(seen, now);
-        if activity.are_sessions_busy && now - self.begun < limits.sessions
+        if activity.sessions < std::mem::replace(&mut self.sessions, activity.sessions)
+            || activity.are_sessions_busy && now - self.begun < limits.sessions
             || activity.is_checkpointer_busy && idle < limits.sync
         {
             self.busy_at = now;
         }
-        let over = |taken, limit, what: &str| (taken >= limit).then(|| format!("{what} {limit:?}"));
-        let stalled = |idle| over(idle, limits.idle, "the shutdown made no progress for");
-        over(now - self.begun, SHUTDOWN_MAX, "the shutdown did not end within").or_else(|| match seen {
-            Stopping::Writes(_) => stalled(idle.min(now - self.busy_at)),
-            Stopping::Sends(_) => stalled(idle)
+        let over = |taken, limit, what: &str| (taken >= limit).then(|| format!("{what} {limit:.1?}"));
+        let stalled = |idle, limit| over(idle, limit, "the shutdown made no progress for");
+        match seen {
+            Stopping::Writes(_) => stalled(idle.min(now - self.busy_at), limits.idle + limits.quiet),
+            Stopping::Sends(_) => stalled(idle, limits.idle)
                 .or_else(|| over(in_phase, limits.sending, "the WAL senders did not finish within")),
             Stopping::Archives if activity.has_archiver => {
                 over(in_phase, limits.archiving, "the archiver did not finish within")
             }
             Stopping::Archives => over(in_phase, LEFT_MAX, "the last processes did not exit within"),
-        })
+        }
     }
 }
 
@@ -130,7 +143,7 @@ pub struct Shutdown<'s> {
     limits: ShutdownLimits,
     begun: Instant,
     /// The postmaster's children when the shutdown began. It forks another one for each connection that it rejects.
-    processes: Vec<i32>,
+    processes: BTreeSet<i32>,
     checkpointer_ticks: Option<u64>,
 }
 
@@ -142,7 +155,7 @@ impl<'s> Shutdown<'s> {
         limits: ShutdownLimits,
     ) -> io::Result<Self> {
         postmaster.signal(Signal::INT)?;
-        let (begun, processes) = (Instant::now(), children(postmaster.pid())?);
+        let (begun, processes) = (Instant::now(), children(postmaster.pid())?.into_iter().collect());
         Ok(Self { data_dir, postmaster, limits, begun, processes, checkpointer_ticks: None })
     }
 
@@ -181,7 +194,8 @@ impl<'s> Shutdown<'s> {
     pub async fn overdue(&mut self) -> io::Result<Option<String>> {
         let mut seen_at = Instant::now();
         let (mut patience, mut delay) = (Patience::new(self.limits, self.begun, seen_at), FIRST_CHECK_DELAY);
-        while !self.exits_within(std::mem::replace(&mut delay, CHECK_INTERVAL)).await? {
+        while !self.exits_within(delay).await? {
+            let began = Instant::now();
             let checked = timeout(self.limits.unseen, Stopping::inspect(self.data_dir)).await;
             let checked = checked.unwrap_or_else(|_| Err("the data directory does not respond".to_owned()));
             let exceeded =
@@ -196,6 +210,7 @@ impl<'s> Shutdown<'s> {
             if exceeded.is_some() && !self.postmaster.has_died()? {
                 return Ok(exceeded);
             }
+            delay = (CHECK_COST_FACTOR * began.elapsed()).clamp(CHECK_INTERVAL, self.limits.idle / 2);
         }
         Ok(None)
     }
@@ -238,6 +253,7 @@ impl<'s> Shutdown<'s> {
             } else if !is_titled(pid, &["walsender", "logger", "stats collector", "io worker"]) {
                 // The logger and the statistics collector stay to the end, and rejected connections keep them busy.
                 activity.are_sessions_busy |= stat.is_busy();
+                activity.sessions += 1;
             }
         }
         Ok(activity)
@@ -274,9 +290,25 @@ mod tests {
         assert_eq!(forced_after(quiet, |_| Stopping::Writes(0)), Some(2));
         assert_eq!(forced_after(sessions, |_| Stopping::Writes(0)), Some(31));
         assert_eq!(forced_after(checkpointer, |_| Stopping::Writes(0)), Some(61));
-        assert_eq!(forced_after(quiet, |at| Stopping::Writes(at << 20)), Some(300));
+        assert_eq!(forced_after(quiet, |at| Stopping::Writes(at << 20)), None);
         assert_eq!(forced_after(sessions, |_| Stopping::Sends(0)), Some(2));
         assert_eq!(forced_after(quiet, |at| Stopping::Sends(at << 20)), Some(5));
         assert_eq!(forced_after(sessions, |_| Stopping::Archives), Some(1));
+    }
+
+    #[test]
+    fn a_switchover_waits_for_ending_sessions_and_for_a_disk_that_was_slow_before() {
+        let forced_after = |limits, sessions: fn(u64) -> usize| {
+            let begun = Instant::now();
+            let mut patience = Patience::new(limits, begun, begun);
+            (0..1_000).find(|at| {
+                let activity = Activity { sessions: sessions(*at), ..Activity::default() };
+                patience.exceeded(Stopping::Writes(0), activity, begun + Duration::from_secs(*at)).is_some()
+            })
+        };
+        let limits = ShutdownLimits::SWITCHOVER;
+        assert_eq!(forced_after(limits, |_| 2_000), Some(3));
+        assert_eq!(forced_after(limits, |at| 2_000_usize.saturating_sub(100 * at as usize)), Some(23));
+        assert_eq!(forced_after(limits.after_checkpoint(Duration::from_secs(4)), |_| 0), Some(11));
     }
 }

@@ -171,6 +171,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::FenceDated(_)
         | Observation::SwitchoverFailed(_)
         | Observation::SwitchoverPrepared
+        | Observation::SwitchoverProgressed
         | Observation::RejoinBegun
         | Observation::StandbyConfigured(_)
         | Observation::RejoinChecked(_)

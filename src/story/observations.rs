@@ -314,6 +314,7 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
         }
         Observation::ArchiveHandled(action) => super::archive::handled(me, *action),
         Observation::SwitchoverPrepared => switchover::prepared(scene),
+        Observation::SwitchoverProgressed => switchover::progressed(scene),
         Observation::OperatorRequested(OperatorRequest::Rejoin { member, request }) => {
             rejoin::asked(scene, *member, request)
         }

@@ -85,6 +85,11 @@ pub(super) fn prepared(scene: &Scene<'_>) -> Description {
     description(Level::Info, "switchover prepared", text)
 }
 
+pub(super) fn progressed(scene: &Scene<'_>) -> Description {
+    let text = format!("the switchover of {} takes long, but is making progress", scene.me());
+    description(Level::Info, "switchover progressed", text)
+}
+
 pub(super) fn confirmed(scene: &Scene<'_>, switchover: &Switchover) -> Description {
     let (me, to) = (scene.me(), scene.words.name(switchover.to));
     let text = format!("{me} shuts down its PostgreSQL cleanly so that {to} can take over");
@@ -96,7 +101,7 @@ pub(super) fn notified_again(scene: &Scene<'_>, whom: MemberId, switchover: &Swi
     description(
         Level::Info,
         "switchover told",
-        format!("{me} notifies {whom}, which has just connected, of the switchover to {to}"),
+        format!("{me} notifies {whom} that the switchover to {to} is in progress"),
     )
 }
 

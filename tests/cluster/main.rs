@@ -53,6 +53,7 @@ mod peer_blips;
 #[path = "../peer/peer_support/mod.rs"]
 mod peer_support;
 mod pgbouncer;
+mod planned_shutdown;
 mod planned_work;
 mod postgres_versions;
 mod quorum_commands;
@@ -86,4 +87,5 @@ mod support;
 mod switchover;
 mod vip;
 mod wal_store;
+mod warm_cache;
 mod what_if;

@@ -132,5 +132,6 @@ fn a_shutdown_that_hangs_is_forced() {
     rustix::process::kill_process(pid, rustix::process::Signal::STOP).unwrap();
     let (code, text) = run(node1, &["--timeout", "40s"]);
     assert!(code == 0 && text.contains("node1 is the primary of term 1"), "{code}: {text}");
+    assert!(text.contains("the shutdown of node1 was forced, because"), "{text}");
     support::finish(cluster);
 }

@@ -88,8 +88,7 @@ fn a_standby_that_hangs_does_not_hold_it_up() {
     old.query("INSERT INTO kept SELECT generate_series(1, 100000)").unwrap();
     let (code, text) = switch_over(cluster.node("node2"), &["--to", "node2", "--drain", "0"]);
     hangs.thaw_node().unwrap();
-    assert_eq!(code, 0, "{text}");
-    println!("{text}");
+    assert!(code == 0 && text.contains("the shutdown of node1 was forced, because"), "{code}: {text}");
     let new = cluster.node("node2");
     assert_eq!(new.query_one("SELECT count(*) FROM kept").unwrap(), "100000");
     cluster.wait_streaming(new, 2, within(60)).unwrap();

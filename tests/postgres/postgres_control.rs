@@ -275,7 +275,7 @@ async fn a_standby_follows_after_a_promotion_and_a_diverged_one_is_noticed() {
     frozen(&mut a).await;
     kill(&primary);
     let promoted = promoted(w.promote(None, deadline(20_000)).await);
-    println!("checkpoint: {}", done(w.checkpoint(deadline(60_000)).await));
+    winner.sql("CHECKPOINT");
 
     let primary_conninfo = winner.conninfo("").to_libpq_string("it's n2");
     let target = FollowTarget {
@@ -470,7 +470,7 @@ async fn the_documented_grants_are_enough_and_no_superuser_is_needed() {
     standby.sql("ALTER SYSTEM SET recovery_target_xid = '700'");
     assert_eq!(done(session.clear_recovery_targets(false, deadline(20_000)).await).len(), 1);
     done(session.restore_recovery_settings(&old, deadline(20_000)).await);
-    done(session.checkpoint(deadline(60_000)).await);
+    done(pgfo_postgres::checkpoint(&standby.connector(), &standby.data(), drop).await);
     let port = standby.port.to_string();
     let psql = [&bin("psql"), "-h", "127.0.0.1", "-p", &port, "-U", "pgfo", "-d", "postgres", "-c"];
     let denied = as_postgres(&[&psql[..], &["ALTER SYSTEM SET archive_command = 'true'"]].concat());

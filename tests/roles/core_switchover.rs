@@ -6,8 +6,8 @@ use member_support::{A, B, C, Member, SECOND, announcement, answer, lineage, pro
 use pgfo_core::Nanos;
 use pgfo_events::{
     Answer, Deadline, Decision, FenceReason, LogFound, Lsn, MemberId, Message, NoSwitchover, Observation,
-    OperatorRequest, PauseId, ProbeReport, Refusal, Switchover, SwitchoverFailure, Term, Unelectable,
-    Verdict, WentOn,
+    OperatorRequest, PauseId, ProbeReport, Refusal, Service, SignOfLife, Switchover, SwitchoverFailure, Term,
+    Unelectable, Verdict, WentOn,
 };
 
 const DRAIN: Nanos = Nanos::from_millis(5_000);
@@ -431,4 +431,37 @@ fn the_old_primary_is_started_again() {
         said.extend(a.flushed());
     }
     assert!(said.iter().any(|d| matches!(d, Decision::StartOrdered { .. })), "{said:?}");
+}
+
+/// G3: checkpoints and a shutdown may take as long as they make progress. A switchover without such reports expires.
+#[test]
+fn a_switchover_lasts_while_it_makes_progress() {
+    let mut a = primary();
+    let pass = |a: &mut Member, seconds: u64| {
+        for _ in 0..seconds {
+            a.now = a.now.plus_nanos(SECOND);
+            a.renew();
+            hear_all(a);
+        }
+    };
+    let service = Service::Refused(SignOfLife::ShuttingDown);
+    let shuts_down = || Observation::ServiceSeen { service, allowed: Nanos(10 * SECOND) };
+    assert_eq!(a.see(Observation::SwitchoverProgressed), []);
+    ask(&mut a, Some(B));
+    a.see(Observation::SwitchoverPrepared);
+    for _ in 0..10 {
+        assert_eq!(fenced(&a.see(shuts_down())), None);
+        pass(&mut a, 30);
+        let said = a.see(Observation::SwitchoverProgressed);
+        let notified = said.iter().filter_map(|it| match it {
+            Decision::SwitchoverNoticeSent { to, switchover } if switchover.length_max.0 >= 60 * SECOND => {
+                Some(*to)
+            }
+            _ => None,
+        });
+        assert_eq!(notified.collect::<Vec<_>>(), [B, C]);
+    }
+    pass(&mut a, 61);
+    assert_eq!(a.view.successor(), None);
+    assert_eq!(fenced(&a.see(shuts_down())), Some(FenceReason::NotServing));
 }

@@ -30,6 +30,7 @@ pub struct ControllerConfig {
     pub others: Vec<MemberId>,
     /// The names of the members in passive locations.
     pub passive: Vec<String>,
+    pub witnesses: Vec<String>,
     /// How PostgreSQL is restarted.
     pub starter: Starter,
     /// Replaces `pg_promote`.

@@ -10,6 +10,7 @@ use crate::complaint::Complaint;
 use crate::held::Held;
 use crate::observer::Observer;
 use crate::peers::Envelope;
+use crate::planned_shutdown::PlannedShutdown;
 use crate::poolers::Poolers;
 use pgfo_core::{Nanos, Watch};
 use pgfo_events::{Announcement, Answer, FenceOutcome, FenceReason, Observation, Term};
@@ -49,6 +50,7 @@ pub(super) struct Tools {
     pub(super) observer: Observer,
     pub(super) peers: PeerHandle<Envelope>,
     pub(super) poolers: Poolers,
+    pub(super) shutdown: PlannedShutdown,
     pub(super) fetcher: super::wal_source::WalFetcher,
     pub(super) fetched: Rc<Cell<Option<(Written, RecordScanner)>>>,
     /// The damage that the last freeze or replay has found, until it is overwritten (E18).

@@ -13,7 +13,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A postmaster should exist after this time, whether pgfo or a systemd unit starts it.
 const POSTMASTER_EXPECTED: Duration = Duration::from_secs(10);
-/// How long a start is watched; crash recovery takes minutes.
+/// How long a start is watched. A postmaster that fails later is reported like any other that exits.
 const WATCH_MAX: Duration = Duration::from_secs(600);
 
 impl Tools {
@@ -33,9 +33,15 @@ impl Tools {
             }
             let postmaster = Postmaster::open(&self.config.data_dir).map_err(|e| e.to_string())?;
             let log = ServerLog::file_of(postmaster.pid());
-            let shutdown = Shutdown::request(&self.config.data_dir, &postmaster, ShutdownLimits::RESTART);
-            let warn = |step| slog::warn!(self.logger, "{}", step);
-            shutdown.map_err(|e| e.to_string())?.complete(warn).await.map_err(|e| e.to_string())?;
+            self.held.is_restarting.set(true);
+            let limits = self.shutdown.limits(ShutdownLimits::RESTART);
+            let shutdown = Shutdown::request(&self.config.data_dir, &postmaster, limits);
+            let warn = |step: String| {
+                slog::warn!(self.logger, "{}", step);
+                self.shutdown.note_forced(&step);
+            };
+            let completing = shutdown.map_err(|e| e.to_string())?.complete(warn);
+            self.shutdown.stopping(completing).await.map_err(|e| e.to_string())?;
             Ok::<_, String>(Some(log))
         };
         match stopped.await {

@@ -1,78 +1,87 @@
-//! Stops the local primary cleanly so that another member can take over (G2, G3). Open transactions finish, a checkpoint reduces
+//! Stops the local primary cleanly so that another member can take over (G2, G3). Open transactions finish, checkpoints reduce
 //! what the shutdown has to write, clients behind a pooler are paused, the data is sealed, and PostgreSQL gets a fast shutdown
 //! request. This module decides nothing. The postmaster watch reports that PostgreSQL has exited.
 
 use super::operations::{POLL_INTERVAL, Tools};
+use pgfo_api::shutdown::{Preparation, ShutdownStep};
 use pgfo_core::BootNanos;
 use pgfo_events::{MemberId, Observation, SwitchoverFailure};
 use pgfo_postgres::guard::seal;
-use pgfo_postgres::{BEHIND_BYTES_MAX, OperationError, Postmaster, Shutdown, ShutdownLimits};
+use pgfo_postgres::{BEHIND_BYTES_MAX, Postmaster, Shutdown, ShutdownLimits};
 use pgfo_system::os;
 use pgfo_system::wait::{Expired, Wait};
+use std::convert::Infallible;
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
-/// The preliminary checkpoint does not block clients, so it may take a long time.
-const CHECKPOINT_MAX: Duration = Duration::from_secs(40);
-/// If a checkpoint took longer than this, many new changes have accumulated in the meantime. A second checkpoint is then
-/// quicker.
-const CHECKPOINT_QUICK: Duration = Duration::from_millis(200);
-/// How long a lagging standby may take to catch up. Clients are not blocked, because the primary is still serving.
-const CATCH_UP_MAX: Duration = Duration::from_secs(10);
-/// The timeout for the last query to PostgreSQL before it is stopped.
+/// How long the lag of a receiver may fail to shrink. Clients are not blocked, because the primary is still serving.
+const CATCH_UP_STALL_MAX: Duration = Duration::from_secs(10);
+/// The timeout for a query to PostgreSQL before it is stopped.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// The members forget a switchover that reports no progress for a minute.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
 impl Tools {
     /// Performs all steps that are possible while PostgreSQL is still serving.
     pub(super) async fn prepare_switchover(&self, to: MemberId, drain: Duration) {
-        if let Err(Expired) = self.drain(drain).await {
-            slog::info!(
-                self.logger,
-                "the switchover no longer waits for the transactions that are still open"
-            );
-        }
-        let until = self.until(CHECKPOINT_MAX);
-        let mut seen = Observation::SwitchoverPrepared;
-        for _ in 0..2 {
-            match self.session.lock().await.checkpoint(until).await {
-                Ok(took) if took.0 > CHECKPOINT_QUICK.as_nanos() as u64 => {}
-                Ok(_) => break,
-                // The checkpoint only saves time. Without the privilege for it, the shutdown writes the remaining changes.
-                Err(OperationError::Failed(why)) => {
-                    slog::warn!(self.logger, "could not run a checkpoint before the switchover: {}", why);
-                    break;
-                }
-                Err(OperationError::Unknown(why)) => {
-                    let why = format!("the checkpoint did not finish in time: {why}");
-                    seen = Observation::SwitchoverFailed(SwitchoverFailure::GoesOn { why });
-                    break;
-                }
+        let preparing = async {
+            if let Err(Expired) = self.drain(drain).await {
+                slog::info!(
+                    self.logger,
+                    "the switchover no longer waits for the transactions that are still open"
+                );
             }
-        }
-        if seen == Observation::SwitchoverPrepared
-            && let Err(why) = self.await_receivers(to).await
-        {
-            seen = Observation::SwitchoverFailed(SwitchoverFailure::GoesOn { why });
-        }
+            match self.shutdown.prepare_fully(&self.config.local, &self.config.data_dir).await {
+                Preparation::Stalled(why) => return Err(why),
+                Preparation::Refused(why) => {
+                    slog::warn!(self.logger, "could not run a checkpoint before the switchover: {}", why);
+                }
+                Preparation::Done(_) | Preparation::Running => {}
+            }
+            self.shutdown.showing(self.await_receivers(to)).await
+        };
+        let seen = match self.while_progressing(preparing).await {
+            Ok(()) => Observation::SwitchoverPrepared,
+            Err(why) => Observation::SwitchoverFailed(SwitchoverFailure::GoesOn { why }),
+        };
         self.observer.report(seen).await;
     }
 
-    /// Waits for lagging WAL receivers. The shutdown would wait until every receiver has all WAL, and no client can write
-    /// during that time.
-    async fn await_receivers(&self, to: MemberId) -> Result<(), String> {
-        let until = self.until(CATCH_UP_MAX);
-        // The last query needs time too.
-        let mut wait = Wait::until(until - POLL_INTERVAL, POLL_INTERVAL);
+    /// Keeps the switchover in effect during a step that ends when it stops making progress.
+    async fn while_progressing<T>(&self, step: impl Future<Output = T>) -> T {
+        tokio::select! {
+            ended = step => ended,
+            never = self.report_progress() => match never {},
+        }
+    }
+
+    async fn report_progress(&self) -> Infallible {
         loop {
-            let why = match self.session.lock().await.most_behind(self.dispensable(to), until).await {
+            sleep(PROGRESS_INTERVAL).await;
+            self.observer.report(Observation::SwitchoverProgressed).await;
+        }
+    }
+
+    /// Waits for lagging WAL receivers. The shutdown would wait until every receiver has all WAL, and no client can write
+    /// during that time. A witness that lags gets the rest of the WAL from the successor.
+    async fn await_receivers(&self, to: MemberId) -> Result<(), String> {
+        let (ignored, begun) = ([self.dispensable(to), &self.config.witnesses].concat(), Instant::now());
+        let (mut first, mut least, mut shrank_at) = (None, u64::MAX, begun);
+        loop {
+            let why = match self.session.lock().await.most_behind(&ignored, self.until(ANSWER_MAX)).await {
                 Ok(Some(last)) if last.behind_bytes > BEHIND_BYTES_MAX => {
-                    format!(
-                        "{} is {} bytes behind, and the shutdown would wait for it",
-                        last.name, last.behind_bytes
-                    )
+                    let (name, bytes) = (last.name, last.behind_bytes);
+                    if bytes < least {
+                        (least, shrank_at) = (bytes, Instant::now());
+                    }
+                    let done = first.get_or_insert(bytes).saturating_sub(bytes);
+                    self.shutdown.show_transfer(ShutdownStep::CatchUp, begun.elapsed(), done, bytes);
+                    format!("{name} is {bytes} bytes behind, and the shutdown would wait for it")
                 }
                 Ok(_) => return Ok(()),
                 Err(why) => format!("could not read the replication lag from PostgreSQL: {why}"),
             };
+            let mut wait = Wait::until(shrank_at + CATCH_UP_STALL_MAX, POLL_INTERVAL);
             wait.pause_async().await.map_err(|Expired| why)?;
         }
     }
@@ -85,9 +94,11 @@ impl Tools {
 
     pub(super) async fn switch_over(&self, to: MemberId, until: BootNanos) {
         let sealed = async {
-            let senders = match self.dispensable(to) {
-                [] => Ok(Vec::new()),
-                names => self.session.lock().await.senders_to(names, self.until(ANSWER_MAX)).await,
+            let senders = match (self.dispensable(to), &self.config.witnesses[..]) {
+                ([], []) => Ok(Vec::new()),
+                (passive, witnesses) => {
+                    self.session.lock().await.senders_to(passive, witnesses, self.until(ANSWER_MAX)).await
+                }
             };
             let senders = senders.map_err(|e| format!("PostgreSQL is not responding: {e}"))?;
             self.poolers.pause().await?;
@@ -164,13 +175,17 @@ impl Tools {
         postmaster: &Postmaster,
         dispensable: &[i32],
     ) -> Result<(), SwitchoverFailure> {
-        let overdue = async {
-            let mut shutdown =
-                Shutdown::request(&self.config.data_dir, postmaster, ShutdownLimits::SWITCHOVER)?;
-            shutdown.terminate(dispensable).await?;
-            shutdown.overdue().await
+        let stopping = async {
+            let overdue = async {
+                let limits = self.shutdown.limits(ShutdownLimits::SWITCHOVER);
+                let mut shutdown = Shutdown::request(&self.config.data_dir, postmaster, limits)?;
+                shutdown.terminate(dispensable).await?;
+                shutdown.overdue().await
+            };
+            let why = overdue.await.unwrap_or_else(|e| Some(e.to_string()));
+            why.inspect(|why| self.shutdown.note_forced(why))
         };
-        let why = overdue.await.unwrap_or_else(|e| Some(e.to_string()));
+        let why = self.while_progressing(self.shutdown.stopping(stopping)).await;
         why.map_or(Ok(()), |why| Err(SwitchoverFailure::Hangs { why }))
     }
 }

@@ -116,6 +116,9 @@ pub(super) fn print(
         };
         writeln!(out, "{}", lines("- ", &text))?;
     }
+    if let Some(shutdown) = &report.shutdown {
+        writeln!(out, "{}", lines("- ", &shutdown.to_string()))?;
+    }
     // The hint of each member names the command that removes the old data.
     if let Some(operation) = report.operation.as_ref().filter(|it| it.state != ClaimState::KeepsData) {
         writeln!(out, "{}", lines("- ", &operation.sentence()))?;
@@ -309,6 +312,7 @@ mod tests {
             paused: None,
             pause: None,
             switchover: None,
+            shutdown: None,
             operation: None,
             system_identifier: None,
             voters: members.len(),

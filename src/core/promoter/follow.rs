@@ -7,8 +7,8 @@ use crate::instances::past_first_fork;
 use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    Announcement, Deadline, Decision, Event, FollowOutcome, HistoryCheck, Observation, ProbeReport, Term,
-    Verdict,
+    Announcement, Deadline, Decision, Event, FollowOutcome, HistoryCheck, Lineage, Lsn, Observation,
+    ProbeReport, Term, Verdict,
 };
 use pgfo_replay::Seq;
 use serde::{Deserialize, Serialize};
@@ -278,7 +278,7 @@ impl Promoter {
             // R3: the view has the history of the replaced data until the rejoin has seen the standby stream.
             let is_rejoining = view.applies(Change::RejoiningStandbyIsNotFrozen)
                 && self.automatic_rejoin.turns.awaits_streaming(view.me(), self.now());
-            if !self.may_attach_yet() && !is_rejoining {
+            if (!self.may_attach_yet() || self.is_at_or_past_fork(winner)) && !is_rejoining {
                 let nonce = view.process.nonce;
                 let promised = Decision::FreezePromised { term: winner.term, candidate: view.me(), nonce };
                 out.push(decided(promised));
@@ -320,6 +320,18 @@ impl Promoter {
     fn may_attach_yet(&self) -> bool {
         let patience = UNATTACHED_HEARTBEATS * self.settings().heartbeat_interval.0;
         self.follower.unattached_since.is_some_and(|since| self.now().nanos_since(since) < patience)
+    }
+
+    /// A former primary has no upstream. Data that was rebuilt from the winner would not have reached the fork on the parent timeline.
+    fn is_at_or_past_fork(&self, winner: &Announcement) -> bool {
+        let view = &self.view;
+        let reached = view.answer().map(|answer| (answer.timeline, answer.replayed));
+        let has_reached = |(parent, fork): (Lineage, Lsn)| {
+            view.lineage() == Some(parent)
+                && reached
+                    .is_some_and(|(timeline, lsn)| timeline == Some(parent.timeline) && lsn >= Some(fork))
+        };
+        winner.fork().is_some_and(has_reached) && view.applies(Change::StandbyAtForkIsNotAwaited)
     }
 
     /// Returns whether to keep waiting because announcements are missing and were requested, because a winner is about to be

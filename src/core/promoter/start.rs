@@ -3,7 +3,7 @@
 //! over (E14). This module does not decide whether the instance may accept writes (L9).
 
 use super::{Promoter, decided};
-use crate::{BootNanos, MemberView, Nanos, Plant, planted};
+use crate::{BootNanos, Change, MemberView, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{Decision, Event, Observation, OperatorRequest, ProbeReport, StartOutcome};
 use serde::{Deserialize, Serialize};
@@ -137,9 +137,18 @@ impl Promoter {
     }
 
     pub(super) fn answer_start(&self, decision: &Decision, out: &mut Vec<Event>) {
-        if matches!(decision, Decision::LeaseReleased { .. }) {
+        let is_announced = matches!(decision, Decision::AnnouncementAdopted(_)) && self.has_handed_over();
+        if is_announced || matches!(decision, Decision::LeaseReleased { .. }) {
             self.start(out);
         }
+    }
+
+    /// Returns whether the election after this member's switchover is over.
+    fn has_handed_over(&self) -> bool {
+        let view = &self.view;
+        self.starting.returns
+            && view.primary() != Some(view.me())
+            && view.applies(Change::FormerPrimaryStartsAtOnce)
     }
 
     fn start(&self, out: &mut Vec<Event>) {
@@ -184,7 +193,8 @@ impl Promoter {
         }
         let calm = CALM_HEARTBEATS * view.settings.heartbeat_interval.0;
         // No election follows the restart of a standby, or of a primary during its pause, and clients are waiting.
-        let wanted = self.starting.restarts() && (view.hands_off() || view.primary() != Some(view.me()));
+        let wanted = self.starting.restarts() && (view.hands_off() || view.primary() != Some(view.me()))
+            || self.has_handed_over();
         if view.hears_quorum() && !wanted && !view.keeps_role() { Nanos(calm) } else { Nanos(0) }
     }
 }

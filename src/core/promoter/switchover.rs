@@ -2,7 +2,7 @@
 //! ordinary election, except that the successor runs first.
 
 use super::{Promoter, decided};
-use crate::view::Stop;
+use crate::view::{SWITCHOVER_MAX, Stop};
 use crate::{Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
@@ -10,8 +10,6 @@ use pgfo_events::{
     RequestEnvelope, RequestRefusal, Switchover, SwitchoverFailure, WentOn,
 };
 
-/// An upper bound for the checkpoint, the shutdown and the following election. The wait for open transactions is added to it.
-const SWITCHOVER_MAX: Nanos = Nanos::from_millis(60_000);
 /// The shutdown takes longer if a standby lags, because the remaining WAL is sent to it first.
 const STOP_MAX: Nanos = Nanos::from_millis(180_000);
 
@@ -35,6 +33,12 @@ impl Promoter {
             Observation::PeerConnected { member, .. } => {
                 if let Some(switchover) = self.view.switchover_in_progress() {
                     out.push(decided(Decision::SwitchoverNoticeSent { to: *member, switchover }));
+                }
+            }
+            Observation::SwitchoverProgressed => {
+                if let Some(switchover) = self.view.switchover_in_progress() {
+                    let notice = |to| decided(Decision::SwitchoverNoticeSent { to, switchover });
+                    out.extend(self.view.settings.others().map(notice));
                 }
             }
             // An instance that was ordered to stop would not answer.

@@ -117,7 +117,13 @@ impl MemberView {
                 && self.primary_commits(Nanos(u.allowed.0 / 2))
                 && !self.storage_hangs()
         };
-        self.own_unserved().is_some_and(|u| self.now >= u.ends() && !is_slow(u))
+        // G3: the controller reports a shutdown that hangs, and the switchover expires if it reports nothing.
+        let is_planned = |u: Unserved| {
+            u.service == Service::Refused(SignOfLife::ShuttingDown)
+                && self.is_stopping_for_switchover()
+                && self.applies(Change::SwitchoverShutdownMayLast)
+        };
+        self.own_unserved().is_some_and(|u| self.now >= u.ends() && !is_slow(u) && !is_planned(u))
             && self.leadership.tenure.is_some_and(|term| term == self.announced_term())
             && self.can_be_replaced()
             && !planted(Plant::AliveIsServing)

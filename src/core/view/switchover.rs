@@ -8,6 +8,9 @@ use pgfo_events::{
 };
 use serde::{Deserialize, Serialize};
 
+/// How long a switchover lasts without a report of progress. The wait for open transactions is added to it.
+pub(crate) const SWITCHOVER_MAX: Nanos = Nanos::from_millis(60_000);
+
 /// A switchover that a primary began.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BegunSwitchover {
@@ -83,6 +86,12 @@ impl MemberView {
         Some(Switchover { term: g.term, to: g.to, length_max: Nanos(g.until.nanos_since(self.now)) })
     }
 
+    /// Returns whether this process has ordered the shutdown of a switchover that is still in progress.
+    pub(super) fn is_stopping_for_switchover(&self) -> bool {
+        let stop = self.leadership.begun_switchover.as_ref().map(|g| g.stop);
+        stop == Some(Stop::Ordered) && self.successor().is_some()
+    }
+
     /// E9: a re-elected primary that continues its own timeline history is still the same primary, and its switchover
     /// continues.
     pub(super) fn keep_successor(&mut self, before: Option<Announcement>, winner: &Announcement) {
@@ -97,6 +106,12 @@ impl MemberView {
         if let Observation::SwitchoverFailed(SwitchoverFailure::Hangs { .. }) = observation {
             // WAL that the primary could not send may exist only on its disk (E5).
             self.leadership.cut_off_at = Some(self.now);
+        }
+        if *observation == Observation::SwitchoverProgressed && self.switchover_in_progress().is_some() {
+            let until = self.after(SWITCHOVER_MAX);
+            if let Some(g) = &mut self.leadership.begun_switchover {
+                g.until = g.until.max(until);
+            }
         }
         let Observation::MessageReceived { from, message, .. } = observation else { return };
         match message {

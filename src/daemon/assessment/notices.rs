@@ -313,16 +313,14 @@ impl Known {
     }
 
     fn switch_over(&mut self, switchover: &Switchover) {
-        // The primary repeats its announcement.
-        if self.notices.iter().any(|notice| notice.term == Some(switchover.term)) {
-            return;
+        let length = Duration::from_nanos(switchover.length_max.0) + FOLLOW_MAX;
+        // The primary repeats its announcement while the switchover makes progress.
+        let mut known = self.notices.iter_mut().filter(|it| it.term == Some(switchover.term)).peekable();
+        if known.peek().is_some() {
+            return known.for_each(|notice| notice.due = notice.due.max(Instant::now() + length));
         }
         for member in self.normal.clone() {
-            self.begin(
-                member,
-                WorkKind::Switchover,
-                Duration::from_nanos(switchover.length_max.0) + FOLLOW_MAX,
-            );
+            self.begin(member, WorkKind::Switchover, length);
         }
         for notice in self.notices.iter_mut().filter(|notice| notice.kind == WorkKind::Switchover) {
             notice.term = Some(switchover.term);

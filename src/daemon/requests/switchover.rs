@@ -98,8 +98,9 @@ pub(super) async fn switch_over(
     let name = |m: MemberId| view.settings.name(m).to_owned();
     let term = view.announced_term().0;
     let last = last_seen(view).map(|seen| seen.id);
+    let (primary, outage_ms) = (name(primary), None);
     let receipt =
-        Receipt::Switchover(Answer { primary: name(primary), to: to.map(name), term, checks, last, begins });
+        Receipt::Switchover(Answer { primary, to: to.map(name), term, checks, last, begins, outage_ms });
     let Some(to) = to.filter(|_| begins) else { return Ok(Prepared::only(receipt)) };
     let asked = OperatorRequest::SwitchOver { to: Some(to), drain: request.drain };
     Ok(Prepared::new(receipt, asked, Goal::Switchover { term: Term(term), to, last }))

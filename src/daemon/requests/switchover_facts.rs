@@ -55,12 +55,13 @@ impl Facts {
             Err(why) => (BTreeMap::new(), format!("{why:#}")),
         };
         let deadline = Instant::now() + QUERY_TIMEOUT;
-        let mut passive = config.membership.passive_members();
-        passive.retain(|_| !candidates.iter().any(|it| view.is_passive(*it)));
+        let mut may_lag = config.membership.passive_members();
+        may_lag.retain(|_| !candidates.iter().any(|it| view.is_passive(*it)));
+        may_lag.extend(settings::witnesses(config));
         let positions = async {
             let at_primary = match connectors.get(&primary) {
                 Some(old) => {
-                    before_switchover(old.clone(), &passive, deadline).await.map_err(|why| why.to_string())
+                    before_switchover(old.clone(), &may_lag, deadline).await.map_err(|why| why.to_string())
                 }
                 None => Err(missing),
             };

@@ -21,6 +21,7 @@ use crate::tasks::member_slots::MemberSlots;
 use crate::tasks::own_settings;
 use crate::tasks::places;
 use crate::tasks::rejoin::Rejoining;
+use crate::tasks::reserve::ReserveTask;
 use crate::tasks::runner::{Context, Task};
 use crate::tasks::shadow::{suppose_a_guard, watch_others};
 use crate::tasks::slot_sync::SlotSyncTask;
@@ -67,6 +68,7 @@ pub(super) async fn watch_postgres(
             logger.clone(),
         )
         .await?;
+        maintain(parts, |_| ReserveTask::new(parts.guard.clone()));
         cpu_priority::start(postgres.data_directory.clone(), parts.configured.subscribe(), logger.clone())?;
     }
     let data_dir = postgres.data_directory.clone();
@@ -101,6 +103,8 @@ pub(super) fn observe(parts: &Parts, config: &Config, sources: EventSources) {
     let findings = parts.findings.clone();
     let watching = parts.notices.sync.clone().run(parts.reports.clone(), parts.view.clone(), findings);
     spawn_vital("quorum commit monitor", logger, watching);
+    let publishing = crate::shutdown::publish(parts.shutdown.clone(), parts.reports.clone());
+    spawn_vital("progress of planned shutdowns", logger, publishing);
     inform_members(parts, config);
     if std::env::var_os(pgfo_system::os::BOOT_VARIABLE).is_some() {
         let reporting =

@@ -36,6 +36,7 @@ pub(super) fn register(parts: &Parts) {
         parts.offered_address.clone(),
     );
     crate::requests::switchover_facts::serve(&parts.calls, parts.configured.subscribe());
+    crate::shutdown::serve(&parts.calls, &parts.shutdown, parts.configured.subscribe());
     crate::requests::new_session::serve(&parts.calls, parts.view.clone(), parts.configured.subscribe());
     crate::requests::adoption_loss::serve(&parts.calls, parts.view.clone(), parts.request_feed.clone());
     crate::requests::wal_survey::serve(&parts.calls, parts.view.clone(), parts.configured.subscribe());

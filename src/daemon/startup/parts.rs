@@ -26,9 +26,9 @@ use actix::Addr;
 use anyhow::Context as _;
 use pgfo_actors::{
     Clock, CommitWatch, ControllerConfig, ControllerShared, DaemonOrder, DurableRecords, EffectDispatcher,
-    Envelope, GuardSeen, HeartbeatProber, Held, IdentityWatch, Notes, Observer, Poolers, PoolersSeen,
-    PostgresController, ProbeTargets, ReadinessConfig, ReceiverWatch, Reconfigure, RoleShell, Sequencer,
-    SequencerConfig,
+    Envelope, GuardSeen, HeartbeatProber, Held, IdentityWatch, Notes, Observer, PlannedShutdown, Poolers,
+    PoolersSeen, PostgresController, ProbeTargets, ReadinessConfig, ReceiverWatch, Reconfigure, RoleShell,
+    Sequencer, SequencerConfig,
 };
 use pgfo_api::reload::{NotApplied, ReloadRequest};
 use pgfo_config::Config;
@@ -74,6 +74,7 @@ pub(super) struct Parts {
     pub(super) notes: Notes,
     pub(super) commits: CommitWatch,
     pub(super) poolers: Poolers,
+    pub(super) shutdown: PlannedShutdown,
     pub(super) poolers_seen: watch::Sender<PoolersSeen>,
     pub(super) findings: Findings,
     pub(super) rejoins: Rejoins,
@@ -174,7 +175,7 @@ impl Parts {
             unit: view.instance.unit.clone(),
             promotion_ordered: view.promotion_ordered(),
         };
-        let commits = CommitWatch::default();
+        let (commits, shutdown) = (CommitWatch::default(), PlannedShutdown::new(&config.node.name));
         let io_actors = IoActors {
             commits: commits.clone(),
             findings: findings.clone(),
@@ -190,6 +191,7 @@ impl Parts {
                 notes: notes.clone(),
                 guard: guard_in,
                 poolers: poolers.clone(),
+                shutdown: shutdown.clone(),
                 fetcher: crate::wal_store::fetcher(&calls, published_view.clone()),
                 shadow: config.shadow.then_some(taken),
             },
@@ -284,6 +286,7 @@ impl Parts {
             notes,
             commits,
             poolers,
+            shutdown,
             findings,
             poolers_seen: watch::Sender::new(PoolersSeen::new()),
             rejoins,

@@ -88,6 +88,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
         paused: view.pauses.paused.map(|p| name(p.primary)),
         pause: pause::seen(view),
         switchover: switchover::last_seen(view),
+        shutdown: inputs.shutdown.clone(),
         operation: inputs.claim.as_ref().map(Claim::seen),
         voters: view.quorum().voters,
         quorum: view.quorum().needed(),

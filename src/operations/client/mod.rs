@@ -5,6 +5,7 @@ pub mod commit_check;
 pub mod exclusion;
 pub mod pause;
 pub mod request;
+pub mod shutdown;
 pub mod switchover;
 pub mod wait;
 pub mod wal_survey;

@@ -1,31 +1,45 @@
-//! Requests a switchover, and waits for a commit on the new primary.
+//! Prepares and requests a switchover, and waits for a commit on the new primary.
 
 use super::commit_check::{Writable, await_commit};
 use super::request::{Submission, submit};
-use pgfo_api::switchover::Answer;
+use super::shutdown::{self, ShowProgress, Unprepared};
+use pgfo_api::switchover::{Answer, Check};
 use pgfo_config::Config;
 use pgfo_core::Nanos;
 use pgfo_host::exit::Refusal;
 use pgfo_system::control::Command;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+/// Without a timeout, the promotion gets this time and three times the estimated outage.
+const PROMOTION_MAX: Duration = Duration::from_secs(60);
+/// A longer outage is shown as a warning.
+const OUTAGE_QUICK_MS: u64 = 5_000;
 
 pub struct Request {
     /// The successor, unless the daemon is to choose it.
     pub to: Option<String>,
-    /// How long to wait for open transactions, and then for the promotion.
+    /// How long to wait for open transactions.
     pub drain: Nanos,
-    pub timeout: Nanos,
-    pub dry_run: bool,
+    /// The limit on all other steps together. Otherwise the checkpoints run for as long as they make progress.
+    pub timeout: Option<Nanos>,
+    pub extent: Extent,
+    pub show: ShowProgress,
+}
+
+/// How far a request goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extent {
+    Checks,
+    /// The primary also runs its checkpoints, which yield the estimate of the outage.
+    Estimate,
+    Switchover,
 }
 
 impl Default for Request {
     fn default() -> Self {
-        Self {
-            to: None,
-            drain: Nanos::from_millis(10_000),
-            timeout: Nanos::from_millis(60_000),
-            dry_run: false,
-        }
+        let (drain, show) = (Nanos::from_millis(10_000), Arc::new(|_: Option<&_>| {}));
+        Self { to: None, drain, timeout: None, extent: Extent::Switchover, show }
     }
 }
 
@@ -34,23 +48,55 @@ pub struct Switchover<'a> {
     pub answer: Answer,
     config: &'a Config,
     submission: Submission<'a>,
+    show: ShowProgress,
 }
 
 /// How a switchover has ended.
 pub struct Outcome {
     pub seen: Result<Writable, Refusal>,
     pub took: Duration,
+    /// Why the former primary's shutdown was forced.
+    pub forced: Option<String>,
 }
 
 impl<'a> Switchover<'a> {
-    pub fn request(
-        config: &'a Config,
-        Request { to, drain, timeout, dry_run }: Request,
-    ) -> Result<Self, Refusal> {
-        let command = Command::Switchover { to, drain_ms: drain.as_millis(), dry_run };
-        let (answer, submission) =
-            submit(config, command, Duration::from_nanos(drain.0.saturating_add(timeout.0)))?;
-        Ok(Self { answer, config, submission })
+    /// The checks run before the checkpoints, so that a refusal comes at once, and again after them.
+    pub fn request(config: &'a Config, request: Request) -> Result<Self, Refusal> {
+        let Request { to, drain, timeout, extent, show } = request;
+        let (begun, limit) = (Instant::now(), timeout.map(|it| Duration::from_nanos(it.0)));
+        let send = |dry_run, timeout: Duration| {
+            let command = Command::Switchover { to: to.clone(), drain_ms: drain.as_millis(), dry_run };
+            let (answer, submission) = submit(config, command, Duration::from_nanos(drain.0) + timeout)?;
+            Ok::<_, Refusal>(Self { answer, config, submission, show: Arc::clone(&show) })
+        };
+        let mut this = send(true, PROMOTION_MAX)?;
+        if extent == Extent::Checks || this.is_forbidden() {
+            return Ok(this);
+        }
+        let left = || limit.map(|limit| limit.saturating_sub(begun.elapsed()));
+        let prepared = shutdown::prepare(config, &this.answer.primary, left(), &show)?;
+        let outage_ms = prepared.as_ref().ok().map(|it| it.switchover_ms);
+        let check = match prepared {
+            Ok(estimate) => {
+                let text = shutdown::describe_outage(&estimate, estimate.switchover_ms);
+                match estimate.switchover_ms > OUTAGE_QUICK_MS {
+                    true => Check::note("outage", format!("{text}; a lighter write load would shorten that")),
+                    false => Check::fine("outage", text),
+                }
+            }
+            Err(Unprepared::Skipped(why)) => Check::note("outage", format!("the outage is unknown: {why}")),
+            Err(Unprepared::Stalled(why)) => Check::forbids(
+                "outage",
+                format!("{why}, so the shutdown would hang: check the primary's disks and its log"),
+            ),
+        };
+        if extent == Extent::Switchover && !check.forbids {
+            let expected = Duration::from_millis(outage_ms.unwrap_or(0));
+            this = send(false, left().unwrap_or(PROMOTION_MAX + 3 * expected))?;
+        }
+        this.answer.checks.push(check);
+        this.answer.outage_ms = outage_ms;
+        Ok(this)
     }
 
     pub fn is_forbidden(&self) -> bool {
@@ -62,9 +108,11 @@ impl<'a> Switchover<'a> {
         if !self.answer.begins || self.answer.to.is_none() {
             return None;
         }
-        let begun = Instant::now();
-        let seen =
-            self.submission.outcome().and_then(|it| await_commit(self.config, it, self.submission.until));
-        Some(Outcome { seen, took: begun.elapsed() })
+        let (begun, former) = (Instant::now(), &self.answer.primary);
+        let promoted = shutdown::follow(self.config, former, &self.show, || self.submission.outcome());
+        let seen = promoted.and_then(|it| await_commit(self.config, it, self.submission.until));
+        let took = begun.elapsed();
+        let forced = seen.as_ref().ok().and_then(|_| shutdown::forced(self.config, former));
+        Some(Outcome { seen, took, forced })
     }
 }

@@ -11,12 +11,14 @@ use crate::claim::{self, Failure, Held};
 use crate::client::commit_check::await_commit;
 use crate::client::exclusion::{Absence, Exclusion, await_confirming};
 use crate::client::request::submit;
+use crate::client::shutdown::{self, ShowProgress, Unprepared};
 use crate::client::switchover::{self, Switchover};
 use crate::client::{ask, pause, status};
 use anyhow::Context as _;
 use pgfo_api::operation::Operation;
 use pgfo_api::requests::Primary;
 use pgfo_api::restart::Run;
+use pgfo_api::shutdown::OutageEstimate;
 use pgfo_config::Config;
 use pgfo_core::Nanos;
 use pgfo_host::exit::{Exit, Refusal};
@@ -25,8 +27,11 @@ use pgfo_system::wait::Wait;
 use plan::Plan;
 use progress::Progress;
 use serde::de::IgnoredAny;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// How long to wait for each instance if the request has no timeout.
+const BACK_WITHIN: Nanos = Nanos::from_millis(600_000);
 const REPLAY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a restarted primary may take for its first commit. The pause prevents a failover meanwhile.
 const FIRST_COMMIT_MAX: Duration = Duration::from_secs(30);
@@ -40,8 +45,11 @@ pub struct Request {
     pub dry_run: bool,
     /// Whether to check that PostgreSQL would start, and that the standbys could follow.
     pub checks: bool,
-    /// How long to wait for each instance.
-    pub timeout: Nanos,
+    /// Whether a dry run runs the checkpoints that estimate the outage.
+    pub estimates: bool,
+    /// How long to wait for each instance, and for its checkpoints. Otherwise those run for as long as they make progress.
+    pub timeout: Option<Nanos>,
+    pub show_shutdown: ShowProgress,
 }
 
 /// How the operation ends early.
@@ -112,26 +120,46 @@ impl Restart<'_> {
         if plan.switches_over && !plan.synchronous.is_empty() { self.await_confirming(name) } else { Ok(()) }
     }
 
-    const fn timeout(&self) -> Duration {
-        Duration::from_nanos(self.request.timeout.0)
+    fn back_within(&self) -> Nanos {
+        self.request.timeout.unwrap_or(BACK_WITHIN)
+    }
+
+    fn timeout(&self) -> Duration {
+        Duration::from_nanos(self.back_within().0)
+    }
+
+    /// Shortens the shutdown by checkpoints. An instance that cannot write one may need the restart all the more.
+    fn prepare(&self, name: &str) -> Result<Option<OutageEstimate>, Refusal> {
+        self.progress.claim.show(&format!("waiting for a checkpoint on {name}"));
+        let limit = self.request.timeout.map(|_| self.timeout());
+        Ok(match shutdown::prepare(self.config, name, limit, &self.request.show_shutdown)? {
+            Ok(estimate) => Some(estimate),
+            Err(Unprepared::Skipped(why) | Unprepared::Stalled(why)) => {
+                self.progress.note(&format!("no checkpoint shortens the shutdown of {name}: {why}"));
+                None
+            }
+        })
     }
 
     fn describe(&self, plan: &Plan) -> Result<(), End> {
         for name in plan.members() {
             let switches_over = (plan.primary.as_ref() == Some(name)).then_some(plan.switches_over);
             let run = &self.current_run(name)?;
-            self.progress.show(Event::Planned(Planned {
-                name,
-                run,
-                switches_over,
-                warnings: &plan.warnings,
-            }));
+            let estimate =
+                if switches_over.is_some() && self.request.estimates { self.prepare(name)? } else { None };
+            let outage = estimate.map(|it| {
+                let outage_ms = if plan.switches_over { it.switchover_ms } else { it.restart_ms };
+                (outage_ms, shutdown::describe_outage(&it, outage_ms))
+            });
+            let warnings = &plan.warnings;
+            self.progress.show(Event::Planned(Planned { name, run, switches_over, warnings, outage }));
         }
         Ok(())
     }
 
     /// Q7: commits do not wait for the standby during its restart, and it confirms them again before the next member is restarted.
     fn restart_standby(&self, name: &str, plan: &Plan) -> Result<(), End> {
+        self.prepare(name)?;
         self.progress.claim.require()?;
         let what = format!("the primary to stop waiting for {name}");
         let exclusion =
@@ -171,7 +199,7 @@ impl Restart<'_> {
                 let why = format!(
                     "{names} did not replay the restart of {primary} within {}, and cannot start with a lowered limit before \
                      that; run `pgfo restart NAME` for each once it has caught up",
-                    self.request.timeout
+                    self.back_within()
                 );
                 return Err(Refusal { exit: Exit::Unknown, why }.into());
             };
@@ -205,6 +233,10 @@ impl Restart<'_> {
     }
 
     fn restart_primary(&self, name: &str, switches_over: bool) -> Result<(), End> {
+        // The checkpoints come before the pause, during which no failover is possible.
+        if !switches_over {
+            self.prepare(name)?;
+        }
         self.progress.claim.require()?;
         let now = status(self.config)?;
         if now.primary.as_deref() != Some(name) {
@@ -221,7 +253,7 @@ impl Restart<'_> {
             let note = "the cluster is still paused; `pgfo resume` lets a standby take over";
             return self.in_place(name).map_err(|end| self.followed_by(end, note));
         }
-        let pausing = || pause::begin_for_restart(self.config, self.request.timeout, PAUSED_WITHIN);
+        let pausing = || pause::begin_for_restart(self.config, self.back_within(), PAUSED_WITHIN);
         let restarted =
             self.progress.during(name, "the pause", pausing).map_err(End::from).and_then(|paused| {
                 self.progress.show(Event::Paused(&paused));
@@ -243,7 +275,9 @@ impl Restart<'_> {
     }
 
     fn switch_over(&self) -> Result<(), End> {
-        let switchover = Switchover::request(self.config, switchover::Request::default())?;
+        let (timeout, show) = (self.request.timeout, Arc::clone(&self.request.show_shutdown));
+        let request = switchover::Request { timeout, show, ..switchover::Request::default() };
+        let switchover = Switchover::request(self.config, request)?;
         let answer = &switchover.answer;
         self.progress.show(Event::SwitchoverChecked(answer));
         if switchover.is_forbidden() {
@@ -266,8 +300,11 @@ impl Restart<'_> {
     /// Submits the command, and waits until a new run of the instance streams or accepts writes.
     fn await_back(&self, name: &str, command: Command) -> Result<(), End> {
         let (config, begun) = (self.config, Instant::now());
+        // A switchover has reported its own shutdown.
+        let stops = matches!(command, Command::Restart { .. });
         let submitted = || submit::<IgnoredAny>(config, command, self.timeout())?.1.outcome();
-        let run: Run = self.progress.during(name, &format!("{name} to come back"), submitted)?;
+        let followed = || shutdown::follow(config, name, &self.request.show_shutdown, submitted);
+        let run: Run = self.progress.during(name, &format!("{name} to come back"), followed)?;
         if !run.in_recovery {
             let elected = Primary { primary: name.to_owned(), term: status(config)?.term };
             let until = (begun + self.timeout()).min(Instant::now() + FIRST_COMMIT_MAX);
@@ -282,7 +319,8 @@ impl Restart<'_> {
                 return Err(failed(Exit::Degraded, why).into());
             }
         }
-        self.progress.show(Event::Restarted { name, is_standby: run.in_recovery, took: begun.elapsed() });
+        let (took, forced) = (begun.elapsed(), stops.then(|| shutdown::forced(config, name)).flatten());
+        self.progress.show(Event::Restarted { name, is_standby: run.in_recovery, took, forced });
         Ok(())
     }
 

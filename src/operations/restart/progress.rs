@@ -22,7 +22,13 @@ pub enum Event<'a> {
     Note(&'a str),
     Planned(Planned<'a>),
     Restarting(&'a str),
-    Restarted { name: &'a str, is_standby: bool, took: Duration },
+    /// `forced` says why the shutdown was forced.
+    Restarted {
+        name: &'a str,
+        is_standby: bool,
+        took: Duration,
+        forced: Option<String>,
+    },
     Paused(&'a Paused),
     Resumed(Option<&'a Writable>),
     SwitchoverChecked(&'a Answer),
@@ -36,6 +42,8 @@ pub struct Planned<'a> {
     /// For the primary, whether a switchover restarts it.
     pub switches_over: Option<bool>,
     pub warnings: &'a [String],
+    /// For the primary, the estimated time without writes in milliseconds, with its description.
+    pub outage: Option<(u64, String)>,
 }
 
 pub(super) struct Progress<'a> {
@@ -80,9 +88,9 @@ impl<'a> Progress<'a> {
     }
 }
 
-/// Returns the first fault that names the member, or else its state.
+/// Returns the first fault that names the member, or else its state. A planned shutdown shows its own progress.
 fn state(config: &Config, member: &str) -> Option<String> {
-    let status = status(config).ok()?;
+    let status = status(config).ok().filter(|it| it.shutdown.is_none())?;
     let names_it = |what: &String| what.split([' ', ',', ':', ';']).any(|word| word == member);
     let state = status.members.iter().find(|it| it.name == member)?.state.label();
     Some(

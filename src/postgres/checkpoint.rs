@@ -1,0 +1,80 @@
+//! Runs an immediate checkpoint on the local instance for as long as it makes progress, and measures it.
+
+use super::link::Connector;
+use super::outcome::{OperationError, Outcome};
+use super::process::{Postmaster, children};
+use super::service::is_titled;
+use super::session::after_sending;
+use pgfo_system::program::stall::done_by;
+use pgfo_system::wait::{Expired, Wait};
+use std::path::Path;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// The checkpointer shows no progress during one `fsync`, which covers at most 1 GB.
+const STALL_MAX: Duration = Duration::from_secs(40);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+const SIZE: &str = "SELECT count(*), pg_size_bytes(current_setting('shared_buffers')) FROM pg_stat_activity \
+ WHERE backend_type = 'client backend'";
+
+/// A checkpoint or a restartpoint, and the size of its instance.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Checkpoint {
+    pub took: Duration,
+    pub written_bytes: u64,
+    /// The value of `shared_buffers`. Without an extension, PostgreSQL does not show how many of them are dirty.
+    pub buffer_bytes: u64,
+    pub sessions: u64,
+}
+
+/// Runs the checkpoint that leaves the least work to a shutdown, over a new connection. `report` receives its state meanwhile.
+pub async fn checkpoint(
+    connector: &Connector,
+    data_dir: &Path,
+    mut report: impl FnMut(Checkpoint),
+) -> Outcome<Checkpoint> {
+    let deadline = Instant::now() + ANSWER_MAX;
+    let link = connector.open_needed(None, deadline).await.map_err(|e| OperationError::before_sending(&e))?;
+    let size = link.rows(SIZE, deadline).await.map_err(|e| after_sending(&e, SIZE))?;
+    let number = |column: usize| size.first()?.get(column)?.as_deref()?.parse().ok();
+    let (Some(sessions), Some(buffer_bytes)) = (number(0), number(1)) else {
+        return Err(OperationError::Failed("PostgreSQL did not report its size".to_owned()));
+    };
+    let dir = data_dir.to_owned();
+    let found = tokio::task::spawn_blocking(move || find_checkpointer(&dir)).await;
+    // A checkpointer that is not visible shows no progress, which limits the whole checkpoint.
+    let pid = found.ok().flatten();
+    let work = || pid.and_then(done_by).unwrap_or(0);
+    let (begun, before) = (Instant::now(), work());
+    let state = || Checkpoint {
+        took: begun.elapsed(),
+        written_bytes: work().saturating_sub(before),
+        buffer_bytes,
+        sessions,
+    };
+    let stalls = async {
+        let mut wait = Wait::while_progressing(STALL_MAX, CHECK_INTERVAL);
+        loop {
+            if let Err(Expired) = wait.pause_async().await {
+                return format!("the checkpoint made no progress for {} s", STALL_MAX.as_secs());
+            }
+            let now = state();
+            wait.note_work(Some(now.written_bytes));
+            report(now);
+        }
+    };
+    let statement = crate::checkpoint_before_shutdown(link.major);
+    tokio::select! {
+        done = link.rows(statement, begun + crate::UNBOUNDED) => {
+            done.map(|_| state()).map_err(|e| after_sending(&e, statement))
+        }
+        why = stalls => Err(OperationError::Unknown(why)),
+    }
+}
+
+fn find_checkpointer(data_dir: &Path) -> Option<i32> {
+    let postmaster = Postmaster::open(data_dir).ok()?;
+    children(postmaster.pid()).ok()?.into_iter().find(|pid| is_titled(*pid, &["checkpointer"]))
+}
