@@ -13,6 +13,7 @@ use super::observer::Observer;
 use super::periodic::sleep_about;
 use super::prober::ProbeTargets;
 use super::sequencer::{GetView, Sequencer};
+use super::wal_rate::WalRate;
 use actix::Addr;
 use others::Others;
 use passing::Passing;
@@ -74,13 +75,15 @@ pub async fn run_readiness_checks(
     let mut seen = Readiness::default();
     let mut missed = Vec::new();
     let mut everything = true;
+    let mut rate = WalRate::default();
     loop {
         let mut ahead = Ahead::new(config.borrow_and_update().clone(), instance_of.clone());
         loop {
             // The sequencer has stopped, so the watchdog exits the process.
             let Ok(view) = sequencer.send(GetView).await else { return };
             if is_calm(&view) {
-                seen = ahead.round(&view, everything).await;
+                rate.observe(&view);
+                seen = ahead.round(&view, everything, &rate).await;
                 if missed != ahead.others.missed() {
                     missed = ahead.others.missed();
                     observer.report(Observation::ReachChecked(ReachCheck::Missed(missed.clone()))).await;
@@ -168,7 +171,7 @@ impl Ahead {
         }
     }
 
-    async fn round(&mut self, view: &MemberView, everything: bool) -> Readiness {
+    async fn round(&mut self, view: &MemberView, everything: bool, rate: &WalRate) -> Readiness {
         self.check_local(view, everything).await;
         // An instance that belongs to another cluster is no basis for checking the other members.
         let own = self.own.as_ref().map(|(check, _)| check).filter(|_| view.instance.unidentified.is_none());
@@ -176,8 +179,25 @@ impl Ahead {
         let upstream = self.upstream.round(view, &self.config, own).await;
         let commits = own.and_then(|check| self.commits(view, check));
         let found = self.found.iter().cloned().chain(elsewhere).chain(upstream).chain(commits);
+        let found = found.chain(own.and_then(|check| self.retained_wal(view, check, rate)));
         let name = own.map(|check| self.streams_as(check)).unwrap_or_default();
         Readiness::new(own.map_or(0, |check| check.loaded), &name, found.map(Into::into).collect())
+    }
+
+    /// Checks how long the primary keeps the WAL of an absent standby.
+    fn retained_wal(&self, view: &MemberView, own: &InstanceReadiness, rate: &WalRate) -> Option<Finding> {
+        let has_standby = view.settings.others().any(|m| !view.settings.is_witness(m) && !view.has_left(m));
+        let kept = own.wal_kept.filter(|_| has_standby && !own.in_recovery)?;
+        let then = "on every data member whose disk has room, or set up a WAL archive with restore_command";
+        if own.slots.iter().all(|slot| self.config.permanent_slots.contains(slot)) {
+            return rate.finding("wal_keep_size", kept, then);
+        }
+        // A slot is not invalidated while wal_keep_size retains its WAL.
+        rate.finding("wal_keep_size", kept, then).and(rate.finding(
+            "max_slot_wal_keep_size",
+            own.wal_kept_by_slots?,
+            then,
+        ))
     }
 
     /// Returns the name under which this member streams now, or else the name that it gets with its next upstream.

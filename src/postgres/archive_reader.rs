@@ -110,7 +110,7 @@ impl ArchiveReader {
             let text = pgfo_system::limited::read(&file.path).map_err(|why| why.to_string())?;
             let text = String::from_utf8_lossy(&text).into_owned();
             layout.timelines = TimelineSpan::of_history(Lineage { opened: Term(0), timeline }, &text, &[]);
-            layout.histories.insert(timeline.0, text);
+            layout.histories.push(timeline.0, text);
             found.extend(layout.continues(own, end).then(|| layout.clone()));
         }
         found.reverse();
@@ -204,7 +204,7 @@ mod tests {
                 segment_bytes: 16 << 20,
                 page_bytes: 8192,
                 timelines,
-                histories: [].into(),
+                histories: crate::Histories::default(),
             };
             assert_eq!(reader.is_from_failover(&layout).await, Ok(is_marked));
         }

@@ -22,6 +22,8 @@ const ASKING: &str = "pgfo.promoting";
 /// The suffix of a command that pgfo derived from a command in a file other than `postgresql.auto.conf`. A reset restores the
 /// original in that case.
 const OF_OTHER_FILE: &str = " # from another file";
+/// A list of this many timelines is easier to read without brackets.
+const GROUPED_AFTER: usize = 8;
 /// Represents a line feed. `ALTER SYSTEM` rejects line feeds, but a command from another file can contain them.
 const LINE_FEED: char = '\u{1}';
 
@@ -65,7 +67,18 @@ pub fn is_pgfos(value: &str) -> bool {
 /// these timelines.
 pub fn only_of(lines: &[Timeline], command: &str) -> String {
     let own = as_word(&original(command).unwrap_or_else(|| command.to_owned()));
-    let lines: Vec<_> = lines.iter().map(|line| format!("{:08X}????????????????", line.0)).collect();
+    // Timelines that differ only in their last digit share a pattern, because the kernel limits the command to 128 kB.
+    let pattern = |group: &[Timeline]| {
+        let digits: String = group.iter().filter_map(|line| char::from_digit(line.0 % 16, 16)).collect();
+        let last = if group.len() > GROUPED_AFTER {
+            vec![format!("[{digits}]")]
+        } else {
+            digits.chars().map(String::from).collect()
+        };
+        let first = group[0].0 / 16;
+        last.into_iter().map(move |last| format!("{first:07X}{}????????????????", last.to_uppercase()))
+    };
+    let lines: Vec<_> = lines.chunk_by(|a, b| a.0 / 16 == b.0 / 16).flat_map(pattern).collect();
     format!("{MARK}{}) {SHELL}{own} || false;; *) false;; esac", lines.join("|"))
 }
 
@@ -267,6 +280,10 @@ mod tests {
         assert_eq!(ask("000000020000000000000003"), 1);
         assert_eq!(run(&only_of(&[Timeline(2)], &own), &data, "000000020000000000000003", "got"), 0);
         assert_eq!(run(&only_of(&[Timeline(1)], &own), &data, "000000020000000000000003", "got"), 1);
+        for (omitted, code) in [(3, 0), (2, 1)] {
+            let many: Vec<_> = (1..10_000).filter(|it| *it != omitted).map(Timeline).collect();
+            assert_eq!(run(&only_of(&many, &own), &data, "000000020000000000000003", "got"), code);
+        }
 
         assert_eq!(end_asking(&data).unwrap(), [Timeline(2)]);
         assert_eq!(fs::read(data.join("pg_wal/00000002.history")).unwrap(), b"1\t0/3000000\n");

@@ -185,6 +185,36 @@ fn the_witness_keeps_the_commits_that_the_standby_missed() {
 }
 
 #[test]
+fn limits_that_are_too_low_for_the_load_are_hints() {
+    let builder = support::quick_cluster().data(2).witness(1).wal_store("size_max = \"128MB\"");
+    let builder = builder.setting("wal_keep_size = 64MB");
+    let cluster = builder.toml("[replication]\nmode = \"quorum\"").build().unwrap();
+    let first = cluster.node("node1");
+    await_synchronous(&cluster, first, "node2 witness1");
+    let [store, kept, slots] = [
+        "wal_store.size_max (128MB) would cover",
+        "wal_keep_size (64MB) would cover",
+        "max_replication_slots is 10",
+    ];
+    let await_hints = |shown: [&str; 2], absent: &str, load: &str| {
+        let mut loads = std::iter::repeat_n(load, 40);
+        let seen = || match crate::histories::on(first, &["status"]) {
+            (0, said) if shown.iter().all(|it| said.contains(it)) && !said.contains(absent) => Ok(()),
+            (_, said) => Err(format!("{said}{:?}", loads.next().map(|load| first.query(load).err()))),
+        };
+        cluster.wait_until(&format!("a healthy status with {shown:?}"), within(30), seen).unwrap();
+    };
+    await_hints([store, kept], slots, "SELECT pg_logical_emit_message(true, 'load', repeat('x', 4000000))");
+
+    // Slots without a limit keep all WAL.
+    first
+        .query("SELECT pg_create_physical_replication_slot('slot' || n) FROM generate_series(1, 9) n")
+        .unwrap();
+    await_hints([store, slots], kept, "SELECT 1");
+    finish(&cluster);
+}
+
+#[test]
 fn the_witness_sets_aside_the_commits_that_an_election_has_lost() {
     let builder = support::quick_cluster().data(2).witness(1).wal_store("");
     let cluster = builder.toml("[replication]\nmode = \"quorum\"").build().unwrap();

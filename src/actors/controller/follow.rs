@@ -2,7 +2,7 @@
 //! upstream.
 
 use super::commands::ended;
-use super::operations::{QUERY_TIMEOUT, Tools};
+use super::operations::{POLL_INTERVAL, QUERY_TIMEOUT, Tools};
 use super::slots::Slot;
 use pgfo_events::{Answer, CommandRun, FollowOutcome, HistoryCheck, Lsn, MemberId, Observation, Term};
 use pgfo_postgres::{CommandEnd, Connector, Followed, Obstacle, OperationError};
@@ -180,32 +180,25 @@ impl Tools {
     }
 
     /// E7: streams from another standby up to a position. The caller freezes the standby again, and drops the `slot`.
-    pub(super) async fn stream_from(
-        &self,
-        from: MemberId,
-        until: Lsn,
-        slot: &mut Slot,
-        deadline: Instant,
-    ) -> FollowOutcome {
+    pub(super) async fn stream_from(&self, from: MemberId, until: Lsn, slot: &mut Slot) -> FollowOutcome {
         *slot = self.provide_slot(from).await;
-        match self.point_at(from, None, slot, true, deadline).await {
-            FollowOutcome::Streaming { timeline, .. } => self.await_position(timeline, until, deadline).await,
+        match self.point_at(from, None, slot, true, self.step_deadline()).await {
+            FollowOutcome::Streaming { timeline, .. } => self.await_position(timeline, until).await,
             other => other,
         }
     }
 
-    async fn await_position(
-        &self,
-        timeline: pgfo_events::Timeline,
-        until: Lsn,
-        deadline: Instant,
-    ) -> FollowOutcome {
-        let reached = |a: &Answer| a.lsn().filter(|lsn| *lsn >= until);
-        match self.await_answer(deadline, reached).await {
-            Some(lsn) => FollowOutcome::Streaming { timeline, lsn: Some(lsn) },
-            None => FollowOutcome::Unknown {
-                why: format!("the standby did not reach {until} before the timeout"),
-            },
+    async fn await_position(&self, timeline: pgfo_events::Timeline, until: Lsn) -> FollowOutcome {
+        let mut reached = None;
+        while let Some(lsn) =
+            self.await_answer(self.step_deadline(), |a| a.lsn().filter(|lsn| Some(*lsn) > reached)).await
+        {
+            if lsn >= until {
+                return FollowOutcome::Streaming { timeline, lsn: Some(lsn) };
+            }
+            reached = Some(lsn);
+            sleep(POLL_INTERVAL).await;
         }
+        FollowOutcome::Unknown { why: format!("the standby did not reach {until} before the timeout") }
     }
 }

@@ -6,7 +6,12 @@ use super::promotion::HELD_UP;
 use pgfo_events::{Lsn, Observation, PromotionOutcome, ReplayOutcome, Term};
 use pgfo_postgres::{OperationError, Outcome, ReplayState, ReplayWatch, Session, StartupWait, WalDamage};
 use slog::warn;
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+/// A frozen standby looks for new WAL more often than this by itself.
+const IMPORT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) enum Replayed {
     /// All WAL before this position was replayed or verified.
@@ -84,10 +89,14 @@ impl Tools {
     }
 
     /// Waits until replay has reached `until` or, without it, the end of the local WAL.
-    pub(super) async fn await_replay(&self, until: Option<Lsn>, deadline: Instant) -> Outcome<ReplayState> {
+    pub(super) async fn await_replay(&self, until: Option<Lsn>) -> Outcome<ReplayState> {
         let (mut session, mut watch) = (self.session.lock().await, ReplayWatch::default());
+        let (mut deadline, mut last) = (self.step_deadline(), None);
         loop {
             let state = session.replay_state(deadline).await?;
+            if last.replace(state.replayed) != Some(state.replayed) {
+                deadline = self.step_deadline();
+            }
             let waits = state.wait.has_replayed_local_wal();
             if until.map_or(waits || state.may_be_idle(), |until| state.replayed >= until) {
                 return Ok(state);
@@ -99,14 +108,41 @@ impl Tools {
                 );
                 return Err(OperationError::Failed(why));
             }
-            if state.wait == StartupWait::Paused
-                && let Some(why) = self.obstacle(&mut session, deadline).await?
-            {
-                return Err(OperationError::Failed(why));
-            }
-            self.unblock(&mut session, &state, &watch, deadline).await?;
-            session.wake_replay(&state, &mut watch, deadline).await?;
+            self.advance_replay(&mut session, &state, &mut watch, deadline).await?;
         }
+    }
+
+    /// Keeps replay going while `import` writes WAL. The core ends a fetch whose replay stands still.
+    pub(super) async fn replay_during<T>(&self, import: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+        let ended = Notify::new();
+        let importing = async { import.await.inspect(|_| ended.notify_one()) };
+        let replaying = async {
+            let mut watch = ReplayWatch::default();
+            while timeout(IMPORT_CHECK_INTERVAL, ended.notified()).await.is_err() {
+                let (mut session, deadline) = (self.session.lock().await, self.step_deadline());
+                let state = session.replay_state(deadline).await?;
+                self.advance_replay(&mut session, &state, &mut watch, deadline).await?;
+            }
+            Ok(())
+        };
+        tokio::try_join!(importing, replaying).map(|(imported, ())| imported)
+    }
+
+    /// Removes what holds replay up, and waits until the next poll is due.
+    async fn advance_replay(
+        &self,
+        session: &mut Session,
+        state: &ReplayState,
+        watch: &mut ReplayWatch,
+        deadline: Instant,
+    ) -> Outcome<()> {
+        if state.wait == StartupWait::Paused
+            && let Some(why) = self.obstacle(session, deadline).await?
+        {
+            return Err(OperationError::Failed(why));
+        }
+        self.unblock(session, state, watch, deadline).await?;
+        session.wake_replay(state, watch, deadline).await
     }
 
     async fn unblock(

@@ -1,8 +1,10 @@
 //! Fetches the WAL that a candidate lacks, and has it replayed (E7, Q9). The WAL comes from the source's daemon, so it is verified
-//! before it is written, the source's PostgreSQL need not be reachable, and the candidate stays frozen.
+//! before it is written, the source's PostgreSQL need not be reachable, and the candidate stays frozen. Each step has
+//! its own timeout, which progress renews, so a fetch of any size completes.
 
 use super::operations::{QUERY_TIMEOUT, Tools};
 use super::slots::Slot;
+use super::wal_reader::WalReader;
 use super::wal_source::StoredWal;
 use super::written_wal::Written;
 use pgfo_events::{FollowOutcome, FreezeOutcome, Lsn, MemberId, Observation, Term};
@@ -11,9 +13,9 @@ use slog::info;
 use std::io;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
-/// More WAL than this is streamed if possible, because each part that a daemon sends costs a round trip.
+/// More WAL than this is streamed if possible, because streamed WAL counts before it has been replayed.
 const STREAMED_BYTES_MIN: u64 = 16 << 20;
 /// A stream that delivers nothing for this long is given up in favor of the source's daemon.
 const STREAM_STALL_MAX: Duration = Duration::from_secs(2);
@@ -25,15 +27,11 @@ fn failed(why: impl std::fmt::Display) -> OperationError {
 
 impl Tools {
     pub(super) async fn catch_up(&self, term: Term, from: MemberId, until: Lsn) {
-        let (deadline, mut slot) = (self.until(self.config.follow_timeout), Slot::Kept);
-        let fetched = timeout_at(deadline, self.fetch(from, until, &mut slot, deadline)).await;
-        let mut outcome = match fetched {
-            Ok(Ok(outcome)) => outcome,
-            Ok(Err(OperationError::Failed(why))) => FollowOutcome::Failed { why },
-            Ok(Err(OperationError::Unknown(why))) => FollowOutcome::Unknown { why },
-            Err(_) => FollowOutcome::Unknown {
-                why: format!("the standby did not reach {until} before the timeout"),
-            },
+        let mut slot = Slot::Kept;
+        let mut outcome = match self.fetch(from, until, &mut slot).await {
+            Ok(outcome) => outcome,
+            Err(OperationError::Failed(why)) => FollowOutcome::Failed { why },
+            Err(OperationError::Unknown(why)) => FollowOutcome::Unknown { why },
         };
         if let FreezeOutcome::NotObserved { why } = self.freeze_now().await {
             outcome = FollowOutcome::Unknown { why };
@@ -46,19 +44,18 @@ impl Tools {
         }
     }
 
-    async fn fetch(
-        &self,
-        from: MemberId,
-        until: Lsn,
-        slot: &mut Slot,
-        deadline: Instant,
-    ) -> Outcome<FollowOutcome> {
+    /// Returns the deadline of a step that begins, or has made progress, now.
+    pub(super) fn step_deadline(&self) -> Instant {
+        self.until(self.config.follow_timeout)
+    }
+
+    async fn fetch(&self, from: MemberId, until: Lsn, slot: &mut Slot) -> Outcome<FollowOutcome> {
         // Only a witness has no conninfo.
         let has_postgres = self.config.upstreams.contains_key(&from);
         let source = match self.describe_source(from).await {
             Err(why) if has_postgres && self.damage.get().is_none() => {
                 info!(self.logger, "{}", STREAMS; "why" => %why);
-                return Ok(self.stream_from(from, until, slot, deadline).await);
+                return Ok(self.stream_from(from, until, slot).await);
             }
             other => other?,
         };
@@ -70,31 +67,31 @@ impl Tools {
         loop {
             // The local WAL includes that of an import that was interrupted.
             if self.damage.get().is_none() {
-                self.await_replay(None, deadline).await?;
+                self.await_replay(None).await?;
             }
-            let found = self.find_damage(&mut *self.session.lock().await, deadline).await?;
+            let found = self.find_damage(&mut *self.session.lock().await, self.step_deadline()).await?;
             if let Some((wal, mut damage)) = found {
-                self.repair(&wal, &mut damage, (from, &source), until, deadline).await?;
-                let state = self.session.lock().await.replay_state(deadline).await?;
+                self.repair(&wal, &mut damage, (from, &source), until, self.step_deadline()).await?;
+                let state = self.session.lock().await.replay_state(self.step_deadline()).await?;
                 // The next freeze counts received WAL without its replay, which may be delayed.
                 if damage.at >= until && state.received >= Some(damage.at) {
                     return Ok(FollowOutcome::Streaming { timeline: state.timeline, lsn: Some(damage.at) });
                 }
-                self.await_replay(Some(damage.at), deadline).await?;
+                self.await_replay(Some(damage.at)).await?;
             }
-            let replayed = self.await_replay(None, deadline).await?.replayed;
+            let replayed = self.await_replay(None).await?.replayed;
             let is_far = until.bytes_since(replayed) > STREAMED_BYTES_MIN;
             // Imported WAL counts only when it has been replayed, but streamed WAL counts when it has been received.
-            let is_delayed = self.session.lock().await.replay_delay(deadline).await? > 0;
+            let is_delayed = self.session.lock().await.replay_delay(self.step_deadline()).await? > 0;
             if !(may_stream && (is_far || is_delayed) && self.accepts_connections(from).await) {
-                match self.import((from, &source), until, deadline).await {
+                match self.import((from, &source), until).await {
                     Err(why) if may_stream => info!(self.logger, "{}", STREAMS; "why" => %why),
                     other => return other,
                 }
             }
             may_stream = false;
             tokio::select! {
-                outcome = self.stream_from(from, until, slot, deadline) => if let FollowOutcome::Streaming { .. } = outcome {
+                outcome = self.stream_from(from, until, slot) => if let FollowOutcome::Streaming { .. } = outcome {
                     return Ok(outcome);
                 },
                 () = self.await_stall() => {}
@@ -140,13 +137,8 @@ impl Tools {
     }
 
     /// Appends the source's WAL to the local WAL, and has it replayed.
-    async fn import(
-        &self,
-        (from, source): (MemberId, &StoredWal),
-        until: Lsn,
-        deadline: Instant,
-    ) -> Outcome<FollowOutcome> {
-        let (StoredWal { layout, begin, .. }, state) = (source, self.await_replay(None, deadline).await?);
+    async fn import(&self, (from, source): (MemberId, &StoredWal), until: Lsn) -> Outcome<FollowOutcome> {
+        let (StoredWal { layout, begin, .. }, state) = (source, self.await_replay(None).await?);
         let (replayed, timeline) = (state.replayed, state.timeline);
         if !layout.timelines.iter().any(|span| span.timeline == timeline) {
             return Err(failed(format!("the source does not continue this standby's WAL up to {until}")));
@@ -157,19 +149,20 @@ impl Tools {
                 "the source begins at {begin}, but this standby's WAL ends at {replayed}"
             )));
         }
-        let archives = self.session.lock().await.archives_always(deadline).await?;
+        let archives = self.session.lock().await.archives_always(self.step_deadline()).await?;
         // If the startup process is not visible, received WAL may still await its replay.
         let unreplayed = state.received.filter(|_| !state.wait.has_replayed_local_wal());
         let start = ImportStart { end: unreplayed.unwrap_or(replayed), timeline, archives };
-        let wal = self.read_wal(layout.system_id, timeline, deadline, Ok).await?;
-        let proof = self.prove_continuation((wal, replayed), (from, source), until, deadline).await?;
+        let wal = self.read_wal(layout.system_id, timeline, self.step_deadline(), Ok).await?;
+        let proof =
+            self.prove_continuation((wal, replayed), (from, source), until, self.step_deadline()).await?;
         let mut import = WalImport::new(proof, start, until);
         if import.needs() < *begin {
             import.begin_with_segment(*begin);
         }
         let timeline = import.timeline();
-        let verified = self.copy((from, source), import, until, until).await?;
-        let lsn = self.await_replay(Some(verified.min(until)), deadline).await?.replayed;
+        let verified = self.replay_during(self.copy((from, source), import, until, until)).await?;
+        let lsn = self.await_replay(Some(verified.min(until))).await?.replayed;
         if lsn < until {
             // Streaming would only copy the damage.
             return Ok(FollowOutcome::Failed { why: format!("the source has no intact WAL at {verified}") });
@@ -193,28 +186,23 @@ impl Tools {
         if let Some((_, progress)) = earlier.filter(|it| it.0 == written) {
             import.resume(progress);
         }
-        let read = async |at: Lsn| {
-            let bytes = (self.fetcher.read)(from, lineage, at, until).await.map_err(failed)?;
-            let fits = (1..=until.bytes_since(at)).contains(&(bytes.len() as u64));
-            fits.then_some(bytes)
-                .ok_or_else(|| failed(format!("the source sent a part of the wrong size at {at}")))
-        };
-        let (mut next, mut is_valid) = (None, true);
+        let (mut reader, mut is_valid) =
+            (WalReader::new(&self.fetcher, (from, source), import.needs()..until), true);
         while is_valid && import.needs() < until && (enough == until || import.verified() < enough) {
             let at = import.needs();
             self.fetched.set(import.progress().map(|progress| (Written { until: at, ..written }, progress)));
-            let bytes = match next.take() {
-                Some(bytes) => bytes,
-                None => read(at).await,
-            }?;
-            let ends = Lsn(at.0 + bytes.len() as u64);
+            // The parts that arrive during one flush share the next one.
+            let bytes = reader.next().await.map_err(failed)?;
+            let reads_ahead = Lsn(at.0 + bytes.len() as u64) < enough;
             let writing = spawn_blocking(move || import.append(&bytes).map(|is_valid| (import, is_valid)));
-            // Each part is written while the next one is fetched.
-            if ends < enough {
-                next = Some(read(ends).await);
-            }
+            let appended = tokio::select! {
+                appended = timeout(self.config.follow_timeout, writing) => appended,
+                never = reader.read_ahead(), if reads_ahead => match never {},
+            };
+            let appended = appended
+                .map_err(|_| OperationError::Unknown("pg_wal could not be written in time".to_owned()))?;
             let unwritten = |why| OperationError::Failed(format!("could not write to pg_wal: {why}"));
-            (import, is_valid) = writing.await.map_err(io::Error::from).flatten().map_err(unwritten)?;
+            (import, is_valid) = appended.map_err(io::Error::from).flatten().map_err(unwritten)?;
         }
         // If replay rejects this WAL, the next attempt fetches all of it again.
         self.fetched.set(None);

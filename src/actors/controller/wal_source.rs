@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 use std::pin::Pin;
 use std::rc::Rc;
 
+/// The most WAL that a source returns for one read.
+pub const PART_BYTES_MAX: u64 = 256 << 10;
+
 type Reply<T> = Pin<Box<dyn Future<Output = Result<T, String>>>>;
 type ReadWal = dyn Fn(MemberId, Lineage, Lsn, Lsn) -> Reply<Vec<u8>>;
 

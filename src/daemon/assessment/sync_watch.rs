@@ -6,10 +6,11 @@
 use crate::health::replication::commits::has_wrong_setting;
 use crate::health::replication::faults::{SyncSeen, with_primary};
 use crate::reports::Reports;
+use crate::reports::fetch::FetchProgress;
 use pgfo_core::instances::{is_primary, postgres_of};
 use pgfo_core::{BootNanos, MemberView, Nanos};
 use pgfo_events::{
-    Decision, Event, Heartbeat, MemberId, Message, NoElection, Observation, Record, SyncDecision,
+    Decision, Event, Heartbeat, Lsn, MemberId, Message, NoElection, Observation, Record, SyncDecision,
     SyncObservation,
 };
 use pgfo_system::finding::{Check, Finding, Findings};
@@ -41,8 +42,10 @@ struct Shared {
     /// Why the last change of the local setting failed. The view forgets that with each new attempt.
     failure: RefCell<Option<String>>,
     refused: RefCell<Option<Vec<MemberId>>>,
-    /// The member from which this one is fetching WAL.
-    fetching: Cell<Option<MemberId>>,
+    /// The member from which this one is fetching WAL, and the end of that WAL.
+    fetching: Cell<Option<(MemberId, Lsn)>>,
+    /// When that fetch began, and the local position then.
+    fetch_start: Cell<Option<(BootNanos, Lsn)>>,
 }
 
 /// How long each kind of fault has been present. Short gaps do not reset that time, so a fault that comes and goes is reported too.
@@ -90,7 +93,7 @@ impl SyncWatch {
     pub(super) fn see(&self, record: &Record) {
         let shared = &*self.0;
         let fetching = match &record.event {
-            Event::Decided(Decision::CatchUpOrdered { from, .. }) => Some(*from),
+            Event::Decided(Decision::CatchUpOrdered { from, until, .. }) => Some((*from, *until)),
             Event::Observed(Observation::CatchUpCompleted { .. })
             | Event::Decided(
                 Decision::FreezePromised { .. }
@@ -100,6 +103,7 @@ impl SyncWatch {
             _ => shared.fetching.get(),
         };
         if shared.fetching.replace(fetching) != fetching {
+            shared.fetch_start.set(None);
             shared.due.notify_one();
         }
         let mentions =
@@ -110,7 +114,9 @@ impl SyncWatch {
             {
                 shared.is_used.set(true);
             }
-            Event::Decided(Decision::HeartbeatSent(it)) if shared.is_used.take() || mentions(it) => {
+            Event::Decided(Decision::HeartbeatSent(it))
+                if shared.is_used.take() || mentions(it) || fetching.is_some() =>
+            {
                 shared.due.notify_one();
             }
             Event::Observed(Observation::QuorumCommit(SyncObservation::Checked { outcome, .. })) => {
@@ -148,12 +154,21 @@ impl SyncWatch {
         loop {
             self.0.due.notified().await;
             let view = view.borrow();
-            reports.publish(|own| &mut own.fetching, self.0.fetching.get());
+            reports.publish(|own| &mut own.fetching, self.0.fetching.get().map(|(source, _)| source));
+            reports.publish(|own| &mut own.fetch_progress, self.fetch_progress(&view));
             findings.set("quorum commit", self.update(&view));
             let excluded =
                 view.quorum_commit.standbys.excluded.iter().filter(|(_, until)| view.now < **until);
             reports.publish(|own| &mut own.excluded, excluded.map(|(member, _)| *member).collect());
         }
+    }
+
+    fn fetch_progress(&self, view: &MemberView) -> Option<FetchProgress> {
+        let ((_, until), answer) = self.0.fetching.get().zip(view.answer())?;
+        let now = (view.now, answer.received.max(answer.replayed)?);
+        let start = self.0.fetch_start.get().unwrap_or(now);
+        self.0.fetch_start.set(Some(start));
+        Some(FetchProgress::new(start, now, until))
     }
 
     /// Updates the durations, and returns this member's findings.

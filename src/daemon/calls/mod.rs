@@ -11,19 +11,19 @@ use pgfo_api::call::{Access, Call, CallError};
 use pgfo_api::sync::ReadSnapshot;
 use pgfo_core::MemberView;
 use pgfo_events::{Capability, MemberId};
-use pgfo_peer::{CallFrame, PeerHandle, SendOutcome};
+use pgfo_peer::{CALL_FRAME_BYTES, CallFrame, PeerHandle, SendOutcome};
 use pgfo_system::control::ControlError;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use slog::{Logger, info};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, oneshot, watch};
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Mutex, Semaphore, oneshot, watch};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// How many calls of other members are served at once.
 const SERVED_MAX: usize = 64;
@@ -35,6 +35,14 @@ const YIELDS_MAX: u32 = 3;
 
 type Replied = Result<Value, CallError>;
 type Handler = Rc<dyn Fn(MemberId, Value) -> Pin<Box<dyn Future<Output = Replied>>>>;
+
+/// When the last frame of a reply to a group of calls arrived.
+pub(crate) type LastFrame = Rc<Cell<Option<Instant>>>;
+
+struct Caller {
+    reply: oneshot::Sender<Replied>,
+    last_frame: LastFrame,
+}
 
 #[derive(Serialize, Deserialize)]
 struct Request {
@@ -50,7 +58,9 @@ struct Shared {
     me: MemberId,
     peers: PeerHandle<Envelope>,
     handlers: RefCell<BTreeMap<&'static str, (Access, Handler)>>,
-    awaited: RefCell<BTreeMap<(MemberId, u64), oneshot::Sender<Replied>>>,
+    awaited: RefCell<BTreeMap<(MemberId, u64), Caller>>,
+    /// The long bodies for one member take turns, so that each is complete as early as possible.
+    turns: RefCell<BTreeMap<MemberId, Rc<Mutex<()>>>>,
     assembly: RefCell<Assembly>,
     serving: Arc<Semaphore>,
     view: watch::Receiver<MemberView>,
@@ -76,6 +86,7 @@ impl Calls {
             peers,
             handlers: RefCell::default(),
             awaited: RefCell::default(),
+            turns: RefCell::default(),
             assembly: RefCell::default(),
             serving: Arc::new(Semaphore::new(SERVED_MAX)),
         }))
@@ -128,6 +139,27 @@ impl Calls {
         serde_json::from_value(self.relay(member, C::NAME.to_owned(), body, within).await?).map_err(malformed)
     }
 
+    /// Like [`Self::ask`], for long replies. The call times out only if no call that shares `last_frame` has received a frame for
+    /// `idle_max`.
+    pub(crate) async fn ask_while_receiving<C: Call>(
+        &self,
+        member: MemberId,
+        call: &C,
+        idle_max: Duration,
+        last_frame: &LastFrame,
+    ) -> Result<C::Reply, CallError> {
+        let request =
+            Request { name: C::NAME.to_owned(), body: serde_json::to_value(call).map_err(malformed)? };
+        let (mut replying, mut since) =
+            (pin!(self.exchange(member, request, Rc::clone(last_frame))), Instant::now());
+        loop {
+            if let Ok(reply) = timeout_at(since + idle_max, &mut replying).await {
+                return serde_json::from_value(reply?).map_err(malformed);
+            }
+            since = last_frame.get().filter(|at| *at > since).ok_or(CallError::TimedOut)?;
+        }
+    }
+
     /// Like [`Self::ask`], for a call whose type only the client and the called member know.
     pub(crate) async fn relay(
         &self,
@@ -136,32 +168,38 @@ impl Calls {
         body: Value,
         within: Duration,
     ) -> Replied {
-        let request = Request { name, body };
-        let (sender, reply) = oneshot::channel();
-        let replying = async {
-            if member == self.0.me {
-                // Like a remote handler, the local one runs to its end even if the caller stops waiting.
-                let this = self.clone();
-                actix::spawn(async move { _ = sender.send(this.perform(member, request).await) });
-            } else {
-                let id = rand::random();
-                self.0.awaited.borrow_mut().retain(|_, sender| !sender.is_closed());
-                self.0.awaited.borrow_mut().insert((member, id), sender);
-                self.send(member, id, false, &encode(&request)?).await?;
-            }
-            reply.await.unwrap_or(Err(CallError::TimedOut))
-        };
+        let replying = self.exchange(member, Request { name, body }, LastFrame::default());
         timeout(within, replying).await.unwrap_or(Err(CallError::TimedOut))
+    }
+
+    async fn exchange(&self, member: MemberId, request: Request, last_frame: LastFrame) -> Replied {
+        let (sender, reply) = oneshot::channel();
+        if member == self.0.me {
+            // Like a remote handler, the local one runs to its end even if the caller stops waiting.
+            let this = self.clone();
+            actix::spawn(async move { _ = sender.send(this.perform(member, request).await) });
+        } else {
+            let id = rand::random();
+            self.0.awaited.borrow_mut().retain(|_, caller| !caller.reply.is_closed());
+            self.0.awaited.borrow_mut().insert((member, id), Caller { reply: sender, last_frame });
+            self.send(member, id, false, &encode(&request)?).await?;
+        }
+        reply.await.unwrap_or(Err(CallError::TimedOut))
     }
 
     /// Takes a frame from another member. The requests of a removed member are refused (K4).
     pub(crate) fn receive(&self, from: MemberId, frame: CallFrame) {
         let (id, is_reply, is_removed) = (frame.id, frame.is_reply, self.0.view.borrow().has_left(from));
+        if is_reply && let Some(caller) = self.0.awaited.borrow().get(&(from, id)) {
+            caller.last_frame.set(Some(Instant::now()));
+        }
         let Some(body) = self.0.assembly.borrow_mut().add(from, frame) else { return };
         if is_reply {
             if let Some(caller) = self.0.awaited.borrow_mut().remove(&(from, id)) {
                 // The caller may have stopped waiting.
-                _ = caller.send(serde_json::from_slice(&body).unwrap_or_else(|why| Err(malformed(why))));
+                _ = caller
+                    .reply
+                    .send(serde_json::from_slice(&body).unwrap_or_else(|why| Err(malformed(why))));
             }
             return;
         }
@@ -196,6 +234,8 @@ impl Calls {
     }
 
     async fn send(&self, to: MemberId, id: u64, is_reply: bool, body: &[u8]) -> Result<(), CallError> {
+        let turns = Rc::clone(self.0.turns.borrow_mut().entry(to).or_default());
+        let _turn = if body.len() > CALL_FRAME_BYTES { Some(turns.lock().await) } else { None };
         for frame in split(id, is_reply, body) {
             let mut yields = 0..YIELDS_MAX;
             loop {

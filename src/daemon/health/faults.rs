@@ -69,7 +69,12 @@ pub(crate) fn faults(
                     }
                     None => inputs.fetch.map_or_else(String::new, |(candidate, source)| {
                         let (candidate, source) = (view.settings.name(candidate), view.settings.name(source));
-                        format!("; {candidate} is fetching WAL from {source} in order to take over: check again in 10 seconds")
+                        let progress = inputs
+                            .fetch_progress
+                            .map_or_else(|| "check again in 10 seconds".to_owned(), |it| it.to_string());
+                        format!(
+                            "; {candidate} is fetching WAL from {source} in order to take over: {progress}"
+                        )
                     }),
                 };
                 let state = if takes_writes(view, a.primary) { "has lost its lease" } else { "is down" };

@@ -5,6 +5,7 @@ use super::replay::ReplaySpeeds;
 use super::replication::faults::SyncSeen;
 use super::stalls::Stalls;
 use crate::listen::Listening;
+use crate::reports::fetch::FetchProgress;
 use pgfo_actors::{CommitsWaiting, PoolersSeen};
 use pgfo_api::comparison::Comparison;
 use pgfo_api::operation::Claim;
@@ -26,6 +27,7 @@ const RESTARTS_WITHIN: Duration = Duration::from_secs(10);
 pub(crate) struct StatusInputs {
     /// A candidate that is fetching WAL, and its source.
     pub(crate) fetch: Option<(MemberId, MemberId)>,
+    pub(crate) fetch_progress: Option<FetchProgress>,
     /// The problem with this member's certificate, if any.
     pub(crate) certificate: Option<String>,
     /// Why another member refuses this member's key, with the remedy.
@@ -73,6 +75,7 @@ pub(crate) struct StatusInputs {
     /// The longest recent stalls of the primaries.
     pub(crate) past_stalls: Vec<Stall>,
     pub(crate) claim: Option<Claim>,
+    pub(crate) shutdown: Option<pgfo_api::shutdown::ShutdownProgress>,
 }
 
 impl StatusInputs {

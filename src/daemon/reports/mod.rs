@@ -1,18 +1,21 @@
 //! What the members tell each other beyond their heartbeats. Each daemon keeps one report about itself, and sends a section when it
 //! changes, or all sections on a new connection. A report contains no secret, is not recorded, and no decision depends on it.
 
+pub(crate) mod fetch;
 pub(crate) mod host;
 pub(crate) mod incident;
 pub(crate) mod older;
 pub(crate) mod refresh;
 
 use crate::calls::Calls;
+use fetch::FetchProgress;
 use host::Description;
 use incident::IncidentReport;
 use pgfo_actors::CommitsWaiting;
 use pgfo_api::call::{Access, Call, CallError};
 use pgfo_api::details::Details;
 use pgfo_api::operation::Claim;
+use pgfo_api::shutdown::ShutdownProgress;
 use pgfo_api::stalls::Stall;
 use pgfo_events::MemberId;
 use pgfo_postgres::Obstacle;
@@ -96,6 +99,7 @@ sections! {
     excluded: Vec<MemberId>,
     /// The member from which this candidate is fetching WAL.
     fetching: Option<MemberId>,
+    fetch_progress: Option<FetchProgress>,
     /// The clients that were connected to the virtual address when this member last served it.
     vip_clients: Vec<std::net::SocketAddr>,
     /// The same for the ports other than PostgreSQL's, each client with its server's port.
@@ -112,6 +116,8 @@ sections! {
     incident: Option<IncidentReport>,
     /// The longest recent stalls of all primaries, as far as this member knows them.
     stalls: Vec<Stall>,
+    /// A long step of a switchover or a restart.
+    shutdown: Option<ShutdownProgress>,
     /// The long operations that this member's files show as unfinished.
     claims: Vec<Claim>,
 }

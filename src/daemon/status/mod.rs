@@ -124,6 +124,7 @@ impl Status {
             unconnected: view.settings.others().filter_map(unconnected).collect(),
             obstacles,
             fetch,
+            fetch_progress: fetch.and_then(|(member, _)| **self.reports.of(member).fetch_progress.get()?),
             ahead,
             notes: self.notes.borrow().values().cloned().collect(),
             listening: Some(self.listening.borrow().clone()),
@@ -141,6 +142,8 @@ impl Status {
             replay: self.notices.replay_speeds(),
             stalls: self.notices.stalls(),
             claim: self.claims.most_urgent(view),
+            shutdown: (view.settings.ids().filter(|m| *m == view.me() || view.heartbeat(*m).is_some()))
+                .find_map(|member| Option::clone(self.reports.of(member).shutdown.get()?)),
             past_stalls: self.reports.stalls_of(view.me()),
         }
     }

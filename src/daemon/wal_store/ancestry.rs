@@ -101,7 +101,7 @@ mod tests {
             segment_bytes: 1 << 20,
             page_bytes: 1 << 13,
             timelines: TimelineSpan::of_history(lineage(1), "", &[]),
-            histories: [].into(),
+            histories: pgfo_postgres::Histories::default(),
         };
         let keeps_after = |shared, floor, history: &[Announcement], written, (since, term)| {
             let state = SyncState {

@@ -2,6 +2,7 @@
 //! chooses the server to receive from. A data member serves its `pg_wal` through the same calls.
 
 mod ancestry;
+mod backlog;
 mod findings;
 mod needs;
 mod own_wal;

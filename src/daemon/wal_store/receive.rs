@@ -6,34 +6,35 @@ mod follow;
 mod recover;
 
 use super::ancestry::Ancestry;
+use super::backlog::Backlog;
 use super::findings::finding;
 use super::needs::Needs;
 use super::shared::SharedFiles;
 use crate::settings::{connector, length};
-use pgfo_actors::Observer;
+use pgfo_actors::{Observer, WalRate};
 use pgfo_config::{ByteCount, Config};
 use pgfo_core::{MemberView, WalStoreOrder};
 use pgfo_events::{
     Announcement, Lsn, Observation, Position, SyncObservation, Term, Timeline, WalStoreReport,
 };
 use pgfo_postgres::{
-    LinkError, ProbeOutcome, Refused, Removal, ReplicationLink, SetAside, TimelineSpan, WalFiles, WalLayout,
-    refused_replication,
+    Histories, LinkError, ProbeOutcome, Refused, Removal, ReplicationLink, SetAside, TimelineSpan, WalFiles,
+    WalLayout, refused_replication,
 };
 use pgfo_system::finding::{Finding, Findings};
 use slog::{Logger, info, warn};
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The wait before the first repeated connection attempt. It doubles up to the maximum.
 const RETRY_MIN: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(500);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout for a login, and for each command before the stream.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval at which progress is recorded and old WAL is removed.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// A store with room for fewer segments would be full whenever a standby is still in the previous segment.
@@ -122,6 +123,8 @@ pub(crate) struct StoreTask {
     /// Why the primary refuses the connection.
     refusal: Option<Finding>,
     reported: Option<Arc<WalStoreReport>>,
+    rate: WalRate,
+    backlog: Backlog,
 }
 
 impl StoreTask {
@@ -139,6 +142,8 @@ impl StoreTask {
             failure: None,
             refusal: None,
             reported: None,
+            rate: WalRate::default(),
+            backlog: Backlog::default(),
         }
     }
 
@@ -252,7 +257,8 @@ impl StoreTask {
             self.report(None).await;
             self.publish_findings(Some(&winner));
             sleep(wait).await;
-            wait = (2 * wait).min(RETRY_MAX);
+            // Commits may wait for this store when a restarted primary is back, so the pause stays a small part of the outage.
+            wait = (wait + wait / 16).min(RETRY_MAX);
         }
     }
 
@@ -353,20 +359,11 @@ impl StoreTask {
         &self,
         winner: &Announcement,
     ) -> Result<(ReplicationLink, WalLayout, Lsn), Interruption> {
-        let deadline = Instant::now() + CONNECT_TIMEOUT;
-        timeout_at(deadline, self.open(winner, deadline)).await.map_err(|_| Interruption::OtherServer)?
-    }
-
-    async fn open(
-        &self,
-        winner: &Announcement,
-        deadline: Instant,
-    ) -> Result<(ReplicationLink, WalLayout, Lsn), Interruption> {
-        let name = self.parts.config.borrow().node.name.clone();
+        let (name, deadline) = (self.parts.config.borrow().node.name.clone(), Instant::now() + REPLY_TIMEOUT);
         // A file that a login misses is not WAL.
         let mut link =
             self.connector(winner)?.open_replication(&name, deadline).await.map_err(Interruption::Link)?;
-        let server = link.identify().await?;
+        let server = in_time(link.identify()).await?;
         let newest = winner.lineage.timeline;
         if server.in_recovery || (server.system_id, server.timeline) != (winner.system_id, newest) {
             link.close().await;
@@ -377,28 +374,35 @@ impl StoreTask {
             return Ok((link, layout.clone(), server.flushed));
         }
         let (segment_bytes, page_bytes) =
-            (link.size("wal_segment_size").await?, link.size("wal_block_size").await?);
-        let history = if newest.0 > 1 { link.history(newest).await? } else { Some(String::new()) };
+            (in_time(link.size("wal_segment_size")).await?, in_time(link.size("wal_block_size")).await?);
+        let history = if newest.0 > 1 { in_time(link.history(newest)).await? } else { Some(String::new()) };
         let history = history.ok_or_else(|| {
             LinkError::unusable(&format!("it has no history file for timeline {}", newest.0))
         })?;
         let forks = Ancestry { winner, history: &self.parts.view.borrow().winners.history }.forks();
         let ancestors: Vec<_> = forks.into_iter().map(|(parent, _)| parent).collect();
         let timelines = TimelineSpan::of_history(winner.lineage, &history, &ancestors);
-        // A standby needs the file of every number after its own timeline, also of those that are not ancestors.
         let first = self
             .range
             .map_or(server.flushed, |(begin, _)| begin)
             .0
             .min(server.flushed.0.saturating_sub(self.size_max()));
-        let oldest = timelines.iter().rfind(|span| span.begins.0 < first).map_or(1, |span| span.timeline.0);
-        let mut histories = BTreeMap::new();
-        for number in oldest + 1..newest.0 {
-            histories.extend(link.history(Timeline(number)).await?.map(|text| (number, text)));
-        }
-        histories.extend((newest.0 > 1).then_some((newest.0, history)));
-        let layout =
+        let oldest =
+            timelines.iter().rfind(|span| span.begins.0 < first).map_or(Timeline(1), |span| span.timeline);
+        let histories = Histories::default();
+        let mut layout =
             WalLayout { system_id: winner.system_id, segment_bytes, page_bytes, timelines, histories };
+        let continued = stored.filter(|stored| layout.continues(stored, Lsn(0)));
+        let known = continued.map(|stored| stored.histories.files()).unwrap_or_default();
+        let mut files = Vec::from_iter((newest.0 > 1).then_some((newest.0, history)));
+        for number in layout.skipped_after(oldest) {
+            let text = match known.get(&number) {
+                Some(parts) => Some(parts.concat()),
+                None => in_time(link.history(Timeline(number))).await?,
+            };
+            files.extend(text.map(|text| (number, text)));
+        }
+        layout.histories = Histories::new(files);
         Ok((link, layout, server.flushed))
     }
 
@@ -529,7 +533,7 @@ impl StoreTask {
         self.refusal = Some(finding(what, remedy));
     }
 
-    fn publish_findings(&self, winner: Option<&Announcement>) {
+    fn publish_findings(&mut self, winner: Option<&Announcement>) {
         let mut found: Vec<_> = self.refusal.iter().cloned().collect();
         found.extend(self.failure.as_ref().map(|failure| {
             let (why, remedy) = self.describe(failure);
@@ -561,8 +565,26 @@ impl StoreTask {
                 finding(what, format!("let {name} catch up from a running primary; if that primary no longer has the WAL, run `pgfo rejoin {name}`"))
             }));
         }
+        found.extend(self.hints(winner.is_some()));
         self.parts.findings.set("WAL store", found);
     }
+
+    /// Compares the store's size and speed with the primary's WAL rate.
+    fn hints(&mut self, is_in_use: bool) -> Vec<Finding> {
+        let view = self.parts.view.borrow();
+        let written = self
+            .rate
+            .observe(&view)
+            .filter(|_| is_in_use && self.failure.is_none() && self.refusal.is_none());
+        let lacking = written.zip(self.range).map(|(written, (_, end))| written.bytes_since(end.lsn));
+        let too_small =
+            self.rate.finding("wal_store.size_max", self.size_max(), "on this member, and run `pgfo reload`");
+        too_small.filter(|_| is_in_use).into_iter().chain(self.backlog.update(view.now, lacking)).collect()
+    }
+}
+
+async fn in_time<T>(reply: impl Future<Output = Result<T, LinkError>>) -> Result<T, Interruption> {
+    Ok(timeout(REPLY_TIMEOUT, reply).await.map_err(|_| Interruption::OtherServer)??)
 }
 
 /// Returns the next order that changes anything. A winner that is elected again continues on the same connection.

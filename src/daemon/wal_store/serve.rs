@@ -3,11 +3,11 @@
 use super::own_wal::OwnWal;
 use super::shared::SharedFiles;
 use crate::blocking::blocking;
-use crate::calls::Calls;
 use crate::calls::permission::not_from_witness;
+use crate::calls::{Calls, LastFrame};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use pgfo_actors::{StoredWal, WalFetcher};
+use pgfo_actors::{PART_BYTES_MAX, StoredWal, WalFetcher};
 use pgfo_api::call::{Access, Call};
 use pgfo_api::upgrade::Upgraded;
 use pgfo_core::MemberView;
@@ -19,12 +19,10 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The most WAL in one reply. Heartbeats share the connection, and wait for at most one reply.
-const PART_BYTES_MAX: u64 = 256 << 10;
 /// The fastest regular level, which is faster than a gigabit network.
 const COMPRESSION_LEVEL: i32 = 1;
-/// After this time, the candidate starts another election, in which other members may respond.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// If the source sends nothing for this long, the candidate starts another election, in which other members may respond.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
 struct DescribeWal {}
@@ -106,7 +104,7 @@ pub(crate) fn serve(calls: &Calls, files: &SharedFiles) {
 
 /// Returns the means by which the controller makes these calls.
 pub(crate) fn fetcher(calls: &Calls, view: watch::Receiver<MemberView>) -> WalFetcher {
-    let (describing, reading) = (calls.clone(), calls.clone());
+    let (describing, reading, last_frame) = (calls.clone(), calls.clone(), LastFrame::default());
     WalFetcher {
         sources: Rc::new(move || {
             let view = view.borrow();
@@ -118,13 +116,18 @@ pub(crate) fn fetcher(calls: &Calls, view: watch::Receiver<MemberView>) -> WalFe
         describe: Rc::new(move |source| {
             let calls = describing.clone();
             Box::pin(async move {
-                calls.ask(source, &DescribeWal {}, REPLY_TIMEOUT).await.map_err(|why| why.to_string())
+                let reply = calls
+                    .ask_while_receiving(source, &DescribeWal {}, SILENCE_MAX, &LastFrame::default())
+                    .await;
+                reply.map_err(|why| why.to_string())
             })
         }),
         read: Rc::new(move |source, lineage, from, until| {
-            let calls = reading.clone();
+            let (calls, last_frame) = (reading.clone(), Rc::clone(&last_frame));
             Box::pin(async move {
-                let reply = calls.ask(source, &ReadWal { lineage, from, until }, REPLY_TIMEOUT).await;
+                let reply = calls
+                    .ask_while_receiving(source, &ReadWal { lineage, from, until }, SILENCE_MAX, &last_frame)
+                    .await;
                 let packed =
                     STANDARD.decode(reply.map_err(|why| why.to_string())?).map_err(|why| why.to_string())?;
                 zstd::bulk::decompress(&packed, PART_BYTES_MAX as usize).map_err(|why| why.to_string())

@@ -133,6 +133,10 @@ pub struct InstanceReadiness {
     pub logical_slots: String,
     /// The replication slot that the server requests from its primary.
     pub primary_slot_name: String,
+    /// `wal_keep_size` in bytes, or `None` if a standby can get removed WAL from an archive.
+    pub wal_kept: Option<u64>,
+    /// `max_slot_wal_keep_size` in bytes, or `None` without a limit.
+    pub wal_kept_by_slots: Option<u64>,
     pub files: ConfigurationFiles,
     pub found: Vec<Finding>,
     /// The findings that may be temporary.
@@ -157,7 +161,9 @@ const IDENTITY: &str = concat!(
   AND (j ->> 'synced' = 'true' AND current_setting('recovery_min_apply_delay') = '0' OR NOT pg_is_in_recovery())) AND slot_name::text !~ '{expendable}'), \
  (SELECT string_agg(concat(slot_name, temporary, active AND NOT is_copy), ' ') FROM pg_replication_slots s, \
   coalesce(pg_is_in_recovery() AND (to_jsonb(s) ->> 'synced')::bool, false) is_copy \
-  WHERE slot_type = 'logical' AND (is_copy OR NOT temporary))"
+  WHERE slot_type = 'logical' AND (is_copy OR NOT temporary)), \
+ CASE WHEN current_setting('archive_mode') = 'off' OR current_setting('restore_command') = '' \
+  THEN pg_size_bytes(current_setting('wal_keep_size')) END, pg_size_bytes(current_setting('max_slot_wal_keep_size'))"
 );
 
 /// The single session that checks a PostgreSQL instance. The session is kept open, so that it appears in the server's log only
@@ -289,6 +295,8 @@ impl ReadinessChecker {
             failover_slots: text(14).split_whitespace().map(str::to_owned).collect(),
             logical_slots: text(15),
             primary_slot_name: text(11),
+            wal_kept: text(16).parse().ok(),
+            wal_kept_by_slots: text(17).parse().ok(),
             alike: alike.filter_map(pair).collect(),
             ..InstanceReadiness::default()
         };

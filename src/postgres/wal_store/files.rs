@@ -14,6 +14,8 @@ use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, Open
 use std::path::{Path, PathBuf};
 
 const LAYOUT_NAME: &str = "store.json";
+/// An earlier release has stored every history file whole, which takes 25 MB after 1,000 promotions.
+const LAYOUT_BYTES_MAX: u64 = 256 << 20;
 /// This file exists from a new beginning of the store until a standby is known to have reached that beginning.
 const GAP_NAME: &str = "gap";
 /// This file has the last term whose primary was seen to have all stored WAL.
@@ -89,7 +91,8 @@ impl WalFiles {
             return Err(io::Error::other("the directory belongs to a PostgreSQL instance"));
         }
         self.inode = Some(self.find_inode()?);
-        let text = if_there(pgfo_system::limited::read(self.dir.join(LAYOUT_NAME)))?;
+        let text =
+            if_there(pgfo_system::limited::read_at_most(self.dir.join(LAYOUT_NAME), LAYOUT_BYTES_MAX))?;
         let names = self.segment_files()?;
         // A damaged file counts as the earliest term, which proves least.
         let term = if_there(pgfo_system::limited::read(self.dir.join(TERM_NAME)))?;
@@ -100,9 +103,10 @@ impl WalFiles {
             );
             return if names.is_empty() { Ok(None) } else { Err(io::Error::other(foreign)) };
         };
-        let Some(layout) = serde_json::from_slice(&text).ok().filter(WalLayout::is_valid) else {
+        let Some(mut layout) = serde_json::from_slice(&text).ok().filter(WalLayout::is_valid) else {
             return Ok(Some(format!("{LAYOUT_NAME} is damaged, so the stored WAL cannot be used")));
         };
+        layout.histories = layout.histories.packed();
         for name in names {
             let path = self.dir.join(&name);
             let length = fs::metadata(&path)?.len();
@@ -238,7 +242,7 @@ impl WalFiles {
                 let (first, last) = (layout.segment_name(first), layout.segment_name(last));
                 note += &format!("pg_waldump -p . -s {from} -e {to} {first} {last}\n");
             }
-            for (number, text) in &layout.histories {
+            for (number, text) in layout.histories.whole() {
                 write_whole(&dir.join(history_name(Timeline(*number))), text.as_bytes(), 0o600)?;
             }
             if let Some((path, _)) = self.segments.get(&first).filter(|_| first < from) {

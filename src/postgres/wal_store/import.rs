@@ -9,6 +9,7 @@ use pgfo_events::{Lsn, Timeline};
 use pgfo_system::os::{if_there, write_whole_for};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
@@ -135,10 +136,12 @@ impl WalImport {
         let reached = reached.map_or(self.timeline, |span| span.timeline.max(self.timeline));
         // PostgreSQL looks for the timelines in ascending order, and must not stop at one that is not an ancestor.
         let is_new = |number: u32| self.timeline.0 < number && number <= reached.0;
-        for (number, text) in self.layout.histories.iter().rev().filter(|(number, _)| is_new(**number)) {
+        let files = if reached > self.timeline { self.layout.histories.files() } else { BTreeMap::new() };
+        for (number, parts) in files.into_iter().rev().filter(|(number, _)| is_new(*number)) {
             // The flush may have outlasted the operation that began this import.
             self.proof.require_standby()?;
-            let name = history_name(Timeline(*number));
+            let name = history_name(Timeline(number));
+            let text = parts.concat();
             write_whole_for(self.owner()?, &self.wal_dir.join(&name), text.as_bytes(), self.file_mode()?)?;
             self.mark_archived(&name)?;
         }

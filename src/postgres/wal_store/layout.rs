@@ -1,12 +1,12 @@
 //! The description of the stored WAL: its server, its sizes and its timeline history. It is the stored format of `store.json`,
 //! and a candidate receives it before it fetches WAL.
 
+use super::histories::Histories;
 use crate::format::wal::{ALL_FLAGS, LONG_HEADER, PageHeader, number};
 use crate::timelines::parse_history;
 use crate::timelines::segment_name;
 use pgfo_events::{Lineage, Lsn, Position, SystemId, Term, Timeline};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// The description of one line of WAL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,8 +16,9 @@ pub struct WalLayout {
     pub page_bytes: u64,
     /// The newest timeline and its ancestors, the oldest first. There is at least one.
     pub timelines: Vec<TimelineSpan>,
-    /// The contents of the timeline history files that a standby may need, by timeline.
-    pub histories: BTreeMap<u32, String>,
+    /// The timeline history files that a standby may need.
+    #[serde(flatten)]
+    pub histories: Histories,
 }
 
 /// One timeline of a history.
@@ -95,6 +96,13 @@ impl WalLayout {
 
     pub fn segment_name(&self, at: u64) -> String {
         segment_name(self.timeline_of_segment(at), Lsn(at), self.segment_bytes)
+    }
+
+    /// Returns the numbers after `oldest` that the history skips. A standby needs their files too, because PostgreSQL stops
+    /// its search for the newest timeline at the first missing one.
+    pub fn skipped_after(&self, oldest: Timeline) -> Vec<u32> {
+        let pairs = self.timelines.windows(2).filter(|pair| pair[0].timeline >= oldest);
+        pairs.flat_map(|pair| pair[0].timeline.0.saturating_add(1)..pair[1].timeline.0).collect()
     }
 
     /// Returns where an ancestor of the newest timeline ends.

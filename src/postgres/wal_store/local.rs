@@ -1,6 +1,7 @@
 //! Reads one timeline history in a data member's `pg_wal`, and distinguishes damaged WAL from the end of the WAL (E18). PostgreSQL
 //! takes the first invalid record for the end. This module only reads.
 
+use super::histories::Histories;
 use super::layout::{TimelineSpan, WalLayout};
 use super::records::RecordScanner;
 use crate::format::wal::{
@@ -12,7 +13,6 @@ use crate::wal_end::{last_whole_record, wal_sizes};
 use pgfo_events::{Lineage, Lsn, SystemId, Term, Timeline};
 use pgfo_system::os::if_there;
 use rustix::io::Errno;
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
@@ -21,8 +21,6 @@ use std::path::{Path, PathBuf};
 const READ_BYTES: u64 = 256 << 10;
 /// The longest damaged part of a segment after which WAL is still found.
 const HOLE_BYTES_MAX: u64 = 16 << 20;
-/// The number of timelines by which a member that fetches this WAL can be behind.
-const HISTORIES_MAX: usize = 32;
 
 /// Local WAL that cannot be replayed to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +64,7 @@ impl LocalWal {
         let mut timelines = TimelineSpan::of_history(Lineage { opened: Term(0), timeline }, &history, &[]);
         timelines.iter_mut().for_each(|span| span.opened = None);
         let layout =
-            WalLayout { system_id, segment_bytes, page_bytes, timelines, histories: BTreeMap::new() };
+            WalLayout { system_id, segment_bytes, page_bytes, timelines, histories: Histories::default() };
         Ok(Self { data_dir: data_dir.to_path_buf(), layout })
     }
 
@@ -82,10 +80,8 @@ impl LocalWal {
     pub fn describe(&self) -> WalLayout {
         let newest = self.layout.timelines.last().map_or(1, |span| span.timeline.0);
         let history = |number| Some((number, read_history(&self.data_dir, Timeline(number))?));
-        WalLayout {
-            histories: (2..=newest).rev().take(HISTORIES_MAX).filter_map(history).collect(),
-            ..self.layout.clone()
-        }
+        let numbers = self.layout.skipped_after(Timeline(1)).into_iter().chain([newest]);
+        WalLayout { histories: Histories::new(numbers.filter_map(history)), ..self.layout.clone() }
     }
 
     /// Returns at most `bytes_max` unverified bytes of one segment. Bytes that are missing or on a bad sector are zeros.

@@ -2,6 +2,7 @@
 
 mod aside;
 mod files;
+mod histories;
 mod import;
 mod joint;
 mod layout;
@@ -13,6 +14,7 @@ mod tests;
 
 pub use aside::SetAside;
 pub use files::{StoreError, WalFiles};
+pub use histories::Histories;
 pub use import::{ImportStart, WalImport};
 pub use joint::{Continuation, Joint};
 pub use layout::{TimelineSpan, WalLayout};

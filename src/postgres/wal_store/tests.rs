@@ -1,11 +1,10 @@
 //! Tests of the store's files with generated WAL.
 
 use super::{
-    Continuation, ImportStart, Joint, LocalWal, Removal, StoreError, TimelineSpan, WalDamage, WalFiles,
-    WalImport, WalLayout,
+    Continuation, Histories, ImportStart, Joint, LocalWal, Removal, StoreError, TimelineSpan, WalDamage,
+    WalFiles, WalImport, WalLayout,
 };
 use pgfo_events::{Lineage, Lsn, Position, SystemId, Term, Timeline};
-use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -73,7 +72,7 @@ fn layout(forks: &[u64], known: &[Lineage]) -> WalLayout {
     let lines = forks.iter().zip(1..).map(|(at, number)| format!("{number}\t{}\treason\n", Lsn(*at)));
     let (history, newest) = (lines.collect::<String>(), forks.len() as u32 + 1);
     let timelines = TimelineSpan::of_history(lineage(newest), &history, known);
-    let histories = (newest > 1).then_some((newest, history)).into_iter().collect::<BTreeMap<_, _>>();
+    let histories = Histories::new((newest > 1).then_some((newest, history)));
     WalLayout { system_id: SystemId(7), segment_bytes: SEGMENT, page_bytes: PAGE, timelines, histories }
 }
 

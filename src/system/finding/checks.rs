@@ -158,6 +158,9 @@ checks! {
     DiskFull = "disk-full", Fault, DiskFull, NoSwitchover;
     Storage = "storage", Fault, FailoverWouldFail, NoSwitchover;
     WalStore = "wal-store", Fault, WalStoreFails, NoSwitchover;
+    /// The WAL store, or the WAL that the primary keeps for an absent member, would last less than a minute.
+    WalReserve = "wal-reserve", Hint, FailoverWouldFail, Ignored;
+    WalStoreBehind = "wal-store-behind", Hint, FailoverWouldFail, Ignored;
     WalDamaged = "wal-damaged", Fault, NotStreaming, NoSwitchover;
 
     // Synchronous replication.
@@ -175,6 +178,7 @@ checks! {
 
     // pgfo's own parts.
     Guard = "guard", Fault, Unguarded, NoPromotion("its guard is missing");
+    FencingTime = "fencing-time", Fault, FencingSlow, Noted;
     Unit = "unit", Fault, Unguarded, NoSwitchover;
     Command = "command", Fault, CommandFails, NoSwitchover;
     /// A promotion runs the command.

@@ -1,7 +1,7 @@
 //! Checks that a stream continues the stored WAL (Q9). A primary that was restored from a snapshot has the same timeline, and may have
 //! written other records up to the store's end.
 
-use super::{CONNECT_TIMEOUT, Interruption, StoreTask, UPKEEP_INTERVAL};
+use super::{Interruption, REPLY_TIMEOUT, StoreTask, UPKEEP_INTERVAL};
 use pgfo_events::Lsn;
 use pgfo_postgres::{ReplicationLink, StoreError, WalBatch, WalFiles, WalLayout};
 use tokio::time::timeout;
@@ -17,7 +17,7 @@ impl StoreTask {
     ) -> Result<Option<WalBatch>, Interruption> {
         let tail = self.parts.files.with(|files| files.tail()).await?;
         let (from, mut all) = (Lsn(end.0 - tail.len() as u64), WalBatch::default());
-        let started = timeout(CONNECT_TIMEOUT, link.start(layout.timeline_of_segment(end.0), from));
+        let started = timeout(REPLY_TIMEOUT, link.start(layout.timeline_of_segment(end.0), from));
         started.await.map_err(|_| Interruption::OtherServer)??;
         while all.bytes.len() < tail.len() && !all.ends_timeline {
             let Ok(batch) =

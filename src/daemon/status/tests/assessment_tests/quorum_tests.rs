@@ -136,6 +136,13 @@ fn a_synchronous_standby_whose_position_proves_nothing_is_named() {
     assert!(ordinary.fault(Heading::MemberNeeded).unwrap().contains("could not be read or fetched"));
     ordinary.inputs.fetch = Some((N2, N3));
     assert!(ordinary.fault(Heading::PrimaryDown).unwrap().contains("n2 is fetching WAL from n3"));
+    let at =
+        |seconds: u64, mb: u64| (pgfo_core::BootNanos(seconds * 1_000_000_000), pgfo_events::Lsn(mb << 20));
+    let progress = crate::reports::fetch::FetchProgress::new(at(10, 100), at(12, 200), at(0, 600).1);
+    ordinary.inputs.fetch_progress = Some(progress);
+    assert!(
+        ordinary.fault(Heading::PrimaryDown).unwrap().contains("100 MB of 500 MB, and needs about 8 s more")
+    );
     assert!(ordinary.status().faults.iter().all(|fault| !fault.what.contains("pgfo adopt")));
 }
 
