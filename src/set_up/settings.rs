@@ -19,7 +19,10 @@ pub const ALIKE: [&str; 5] = [
     "max_prepared_transactions",
     "max_locks_per_transaction",
 ];
+/// PostgreSQL's default for `max_wal_senders` and `max_replication_slots`. It is enough for five members.
 const SENDERS_MIN: i64 = 10;
+/// Nine members need 14 WAL senders. The others are for backup tools and logical replication.
+const SENDERS_AMPLE: i64 = 20;
 /// Minimum `wal_keep_size`, so that a former primary can rejoin after some time.
 const WAL_KEPT_MB_MIN: u64 = 1024;
 const GB: u64 = 1 << 30;
@@ -62,6 +65,8 @@ pub struct SetupOptions {
     pub free_bytes: u64,
     /// The amount of WAL that replication slots already retain.
     pub held_bytes: u64,
+    /// Whether the server has no standby and is restarted anyway, so that raising its limits costs nothing.
+    pub is_alone: bool,
     /// If set, only these settings are determined. A joining host gets the others from the primary.
     pub only: Option<Vec<&'static str>>,
 }
@@ -134,7 +139,13 @@ impl Server {
 pub fn wanted(has: &Settings, options: &SetupOptions) -> Vec<Wanted> {
     let value = |name: &str| has.get(name).map_or("", |setting| setting.value.as_str());
     let number = |name: &str| value(name).parse::<i64>().unwrap_or(0);
-    let senders = |name: &str| (number(name) < SENDERS_MIN).then(|| SENDERS_MIN.to_string());
+    let senders = |name: &str| {
+        let is_ample = options.is_alone
+            && number(name) <= SENDERS_MIN
+            && has.get(name).is_some_and(|it| it.fixed_by.is_empty());
+        (number(name) < SENDERS_MIN || is_ample)
+            .then(|| if is_ample { SENDERS_AMPLE } else { SENDERS_MIN }.to_string())
+    };
     let on = |name: &str| (value(name) == "off").then(|| "on".to_owned());
     let listens = own_settings::listens_on(value("listen_addresses"), &options.host);
     let rewinds = value("wal_log_hints") == "on" || value("data_checksums") == "on";
@@ -182,6 +193,13 @@ pub fn held_bytes(instance: &Instance) -> anyhow::Result<u64> {
     let sql = "SELECT coalesce(max(pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)), 0)::bigint FROM pg_replication_slots";
     let answer = instance.ask(sql)?.into_iter().flatten().next().unwrap_or_default();
     answer.parse().context("could not determine how much WAL the replication slots retain")
+}
+
+/// Determines [`SetupOptions::is_alone`]. A standby would stop its replay if its primary's `max_wal_senders` rose above its own.
+pub fn is_alone(instance: &Instance, server: &Server, host: &str) -> anyhow::Result<bool> {
+    let sql = "SELECT 1 WHERE current_setting('listen_addresses') = 'localhost' AND current_setting('archive_mode') = 'off' \
+         AND NOT EXISTS (SELECT FROM pg_stat_replication) AND NOT EXISTS (SELECT FROM pg_replication_slots)";
+    Ok(!server.in_recovery && !own_settings::listens_on("localhost", host) && !instance.ask(sql)?.is_empty())
 }
 
 /// Returns the settings that pgfo's block needs, or an error if that block cannot override one of them.
@@ -347,6 +365,8 @@ mod tests {
             ("max_slot_wal_keep_size", "1000"),
         ]);
         assert!(names(&well, &options).is_empty());
+        let alone = SetupOptions { is_alone: true, ..options.clone() };
+        assert_eq!(names(&well, &alone), ["max_wal_senders=20", "max_replication_slots=20"]);
         let joining = SetupOptions { only: Some(vec!["listen_addresses"]), ..options };
         assert_eq!(names(&has(&[]), &joining), ["listen_addresses='*'"]);
     }

@@ -345,6 +345,7 @@ fn inspect(args: &InitArgs, former: Option<Former>) -> Result<HostState, Refusal
         host: address.host().to_owned(),
         free_bytes: free_bytes(&instance.data_dir).context("could not determine the free disk space")?,
         held_bytes: if server.in_recovery { 0 } else { settings::held_bytes(&instance)? },
+        is_alone: settings::is_alone(&instance, &server, address.host())?,
         ..SetupOptions::default()
     };
     let hba = pgfo_system::limited::read(&server.hba_file).context("could not read pg_hba.conf")?;

@@ -131,7 +131,7 @@ pub(super) fn run(supervisor: &Supervisor, server: &Server) -> Result<(), Refusa
     if is_new {
         fill(supervisor, server, &database, &instance)?;
     }
-    prepare_replication(supervisor, &instance)?;
+    prepare_replication(supervisor, &instance, is_new)?;
     private::stop(supervisor, server)?;
     files::remove(&marker)?;
     let (me, beside) = (ListedMember { votes: true, ..supervisor.listed()? }, supervisor.beside(server));
@@ -213,7 +213,7 @@ fn fill(
 }
 
 /// Makes the changes of `pgfo init`.
-fn prepare_replication(supervisor: &Supervisor, instance: &Instance) -> Result<(), Refusal> {
+fn prepare_replication(supervisor: &Supervisor, instance: &Instance, is_new: bool) -> Result<(), Refusal> {
     let mut server = settings::inspect(instance)?;
     // These two values apply only to the private start.
     server.hba_file = instance.data_dir.join("pg_hba.conf");
@@ -221,6 +221,7 @@ fn prepare_replication(supervisor: &Supervisor, instance: &Instance) -> Result<(
     let options = SetupOptions {
         free_bytes: free_bytes(&instance.data_dir).context("could not determine the free disk space")?,
         held_bytes: settings::held_bytes(instance)?,
+        is_alone: is_new,
         ..SetupOptions::default()
     };
     let access = Supervisor::access(false);
