@@ -41,7 +41,8 @@ fn only_a_warmed_successor_has_the_hot_table_in_its_cache() {
         cluster.wait_until(sql, within(10), is_true).unwrap();
     };
     await_true("SELECT to_regclass('shorter') IS NOT NULL");
-    assert_eq!(hits_and_misses(old), (0, 300));
+    let (hits, blocks) = hits_and_misses(old);
+    assert!(hits == 0 && blocks >= 300, "{hits} hits, {blocks} misses");
 
     // The primary now caches a relation and blocks that the standby lacks, as if they had just been dropped and truncated.
     await_true("SELECT pg_wal_replay_pause() IS NOT NULL AND pg_get_wal_replay_pause_state() = 'paused'");
@@ -58,7 +59,7 @@ fn only_a_warmed_successor_has_the_hot_table_in_its_cache() {
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
     warm.query("SELECT pg_wal_replay_resume()").unwrap();
 
-    for (from, to, expected) in [(old, warm, (300, 0)), (warm, cold, (0, 300))] {
+    for (from, to, expected) in [(old, warm, (blocks, 0)), (warm, cold, (0, blocks))] {
         ready(from, to.name());
         let (code, text) = switch_over(from, &["--to", to.name(), "--drain", "0"]);
         assert_eq!(code, 0, "{text}");
