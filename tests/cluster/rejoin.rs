@@ -3,7 +3,6 @@
 use crate::support;
 
 use pgfo_lab::testbed::{Builder, Cluster, Node, StopMode};
-use rustix::process::Signal;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::symlink;

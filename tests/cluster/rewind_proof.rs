@@ -132,6 +132,33 @@ fn a_rewind_needs_no_checkpoint_on_the_primary() {
     rewind_from_a_primary_without_a_checkpoint(support::quick_cluster());
 }
 
+/// Recovery from the new primary's restartpoint would copy the database again, from a template that has changed since.
+#[test]
+fn a_rewind_repeats_no_copy_of_a_database() {
+    let cluster =
+        with_accounts(support::quick_cluster().data(2).witness(1).setting("checkpoint_timeout = 1d"));
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    let in_database =
+        |node: &Node, name, sql| node.session_in(name).unwrap().query(sql, Duration::from_secs(30)).unwrap();
+    first.query("CREATE DATABASE source").unwrap();
+    in_database(first, "source", "CREATE TABLE items AS SELECT generate_series(1, 1000)");
+    support::checkpoint(first, second);
+    // The checkpoint after a promotion takes 100 ms for each dirty buffer.
+    first.query("CREATE TABLE dirty WITH (fillfactor = 10) AS SELECT generate_series(1, 20000)").unwrap();
+    let has_strategy =
+        first.query_one("SELECT current_setting('server_version_num')::int >= 150000").unwrap() == "t";
+    let strategy = if has_strategy { "STRATEGY file_copy" } else { "" };
+    first.query(&format!("CREATE DATABASE copied TEMPLATE source {strategy}")).unwrap();
+    in_database(first, "source", "DELETE FROM items");
+    first.query("CHECKPOINT").unwrap();
+    disconnect(&cluster, first, second);
+    first.query(&assign(1, "lost")).unwrap();
+    lose(&cluster, first, || {});
+    assert_rewound(&cluster, second, first);
+    let count = |node: &Node| in_database(node, "copied", "SELECT count(*) FROM items");
+    assert_eq!(count(first), count(second));
+}
+
 /// A standby has replayed a checkpoint without a restartpoint, crashes, and is shut down before its recovery gets there again.
 fn stop_a_standby_during_its_recovery(builder: Builder) {
     let cluster = with_accounts(builder.data(3).witness(2));

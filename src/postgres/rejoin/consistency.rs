@@ -5,13 +5,14 @@ use super::control_edit::replace_min_recovery_point;
 use super::controldata::ControlData;
 use super::copy;
 use super::error::{RejoinError, at};
-use super::histories::{self, Stretch, file_name, timeline_of_segment};
+use super::histories::{self, Stretch, file_name};
 use super::own::history_in;
 use super::plan::begins_at;
 use super::primary::{PART_BYTES, Primary};
 use super::timeline_identity::begins_alike;
 use super::tools::Tools;
 use crate::format::wal::PAGE_BYTES;
+use crate::wal_store::LocalWal;
 use crate::{end_of_wal, local_history};
 use pgfo_events::{Lsn, Timeline};
 use std::fs::File;
@@ -67,27 +68,18 @@ pub(super) fn complete_wal(
     copy::flush_dir(&wal).map_err(at("could not fsync", &wal))
 }
 
-/// Returns whether the recovery of rewound data begins at the primary's former restartpoint `redo`, and the primary's first checkpoint
-/// has removed that WAL during the rewind. Another rewind would not need it.
-pub(super) fn has_lost_beginning(
+/// Returns whether rewound data can replay the WAL from before the fork point. Its recovery begins at the primary's last restartpoint if
+/// that is earlier than the common checkpoint. That WAL may copy a database, or the primary may have removed it during the rewind.
+pub(super) fn can_repeat_common_wal(
     primary: &Primary<'_>,
     data: &Path,
-    (redo, fork): (Lsn, Lsn),
-    segment_bytes: u64,
+    timeline: Timeline,
+    fork: Lsn,
 ) -> Result<bool, RejoinError> {
-    if begins_at(data) != Some(redo) || primary.redo()? == redo {
-        return Ok(false);
-    }
-    let theirs = primary.history(primary.position()?.0)?;
-    let name = |number| {
-        file_name(
-            timeline_of_segment(&theirs, number, segment_bytes),
-            Lsn(number * segment_bytes),
-            segment_bytes,
-        )
-    };
-    Ok((redo.0 / segment_bytes..fork.0 / segment_bytes)
-        .any(|number| !data.join("pg_wal").join(name(number)).exists()))
+    let (Some(begin), system_id) = (begins_at(data), primary.system_id()?) else { return Ok(false) };
+    let wal = LocalWal::open(data, system_id, timeline).and_then(|wal| wal.extent(begin));
+    let wal = wal.map_err(at("could not read the WAL in", data))?;
+    Ok(wal.intact >= fork && wal.database_copy.is_none_or(|copy| copy >= fork))
 }
 
 /// Returns whether data that was rewound or copied, and has not been started since, needs WAL that is not in the primary's history.

@@ -2,7 +2,7 @@
 //!
 //! `pg_rewind` copies the blocks that the target's WAL mentions, from the last checkpoint before the fork point up to
 //! `minRecoveryPoint` or the end of the last checkpoint record. Recovery then begins at that common checkpoint. The result is correct
-//! under five conditions, none of which `pg_rewind` checks:
+//! under six conditions, none of which `pg_rewind` checks:
 //!
 //! 1. It reads all WAL that may have changed a page. A primary keeps the `minRecoveryPoint` of its promotion until its first checkpoint,
 //!    so after a crash that position is too low. [`RewindProof::apply`] therefore raises it to the end of the intact WAL. A record that
@@ -14,6 +14,7 @@
 //! 4. No page outside that WAL has hint bits from after the fork point. The rewind therefore begins at an earlier checkpoint, unless the
 //!    common one was complete on this data before the fork ([`CheckpointList`]).
 //! 5. The pages have checksums if the primary's do, because the data gets the primary's control file.
+//! 6. Recovery repeats no copy of a database's files on data that has later changes. It could if it begins at a restartpoint.
 
 use super::alias::Alias;
 use super::archive::{Archive, setting};
@@ -120,6 +121,11 @@ impl Prover<'_> {
         }
         // `pg_rewind` begins at the last checkpoint record before the fork point.
         let wal = own.wal_from(data, completed.checkpoint)?;
+        if let Some(copy) = wal.database_copy.filter(|copy| *copy < fork) {
+            return lacks(format!(
+                "a database was copied or moved at {copy}, which cannot be replayed twice"
+            ));
+        }
         let apparent = wal.next_checkpoint.map_or(fork, |next| next.min(fork));
         if wal.intact < apparent {
             return lacks(format!("its WAL is damaged at {}", wal.intact));

@@ -48,8 +48,10 @@ fn hold(job: &Job, made: &Sender<()>, released: &Receiver<()>) -> Result<(), Rej
     );
     if made.send(()).is_ok() {
         while released.recv_timeout(ADVANCE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            // A slot that does not advance only retains more WAL.
-            let _advanced = primary.rows(&advance);
+            // PostgreSQL drops the temporary slots of a session after any error.
+            if primary.rows(&advance).is_err() {
+                primary.make_slot(&slot, true)?;
+            }
         }
     }
     Ok(())

@@ -87,6 +87,7 @@ impl Own {
                 flushed: from,
                 lacks_segment: true,
                 next_checkpoint: None,
+                database_copy: None,
             }),
         });
         wal.map_err(at("could not read the WAL in", data))

@@ -1,15 +1,23 @@
-//! The queries that a rejoin sends to the new primary. The only changes that they make there are an empty commit and a
-//! replication slot for this standby.
+//! The queries that a rejoin sends to the new primary. The only changes that they make there are an empty commit, a replication
+//! slot for this standby, and in rare cases a checkpoint.
 
 use super::error::{RejoinError, at};
 use super::histories::{self, History};
-use super::tools::{ANSWER_MAX, FILES_MAX, Tools};
+use super::tools::{ANSWER_MAX, FILES_MAX, STALL_MAX, Tools};
 use super::{Job, names::Names};
 use crate::Link;
 use pgfo_events::{Lsn, SystemId, Timeline};
+use pgfo_system::wait::{Expired, Wait};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+/// Returns the time for a checkpoint at 10 MB/s, because no progress of an immediate checkpoint is visible from another host.
+const CHECKPOINT_S: &str = "SELECT pg_size_bytes(current_setting('shared_buffers')) / (10 << 20)";
+const MAY_CHECKPOINT: &str = "SELECT current_setting('is_superuser')::bool \
+ OR EXISTS (SELECT FROM pg_roles WHERE rolname = 'pg_checkpoint' AND pg_has_role(oid, 'USAGE'))";
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the primary's WAL is observed for its current rate.
+const RATE_SAMPLE: Duration = Duration::from_millis(500);
 /// The amount of the primary's WAL that is fetched to measure the transfer rate.
 const SAMPLE_BYTES: u64 = 4 << 20;
 
@@ -185,12 +193,16 @@ impl<'t> Primary<'t> {
         Ok(Some(came.len() as u64 * 1000 / millis).filter(|speed| *speed > 0))
     }
 
-    /// Returns the bytes of WAL per second since the last completed checkpoint began.
+    /// Returns the bytes of WAL per second that the primary writes steadily: both now, and since its last checkpoint began.
     pub(super) fn wal_rate(&self) -> Result<u64, RejoinError> {
-        self.parsed(
+        let average: u64 = self.parsed(
             "SELECT (greatest(pg_current_wal_lsn() - redo_lsn, 0) \
              / greatest(extract(epoch FROM now() - checkpoint_time), 1))::bigint FROM pg_control_checkpoint()",
-        )
+        )?;
+        let (_, before) = self.position()?;
+        std::thread::sleep(RATE_SAMPLE);
+        let written = self.position()?.1.bytes_since(before);
+        Ok(average.min((written as f64 / RATE_SAMPLE.as_secs_f64()) as u64))
     }
 
     pub(super) const fn link(&self) -> &Link {
@@ -204,7 +216,34 @@ impl<'t> Primary<'t> {
 
     /// Returns whether the control file still shows an earlier timeline, as it does until the first checkpoint after a promotion.
     pub(super) fn lacks_first_checkpoint(&self) -> Result<bool, RejoinError> {
-        Ok(self.parsed::<u32>("SELECT timeline_id FROM pg_control_checkpoint()")? != self.position()?.0.0)
+        Ok(self.checkpoint_timeline()? != self.position()?.0)
+    }
+
+    fn checkpoint_timeline(&self) -> Result<Timeline, RejoinError> {
+        self.parsed("SELECT timeline_id FROM pg_control_checkpoint()").map(Timeline)
+    }
+
+    /// Returns whether `pg_rewind` would see the primary's history only up to a timeline before `common`. It would then copy more
+    /// blocks than a repetition after the primary's checkpoint, which would leave the others outdated.
+    pub(super) fn hides_timeline(&self, common: Timeline) -> Result<bool, RejoinError> {
+        let version: u32 = self.parsed("SHOW server_version_num")?;
+        Ok(version < 160_000 && self.checkpoint_timeline()? < common)
+    }
+
+    /// Has the primary complete its first checkpoint after the promotion. Without the privilege, it waits for the spread one.
+    pub(super) fn complete_first_checkpoint(&self) -> Result<(), RejoinError> {
+        let limit = STALL_MAX + Duration::from_secs(self.parsed(CHECKPOINT_S)?);
+        if self.lacks_first_checkpoint()? && self.value(MAY_CHECKPOINT)? == "t" {
+            self.rows_within("CHECKPOINT", limit)?;
+        }
+        let mut wait = Wait::within(limit, POLL_INTERVAL);
+        while self.lacks_first_checkpoint()? {
+            if let Err(Expired) = wait.pause() {
+                let why = "the primary has completed no checkpoint since its promotion: run CHECKPOINT there as a superuser";
+                return Err(RejoinError::Refused(why.to_owned()));
+            }
+        }
+        Ok(())
     }
 
     /// Creates a replication slot that reserves WAL immediately, unless the slot exists. A temporary slot is dropped when this

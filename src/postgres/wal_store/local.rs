@@ -45,6 +45,8 @@ pub(crate) struct WalExtent {
     pub(crate) lacks_segment: bool,
     /// Where the first checkpoint record after the first record begins.
     pub(crate) next_checkpoint: Option<Lsn>,
+    /// Where the first record begins that copies a database.
+    pub(crate) database_copy: Option<Lsn>,
 }
 
 /// The WAL of a timeline and its ancestors. All calls block.
@@ -177,6 +179,7 @@ impl LocalWal {
             flushed: Lsn(if written <= segment + self.layout.segment_bytes { intact } else { written }),
             lacks_segment: file.is_none_or(|file| file.len() < self.layout.segment_bytes),
             next_checkpoint: scanner.next_checkpoint.map(Lsn),
+            database_copy: scanner.database_copy.map(Lsn),
         })
     }
 

@@ -2,8 +2,8 @@
 
 use super::layout::WalLayout;
 use crate::format::wal::{
-    CHECKPOINTS, CONTINUES, LONG_HEADER_BYTES, OVERWRITES, PageHeader, RECORD_BYTES_MAX, RECORD_HEADER_BYTES,
-    SHORT_HEADER_BYTES, SWITCH, number,
+    CHECKPOINTS, CONTINUES, DATABASE_COPY, LONG_HEADER_BYTES, OVERWRITES, PageHeader, RECORD_BYTES_MAX,
+    RECORD_HEADER_BYTES, SHORT_HEADER_BYTES, SWITCH, number,
 };
 use crc32c::crc32c_append;
 use pgfo_events::Lsn;
@@ -36,6 +36,8 @@ pub struct RecordScanner {
     pub(super) first: Option<(u64, u64)>,
     /// Where the first checkpoint record after that record begins.
     pub(super) next_checkpoint: Option<u64>,
+    /// Where the first record begins that copies a database.
+    pub(super) database_copy: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -166,6 +168,9 @@ impl RecordScanner {
         let kind = [header[16] & 0xF0, header[17]];
         if self.first.is_some() && CHECKPOINTS.contains(&kind) {
             self.next_checkpoint.get_or_insert(begins);
+        }
+        if checksum.is_some() && kind == DATABASE_COPY {
+            self.database_copy.get_or_insert(begins);
         }
         let switches = kind == SWITCH;
         self.end = self.at.next_multiple_of(if switches { self.segment_bytes } else { 8 });

@@ -67,7 +67,7 @@ matrix! {
         }
         Start { rewind_start: Rewind, node2, Work::Writes(50), REJOIN; }
     }
-    // Only earlier releases report this step.
+    // Only some rewinds need this step. It changes nothing on the member, and precedes another rewind.
     except Checkpoint
 }
 

@@ -44,6 +44,7 @@ impl Run<'_> {
         let own = Own::inspect(self.tools, job, None)?;
         plan::same_system(job, &self.primary, &own.control)?;
         self.check(Method::Rewind, &work, 0)?;
+        self.reveal_common_timeline(&own, planned)?;
         let theirs = self.primary.history(self.primary.position()?.0)?;
         let relation = by_timelines(&own, &self.primary, job, &theirs)?;
         let fork = match relation {

@@ -7,6 +7,7 @@ use crate::rejoin::coverage::{Proven, RewindProof};
 use crate::rejoin::discard::Diverged;
 use crate::rejoin::divergence::remove_inherited_mark;
 use crate::rejoin::error::{RejoinError, at};
+use crate::rejoin::histories::timeline_before;
 use crate::rejoin::own::Own;
 use crate::rejoin::plan::{self, Comparison, allowed};
 use crate::rejoin::primary::Primary;
@@ -41,6 +42,7 @@ impl Run<'_> {
             Ok(apparent_fork) => apparent_fork,
             Err(why) => return self.rebuild_instead(Some(diverged), &RejoinError::Failed(why), None),
         };
+        self.reveal_common_timeline(&found.own, apparent_fork)?;
         let room = Room::make(&job.data_dir)?;
         let state = State {
             phase: Phase::Saving,
@@ -87,6 +89,20 @@ impl Run<'_> {
         state.save(&job.state_dir)?;
         self.vacate(&room, &room.work())?;
         self.rewind_in_room(&room, &state, proof)
+    }
+
+    /// Orders a checkpoint if `pg_rewind` could not otherwise see that the primary has this member's WAL up to `fork`.
+    pub(super) fn reveal_common_timeline(&mut self, own: &Own, fork: Lsn) -> Result<(), RejoinError> {
+        if self.primary.hides_timeline(timeline_before(&own.history, fork))? {
+            self.checkpoint()
+        } else {
+            Ok(())
+        }
+    }
+
+    fn checkpoint(&mut self) -> Result<(), RejoinError> {
+        self.step(Step::Checkpoint);
+        self.primary.complete_first_checkpoint()
     }
 
     /// Proves a rewind of the data of `examined`, and that its recovery will find the primary's WAL. The first run does that before it moves
@@ -170,7 +186,7 @@ impl Run<'_> {
             }
         }
         remove_old_links(&work).map_err(at("could not remove the old version's links in", &work))?;
-        let (begin, primary_redo) = (self.primary.position()?, self.primary.redo()?);
+        let (begin, is_just_promoted) = (self.primary.position()?, self.primary.lacks_first_checkpoint()?);
         self.lock.share(true)?;
         let rewound = rewind::run(self.tools, job, &self.primary, &work, proof, self.on_news);
         self.lock.share(false)?;
@@ -185,7 +201,8 @@ impl Run<'_> {
         consistency::complete_wal(self.tools, &self.primary, &work, begin)?;
         remove_inherited_mark(&work)?;
         saved::fill_wal(&kept.join("wal"), &work, fork.0 / segment, segment)?;
-        if consistency::has_lost_beginning(&self.primary, &work, (primary_redo, fork), segment)? {
+        if is_just_promoted && !consistency::can_repeat_common_wal(&self.primary, &work, begin.0, fork)? {
+            self.checkpoint()?;
             return self.rewind_again(room, state);
         }
         if let Err(why) = TimelineStarts::of(job, room, &self.primary, segment)?.install(&work)? {
