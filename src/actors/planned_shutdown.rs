@@ -17,11 +17,17 @@ use tokio::time::{Instant, sleep, timeout};
 const CHECKPOINT_QUICK: Duration = Duration::from_millis(200);
 /// No further checkpoint begins if the caller has been silent for this long.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
+/// A switchover repeats the command's checkpoints after this time, or after the duration of the last one.
+const FRESH_MAX: Duration = Duration::from_secs(10);
+/// After this time, a checkpoint says nothing about a shutdown.
+const RELEVANT_MAX: Duration = Duration::from_secs(60);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The parts of an outage that no checkpoint measures. `pgfo bench outage` shows their sum.
 const ELECTION_AND_PROMOTION: Duration = Duration::from_millis(250);
 const START: Duration = Duration::from_millis(400);
 const START_PER_GB_OF_BUFFERS: Duration = Duration::from_millis(50);
+/// Clients keep changing buffers during the checks between the last checkpoint and the shutdown.
+const UNTIL_SHUTDOWN: Duration = Duration::from_secs(2);
 /// The exit of one session takes this long on one core.
 const SESSION_EXIT: Duration = Duration::from_millis(1);
 
@@ -88,8 +94,9 @@ impl PlannedShutdown {
             self.0.checkpoints.send_replace(Checkpoints::Running);
             let (this, local, data_dir) = (self.clone(), local.clone(), data_dir.to_owned());
             actix::spawn(async move {
-                let last = this.run_checkpoints(&local, &data_dir).await;
-                this.0.checkpoints.send_replace(Checkpoints::Ended(Instant::now(), last));
+                let last = this.run_checkpoints(&local, &data_dir).await.transpose();
+                let ended = last.map_or(Checkpoints::None, |last| Checkpoints::Ended(Instant::now(), last));
+                this.0.checkpoints.send_replace(ended);
             });
         }
         let ended = state.wait_for(|it| matches!(it, Checkpoints::Ended(..)));
@@ -104,7 +111,7 @@ impl PlannedShutdown {
 
     /// Like [`Self::prepare`], until the end. A long checkpoint that has only just ended is not repeated.
     pub(crate) async fn prepare_fully(&self, local: &Connector, data_dir: &Path) -> Preparation {
-        let (begun, still_fresh) = (Instant::now(), self.last_checkpoint().took);
+        let (begun, still_fresh) = (Instant::now(), self.last_checkpoint().took.min(FRESH_MAX));
         loop {
             match self.prepare(local, data_dir, begun.elapsed() + still_fresh).await {
                 Preparation::Running => {}
@@ -113,7 +120,8 @@ impl PlannedShutdown {
         }
     }
 
-    async fn run_checkpoints(&self, local: &Connector, data_dir: &Path) -> Outcome<Checkpoint> {
+    /// Returns the last checkpoint, or `None` if the caller has given up before that.
+    async fn run_checkpoints(&self, local: &Connector, data_dir: &Path) -> Outcome<Option<Checkpoint>> {
         let (_shown, mut before) = (Shown(&self.0), None::<Checkpoint>);
         loop {
             let show = |now: Checkpoint| {
@@ -123,9 +131,11 @@ impl PlannedShutdown {
                 self.show_transfer(ShutdownStep::Checkpoint, now.took, now.written_bytes, left);
             };
             let last = checkpoint(local, data_dir, show).await?;
-            let is_wanted = self.0.asked_at.get().elapsed() < ABANDONED_AFTER;
-            if !is_wanted || !is_worth_another(before.map(|it| it.took), last.took) {
-                return Ok(last);
+            if !is_worth_another(before.map(|it| it.took), last.took) {
+                return Ok(Some(last));
+            }
+            if self.0.asked_at.get().elapsed() >= ABANDONED_AFTER {
+                return Ok(None);
             }
             before = Some(last);
         }
@@ -133,14 +143,14 @@ impl PlannedShutdown {
 
     fn last_checkpoint(&self) -> Checkpoint {
         match &*self.0.checkpoints.borrow() {
-            Checkpoints::Ended(_, Ok(last)) => *last,
+            Checkpoints::Ended(at, Ok(last)) if at.elapsed() < RELEVANT_MAX => *last,
             _ => Checkpoint::default(),
         }
     }
 
     /// Adapts the limits of a shutdown to the speed of the disk.
     pub(crate) fn limits(&self, limits: ShutdownLimits) -> ShutdownLimits {
-        limits.after_checkpoint(self.last_checkpoint().took)
+        limits.after_checkpoint(self.last_checkpoint().longest_pause)
     }
 
     /// Runs a step that reports with [`Self::show_transfer`].
@@ -200,7 +210,7 @@ fn is_worth_another(before: Option<Duration>, last: Duration) -> bool {
 
 fn shutdown_time(last: &Checkpoint) -> Duration {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    last.took + SESSION_EXIT.mul_f64(last.sessions as f64 / cores as f64)
+    last.took + last.took.min(UNTIL_SHUTDOWN) + SESSION_EXIT.mul_f64(last.sessions as f64 / cores as f64)
 }
 
 fn estimate(last: &Checkpoint) -> OutageEstimate {

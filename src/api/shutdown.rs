@@ -63,7 +63,7 @@ pub struct PrepareShutdown {
 
 impl Call for PrepareShutdown {
     const NAME: &'static str = "prepare-shutdown";
-    const ACCESS: Access = Access::DataMembers;
+    const ACCESS: Access = Access::OpenChange;
     type Reply = Preparation;
 }
 

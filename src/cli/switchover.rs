@@ -7,7 +7,7 @@ use pgfo_config::{Config, read_duration};
 use pgfo_core::Nanos;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_log::analysis::Moment;
-use pgfo_operations::client::switchover::{Extent, Outcome, Request, Switchover};
+use pgfo_operations::client::switchover::{Outcome, Request, Switchover};
 use serde_json::json;
 use std::io::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -18,7 +18,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "Before clients are disconnected, the primary runs checkpoints to shorten its shutdown. If you interrupt the \
-         command during them, nothing else happens. Later, the switchover continues without the command.\n\nExit codes: 0 the standby is the new primary, and a new session has committed there; 1 its commits wait \
+         command before it prints the checks, nothing else happens. Later, the switchover continues without the command.\n\nExit codes: 0 the standby is the new primary, and a new session has committed there; 1 its commits wait \
          for a standby, or another member took over; 5 refused; 6 outcome unknown, check `pgfo status` before \
          retrying; 7 the daemon is unreachable."
 )]
@@ -40,8 +40,8 @@ pub struct SwitchoverArgs {
     /// Runs the checks and the checkpoints, and estimates the outage, without switching over.
     #[arg(long)]
     dry_run: bool,
-    /// Omits the checkpoints and the estimate from a dry run.
-    #[arg(long, requires = "dry_run")]
+    /// Omits the estimate. A dry run then causes no checkpoint, and a switchover is requested at once and runs the checkpoints itself.
+    #[arg(long)]
     no_estimate: bool,
     /// Prints JSON.
     #[arg(long)]
@@ -83,13 +83,8 @@ fn moment_after(text: &str, now: SystemTime) -> Option<SystemTime> {
 /// Sends the request to the daemon and waits for the outcome.
 pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
     let config = load(&args.target.config)?;
-    let extent = match (args.dry_run, args.no_estimate) {
-        (false, _) => Extent::Switchover,
-        (true, false) => Extent::Estimate,
-        (true, true) => Extent::Checks,
-    };
     if let Some(at) = args.at {
-        if let Err(exit) = asked(args, &config, if args.dry_run { extent } else { Extent::Checks })? {
+        if let Err(exit) = asked(args, &config, true, args.dry_run && !args.no_estimate)? {
             return Ok(exit);
         }
         if args.dry_run {
@@ -101,7 +96,7 @@ pub fn run(args: &SwitchoverArgs) -> anyhow::Result<Exit> {
             std::thread::sleep(left.min(Duration::from_secs(1)));
         }
     }
-    let switchover = match asked(args, &config, extent)? {
+    let switchover = match asked(args, &config, args.dry_run, !args.no_estimate)? {
         Ok(asked) => asked,
         Err(exit) => return Ok(exit),
     };
@@ -140,15 +135,16 @@ pub(super) fn print_outcome(answer: &Answer, outcome: &Outcome, json: bool) -> s
 fn asked<'a>(
     args: &SwitchoverArgs,
     config: &'a Config,
-    extent: Extent,
+    dry_run: bool,
+    estimates: bool,
 ) -> anyhow::Result<Result<Switchover<'a>, Exit>> {
     let (to, show) = (args.to.clone(), shutdown::show_progress());
-    let request = Request { to, drain: args.drain, timeout: args.timeout, extent, show };
+    let request = Request { to, drain: args.drain, timeout: args.timeout, dry_run, estimates, show };
     let switchover = match Switchover::request(config, request) {
         Ok(requested) => requested,
         Err(refusal) => return Ok(Err(refusal.report())),
     };
-    print_checks(&switchover.answer, extent != Extent::Switchover, args.json)?;
+    print_checks(&switchover.answer, dry_run, args.json)?;
     Ok(if switchover.is_forbidden() { Err(Exit::Refused) } else { Ok(switchover) })
 }
 

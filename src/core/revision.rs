@@ -355,6 +355,6 @@ changes! {
     SwitchoverShutdownMayLast = 19,
     /// G5: the former primary of a switchover is started as soon as its successor is announced.
     FormerPrimaryStartsAtOnce = 19,
-    /// E3: a standby that has reached the fork on its own timeline gets no time to attach by itself.
-    StandbyAtForkIsNotAwaited = 19,
+    /// E3: the former primary of a switchover, if its WAL ends at the fork, gets no time to attach by itself.
+    FormerPrimaryFollowsAtOnce = 19,
 }

@@ -7,6 +7,7 @@ use super::service::is_titled;
 use super::session::after_sending;
 use pgfo_system::program::stall::done_by;
 use pgfo_system::wait::{Expired, Wait};
+use std::cell::Cell;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -24,6 +25,8 @@ const SIZE: &str = "SELECT count(*), pg_size_bytes(current_setting('shared_buffe
 pub struct Checkpoint {
     pub took: Duration,
     pub written_bytes: u64,
+    /// The longest time without visible progress.
+    pub longest_pause: Duration,
     /// The value of `shared_buffers`. Without an extension, PostgreSQL does not show how many of them are dirty.
     pub buffer_bytes: u64,
     pub sessions: u64,
@@ -48,11 +51,13 @@ pub async fn checkpoint(
     let pid = found.ok().flatten();
     let work = || pid.and_then(done_by).unwrap_or(0);
     let (begun, before) = (Instant::now(), work());
-    let state = || Checkpoint {
-        took: begun.elapsed(),
-        written_bytes: work().saturating_sub(before),
-        buffer_bytes,
-        sessions,
+    let seen = Cell::new((Checkpoint { buffer_bytes, sessions, ..Checkpoint::default() }, begun));
+    let state = || {
+        let ((last, advanced_at), written_bytes) = (seen.get(), work().saturating_sub(before));
+        let longest_pause = last.longest_pause.max(advanced_at.elapsed());
+        let now = Checkpoint { took: begun.elapsed(), written_bytes, longest_pause, ..last };
+        seen.set((now, if written_bytes == last.written_bytes { advanced_at } else { Instant::now() }));
+        now
     };
     let stalls = async {
         let mut wait = Wait::while_progressing(STALL_MAX, CHECK_INTERVAL);

@@ -122,7 +122,7 @@ impl PgCtl {
             let begun = Shutdown::take_over(&self.data_dir, postmaster, ShutdownLimits::STOP);
             let Ok(begun) = timeout(UNWATCHED_MAX, begun).await else { return };
             match async { begun?.complete(&mut warn).await }.await {
-                Ok(()) => sleep(COMMAND_MAX).await,
+                Ok(_) => sleep(COMMAND_MAX).await,
                 Err(why) => {
                     warn(format!("could not watch the shutdown: {why}"));
                     sleep(UNWATCHED_MAX).await;

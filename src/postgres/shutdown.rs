@@ -78,10 +78,10 @@ impl ShutdownLimits {
         ..Self::STOP
     };
 
-    /// Allows for a disk on which the checkpoint just before the shutdown has taken this long.
+    /// Allows for a disk on which the checkpoint just before the shutdown has shown no progress for this long.
     #[must_use]
-    pub fn after_checkpoint(self, took: Duration) -> Self {
-        Self { quiet: 2 * took, ..self }
+    pub fn after_checkpoint(self, pause: Duration) -> Self {
+        Self { quiet: 2 * pause, ..self }
     }
 }
 
@@ -216,27 +216,26 @@ impl<'s> Shutdown<'s> {
     }
 
     /// Ends the shutdown within its limits. Each step is taken only if the one before hangs, and is passed to `warn`. The first two
-    /// keep the shutdown clean, and with it the unlogged tables.
-    pub async fn complete(mut self, mut warn: impl FnMut(String)) -> io::Result<()> {
+    /// keep the shutdown clean, and with it the unlogged tables. Returns the reason for an immediate shutdown.
+    pub async fn complete(mut self, mut warn: impl FnMut(String)) -> io::Result<Option<String>> {
         let (data_dir, postmaster) = (self.data_dir, self.postmaster);
-        let Some(mut why) = self.overdue().await? else { return Ok(()) };
+        let Some(mut why) = self.overdue().await? else { return Ok(None) };
         // A WAL sender waits until its client has confirmed everything. The client resumes from its slot after the next start.
         if signal_children(data_dir, postmaster, "walsender", Signal::TERM)? > 0 {
             warn(format!("{why}: terminating the WAL senders"));
-            let Some(still) = self.overdue().await? else { return Ok(()) };
+            let Some(still) = self.overdue().await? else { return Ok(None) };
             why = still;
         }
         warn(format!("{why}: requesting an immediate shutdown"));
         postmaster.signal(Signal::QUIT)?;
-        if self.exits_within(EXIT_MAX).await? {
-            return Ok(());
+        if !self.exits_within(EXIT_MAX).await? {
+            warn("the immediate shutdown hangs: killing the remaining processes".to_owned());
+            signal_children(data_dir, postmaster, "", Signal::KILL)?;
+            if !self.exits_within(EXIT_MAX).await? {
+                postmaster.signal(Signal::KILL)?;
+            }
         }
-        warn("the immediate shutdown hangs: killing the remaining processes".to_owned());
-        signal_children(data_dir, postmaster, "", Signal::KILL)?;
-        if self.exits_within(EXIT_MAX).await? {
-            return Ok(());
-        }
-        postmaster.signal(Signal::KILL)
+        Ok(Some(why))
     }
 
     fn activity(&mut self) -> io::Result<Activity> {

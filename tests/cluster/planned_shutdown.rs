@@ -28,7 +28,10 @@ fn a_long_checkpoint_is_shown_and_can_be_given_up_without_an_outage() {
     }
     assert_eq!(last_checkpoint(primary), before);
     for command in ["switchover", "restart node1"] {
-        assert!(estimate(standby, command).as_u64() > Some(0), "{command}");
+        assert!(
+            estimate(if command == "switchover" { witness } else { standby }, command).as_u64() > Some(0),
+            "{command}"
+        );
     }
     assert_ne!(last_checkpoint(primary), before);
 

@@ -36,7 +36,7 @@ async fn rejected_and_silent_connections_do_not_extend_a_shutdown() {
         }
     };
     tokio::select! {
-        ended = shutdown.complete(|step| steps.push(step)) => ended.unwrap(),
+        ended = shutdown.complete(|step| steps.push(step)) => assert_eq!(ended.unwrap(), None),
         () = connecting => panic!("the shutdown goes on:\n{}", primary.log()),
     }
     assert!(steps[0].ends_with("terminating the WAL senders"), "{steps:?}");

@@ -36,11 +36,12 @@ impl Tools {
             self.held.is_restarting.set(true);
             let limits = self.shutdown.limits(ShutdownLimits::RESTART);
             let shutdown = Shutdown::request(&self.config.data_dir, &postmaster, limits);
-            let warn = |step: String| {
-                slog::warn!(self.logger, "{}", step);
-                self.shutdown.note_forced(&step);
+            let warn = |step| slog::warn!(self.logger, "{}", step);
+            let completing = async {
+                let forced = shutdown?.complete(warn).await?;
+                forced.iter().for_each(|why| self.shutdown.note_forced(why));
+                std::io::Result::Ok(())
             };
-            let completing = shutdown.map_err(|e| e.to_string())?.complete(warn);
             self.shutdown.stopping(completing).await.map_err(|e| e.to_string())?;
             Ok::<_, String>(Some(log))
         };

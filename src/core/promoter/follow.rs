@@ -278,7 +278,7 @@ impl Promoter {
             // R3: the view has the history of the replaced data until the rejoin has seen the standby stream.
             let is_rejoining = view.applies(Change::RejoiningStandbyIsNotFrozen)
                 && self.automatic_rejoin.turns.awaits_streaming(view.me(), self.now());
-            if (!self.may_attach_yet() || self.is_at_or_past_fork(winner)) && !is_rejoining {
+            if (!self.may_attach_yet() || self.is_former_primary_at_fork(winner)) && !is_rejoining {
                 let nonce = view.process.nonce;
                 let promised = Decision::FreezePromised { term: winner.term, candidate: view.me(), nonce };
                 out.push(decided(promised));
@@ -322,16 +322,14 @@ impl Promoter {
         self.follower.unattached_since.is_some_and(|since| self.now().nanos_since(since) < patience)
     }
 
-    /// A former primary has no upstream. Data that was rebuilt from the winner would not have reached the fork on the parent timeline.
-    fn is_at_or_past_fork(&self, winner: &Announcement) -> bool {
+    /// The former primary of a switchover has no upstream. Data that was rebuilt from the winner would not end at the fork on the parent timeline.
+    fn is_former_primary_at_fork(&self, winner: &Announcement) -> bool {
         let view = &self.view;
-        let reached = view.answer().map(|answer| (answer.timeline, answer.replayed));
-        let has_reached = |(parent, fork): (Lineage, Lsn)| {
-            view.lineage() == Some(parent)
-                && reached
-                    .is_some_and(|(timeline, lsn)| timeline == Some(parent.timeline) && lsn >= Some(fork))
+        let end = view.answer().map(|answer| (answer.timeline, answer.replayed));
+        let ends_there = |(parent, fork): (Lineage, Lsn)| {
+            view.lineage() == Some(parent) && end == Some((Some(parent.timeline), Some(fork)))
         };
-        winner.fork().is_some_and(has_reached) && view.applies(Change::StandbyAtForkIsNotAwaited)
+        self.starting.has_returned() && winner.fork().is_some_and(ends_there)
     }
 
     /// Returns whether to keep waiting because announcements are missing and were requested, because a winner is about to be

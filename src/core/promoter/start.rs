@@ -43,6 +43,9 @@ pub(super) struct Starting {
     /// The instance was stopped cleanly for a switchover, and comes back as a standby.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     returns: bool,
+    /// That instance is back as a standby, and has not begun to follow.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    has_returned: bool,
     /// The start time of the postmaster that is to be restarted, and the time of that order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replaced: Option<(i64, BootNanos)>,
@@ -65,6 +68,10 @@ impl Starting {
         self.returns
     }
 
+    pub(super) fn has_returned(&self) -> bool {
+        self.has_returned
+    }
+
     /// Returns whether PostgreSQL is stopping or down for a restart.
     pub(super) fn restarts(&self) -> bool {
         self.replaced.is_some()
@@ -77,6 +84,7 @@ impl Starting {
     pub(super) fn observe(&mut self, view: &MemberView, observation: &Observation) {
         match observation {
             Observation::PostgresLeft { clean_shutdown, .. } => {
+                self.has_returned = false;
                 let comes_back = !clean_shutdown || self.returns || self.restarts();
                 self.left_at = (view.local.runs == Some(false) && comes_back).then_some(view.now);
             }
@@ -92,6 +100,8 @@ impl Starting {
                 self.replaced = self
                     .replaced
                     .filter(|(old, since)| *old == answer.postmaster_started && reported(*since));
+                self.has_returned |=
+                    self.returns && answer.in_recovery && view.applies(Change::FormerPrimaryFollowsAtOnce);
                 // An instance that is already a standby, or is still the primary, is not about to come back.
                 self.returns &= !answer.in_recovery && view.successor().is_some();
             }
@@ -123,6 +133,7 @@ impl Starting {
             // G5: the instance is started again although it was stopped cleanly.
             Decision::SwitchoverConfirmed(_) => self.returns = true,
             Decision::SwitchoverGivenUp { .. } => self.returns = false,
+            Decision::FreezePromised { .. } | Decision::FollowOrdered { .. } => self.has_returned = false,
             Decision::StopRefused { .. } => self.ends = false,
             _ => {}
         }

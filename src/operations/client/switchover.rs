@@ -3,6 +3,7 @@
 use super::commit_check::{Writable, await_commit};
 use super::request::{Submission, submit};
 use super::shutdown::{self, ShowProgress, Unprepared};
+use super::status;
 use pgfo_api::switchover::{Answer, Check};
 use pgfo_config::Config;
 use pgfo_core::Nanos;
@@ -23,23 +24,16 @@ pub struct Request {
     pub drain: Nanos,
     /// The limit on all other steps together. Otherwise the checkpoints run for as long as they make progress.
     pub timeout: Option<Nanos>,
-    pub extent: Extent,
+    pub dry_run: bool,
+    /// Whether the command runs the checkpoints, which yields the estimate of the outage. Otherwise only the switchover itself runs them.
+    pub estimates: bool,
     pub show: ShowProgress,
-}
-
-/// How far a request goes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Extent {
-    Checks,
-    /// The primary also runs its checkpoints, which yield the estimate of the outage.
-    Estimate,
-    Switchover,
 }
 
 impl Default for Request {
     fn default() -> Self {
         let (drain, show) = (Nanos::from_millis(10_000), Arc::new(|_: Option<&_>| {}));
-        Self { to: None, drain, timeout: None, extent: Extent::Switchover, show }
+        Self { to: None, drain, timeout: None, dry_run: false, estimates: true, show }
     }
 }
 
@@ -62,15 +56,15 @@ pub struct Outcome {
 impl<'a> Switchover<'a> {
     /// The checks run before the checkpoints, so that a refusal comes at once, and again after them.
     pub fn request(config: &'a Config, request: Request) -> Result<Self, Refusal> {
-        let Request { to, drain, timeout, extent, show } = request;
+        let Request { to, drain, timeout, dry_run, estimates, show } = request;
         let (begun, limit) = (Instant::now(), timeout.map(|it| Duration::from_nanos(it.0)));
         let send = |dry_run, timeout: Duration| {
             let command = Command::Switchover { to: to.clone(), drain_ms: drain.as_millis(), dry_run };
             let (answer, submission) = submit(config, command, Duration::from_nanos(drain.0) + timeout)?;
             Ok::<_, Refusal>(Self { answer, config, submission, show: Arc::clone(&show) })
         };
-        let mut this = send(true, PROMOTION_MAX)?;
-        if extent == Extent::Checks || this.is_forbidden() {
+        let mut this = send(dry_run || estimates, limit.unwrap_or(PROMOTION_MAX))?;
+        if !estimates || this.is_forbidden() {
             return Ok(this);
         }
         let left = || limit.map(|limit| limit.saturating_sub(begun.elapsed()));
@@ -90,7 +84,14 @@ impl<'a> Switchover<'a> {
                 format!("{why}, so the shutdown would hang: check the primary's disks and its log"),
             ),
         };
-        if extent == Extent::Switchover && !check.forbids {
+        if !dry_run && !check.forbids {
+            let primary = &this.answer.primary;
+            if status(config)?.primary.as_ref() != Some(primary) {
+                let why = format!(
+                    "{primary} has ceased to be the primary during its checkpoints; see `pgfo status`"
+                );
+                return Err(Refusal::refused(why));
+            }
             let expected = Duration::from_millis(outage_ms.unwrap_or(0));
             this = send(false, left().unwrap_or(PROMOTION_MAX + 3 * expected))?;
         }

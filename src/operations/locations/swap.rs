@@ -4,7 +4,7 @@
 use super::takeover::is_unfinished;
 use super::votes::{Job, Mode, SETTLES_WITHIN};
 use crate::claim::Held;
-use crate::client::switchover::{Extent, Request, Switchover};
+use crate::client::switchover::{Request, Switchover};
 use crate::client::wait::{Progress, poll};
 use crate::client::{await_status, status};
 use crate::dialog::{Change, Dialog};
@@ -39,10 +39,16 @@ pub(super) fn run(
     }
     let request = |to: &str, dry_run| {
         let timeout = Some(Nanos(u64::try_from(job.timeout.as_nanos()).unwrap_or(u64::MAX)));
-        let extent = if dry_run { Extent::Checks } else { Extent::Switchover };
         allowed(Switchover::request(
             job.config,
-            Request { to: Some(to.to_owned()), drain, timeout, extent, ..Request::default() },
+            Request {
+                to: Some(to.to_owned()),
+                drain,
+                timeout,
+                dry_run,
+                estimates: !dry_run,
+                ..Request::default()
+            },
         )?)
     };
     // The checks fail for a moment while the members apply a new list, or reconnect after an interruption.
