@@ -36,7 +36,7 @@ impl Load {
     }
 
     /// Returns PostgreSQL's settings for this load and `clients` more connections. The buffers stay dirty until a checkpoint is
-    /// requested, and the members keep as much WAL as after `pgfo init`.
+    /// requested, and the members keep as much WAL as after `pgfo init`, or enough for a rewind by hand after crash recovery.
     pub fn settings(self, clients: u16) -> String {
         let connections = format!("max_connections = {}", 60 + u32::from(clients) + u32::from(self.sessions));
         if self.is_none() {
@@ -44,9 +44,10 @@ impl Load {
         }
         format!(
             "{connections}\nshared_buffers = {}MB\nbgwriter_lru_maxpages = 0\ncheckpoint_timeout = 1h\n\
-             max_wal_size = {}MB\nwal_keep_size = 1GB",
+             max_wal_size = {}MB\nwal_keep_size = {}MB",
             self.dirty_mb + 150,
             self.dirty_mb + 4096,
+            (2 * self.dirty_mb).max(1024),
         )
     }
 
