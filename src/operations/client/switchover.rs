@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 
 /// Without a timeout, the promotion gets this time and three times the estimated outage.
 const PROMOTION_MAX: Duration = Duration::from_secs(60);
+/// This check is stricter in a dry run, because only a switchover tries a pooler's corrected file again.
+const POOLER_CHECK: &str = "pooler";
 /// A longer outage is shown as a warning.
 const OUTAGE_QUICK_MS: u64 = 5_000;
 
@@ -64,7 +66,8 @@ impl<'a> Switchover<'a> {
             Ok::<_, Refusal>(Self { answer, config, submission, show: Arc::clone(&show) })
         };
         let mut this = send(dry_run || estimates, limit.unwrap_or(PROMOTION_MAX))?;
-        if !estimates || this.is_forbidden() {
+        let is_final = |check: &Check| check.forbids && (dry_run || check.check != POOLER_CHECK);
+        if !estimates || this.answer.checks.iter().any(is_final) {
             return Ok(this);
         }
         let left = || limit.map(|limit| limit.saturating_sub(begun.elapsed()));
