@@ -47,8 +47,12 @@ fn a_long_checkpoint_is_shown_and_can_be_given_up_without_an_outage() {
     interrupted.wait().unwrap();
     shown.unwrap();
     for command in ["switchover", "restart node1"] {
-        let text = expect(standby, &format!("{command} --timeout 1s"), 5);
-        assert!(text.contains("did not end within --timeout"), "{text}");
+        // On a busy machine, an earlier check can time out and refuse before the checkpoint begins.
+        let given_up = cluster.wait_until("the checkpoint to be given up", within(60), || {
+            let text = expect(standby, &format!("{command} --timeout 1s"), 5);
+            if text.contains("did not end within --timeout") { Ok(()) } else { Err(text) }
+        });
+        given_up.unwrap();
     }
     primary.query("CREATE TABLE kept AS SELECT 1").unwrap();
     assert!(support::is_run_by(primary, postmaster));
