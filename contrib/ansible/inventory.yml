@@ -16,7 +16,7 @@ all:
         node2: {ansible_host: 10.0.0.2}
     pgfo_witnesses:
       hosts:
-        witness1: {ansible_host: 10.0.0.9, pgfo_keep_wal: true}
+        witness1: {ansible_host: 10.0.0.9}
     pgfo_prometheus:
       hosts:
         witness1:

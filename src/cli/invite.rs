@@ -29,6 +29,7 @@ use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+const HOLDS_DATA: &str = "The witness's host will hold data, because WAL contains every row that is written.";
 const AGREED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Arguments of `pgfo invite`.
@@ -43,11 +44,13 @@ pub struct InviteArgs {
     /// Address at which the other members reach the new member.
     #[arg(long, value_name = "HOST[:PORT]")]
     address: String,
-    /// Invites a witness, which has no PostgreSQL and only votes.
+    /// Invites a witness, which has no PostgreSQL. It votes, and keeps the WAL that a data member lacks, so its host holds data.
     #[arg(long)]
     witness: bool,
-    /// Lets the witness keep the WAL that a data member lacks, so that it counts as a copy in quorum mode. Its host then holds
-    /// data.
+    /// Lets the witness only vote. Its host then holds no data, and it is no copy of a commit.
+    #[arg(long, requires = "witness", conflicts_with = "keep_wal")]
+    votes_only: bool,
+    /// Lets the witness keep WAL, which is the default for a new one. For one that has joined, it allows its role to stream WAL.
     #[arg(long, requires = "witness")]
     keep_wal: bool,
     /// Port of the new member's PostgreSQL. The default is the port of this member's PostgreSQL. `pgfo join`
@@ -78,6 +81,13 @@ pub struct InviteArgs {
     priority: Option<u32>,
 }
 
+impl InviteArgs {
+    /// Returns whether the member keeps WAL, if it is a new one.
+    const fn keeps_wal_if_new(&self) -> bool {
+        self.witness && !self.votes_only
+    }
+}
+
 /// Runs the command.
 pub fn run(args: &InviteArgs) -> anyhow::Result<Exit> {
     let mut report = Report::interactive(args.json, args.dry_run, Key::ALL);
@@ -95,6 +105,9 @@ pub fn run(args: &InviteArgs) -> anyhow::Result<Exit> {
         anstream::eprintln!(
             "Copy the file to {host}, and run `pgfo join FILE` there. The file contains a private key."
         );
+        if invitation.keep_wal {
+            anstream::eprintln!("{HOLDS_DATA} To avoid that, invite it again with --votes-only.");
+        }
     }
     Ok(Exit::Ok)
 }
@@ -110,6 +123,7 @@ pub(super) fn of_former(
         name: member.name.clone(),
         address: member.address.clone(),
         witness: member.conninfo.is_none(),
+        votes_only: !keep_wal,
         keep_wal,
         postgres_port: member.conninfo.as_deref().and_then(network::server_of).map(|(_, port)| port),
         location: member.location.clone(),
@@ -208,7 +222,11 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
         ));
     }
     report.add(format!("Issue a key for {name}, which replaces that of any earlier invitation."));
-    let_stream(&config, (name, args.keep_wal), args.dry_run, report)?;
+    let keep_wal = args.keeps_wal_if_new();
+    if keep_wal {
+        report.add(format!("Let {name} keep WAL. {HOLDS_DATA}"));
+    }
+    let_stream(&config, (name, keep_wal), args.dry_run, report)?;
     if args.dry_run {
         report.print_changes();
         pipe::say(&format!("{name} can be invited; nothing was changed"));
@@ -224,6 +242,8 @@ fn invite(args: &InviteArgs, report: &mut Report) -> Result<Option<Invitation>, 
             .context("could not read the CA certificate")?,
         certificate: signed.certificate,
         key: signed.key,
+        keep_wal,
+        about: if keep_wal { format!("{} {HOLDS_DATA}", invitation.about) } else { invitation.about },
         ..invitation
     };
     member::await_votes(&config, AGREED_WITHIN);
@@ -337,7 +357,8 @@ pub(super) fn let_stream(
     let verb = if keeps_wal { "Allow" } else { "Forbid" };
     report.add(format!("{verb} the role of {witness} to stream WAL (access.wal_witnesses)."));
     let wanted = [("access.wal_witnesses", Some(TomlText::of_list(&names)))].into();
-    set::change(config, wanted, dry_run, &mut Report::default())?;
+    // Only the withdrawal of the privilege must reach every data member at once.
+    set::change_on(config, wanted, !keeps_wal, dry_run, &mut Report::default())?;
     report.changed |= !dry_run;
     Ok(())
 }

@@ -99,7 +99,7 @@ struct AddArgs {
     /// Connection string with which every host reaches the new member's PostgreSQL. Put the password in the password file.
     #[arg(long, required_unless_present = "witness", conflicts_with = "witness")]
     conninfo: Option<String>,
-    /// Adds a witness, which has no PostgreSQL and only votes.
+    /// Adds a witness, which has no PostgreSQL.
     #[arg(long)]
     witness: bool,
     /// Location of the new member, such as a data center. `failover.locations` refers to this name.

@@ -171,7 +171,7 @@ table! {
         promote_timeout: Nanos = default("60s"), values::duration, Live, Copied, Settable, Plain, NotToWitness;
         /// Sets how long a standby may go without streaming before the daemon points it at the primary again.
         follow_timeout: Nanos = default("60s"), values::duration, Live, Copied, Settable, Plain, NotToWitness;
-        /// Sets how long a failover that may lose commits waits for [more WAL](guarantees.md#every-copy-is-used) from the archive or
+        /// Sets how long a failover that may lose commits waits for [more WAL](asynchronous.md#every-copy-is-used) from the archive or
         /// from a stopped member. `"0s"` turns that search off.
         salvage_timeout: Nanos = implicit("3s"), values::wait, Live, Copied, Settable, Plain, NotToWitness;
         /// Limits the time for `failover.validation_command`. A timeout counts as a veto. The default and the maximum are half of
@@ -184,9 +184,9 @@ table! {
         /// Controls whether the daemon [rejoins](maintenance.md#rejoin-a-former-primary-or-rebuild-a-standby) a diverged member
         /// automatically. With `"manual"`, the member waits for `pgfo rejoin`. With `"rewind"`, the daemon runs `pg_rewind`, and
         /// takes a base backup only if an interrupted rewind cannot continue. With
-        /// `"rebuild"`, the daemon also takes a new base backup if a rewind is not possible. In quorum mode, the default is
-        /// `"rewind"`.
-        mode: RejoinMode = default("manual"), values::word, Live, DataMembers, Settable, Plain, NotToWitness;
+        /// `"rebuild"`, the daemon also takes a new base backup if a rewind is not possible. With asynchronous replication,
+        /// the default is `"manual"`.
+        mode: RejoinMode = default("rewind"), values::word, Live, DataMembers, Settable, Plain, NotToWitness;
         /// Sets a command that [restores a backup](backups.md#rebuild-a-member-from-the-backup) for each rebuild of this member,
         /// instead of `pg_basebackup`. `%d` is the directory to fill. A member with tablespaces ignores it.
         copy_command: Option<CommandLine> = none, values::copy_command, Live, Own, Settable, Command, NotToWitness;
@@ -289,10 +289,10 @@ table! {
     /// `[replication]`: the durability of an acknowledged commit. The overrides store and send this type as JSON.
     #[derive(Copy, PartialOrd, Ord, Serialize, Deserialize)]
     [replication] Replication {
-        /// Sets the replication mode. With `"asynchronous"`, a failover may lose the latest commits, and
-        /// `synchronous_standby_names` is yours. With `"quorum"`, pgfo manages that setting, and no election promotes a member
-        /// that may lack an acknowledged commit.
-        mode: ReplicationMode = default("asynchronous"), values::word, Live, DataMembers, FileOnly, Plain, ToWitness;
+        /// Sets the replication mode. With `"quorum"`, pgfo manages `synchronous_standby_names`, and no election promotes a
+        /// member that may lack an acknowledged commit. With `"asynchronous"`, that setting is yours, and a failover may lose the
+        /// latest commits. The default [takes effect](replication.md#a-cluster-without-a-chosen-mode) once the cluster is ready for it.
+        mode: ReplicationMode = default("quorum"), values::word, Live, DataMembers, FileOnly, Plain, ToWitness;
         /// Sets how many standbys must confirm a commit in quorum mode. The range is 1 to 249.
         standbys: u8 = default(1), values::standbys, Live, DataMembers, FileOnly, Plain, ToWitness;
         /// Controls what happens in quorum mode if too few standbys are left. With `"available"`, the primary requires fewer
@@ -321,7 +321,7 @@ table! {
         /// Lists the networks from which the members may log in, such as `["10.0.0.0/24"]`. The address of each member is admitted
         /// in addition.
         networks: Vec<String> = none, values::networks, Live, Copied, Settable, Plain, ToWitness;
-        /// Lists the witnesses whose roles may stream WAL. `pgfo invite --keep-wal` adds a witness.
+        /// Lists the witnesses whose roles may stream WAL. `pgfo invite` adds each new witness that keeps WAL.
         wal_witnesses: Vec<String> = none, values::member_names, Live, Copied, Settable, Plain, ToWitness;
     }
 
@@ -379,7 +379,7 @@ table! {
         /// Sets the [connection string](#connection-strings) with which every host reaches this member's PostgreSQL instance. A
         /// data member requires it.
         conninfo: Option<Conninfo> = none, values::conninfo, NeedsRestart, Own, FileOnly, Secret, NotToWitness;
-        /// Sets the kind of member. A `"data"` member has a PostgreSQL instance. A `"witness"` has none, and only votes.
+        /// Sets the kind of member. A `"data"` member has a PostgreSQL instance. A `"witness"` has none. It votes, and may keep WAL.
         role: MemberRole = default("data"), values::word, NeedsAllStopped, Own, FileOnly, Plain, NotToWitness;
         /// Names the member's location, such as a data center. `failover.locations` refers to these names.
         location: String = default("default"), values::name, NeedsAllStopped, Own, FileOnly, Plain, NotToWitness;

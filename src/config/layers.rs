@@ -7,17 +7,31 @@ use super::preset::Preset;
 use super::schema::Config;
 use super::tags::{NO_SYNC, TagValue};
 use super::validate_times::LeaseTimes;
-use super::words::{FencingMode, RejoinMode};
+use super::words::{FencingMode, RejoinMode, ReplicationMode};
 use pgfo_events::SyncPolicy;
 
 impl Config {
     /// Sets `[replication]`, and the default of `rejoin.mode`, which depends on it. In quorum mode, a former primary has no
     /// acknowledged commit after the fork, and the cluster lacks a copy until that member has rejoined.
-    pub(super) fn apply_replication(&mut self, replication: Replication) {
+    pub(super) fn apply_replication(&mut self) {
+        let replication = self.overrides.replication.value.unwrap_or_else(|| self.replication_of_file());
         self.replication = replication;
         if !self.file.sets("rejoin.mode") && self.setting("rejoin.mode").is_none_or(str::is_empty) {
             self.rejoin.mode = if replication.is_quorum() { RejoinMode::Rewind } else { RejoinMode::Manual };
         }
+    }
+
+    /// Returns the mode that applies without an override.
+    pub fn replication_of_file(&self) -> Replication {
+        match self.file.sets("replication.mode") || self.overrides.default_mode_applies {
+            true => self.file.replication,
+            false => Replication { mode: ReplicationMode::Asynchronous, ..self.file.replication },
+        }
+    }
+
+    /// Returns whether the operator has chosen no mode, and the cluster has not changed to the default yet.
+    pub fn awaits_default_mode(&self) -> bool {
+        self.overrides.replication.value.is_none() && self.replication_of_file() != self.file.replication
     }
 
     /// Returns the policy that this member is configured for.
@@ -38,7 +52,7 @@ impl Config {
         if overrides.settings != self.overrides.settings {
             new.apply_settings();
         }
-        new.apply_replication(overrides.replication.value.unwrap_or(self.file.replication));
+        new.apply_replication();
         let fits = |preset: &Preset| self.check_preset(*preset).is_ok();
         let preset = overrides.timing.value.filter(fits).unwrap_or(self.file.preset);
         if preset != self.timing.preset {
@@ -103,6 +117,12 @@ impl Config {
     pub(super) fn override_comment(&self, section: &str) -> Option<String> {
         let Overrides { replication, timing, .. } = self.overrides;
         let (command, edition, file) = match section {
+            "[replication]" if self.awaits_default_mode() && self.postgres.is_some() && !self.shadow => {
+                let default = self.file.replication;
+                return Some(format!(
+                    "# No mode is chosen. The cluster changes to {default} once it is ready for that."
+                ));
+            }
             "[replication]" => replication
                 .value
                 .map(|_| ("replication", replication.edition, self.file.replication.to_string()))?,
@@ -123,7 +143,7 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Override, ReplicationMode, ReplicationPolicy, check_synchronous_name};
+    use crate::{Override, ReplicationPolicy, check_synchronous_name};
     use std::collections::BTreeMap;
 
     /// The file as release 0.3 writes it.
@@ -137,6 +157,7 @@ mod tests {
     const OVERRIDES: Overrides = Overrides {
         replication: Override { edition: 3, value: Some(STRICT) },
         timing: Override { edition: 1, value: Some(Preset::Fast) },
+        default_mode_applies: false,
         settings: BTreeMap::new(),
     };
 
@@ -145,6 +166,27 @@ mod tests {
         let recorded: Overrides =
             serde_json::from_str(include_str!("../../tests/golden/overrides-with-confirm.json")).unwrap();
         assert_eq!(config("").with_overrides(&recorded).replication.confirm, crate::Confirm::OtherLocation);
+    }
+
+    #[test]
+    fn the_default_mode_applies_once_the_cluster_is_ready_unless_another_is_chosen() {
+        let ready: Overrides =
+            serde_json::from_str(include_str!("../../tests/golden/overrides-with-default-mode.json"))
+                .unwrap();
+        let waiting = config("");
+        assert!(waiting.awaits_default_mode());
+        assert_eq!(waiting.cluster_wide(), config("replication.mode = 'asynchronous'").cluster_wide());
+        let changed = waiting.with_overrides(&Overrides::default().merged(&ready));
+        assert_eq!((changed.replication, changed.rejoin.mode), (Replication::default(), RejoinMode::Rewind));
+        assert!(changed.replication.is_quorum() && !changed.awaits_default_mode());
+        assert!(!changed.into_shadow().replication.is_quorum());
+
+        let by_file = config("replication.mode = 'asynchronous'");
+        assert!(!by_file.awaits_default_mode() && !by_file.with_overrides(&ready).replication.is_quorum());
+        // The operator's command wins against a change that happens at the same time.
+        let replication = Override { value: Some(Replication::ASYNCHRONOUS), ..ready.replication };
+        let by_command = ready.merged(&Overrides { replication, ..Overrides::default() });
+        assert!(!waiting.with_overrides(&by_command).replication.is_quorum());
     }
 
     fn config(rest: &str) -> Config {
@@ -165,7 +207,7 @@ mod tests {
     #[test]
     fn all_members_arrive_at_the_same_overrides_in_any_order() {
         let other = Overrides {
-            replication: Override { edition: 3, value: Some(Replication::default()) },
+            replication: Override { edition: 3, value: Some(Replication::ASYNCHRONOUS) },
             timing: Override { edition: 2, value: None },
             ..OVERRIDES
         };

@@ -43,6 +43,10 @@ pub struct Override<T> {
 pub struct Overrides {
     pub replication: Override<Replication>,
     pub timing: Override<Preset>,
+    /// Whether a file without `replication.mode` means quorum commit. Until the cluster is known to be ready for that, such a file
+    /// means asynchronous replication, as it does to the members of earlier releases.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub default_mode_applies: bool,
     /// The keys of `pgfo set`, each with its value in TOML. An empty value stands for a key that is not set.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, Override<TomlText>>,
@@ -58,7 +62,8 @@ impl Overrides {
             *ours = theirs.max(ours).clone();
         }
         let (replication, timing) = (self.replication.max(other.replication), self.timing.max(other.timing));
-        Self { replication, timing, settings }
+        let default_mode_applies = self.default_mode_applies || other.default_mode_applies;
+        Self { replication, timing, default_mode_applies, settings }
     }
 
     /// Returns the part that a witness may see.

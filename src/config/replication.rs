@@ -12,16 +12,18 @@ const RESERVED_NAMES: [&str; 5] =
 
 impl Default for Replication {
     fn default() -> Self {
-        Self {
-            mode: ReplicationMode::Asynchronous,
-            standbys: 1,
-            policy: ReplicationPolicy::Available,
-            confirm: Confirm::Any,
-        }
+        Self { mode: ReplicationMode::Quorum, ..Self::ASYNCHRONOUS }
     }
 }
 
 impl Replication {
+    pub const ASYNCHRONOUS: Self = Self {
+        mode: ReplicationMode::Asynchronous,
+        standbys: 1,
+        policy: ReplicationPolicy::Available,
+        confirm: Confirm::Any,
+    };
+
     pub fn is_quorum(self) -> bool {
         self.mode == ReplicationMode::Quorum
     }
@@ -43,7 +45,7 @@ impl Replication {
 impl From<SyncPolicy> for Replication {
     fn from(policy: SyncPolicy) -> Self {
         if !policy.is_quorum() {
-            return Self::default();
+            return Self::ASYNCHRONOUS;
         }
         let word = if policy.strict { ReplicationPolicy::Strict } else { ReplicationPolicy::Available };
         let confirm = if policy.other_location { Confirm::OtherLocation } else { Confirm::Any };

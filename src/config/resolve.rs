@@ -66,7 +66,7 @@ fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Con
     adjust_defaults(&mut config, |key| !is_set(table, key) || !is_sound(key));
     config.file = FileChoices::new(table, config.replication, config.timing.preset, timing::keys());
     config.apply_preset(config.timing.preset);
-    config.apply_replication(config.replication);
+    config.apply_replication();
     let members = root.sections("member").into_iter().map(keys).collect();
     (config, members)
 }

@@ -1,5 +1,7 @@
 //! The configuration for shadow mode, in which a daemon monitors and votes as usual but changes nothing.
 
+use super::keys::Replication;
+use super::overrides::Override;
 use super::schema::Config;
 use super::words::RejoinMode;
 use pgfo_core::Nanos;
@@ -17,7 +19,7 @@ impl Config {
         directory.push(".shadow");
         self.log.directory = directory.into();
         self.rejoin.mode = RejoinMode::Manual;
-        (self.replication, self.overrides.replication) = Default::default();
+        (self.replication, self.overrides.replication) = (Replication::ASYNCHRONOUS, Override::default());
         self.http = None;
         self.poolers.clear();
         self.vip = None;

@@ -13,7 +13,10 @@ const HEARTBEATS_PER_LEASE_MIN: u64 = 4;
 pub(super) fn validate(config: &Config, members: &[Member], findings: &mut Findings<'_>) {
     let replication = config.replication;
     if !replication.is_quorum() {
-        if replication != Replication::default() && findings.are_sound(&["replication.mode"]) {
+        if config.file.replication == replication
+            && replication != Replication::ASYNCHRONOUS
+            && findings.are_sound(&["replication.mode"])
+        {
             let problem = "replication.standbys and replication.policy have no effect in asynchronous mode";
             findings
                 .warn("replication.mode", ConfigFault::new(problem, "set it to \"quorum\", or remove them"));

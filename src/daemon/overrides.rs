@@ -109,7 +109,7 @@ fn inspect(config: &Config, view: &MemberView, stalls: &[Stall]) -> Inspected {
         }),
         replication: MemberReplication {
             effective: config.replication,
-            file: config.file.replication,
+            file: config.replication_of_file(),
             may_confirm: has_wal && config.this_member().has_vote() && !config.is_nosync(),
             superseded: None,
             restored: None,

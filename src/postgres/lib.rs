@@ -69,9 +69,9 @@ pub use processes::process::{
 pub use processes::remains::{Remains, unit_of};
 pub use readiness::rejected_line;
 pub use readiness::{
-    ConfigurationFiles, InstanceReadiness, Needs, Quorum, ReadinessChecker, Refused, Stream, Streamed,
-    clients_certificate, fixed_settings, missing_tablespace, no_room, quorum, refused, refused_replication,
-    servers_certificate, too_low, unarchived,
+    ConfigurationFiles, InstanceReadiness, LOWERED_COMMIT, Needs, Quorum, ReadinessChecker, Refused, Stream,
+    Streamed, clients_certificate, fixed_settings, missing_tablespace, no_room, obstacles_to_quorum_commit,
+    quorum, refused, refused_replication, servers_certificate, too_low, unarchived,
 };
 pub use rejoin::checkpoint_list::{CHECKPOINT_LIST, SeenCheckpoint};
 pub use replication::failover_slots::{FailoverSlots, ListedSlot, SlotListing};

@@ -132,7 +132,7 @@ impl Migration {
 /// Returns the override with which a migrated cluster begins. pgfo leaves `synchronous_standby_names` as the former manager wrote it,
 /// until the last data member has joined and resets the override.
 pub fn first_override() -> Override<Replication> {
-    Override { edition: 1, value: Some(Replication::default()) }
+    Override { edition: 1, value: Some(Replication::ASYNCHRONOUS) }
 }
 
 /// Returns whether this member's cluster is still being migrated.

@@ -14,6 +14,7 @@ mod copies;
 mod daemon_killed;
 mod daemon_restart;
 mod damaged_wal;
+mod default_mode;
 mod demo_acts;
 mod demo_cluster;
 mod disturbances;

@@ -4,6 +4,8 @@ use crate::major_upgrade;
 use crate::support::{self, within};
 use pgfo_lab::testbed::{Cluster, Node};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 const NEW: &str = env!("CARGO_BIN_EXE_pgfo");
 
@@ -129,7 +131,8 @@ fn fail_over(cluster: &Cluster, primary: &Node, winner: &Node, loser: &Node) {
 fn members_of_two_releases_work_together() {
     let old = std::env::var_os("PGFO_OLD_BINARY").expect("PGFO_OLD_BINARY names the earlier release");
     // The settings of a quick cluster have keys that an earlier release does not know.
-    let cluster = support::healthy(support::cluster_with_daemons().pgfo(old).own_programs().data(3));
+    let cluster =
+        support::healthy(support::cluster_with_daemons().pgfo(old).own_programs().default_mode().data(3));
     let [node1, node2, node3] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
 
     // Only node2 runs the new release.
@@ -147,6 +150,7 @@ fn members_of_two_releases_work_together() {
     fail_over(&cluster, node3, node2, node1);
 
     upgrade(&cluster, node1, node2);
+    cluster.wait_quorum(2, within(30)).unwrap();
     switch_over(&cluster, node3, node2, node1);
     support::assert_same_contents(&cluster);
 
@@ -157,7 +161,7 @@ fn members_of_two_releases_work_together() {
         cluster.nodes().iter().map(|n| n.event_log().to_string_lossy().into_owned()).collect();
     let arguments: Vec<&str> =
         ["replay", "--json"].into_iter().chain(logs.iter().map(String::as_str)).collect();
-    let output = node1.pgfo(&arguments, std::time::Duration::from_secs(120)).unwrap();
+    let output = node1.pgfo(&arguments, Duration::from_secs(120)).unwrap();
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(report["contradictions"], 0);
     assert_eq!(report["logs"].as_array().unwrap().len(), 3);
@@ -177,6 +181,64 @@ fn members_of_two_releases_work_together() {
     }
 }
 
+/// A cluster changes to quorum commit only after its last voter is upgraded, and only if the operator has chosen no mode.
+#[test]
+#[ignore = "needs an earlier release: run `make upgrade-test`"]
+fn a_cluster_under_load_changes_to_quorum_commit_unless_a_mode_was_chosen() {
+    let old = std::env::var_os("PGFO_OLD_BINARY").expect("PGFO_OLD_BINARY names the earlier release");
+    let has_modes =
+        std::process::Command::new(&old).args(["replication", "--help"]).output().unwrap().status.success();
+    for stays in [false, true].into_iter().filter(|stays| has_modes || !stays) {
+        let cluster = support::healthy(
+            support::cluster_with_daemons().pgfo(&old).own_programs().default_mode().data(3),
+        );
+        let [node1, node2, node3] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+        if stays {
+            succeed(node1, &["replication", "asynchronous"]);
+        }
+        let await_hint = |words: &str| {
+            let is_shown = || match run(node1, &["status", "--json"]) {
+                (0, text) if text.contains(words) => Ok(()),
+                (code, text) => Err(format!("exit code {code}: {text}")),
+            };
+            cluster.wait_until(words, within(20), is_shown).unwrap();
+        };
+        node1.query("CREATE TABLE notes (n int)").unwrap();
+        let (is_done, mut session) = (AtomicBool::new(false), node1.session().unwrap());
+        std::thread::scope(|scope| {
+            // The session never reconnects, so it sees every error. Its time limit ends it after a panic of the test.
+            let writer = scope.spawn(|| {
+                let (mut commits, deadline) = (0, Instant::now() + Duration::from_secs(180));
+                while !is_done.load(Ordering::Relaxed) && Instant::now() < deadline {
+                    session
+                        .query("INSERT INTO notes SELECT 1 FROM pg_sleep(0.005)", Duration::from_secs(10))
+                        .unwrap();
+                    commits += 1;
+                }
+                assert_eq!(session.warnings(), 0);
+                commits
+            });
+            upgrade(&cluster, node2, node1);
+            upgrade(&cluster, node1, node1);
+            if !stays {
+                await_hint("node3 runs an earlier release");
+            }
+            assert_eq!(node1.query_one("SHOW synchronous_standby_names").unwrap(), "");
+            upgrade(&cluster, node3, node1);
+            if !stays {
+                cluster.wait_quorum(2, within(30)).unwrap();
+            }
+            is_done.store(true, Ordering::Relaxed);
+            let commits: u64 = writer.join().unwrap();
+            println!("{commits} commits without an error");
+            assert_eq!(node1.query_one("SELECT count(*) FROM notes").unwrap(), commits.to_string());
+        });
+        let (_, shown) = run(node1, &["replication"]);
+        assert!(shown.contains(if stays { "is asynchronous" } else { "is quorum" }), "{shown}");
+        assert!(!shown.contains("No mode is chosen"), "{shown}");
+    }
+}
+
 /// The earlier release begins a major upgrade. This release takes over its records, first to go back and then to finish.
 #[test]
 #[ignore = "needs an earlier release: run `make upgrade-test`"]
@@ -191,8 +253,10 @@ fn a_major_upgrade_of_the_earlier_release_is_aborted_or_finished() {
         (None, &["--abort --yes"], "15"),
     ];
     for (interrupted_after, commands, major) in ends {
-        let (cluster, content) =
-            major_upgrade::cluster(support::cluster_with_daemons().pgfo(&old).own_programs().data(3), 2);
+        let (cluster, content) = major_upgrade::cluster(
+            support::cluster_with_daemons().pgfo(&old).own_programs().default_mode().data(3),
+            2,
+        );
         let (node1, options) = (cluster.node("node1"), "--to 18 --yes --keep node3");
         match interrupted_after {
             Some(step) => major_upgrade::interrupt(Path::new(&old), node1, options, step),

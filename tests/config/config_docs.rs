@@ -4,7 +4,7 @@
 use super::config_effective::EVERY_KEY;
 use pgfo_config::{
     ATTEMPTS_MAX, Applies, Config, DURATION_MAX, Finding, INCIDENTS_MAX, Key, LOG_SIZE_MIN, MEMBERS_MAX,
-    PRIORITY_MAX, Preset, Replication, STANDBYS_MAX, Sharing, Unset, diff, read_duration,
+    Overrides, PRIORITY_MAX, Preset, Replication, STANDBYS_MAX, Sharing, Unset, diff, read_duration,
 };
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -94,6 +94,8 @@ fn the_page_has_every_key_once() {
 
 #[test]
 fn every_default_is_the_one_that_counts() {
+    let ready = Overrides { default_mode_applies: true, ..Overrides::default() };
+    let parse = |text: &str| parse(text).map(|config| config.with_overrides(&ready));
     let config = parse(REQUIRED).unwrap();
     assert_eq!((config.replication, &config.sharing), (Replication::default(), &Sharing::default()));
     let required = config.effective().text;

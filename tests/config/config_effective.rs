@@ -1,7 +1,7 @@
 //! The effective configuration is complete, canonical and free of secrets; reloads are all or nothing;
 //! the examples load.
 
-use pgfo_config::{Applies, Config, MASK, MemberRole, diff, reload_changes};
+use pgfo_config::{Applies, Config, MASK, MemberRole, Overrides, diff, reload_changes};
 use pgfo_core::Nanos;
 use pgfo_events::MemberId;
 use pgfo_system::text::closest;
@@ -278,7 +278,8 @@ fn the_examples_load_without_a_warning() {
             })
             .fold(String::new(), |all, line| all + line + "\n");
         let (shown, _) = Config::parse(path, &uncommented).unwrap_or_else(|errors| panic!("{errors}"));
-        for change in diff(&config, &shown) {
+        let ready = Overrides { default_mode_applies: true, ..Overrides::default() };
+        for change in diff(&config.with_overrides(&ready), &shown.with_overrides(&ready)) {
             assert_eq!(change.old, None, "the example shows another default: {change}");
         }
     }

@@ -322,7 +322,7 @@ fn an_existing_instance_is_adopted_and_its_hosts_are_added_replaced_and_removed(
     let inventory = |data: &[&str]| {
         let host = |name: &&str| format!("{name}: {{ansible_host: {}}}", name.replace("node", "10.0.0."));
         let data = data.iter().map(host).collect::<Vec<_>>().join(", ");
-        let witness = "witness1: {ansible_host: 10.0.0.9, pgfo_keep_wal: true}";
+        let witness = "witness1: {ansible_host: 10.0.0.9}";
         let others =
             format!("pgfo_haproxy: {{hosts: {{{}}}}}\npgfo_pgbouncer: {{hosts: {{node1: }}}}", host(&CLIENT));
         ansible.write(

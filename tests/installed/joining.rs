@@ -103,7 +103,7 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     }
     let files = "cd /etc/postgresql/15/main && md5sum postgresql.conf pg_hba.conf";
     let before = hosts.run("node1", files);
-    let init = "pgfo init --address 10.0.0.1 --yes";
+    let init = "pgfo init --address 10.0.0.1 --replication asynchronous --yes";
     refused(&hosts, "node1", "pgfo init --address 10.0.0.2 --yes", 5, "not an address of this host");
     refused(&hosts, "node1", "pgfo init --address 10.0.0.1", 2, "--yes");
     refused(&hosts, "node1", "pgfo init --address 10.0.0.1:5432 --yes", 5, "port 5432 is already in use");
@@ -182,6 +182,7 @@ fn a_host_that_was_refused_or_interrupted_joins_all_the_same() {
     assert!(!changes(&hosts, "node2", "pgfo join node2.invite"));
     assert_eq!(hosts.sql("node2", "select count(*) from t").as_deref(), Some("1000"));
     assert_eq!(hosts.run("node2", "ls /srv/fast | wc -l"), "1", "what the killed one left is gone");
+    hosts.run("node2", "grep -x 'mode = \"asynchronous\"' /etc/pgfo/pgfo.toml");
     hosts.run("node2", "grep ' app ' /etc/postgresql/15/main/pg_hba.conf");
     refused(&hosts, "node1", "pgfo init --undo --yes", 5, "pgfo member remove node1");
 

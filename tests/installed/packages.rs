@@ -46,7 +46,8 @@ fn the_debian_package_never_stops_a_running_postgresql() {
 
     // This host is the only member of its cluster. The lease is longer because other tests load the machine, which can delay a
     // daemon restart.
-    let config = "[cluster]\nname = \"one\"\n[lease]\nduration = \"10s\"\n[node]\nname = \"node1\"\n[postgres]\n\
+    let config = "[cluster]\nname = \"one\"\n[replication]\nmode = \"asynchronous\"\n\
+        [lease]\nduration = \"10s\"\n[node]\nname = \"node1\"\n[postgres]\n\
         conninfo = \"host=/var/run/postgresql user=postgres dbname=postgres\"\n\
         data_directory = \"/var/lib/postgresql/15/main\"\nbin_directory = \"/usr/lib/postgresql/15/bin\"\n[tls]\n\
         ca = \"/etc/pgfo/tls/ca.crt\"\ncertificate = \"/etc/pgfo/tls/node1.crt\"\nkey = \"/etc/pgfo/tls/node1.key\"\n\

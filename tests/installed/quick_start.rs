@@ -9,9 +9,10 @@ use crate::support::{
 const QUICK_START: &str = include_str!("../../docs/quick-start.md");
 /// The hosts of the quick start.
 pub(crate) const MADE: [&str; 3] = ["node1", "node2", "witness1"];
-/// The options of the quick start that a cluster without a virtual address and without quorum commit omits. Its hosts can use
+/// How a cluster without a virtual address and without quorum commit changes the commands of the quick start. Its hosts can use
 /// different ports, and its primary can commit without the standbys.
-const OPTIONAL: [&str; 3] = [" --vip 10.0.0.100/24", " --replication quorum", " --keep-wal"];
+const ASYNCHRONOUS: [(&str, &str); 2] =
+    [(" --vip 10.0.0.100/24", ""), (" --witness", " --witness --votes-only")];
 const WRITES: &str = "runuser -u postgres -- psql -d 'host=10.0.0.1,10.0.0.2,10.0.0.3 port=5433,5432,5432 \
                   user=pgfo dbname=postgres passfile=/etc/pgfo/pgpass target_session_attrs=read-write connect_timeout=2' -c 'select 1'";
 
@@ -35,15 +36,17 @@ fn steps() -> Vec<(Vec<&'static str>, Vec<&'static str>)> {
     steps
 }
 
-/// Runs the commands of the quick start without the options in `omitted`, and waits until the cluster is healthy.
-fn set_up(hosts: &Hosts, omitted: &[&str]) {
+/// Runs the commands of the quick start, and waits until the cluster is healthy.
+fn set_up(hosts: &Hosts, is_asynchronous: bool) {
+    let (changes, answer, mode) =
+        if is_asynchronous { (&ASYNCHRONOUS[..], "n", "asynchronous") } else { (&[][..], "", "quorum") };
     for (on, blocks) in steps() {
         for host in on {
             let block = match hosts.layout(host) {
                 Layout::Debian => blocks[0],
                 Layout::Rpm => blocks[blocks.len() - 1],
             };
-            let block = omitted.iter().fold(block.to_owned(), |block, option| block.replace(option, ""));
+            let block = changes.iter().fold(block.to_owned(), |block, (from, to)| block.replace(from, to));
             for line in block.lines() {
                 // `pgfo init` asks on a terminal for confirmation, whether to accept configuration changes, whether to serve HTTP,
                 // and whether to use quorum commit.
@@ -51,7 +54,7 @@ fn set_up(hosts: &Hosts, omitted: &[&str]) {
                     Some(_) => hosts.run(
                         host,
                         &format!(
-                            "{{ yes | head -n 3; yes n | head -n 9; }} | script -qec '{line}' /dev/null"
+                            "{{ yes | head -n 3; yes '{answer}' | head -n 9; }} | script -qec '{line}' /dev/null"
                         ),
                     ),
                     None => hosts.run(host, line),
@@ -64,6 +67,7 @@ fn set_up(hosts: &Hosts, omitted: &[&str]) {
     }
     for host in MADE {
         hosts.await_run(host, "healthy", "pgfo status", HEALTHY_WITHIN);
+        hosts.run(host, &format!("grep -x 'mode = \"{mode}\"' {CONFIG}"));
     }
 }
 
@@ -119,7 +123,7 @@ fn journal(hosts: &Hosts, host: &str) -> Vec<(u8, String)> {
 /// difference, and returns the observations. `spare` lists the hosts that join later.
 pub(crate) fn set_up_and_fail_over(hosts: &mut Hosts, spare: &[&str]) -> Observed {
     make_untidy(hosts, ("node1", 15), &[&["node2"], spare].concat());
-    set_up(hosts, &OPTIONAL);
+    set_up(hosts, true);
     // The units that have nothing to do have neither failed nor restarted.
     for (host, unit) in [("node2", "pgfo-vip"), ("witness1", "pgfo-guard")] {
         let ended = format!(
@@ -178,7 +182,8 @@ fn the_quick_start_leads_to_a_cluster_that_fails_over_and_switches_back() {
         "node2",
         &format!("echo 'port = 5433' >> {directory}/postgresql.conf; systemctl restart {unit}"),
     );
-    set_up(&hosts, &[]);
+    set_up(&hosts, false);
+    hosts.run("witness1", &format!("grep -xF '[wal_store]' {CONFIG}"));
     hosts.sql("node1", "create table orders (server text); grant all on orders to app").unwrap();
     let client = "timeout 10 psql -XAtq 'host=10.0.0.100 port=5433 user=app password=app dbname=postgres connect_timeout=2' -c";
     let commit_on = |hosts: &Hosts, host: &str| {

@@ -31,7 +31,10 @@ fn an_existing_cluster_is_hardened_while_it_runs() {
     if needs_hardening {
         harden(&hosts);
     }
-    hosts.await_run("node1", "healthy", "pgfo status", HEALTHY_WITHIN);
+    // No mode was chosen, so the cluster changes to quorum commit. Its witness still holds no data.
+    let has_copies = "pgfo status --json | jq .replication.copies | grep -x 2 && pgfo status";
+    hosts.await_run("node1", "healthy with quorum commit", has_copies, HEALTHY_WITHIN);
+    hosts.run("witness1", "test ! -e /var/lib/pgfo/main/wal");
     let nice = hosts.run("node1", "ps -o ni= -p $(systemctl show --value -p MainPID pgfo)");
     assert_eq!(nice.trim(), "-10");
     assert_least_privilege(&hosts);

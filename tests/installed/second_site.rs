@@ -20,10 +20,10 @@ fn a_site_with_the_rpm_layout_takes_over_with_the_archived_commits() {
         "node1",
         r#"printf '%s\n' archive_mode=on "archive_command='cp %p /srv/archive/%f'" > /etc/postgresql/15/main/conf.d/archive.conf
            systemctl restart postgresql@15-main
-           pgfo init --address 10.0.0.1 --location a --yes"#,
+           pgfo init --address 10.0.0.1 --location a --replication asynchronous --yes"#,
     );
     invite(&hosts, "node2", "");
-    invite_witness(&hosts, "--location a");
+    invite_witness(&hosts, "--location a --votes-only");
     hosts.run("node1", "pgfo member set node2 location=b; pgfo location passive b --yes");
     let is_passive =
         "{ pgfo status --json || true; } | jq -e '.members[] | select(.name == \"node2\") | .passive'";

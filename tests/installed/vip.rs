@@ -46,12 +46,12 @@ fn assert_kept(hosts: &Hosts, host: &str, work: impl FnOnce()) {
 
 fn set_up(hosts: &Hosts) {
     hosts.run_on_each(&["node1", "node2", CLIENT], "dpkg -i pgfo_*.deb");
-    let init = "pgfo init --address 10.0.0.1 --yes --vip";
+    let init = "pgfo init --address 10.0.0.1 --replication asynchronous --yes --vip";
     refused(hosts, "node1", &format!("{init} 10.0.0.2/24"), 5, "another host, with the MAC address");
     refused(hosts, "node1", &format!("{init} 10.0.1.100/24"), 5, "no network interface has a subnet");
     hosts.run("node1", &format!("{init} {VIP}/24"));
     invite(hosts, "node2", "");
-    invite_witness(hosts, "");
+    invite_witness(hosts, "--votes-only");
     let password = hosts.run("node1", "cat /etc/pgfo/pgpass");
     hosts.run(CLIENT, &format!("umask 077; cat > pgpass <<'END'\n{password}\nEND"));
     // Only an announcement can correct the client's ARP cache.

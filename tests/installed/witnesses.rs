@@ -3,25 +3,58 @@
 use crate::hosts::{self, Hosts};
 use crate::support::{HEALTHY_WITHIN, carry, invite_witness, refused};
 
+/// Without a choice, `pgfo init` uses quorum commit only where that protects the commits, and supersedes nothing.
+fn refuses_or_keeps_the_operators_settings(hosts: &Hosts) {
+    let init = "pgfo init --address 10.0.0.1 --dry-run";
+    let with = |name: &str, value: &str, test: &dyn Fn()| {
+        let alter = |how: String| {
+            hosts.sql("node1", &format!("alter system {how}")).unwrap();
+            hosts.sql("node1", "select pg_reload_conf()").unwrap();
+        };
+        let is_set = format!("{} -XAtc 'show {name}' | grep -x {value}", hosts.psql("node1"));
+        alter(format!("set {name} = {value}"));
+        hosts.await_run("node1", "reloaded", &is_set, HEALTHY_WITHIN);
+        test();
+        alter(format!("reset {name}"));
+        hosts.await_run("node1", "reloaded", &format!("! {is_set}"), HEALTHY_WITHIN);
+    };
+    with("synchronous_commit", "local", &|| {
+        refused(hosts, "node1", init, 5, "--replication asynchronous");
+        hosts.run("node1", &format!("{init} --replication asynchronous"));
+    });
+    with("synchronous_standby_names", "barman", &|| {
+        assert!(hosts.run("node1", &format!("{init} 2>&1")).contains("Keep your synchronous_standby_names"));
+    });
+}
+
 #[test]
 fn one_host_is_the_witness_of_two_clusters_that_cannot_read_each_other() {
     let (dir, names) = (tempfile::tempdir().unwrap(), ["node1", "node2", "node3", "witness1"]);
     let mut hosts = Hosts::boot(&names, &hosts::package(dir.path(), None));
     hosts.run_on_each(&names, "dpkg -i pgfo_*.deb");
-    hosts.run_on_each(&["node1", "node2"], "pgfo init --cluster c${HOSTNAME#node} --address 10.0.0.${HOSTNAME#node} --replication quorum --http --yes");
+    refuses_or_keeps_the_operators_settings(&hosts);
+    hosts.run_on_each(
+        &["node1", "node2"],
+        "pgfo init --cluster c${HOSTNAME#node} --address 10.0.0.${HOSTNAME#node} --http --yes",
+    );
     let init = "pgfo init --cluster other --address 10.0.0.1:7655 --yes";
     refused(&hosts, "node1", init, 5, "create and start a further one");
+    invite_witness(&hosts, "--votes-only");
+    // A repeated invitation does not convert the witness.
     invite_witness(&hosts, "");
+    hosts.run("node1", "! pgfo set | grep wal_witnesses");
+    hosts.run("witness1", "! grep wal_store /etc/pgfo/pgfo.toml");
     let invite = |hosts: &Hosts, host: &str, options: &str| {
         hosts.run("node2", &format!("pgfo invite {host} --address {options} > {host}.invite"));
         carry(hosts, "node2", host);
     };
     invite(&hosts, "witness1", "10.0.0.9 --witness");
     refused(&hosts, "witness1", "pgfo join witness1.invite", 5, "--address 10.0.0.9:PORT");
-    for (host, options) in [("witness1", "10.0.0.9:7655 --witness --keep-wal"), ("node3", "10.0.0.3")] {
+    for (host, options) in [("witness1", "10.0.0.9:7655 --witness"), ("node3", "10.0.0.3")] {
         invite(&hosts, host, options);
         hosts.run(host, &format!("pgfo join {host}.invite"));
     }
+    hosts.run("node2", "grep -F 'will hold data' witness1.invite");
     hosts.run("node2", "pgfo rotate password; pgfo rotate certificate witness1");
     hosts.kill("witness1");
     hosts.boot_one("witness1");

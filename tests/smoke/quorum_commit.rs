@@ -11,7 +11,8 @@ const SETTINGS: &str =
     "SELECT current_setting('synchronous_standby_names') || '|' || current_setting('restart_after_crash')";
 const SENDERS: &str =
     "SELECT string_agg(application_name, ' ' ORDER BY application_name) FROM pg_stat_replication";
-const QUORUM: &str = "\n[replication]\nmode = \"quorum\"\n";
+const ASYNCHRONOUS: &str = "mode = \"asynchronous\"";
+const QUORUM: &str = "mode = \"quorum\"";
 
 fn await_value(cluster: &Cluster, node: &Node, query: &str, expected: &str) {
     let found = || match node.query_one(query) {
@@ -94,7 +95,7 @@ fn no_acknowledged_commit_is_lost() {
     // While the checkpointer is stopped, commits do not wait whatever the setting says.
     let checkpointer = process(node1, "checkpointer");
     signal(checkpointer, Signal::STOP);
-    edit_files(&cluster, |text| text + QUORUM);
+    edit_files(&cluster, |text| text.replace(ASYNCHRONOUS, QUORUM));
     await_value(&cluster, node1, SETTINGS, "ANY 1 (node2, node3)|off");
     await_value(&cluster, node2, SETTINGS, &format!("{BLOCKED}|on"));
 
@@ -128,7 +129,7 @@ fn no_acknowledged_commit_is_lost() {
     await_recorded(&cluster, second, &format!("is on {} and on", second.name()));
     let third = fail_over(&cluster, &client, || second.kill_postmaster().unwrap());
 
-    edit_files(&cluster, |text| text.replace(QUORUM, ""));
+    edit_files(&cluster, |text| text.replace(QUORUM, ASYNCHRONOUS));
     for node in cluster
         .nodes()
         .iter()

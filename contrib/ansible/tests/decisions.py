@@ -70,7 +70,7 @@ def two_sites(passive: list[str], down: str = "", **variables: Any) -> list[Host
 class Variables(unittest.TestCase):
     def test_unambiguous_forms_are_converted(self) -> None:
         for key, given, wanted in [
-            ("restart", "false", False), ("restart", "No", False), ("keep_wal", "on", True),
+            ("restart", "false", False), ("restart", "No", False), ("keep_wal", "on", True), ("keep_wal", False, False),
             ("http_port", "0", 0), ("timeout", "30", 30), ("postgres_version", "18", 18), ("family", "debian", "Debian"),
             ("replication", "quorum --policy strict", ["quorum", "--policy", "strict"]), ("replication", "", []),
             ("remove", "node10", ["node10"]), ("remove", "a, b", ["a", "b"]), ("remove", '["a"]', ["a"]),
@@ -169,7 +169,7 @@ class HostDown(unittest.TestCase):
             (cluster("node2", **everything), ["timing", "settings", "restart", "replication"]),
             (cluster("witness1", **everything), ["restart", "replication"]),
             (cluster("witness1", member={"votes": False}), ["member node1", "member node2"]),
-            ([*cluster("node2"), host("node3", [EMPTY]), host("witness2", [], keep_wal=True)], ["join witness2", "settings"]),
+            ([*cluster("node2"), host("node3", [EMPTY]), host("witness2", [], keep_wal=True)], ["settings"]),
             ([*cluster("node1"), host("node3", [EMPTY])], ["join node3", "settings"]),
         ]:
             plan = Planner(hosts).plan_for("site")
@@ -202,6 +202,11 @@ class Locations(unittest.TestCase):
         for confirm, words in [("", ["quorum"]), ("any", ["quorum", "--confirm", "any"]), ("other-location", self.ACROSS)]:
             values = {"replication": ["quorum"], "replication_confirm": confirm}
             self.assertEqual((add_options(values, "node1"), values["replication"]), ([], words))
+
+    def test_a_new_cluster_is_asynchronous_from_its_start(self) -> None:
+        for given, wanted in [([], ["--replication", "asynchronous"]), (["--shadow"], ["--shadow"])]:
+            values = {"replication": ["asynchronous"], "init_options": given}
+            self.assertEqual((add_options(values, "node1"), values["init_options"]), ([], wanted))
 
     def test_contradictions_are_refused(self) -> None:
         self.assertTrue(add_options({"member": {"location": "b"}, "invite_options": ["--location", "a"]}, "node1"))

@@ -1,32 +1,29 @@
 //! The replication mode and the timing preset of a new cluster, and the location of its first member.
 
-use crate::difference::printable;
-use anyhow::Context as _;
 use pgfo_config::{
     Config, ConfigWriter, Confirm, Preset, Replication, ReplicationMode, ReplicationPolicy, STANDBYS_MAX,
     check_synchronous_name,
 };
 use pgfo_host::exit::Refusal;
-use pgfo_set_up::instance::Instance;
 
 /// The options of `pgfo init` that other commands change later.
 #[derive(clap::Args, Debug)]
 pub(super) struct Choices {
     /// Replication mode. With `quorum`, no failover loses an acknowledged commit. Without this option, the command asks, or with
-    /// --yes assumes `asynchronous`.
+    /// --yes assumes `quorum`.
     #[arg(long, value_name = "asynchronous|quorum", conflicts_with = "undo")]
     replication: Option<ReplicationMode>,
-    /// With --replication quorum: number of standbys that must confirm a commit. The default is 1.
-    #[arg(long, value_name = "N", requires = "replication",
+    /// With quorum commit: number of standbys that must confirm a commit. The default is 1.
+    #[arg(long, value_name = "N", conflicts_with_all = ["undo", "shadow"],
         value_parser = clap::value_parser!(u8).range(1..=i64::from(STANDBYS_MAX)))]
     standbys: Option<u8>,
-    /// With --replication quorum: if too few standbys are left, `available` (the default) requires fewer confirmations, and
+    /// With quorum commit: if too few standbys are left, `available` (the default) requires fewer confirmations, and
     /// `strict` lets commits wait.
-    #[arg(long, value_name = "available|strict", requires = "replication")]
+    #[arg(long, value_name = "available|strict", conflicts_with_all = ["undo", "shadow"])]
     policy: Option<ReplicationPolicy>,
-    /// With --replication quorum: `other-location` makes every commit wait for a copy outside the primary's location, once a member
+    /// With quorum commit: `other-location` makes every commit wait for a copy outside the primary's location, once a member
     /// has joined there.
-    #[arg(long, value_name = "any|other-location", requires = "replication")]
+    #[arg(long, value_name = "any|other-location", conflicts_with_all = ["undo", "shadow"])]
     confirm: Option<Confirm>,
     /// Location of this member, such as its zone.
     #[arg(long, value_name = "NAME", conflicts_with = "undo", value_parser = crate::location::read_name)]
@@ -38,16 +35,19 @@ pub(super) struct Choices {
 }
 
 impl Choices {
-    /// Returns the replication settings, if the options name a mode.
+    /// Returns the replication settings, if an option concerns them.
     pub(super) fn replication(&self) -> Option<Replication> {
-        let Replication { standbys, policy, .. } = Replication::default();
-        let (standbys, policy) = (self.standbys.unwrap_or(standbys), self.policy.unwrap_or(policy));
-        Some(Replication {
-            mode: self.replication?,
-            standbys,
-            policy,
-            confirm: self.confirm.unwrap_or_default(),
+        let default = Replication::default();
+        (self.replication.is_some() || self.has_quorum_options()).then(|| Replication {
+            mode: self.replication.unwrap_or(default.mode),
+            standbys: self.standbys.unwrap_or(default.standbys),
+            policy: self.policy.unwrap_or(default.policy),
+            confirm: self.confirm.unwrap_or(default.confirm),
         })
+    }
+
+    const fn has_quorum_options(&self) -> bool {
+        self.standbys.is_some() || self.policy.is_some() || self.confirm.is_some()
     }
 
     /// Refuses options that cannot work, or that contradict the existing file, which a repeated command does not write again.
@@ -55,12 +55,17 @@ impl Choices {
         let replication = self.replication();
         if replication.is_some_and(Replication::is_quorum) {
             check_name(member)?;
-        } else if self.standbys.is_some() || self.policy.is_some() || self.confirm.is_some() {
+        } else if self.has_quorum_options() {
             return Err("--confirm, --standbys and --policy apply only to --replication quorum"
                 .to_owned()
                 .into());
         }
         let Some(config) = existing else { return Ok(()) };
+        if replication.is_some() && config.awaits_default_mode() {
+            return Err(Refusal::refused(
+                "the cluster is set up without a mode: choose one with `pgfo replication`",
+            ));
+        }
         if replication.is_some_and(|it| it != config.file.replication && it != config.replication) {
             let now = config.replication;
             return Err(Refusal::refused(format!(
@@ -82,26 +87,19 @@ impl Choices {
         Ok(())
     }
 
-    /// Returns the lines of the plan. `asks` says whether the question for the mode is still to come.
-    pub(super) fn planned(&self, replication: Replication, asks: bool) -> impl Iterator<Item = String> {
-        let mode = match replication {
-            _ if asks => "Ask whether commits wait for a standby (replication.mode).".to_owned(),
-            it if it.is_quorum() => {
-                format!("Use the replication mode {it}, in which pgfo manages synchronous_standby_names.")
-            }
-            _ => {
-                "Replicate asynchronously; --replication quorum makes commits wait for a standby.".to_owned()
-            }
-        };
-        std::iter::once(mode).chain(self.timing.map(|preset| format!("Use the timing preset \"{preset}\".")))
+    /// Returns the plan's line for the timing preset, if one is chosen.
+    pub(super) fn planned_timing(&self) -> Option<String> {
+        self.timing.map(|preset| format!("Use the timing preset \"{preset}\"."))
     }
 }
 
-/// Returns the sections for the configuration file. It has none for the defaults.
-pub(crate) fn sections(replication: Replication, preset: Option<Preset>) -> String {
+/// Returns the sections for the configuration file. A chosen mode is always written, so that no default replaces it.
+pub(crate) fn sections(replication: Option<Replication>, preset: Option<Preset>) -> String {
     let (mut file, default) = (ConfigWriter::default(), Replication::default());
-    if replication.is_quorum() {
+    if let Some(replication) = replication {
         file.section("\n[replication]").key("mode", replication.mode.to_string());
+    }
+    if let Some(replication) = replication.filter(|it| it.is_quorum()) {
         if replication.standbys != default.standbys {
             file.key("standbys", i64::from(replication.standbys));
         }
@@ -117,61 +115,14 @@ pub(crate) fn sections(replication: Replication, preset: Option<Preset>) -> Stri
     file.finish() + &timing.finish()
 }
 
-fn check_name(member: &str) -> Result<(), Refusal> {
+pub(super) fn check_name(member: &str) -> Result<(), Refusal> {
     check_synchronous_name(member)
         .map_err(|fault| format!("{}: specify another one with --name", fault.problem).into())
-}
-
-/// Returns what the operator may not expect of quorum commit on this instance.
-pub(super) fn cautions(instance: &Instance) -> anyhow::Result<Vec<String>> {
-    let rows = instance.ask(
-        "SELECT current_setting('synchronous_standby_names'), (SELECT reset_val FROM pg_settings WHERE name = 'synchronous_commit')",
-    )?;
-    match rows.concat().as_slice() {
-        [names, commit] => Ok(cautions_for(names, commit)),
-        other => anyhow::bail!("PostgreSQL returned {} settings instead of 2", other.len()),
-    }
-}
-
-fn cautions_for(standby_names: &str, synchronous_commit: &str) -> Vec<String> {
-    let superseded = (!standby_names.trim().is_empty()).then(|| {
-        let names = printable(standby_names);
-        format!("In quorum mode, pgfo supersedes synchronous_standby_names = '{names}': commits wait only for members.")
-    });
-    let lowered = (!["on", "remote_apply"].contains(&synchronous_commit)).then(|| {
-        format!(
-            "synchronous_commit is {synchronous_commit}, so quorum commit protects no commit until you run \
-             `pgfo config set synchronous_commit=on`."
-        )
-    });
-    superseded.into_iter().chain(lowered).collect()
-}
-
-/// Asks on the terminal. No answer means asynchronous replication.
-pub(super) fn ask(member: &str, cautions: &[String]) -> Result<Replication, Refusal> {
-    cautions.iter().for_each(|caution| anstream::eprintln!("{caution}"));
-    anstream::eprint!(
-        "With quorum commit, each commit waits for a standby, and no failover loses an acknowledged commit. With\n\
-         asynchronous replication, commits are faster, and a failover may lose the latest ones. Use quorum commit? [y/N] "
-    );
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer).context("could not read the answer")?;
-    if !["y", "yes", "quorum"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
-        return Ok(Replication::default());
-    }
-    check_name(member).map(|()| Replication { mode: ReplicationMode::Quorum, ..Replication::default() })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn settings_that_quorum_commit_supersedes_or_depends_on_are_named() {
-        assert_eq!(cautions_for("", "on"), [""; 0]);
-        let [superseded, lowered] = &cautions_for("FIRST 1 (barman)", "local")[..] else { panic!() };
-        assert!(superseded.contains("'FIRST 1 (barman)'") && lowered.contains("synchronous_commit is local"));
-    }
 
     #[test]
     fn the_options_reach_the_file_and_a_repetition_must_agree_with_it() {
@@ -185,11 +136,13 @@ mod tests {
             timing: Some(Preset::Fast),
         };
         let wanted = choices.replication().unwrap();
-        let config = Config::example("a:1", "b:1", &sections(wanted, choices.timing));
+        let config = Config::example("a:1", "b:1", &sections(Some(wanted), choices.timing));
         assert_eq!((config.replication, config.timing.preset), (wanted, Preset::Fast));
         assert!(choices.check("a", Some(&config)).is_ok() && choices.check("walreceiver", None).is_err());
         let refusal = choices.check("a", Some(&Config::example("a:1", "b:1", ""))).unwrap_err();
         assert!(refusal.why.contains("`pgfo replication`"), "{}", refusal.why);
-        assert_eq!(sections(Replication::default(), None), "");
+        let asynchronous = Config::example("a:1", "b:1", &sections(Some(Replication::ASYNCHRONOUS), None));
+        assert!(!asynchronous.replication.is_quorum() && !asynchronous.awaits_default_mode());
+        assert_eq!(sections(None, None), "");
     }
 }

@@ -2,6 +2,7 @@
 //! them, and can undo them.
 
 pub(crate) mod choices;
+mod mode;
 pub(crate) mod roles;
 mod selection;
 
@@ -19,7 +20,10 @@ use super::report::{Key, Report};
 use super::{cert, load, vip};
 use anyhow::Context as _;
 use choices::Choices;
-use pgfo_config::{Config, Http, PeerAddress, Placement, TomlText, Unit, VipAddress, copy_members, is_name};
+use mode::Mode;
+use pgfo_config::{
+    Config, Http, PeerAddress, Placement, Replication, TomlText, Unit, VipAddress, copy_members, is_name,
+};
 use pgfo_events::ListedMember;
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::unit::Units;
@@ -172,6 +176,7 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
     if let Some(former) = former.as_ref().filter(|_| args.shadow) {
         return shadow::init(former, &args.invitations, args.answers(), report);
     }
+    let chosen = args.choices.replication().or(former.as_ref().and_then(Former::chosen_replication));
     if let Some(former) = &mut former {
         former.choose_timing(args.choices.timing)?;
         former.check_cluster(args.accept_less_protection, args.dry_run, report)?;
@@ -199,9 +204,13 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
     let asks = !(args.yes || found.has_config || imported.is_some());
     let (asks_http, asks_mode) =
         (asks && !args.http.is_given(), asks && args.choices.replication().is_none());
-    let replication = args.choices.replication().or(imported.map(|it| it.replication)).unwrap_or_default();
-    let mut http = None;
-    if !found.has_config {
+    let default = imported.map(|it| it.file.replication).unwrap_or_default();
+    let mode = (!found.has_config).then(|| Mode::inspect(chosen, default, &found.instance)).transpose()?;
+    let (mut http, mut mode_lines) = (None, Vec::new());
+    if let Some(mode) = &mode {
+        if !asks_mode && mode.replication.is_some_and(Replication::is_quorum) {
+            choices::check_name(&found.member.name)?;
+        }
         http = args.http.or_imported(imported, || {
             args.http.settings(
                 (&found.home.placement, &found.member.name),
@@ -215,12 +224,26 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
             if asks_http { http_option::TO_ASK.to_owned() } else { http_option::planned(http.as_ref()) },
             Vec::new(),
         );
-        args.choices.planned(replication, asks_mode).for_each(|line| plan.add(line, Vec::new()));
-        if args.choices.replication().is_some_and(|it| it.is_quorum()) {
-            choices::cautions(&found.instance)?.into_iter().for_each(|line| plan.add(line, Vec::new()));
+        mode_lines = match asks_mode && !args.dry_run {
+            true => vec![
+                "Ask whether commits wait for a standby (replication.mode), which is the default.".to_owned(),
+            ],
+            false => mode.planned(),
+        };
+        if found.former.is_none() {
+            mode_lines.drain(..).for_each(|line| plan.add(line, Vec::new()));
         }
+        args.choices.planned_timing().into_iter().for_each(|line| plan.add(line, Vec::new()));
     }
-    found.former.iter().for_each(|former| former.account(&mut plan.changes));
+    let replication = mode.as_ref().and_then(|mode| mode.replication);
+    if let Some(former) = &mut found.former {
+        former.note_replication(
+            replication.is_some_and(Replication::is_quorum),
+            mode_lines,
+            &mut plan.changes,
+        );
+        former.account(&mut plan.changes);
+    }
     if !plan.confirm((args.dry_run, args.yes), report)? {
         return Ok(());
     }
@@ -228,9 +251,9 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
     if asks_http {
         http = http_option::ask(&found.address, &found.neighbors)?;
     }
-    let replication = match asks_mode {
-        true => choices::ask(&found.member.name, &choices::cautions(&found.instance)?)?,
-        false => replication,
+    let replication = match mode.filter(|_| asks_mode) {
+        Some(mode) => Some(mode.ask(&found.member.name)?),
+        None => replication,
     };
     if let Some(former) = &found.former {
         former.begin()?;

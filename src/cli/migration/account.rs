@@ -61,17 +61,27 @@ impl Former {
                 format!("{manager} tolerates a stall of {stall} s, and pgfo at most one of {most} s");
             account.weakened.extend((stall > most.into()).then_some(longer));
         }
-        let backend = match self.imported.replication.is_quorum() {
-            true => {
-                " So is one with a crashed backend, because quorum commit needs restart_after_crash = off."
-            }
-            false => "",
-        };
         let crash = format!(
-            "A primary whose PostgreSQL has crashed is replaced at once, whereas {manager} waits for its restart.{backend}"
+            "A primary whose PostgreSQL has crashed is replaced at once, whereas {manager} waits for its restart."
         );
         account.noticed.splice(0..0, [timing, crash]);
         Ok(())
+    }
+
+    /// Puts the lines about the replication mode at the top of the plan.
+    pub(crate) fn note_replication(
+        &mut self,
+        is_quorum: bool,
+        mut lines: Vec<String>,
+        plan: &mut Vec<Change>,
+    ) {
+        let Some(account) = &mut self.account else {
+            plan.splice(0..0, lines.into_iter().map(|what| Change { what, lines: Vec::new() }));
+            return;
+        };
+        let backend = "A primary with a crashed backend is replaced, because quorum commit needs restart_after_crash = off.";
+        lines.extend(is_quorum.then(|| backend.to_owned()));
+        account.noticed.splice(0..0, lines);
     }
 
     pub(crate) fn noticed(&self) -> Option<Change> {

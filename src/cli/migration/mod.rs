@@ -20,7 +20,7 @@ use crate::wait::{Progress, poll};
 use crate::{host, load_file};
 use account::Account;
 use pgfo_api::status::State;
-use pgfo_config::{Config, Key, Overrides, Placement, Unit, VipAddress};
+use pgfo_config::{Config, Key, Overrides, Placement, Replication, Unit, VipAddress};
 use pgfo_host::exit::Refusal;
 use pgfo_host::unit::adoption;
 use pgfo_operations::{former_manager, leave};
@@ -108,6 +108,12 @@ impl Former {
 
     pub(super) fn overrides(&self) -> Overrides {
         Overrides { replication: migration::first_override(), ..self.record.overrides.clone() }
+    }
+
+    /// Returns the replication mode that the operator has chosen. Another manager's asynchronous default is no choice.
+    pub(super) fn chosen_replication(&self) -> Option<Replication> {
+        let config = self.imported.with_overrides(&self.record.overrides);
+        (!config.awaits_default_mode()).then_some(config.replication)
     }
 
     /// Returns the text of a new `pgfo.toml` with those imported keys that `takes` selects.

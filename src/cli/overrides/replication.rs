@@ -73,13 +73,21 @@ pub fn run(args: &ReplicationArgs) -> anyhow::Result<Exit> {
         Some(_) if pgfo_set_up::migration::is_open(&config) => Err(Refusal::refused(
             "commits wait as under the former failover manager until the migration has ended: run `pgfo join` on the remaining hosts first",
         )),
-        Some(choice) => change(&config, &before, choice, args, &mut report),
-        None => Ok(show(&before, &mut report)),
+        Some(choice) => {
+            let chooses_default = choice == Choice::Reset && !config.file.sets("replication.mode");
+            change(&config, &before, (choice, chooses_default), args, &mut report)
+        }
+        None => {
+            let exit = show(&before, &mut report);
+            let note = "No mode is chosen, so the cluster changes to quorum commit once it is ready: see `pgfo status`.";
+            report.lines.extend(config.awaits_default_mode().then(|| note.to_owned()));
+            Ok(exit)
+        }
     });
     report.finish(done)
 }
 
-/// Puts the mode of the members' files in force, as `pgfo replication reset` does.
+/// Puts the mode of the members' files in force. Unlike `pgfo replication reset`, it leaves the change to the default to the daemons.
 pub(crate) fn reset(config: &Config, timeout: Nanos) -> Result<(), Refusal> {
     let target = Target { config: crate::default_config() };
     let args = ReplicationArgs {
@@ -92,13 +100,14 @@ pub(crate) fn reset(config: &Config, timeout: Nanos) -> Result<(), Refusal> {
         json: false,
         target,
     };
-    change(config, &Replies::collect(config, None)?, Choice::Reset, &args, &mut Report::default()).map(drop)
+    change(config, &Replies::collect(config, None)?, (Choice::Reset, false), &args, &mut Report::default())
+        .map(drop)
 }
 
 fn change(
     config: &Config,
     before: &Replies<'_>,
-    choice: Choice,
+    (choice, chooses_default): (Choice, bool),
     args: &ReplicationArgs,
     report: &mut Report,
 ) -> Result<Exit, Refusal> {
@@ -117,18 +126,19 @@ fn change(
             policy: args.policy.unwrap_or(current.policy),
             confirm: args.confirm.unwrap_or(current.confirm),
         }),
-        Choice::Asynchronous => Some(Replication::default()),
+        Choice::Asynchronous => Some(Replication::ASYNCHRONOUS),
         Choice::Reset => None,
     };
-    let wanted = value.map_or_else(|| mode_of_files(before), Ok)?;
-    check_members(before, in_force, wanted)?;
-
     // The event logs remember the edition in force even if every member has lost its override.
     let highest = before.edition(|it| it.replication.edition).max(in_force.edition);
-    let is_new = newest.replication.value != value || highest > newest.replication.edition;
+    let default_mode_applies = newest.default_mode_applies || chooses_default;
+    let is_new = (newest.replication.value, newest.default_mode_applies) != (value, default_mode_applies)
+        || highest > newest.replication.edition;
     let edition = highest.saturating_add(u32::from(is_new));
-    let overrides = Overrides { replication: Override { edition, value }, ..newest };
+    let overrides = Overrides { replication: Override { edition, value }, default_mode_applies, ..newest };
     let preview = Replies::collect(config, Some(&overrides))?;
+    let wanted = value.map_or_else(|| mode_of_files(&preview), Ok)?;
+    check_members(before, in_force, wanted)?;
     preview.require_no_obstacle()?;
     if old.confirm.is_any() && !wanted.confirm.is_any() {
         check_locations(&preview)?;

@@ -117,11 +117,24 @@ pub(crate) fn change(
     dry_run: bool,
     report: &mut Report,
 ) -> Result<Exit, Refusal> {
+    change_on(config, wanted, true, dry_run, report)
+}
+
+/// Like [`change`]. Unless the change `needs_all` data members, one that is down receives it when it returns.
+pub(crate) fn change_on(
+    config: &Config,
+    wanted: Wanted,
+    needs_all: bool,
+    dry_run: bool,
+    report: &mut Report,
+) -> Result<Exit, Refusal> {
     require_data_member(config)?;
     let before = Replies::collect(config, None)?;
     require_release(&before)?;
     before.require_majority()?;
-    before.require_data_members(config)?;
+    if needs_all {
+        before.require_data_members(config)?;
+    }
     let (newest, mut changed) = (before.overrides(), Vec::new());
     let mut overrides = newest.clone();
     for (key, value) in wanted {
@@ -156,7 +169,8 @@ pub(crate) fn change(
         return Ok(show(&preview, report));
     }
     report.changed = !changed.is_empty();
-    let is_complete = offer(config, &overrides, &joined_data_members(config)?, report)?;
+    let needed = if needs_all { joined_data_members(config)? } else { Vec::new() };
+    let is_complete = offer(config, &overrides, &needed, report)?;
     let shown = show(&Replies::collect(config, None)?, report);
     Ok(if is_complete { shown } else { Exit::Degraded })
 }

@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_duration_is_refused_for_release_0_3_but_not_for_a_member_that_is_down() {
-        let replication = pgfo_config::Replication::default();
+        let replication = pgfo_config::Replication::ASYNCHRONOUS;
         let older = json!({
             "overrides": {},
             "replication": {"effective": replication, "file": replication, "may_confirm": true},

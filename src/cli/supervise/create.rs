@@ -137,7 +137,7 @@ pub(super) fn run(supervisor: &Supervisor, server: &Server) -> Result<(), Refusa
     let text =
         config_text(home, &args.cluster, &supervisor.me.name, Some(&beside), Some(&supervisor.http()), &[me]);
     let replication = Replication { confirm: args.confirm.clone()?, ..args.replication.clone()? };
-    let choices = choices::sections(replication, args.timing.clone().transpose()?);
+    let choices = choices::sections(Some(replication), args.timing.clone().transpose()?);
     Ok(files::write(&home.config, &(text + &choices), 0o644, home.user()?)?)
 }
 

@@ -2,9 +2,7 @@
 
 use crate::member_hosts::{MemberHost, MemberHosts};
 use anyhow::Context as _;
-use pgfo_config::{
-    Confirm, HTTP_PORT, Preset, Replication, ReplicationMode, ReplicationPolicy, is_name, read_duration,
-};
+use pgfo_config::{Confirm, HTTP_PORT, Preset, Replication, ReplicationPolicy, is_name, read_duration};
 use pgfo_core::Nanos;
 use pgfo_host::exit::Refusal;
 use std::convert::Infallible;
@@ -184,11 +182,11 @@ impl SuperviseArgs {
 }
 
 fn replication(text: &str) -> Result<Replication, String> {
-    let quorum = Replication { mode: ReplicationMode::Quorum, ..Replication::default() };
+    let quorum = Replication::default();
     match text.trim() {
         "strict" => Ok(Replication { policy: ReplicationPolicy::Strict, ..quorum }),
         "quorum" => Ok(quorum),
-        "asynchronous" => Ok(Replication::default()),
+        "asynchronous" => Ok(Replication::ASYNCHRONOUS),
         _ => Err("write strict, quorum or asynchronous".to_owned()),
     }
 }

@@ -10,17 +10,19 @@ use super::server::{Server, exists};
 use super::settings;
 use super::supervisor::Supervisor;
 use super::volume::create_private;
+use crate::init::choices;
 use crate::join::configuration::PrimaryConfiguration;
 use crate::report::Report;
 use crate::{host, join};
 use anyhow::Context as _;
 use pgfo_api::upgrade::Phase;
-use pgfo_config::Config;
+use pgfo_config::{Config, Replication};
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_postgres::Postmaster;
 use pgfo_postgres::rejoin::{RejoinState, rejoin_state};
 use pgfo_set_up::files;
 use pgfo_set_up::invitation::Invitation;
+use pgfo_set_up::transfer::sections;
 use pgfo_system::control_file::ControlFile;
 use pgfo_system::finding::Check;
 use pgfo_system::limited::read_to_string;
@@ -47,7 +49,10 @@ pub(super) fn run(supervisor: &Arc<Supervisor>) -> Result<(), Refusal> {
     accept_secret(supervisor, existing.is_some())?;
     home.write_certificates(&supervisor.me.name, &identity.ca, &identity.certificate, &identity.key)?;
     match &existing {
-        Some(config) => addresses::update_listeners(supervisor, config)?,
+        Some(config) => {
+            addresses::update_listeners(supervisor, config)?;
+            keep_asynchronous(supervisor, config)?;
+        }
         None => set_up(supervisor)?,
     }
     let (config, joining) = (crate::load(&home.config)?, home.state.join(JOINING));
@@ -73,6 +78,17 @@ pub(super) fn run(supervisor: &Arc<Supervisor>) -> Result<(), Refusal> {
         files::remove(&joining)?;
     }
     Ok(())
+}
+
+/// Records the option's choice of asynchronous replication, which releases before 0.7 did not write to the file.
+fn keep_asynchronous(supervisor: &Supervisor, config: &Config) -> anyhow::Result<()> {
+    if supervisor.args.replication != Ok(Replication::ASYNCHRONOUS) || !config.awaits_default_mode() {
+        return Ok(());
+    }
+    let text = pgfo_system::limited::read_to_string(&supervisor.home.config)?;
+    let text =
+        sections::overlaid(&text, &choices::sections(Some(Replication::ASYNCHRONOUS), None), |_| true)?;
+    files::change(&supervisor.home.config, |_| text.clone().into_bytes())
 }
 
 /// C4: writes PostgreSQL's settings, and reports the options that this member does not use.

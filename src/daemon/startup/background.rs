@@ -11,6 +11,7 @@ use crate::overrides;
 use crate::reports::Reports;
 use crate::tasks::archive_watch::ArchiveWatch;
 use crate::tasks::collations::CollationWatch;
+use crate::tasks::default_mode::{self, DefaultMode};
 use crate::tasks::disk::watch_the_disk;
 use crate::tasks::failover_slots::FailoverSlotWatch;
 use crate::tasks::guard::keep_guard;
@@ -132,6 +133,7 @@ fn inform_members(parts: &Parts, config: &Config) {
         it.exchange_with(to).await
     });
     if !config.shadow {
+        default_mode::serve(&parts.calls, parts.configured.subscribe());
         spawn_vital(
             "settings",
             &parts.logger,
@@ -348,6 +350,7 @@ pub(super) fn maintain_postgres(
     maintain(parts, |context| SlotSyncTask::new(context, data_dir, slot_names, controller.clone()));
     maintain(parts, |context| FailoverSlotWatch::new(context, parts.observer(Actor::Daemon)));
     maintain(parts, |_| CollationWatch::default());
+    maintain(parts, |_| DefaultMode::new(parts.calls.clone(), parts.claims.clone()));
 }
 
 /// Starts a maintenance task with a runner of its own.

@@ -7,6 +7,7 @@ pub(super) mod archive_proof;
 pub(super) mod archive_watch;
 pub(super) mod collations;
 pub(super) mod cpu_priority;
+pub(crate) mod default_mode;
 pub(super) mod disk;
 pub(super) mod failover_slots;
 pub(super) mod guard;

@@ -58,6 +58,7 @@ pub struct Builder {
     own_hosts: bool,
     as_installed: bool,
     one_port: bool,
+    default_mode: bool,
     /// The keys of `[http]` besides `listen`, or `None` without an HTTP server.
     http: Option<String>,
     /// The keys of each witness's `[wal_store]`, or `None` without a WAL store.
@@ -105,6 +106,8 @@ setters! {
     /// Adds TOML to every member's configuration, after the sections written here: whole sections,
     /// or dotted sections such as `[failover.x]`.
     toml(text: &str) |b| b.toml += &format!("{text}\n");
+    /// Leaves `replication.mode` unset. Otherwise a member whose TOML has no `[replication]` is asynchronous.
+    default_mode() |b| b.default_mode = true;
     /// Adds TOML to one member's configuration. A `[failover]` section here replaces the default one.
     node_toml(node: &str, text: &str) |b| *b.node_toml.entry(node.to_owned()).or_default() += &format!("{text}\n");
     /// Adds a statement that runs before the primary first starts, for example to revoke superuser rights from the role `pgfo`.
@@ -292,6 +295,9 @@ impl Builder {
         }
         if !extra.lines().any(|line| line.trim() == "[failover]") {
             text.push_str("[failover]\nmode = \"automatic\"\n\n");
+        }
+        if !self.default_mode && !extra.lines().any(|line| line.trim() == "[replication]") {
+            text.push_str("[replication]\nmode = \"asynchronous\"\n\n");
         }
         for (at, member) in nodes.iter().enumerate() {
             let location =

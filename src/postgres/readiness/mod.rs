@@ -10,6 +10,7 @@ mod kept;
 mod logical;
 mod login;
 mod quorum_commit;
+mod quorum_obstacles;
 pub mod rejected_line;
 mod replication;
 mod rights;
@@ -21,6 +22,8 @@ mod synchronous;
 
 pub use certificates::{clients_certificate, servers_certificate};
 pub use configuration::ConfigurationFiles;
+pub use quorum_commit::LOWERED_COMMIT;
+pub use quorum_obstacles::obstacles_to_quorum_commit;
 
 pub use disk::{fixed_settings, missing_tablespace, unarchived};
 pub(crate) use logical::is_copied_by_extension;

@@ -11,6 +11,20 @@ const GRANT: Query = Query::new(
 )
 .since(150_000);
 
+/// Finds a `synchronous_commit` that is lowered for all sessions. A setting of the querying role or database hides the server's
+/// value from that session.
+pub const LOWERED_COMMIT: &str = "SELECT format('synchronous_commit is %s for the whole server: as the primary, this member acknowledges commits \
+     that no standby has flushed, and a failover can lose them', value), 'run `pgfo config set \
+     synchronous_commit=on`, and lower it only for the roles or transactions that can afford a loss' FROM lower(\
+     coalesce((SELECT reset_val FROM pg_settings WHERE name = 'synchronous_commit' AND source IN ('default', \
+     'configuration file', 'command line')), (SELECT setting FROM pg_file_settings WHERE lower(name) = \
+     'synchronous_commit' ORDER BY seqno DESC LIMIT 1))) value WHERE value NOT IN ('on', 'true', 'yes', '1', \
+     'remote_apply') \
+     UNION ALL SELECT format('ALTER ROLE ALL sets %s: the primary acknowledges commits that no standby has flushed, \
+     and a failover can lose them', item), 'on the primary: ALTER ROLE ALL RESET synchronous_commit' FROM \
+     pg_db_role_setting, unnest(setconfig) item WHERE setrole = 0 AND setdatabase = 0 AND NOT pg_is_in_recovery() \
+     AND item ~* '^synchronous_commit=(?!(on|true|yes|1|remote_apply)$)'";
+
 pub(super) const QUERIES: &[Query] = &[
     GRANT.in_quorum_mode(true),
     GRANT.in_quorum_mode(false).hint(),
@@ -22,20 +36,9 @@ pub(super) const QUERIES: &[Query] = &[
          'restart_after_crash' AND source = 'command line' AND setting = 'on'",
     )
     .in_quorum_mode(true),
-    // A setting of pgfo's own role or database hides the server's value from this session.
     Query::new(
         Check::SynchronousCommit,
-        "SELECT format('synchronous_commit is %s for the whole server: as the primary, this member acknowledges commits \
-         that no standby has flushed, and a failover can lose them', value), 'run `pgfo config set \
-         synchronous_commit=on`, and lower it only for the roles or transactions that can afford a loss' FROM lower(\
-         coalesce((SELECT reset_val FROM pg_settings WHERE name = 'synchronous_commit' AND source IN ('default', \
-         'configuration file', 'command line')), (SELECT setting FROM pg_file_settings WHERE lower(name) = \
-         'synchronous_commit' ORDER BY seqno DESC LIMIT 1))) value WHERE value NOT IN ('on', 'true', 'yes', '1', \
-         'remote_apply') \
-         UNION ALL SELECT format('ALTER ROLE ALL sets %s: the primary acknowledges commits that no standby has flushed, \
-         and a failover can lose them', item), 'on the primary: ALTER ROLE ALL RESET synchronous_commit' FROM \
-         pg_db_role_setting, unnest(setconfig) item WHERE setrole = 0 AND setdatabase = 0 AND NOT pg_is_in_recovery() \
-         AND item ~* '^synchronous_commit=(?!(on|true|yes|1|remote_apply)$)'",
+        LOWERED_COMMIT,
     )
     .allowed(
         "has_table_privilege('pg_file_settings', 'SELECT') \

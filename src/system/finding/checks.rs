@@ -175,6 +175,8 @@ checks! {
     SynchronousCommitLowered = "synchronous-commit-lowered", Hint, FailoverWouldFail, Ignored;
     QuorumCommitGrant = "quorum-commit-grant", Fault, FailoverWouldFail, NoSwitchover;
     QuorumCommitLeft = "quorum-commit-left", Fault, FailoverWouldFail, NoSwitchover;
+    /// No replication mode is chosen, and the cluster has not changed to the default.
+    DefaultMode = "default-mode", Fault, ModeNotInForce, Ignored;
     StandbyName = "standby-name", Fault, FailoverWouldFail, NoSwitchover;
     SyncSetting = "sync-setting", Fault, SyncSettingFails, NoSwitchover;
     SyncName = "sync-name", Fault, GuaranteeAtRisk, NoSwitchover;

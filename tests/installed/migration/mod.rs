@@ -29,6 +29,7 @@ fn a_synchronous_patroni_cluster_changes_to_pgfo_and_back() {
         plan.starts_with("Clients or operators will notice") && plan.contains("preset \"28s\""),
         "{plan}"
     );
+    assert!(plan.lines().nth(1).unwrap().contains("Use the replication mode quorum"), "{plan}");
     let pools = "for n in 2 3; do for pool in sync async; do curl -so /dev/null -w '%{http_code} ' 10.0.0.$n:8008/$pool; done; done";
     let before = hosts.run("app", pools);
     let writes = cluster.writes_during(|| {
@@ -73,6 +74,8 @@ fn live_through(mut cluster: Former, is_synchronous: bool) {
         writes.errors == 0 && writes.longest_gap < LONG_GAP && (writes.alone == 0) == is_synchronous,
         "{writes:?}"
     );
+    // A cluster that was asynchronous has quorum commit now.
+    cluster.until("node1", "pgfo status --json | jq .replication.copies | grep -x 2");
     for command in
         ["rotate password", "harden --dry-run", "config set max_connections=160", "switchover --to node2"]
     {

@@ -217,7 +217,7 @@ class Planner:
                 plan.left.append(f"{name} is still a member, because the cluster cannot spare it while {are_down(others)}.")
             else:
                 plan.removals.append(name)
-        self.add_members(new, down, down_data)
+        self.add_members(new, down)
         for host in self.configured:
             self.change_member(host, down + stopped)
 
@@ -273,7 +273,7 @@ class Planner:
             # A check changes no member, so the dry run would judge the former locations.
             self.plan.skips.append("replication")
 
-    def add_members(self, new: list[Host], down: list[str], down_data: list[str]) -> None:
+    def add_members(self, new: list[Host], down: list[str]) -> None:
         has_signer = any(host.seen["has_authority"] for host in self.up)
         away = [host.member for host in self.absent if host.member in self.listed and host.member not in self.plan.removals]
         needed = sorted({*away, *down} - {host.member for host in new} - {*self.plan.removals})
@@ -288,8 +288,6 @@ class Planner:
                 )
             if not has_signer and needed:
                 self.leave(step, what, f"no host of this run has the certificate authority, and a new authority needs {joined(needed)}")
-            elif down_data and not host.is_data and host.variables["keep_wal"]:
-                self.leave(step, what, f"every data member must admit a witness that keeps WAL, and {are_down(down_data)}")
 
     def change_member(self, host: Host, down: list[str]) -> None:
         entry = self.listed.get(host.member, {})

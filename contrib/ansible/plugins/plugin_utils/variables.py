@@ -197,7 +197,7 @@ VARIABLES: dict[str, tuple[Converter, tuple[str, ...]]] = {
     "cluster": (NAME, GROUPS),
     "name": (NAME, MEMBERS),
     "address": (ADDRESS, MEMBERS),
-    "keep_wal": (optional(flag, False), (WITNESSES,)),
+    "keep_wal": (lambda value: value in (None, "") or flag(value), (WITNESSES,)),
     "member": (lambda value: record(value, MEMBER), MEMBERS),
     "package": (optional(text(wanted="the path of the package")), MEMBERS),
     "family": (lambda value: text("(?i)debian|redhat", "Debian or RedHat")(value).capitalize(), MEMBERS),
@@ -229,7 +229,7 @@ VARIABLES: dict[str, tuple[Converter, tuple[str, ...]]] = {
 
 
 def add_options(values: dict[str, Any], host: str) -> list[str]:
-    """Adds the location and pgfo_replication_confirm to the arguments of their commands, and returns the contradictions."""
+    """Adds the location and the replication settings to the arguments of their commands, and returns the contradictions."""
     problems = []
     location, confirm = values.get("member", {}).get("location"), values.get("replication_confirm")
     for key, name, value, source in [
@@ -246,6 +246,9 @@ def add_options(values: dict[str, Any], host: str) -> list[str]:
             problems.append(f"pgfo_{source} of {host} needs quorum commit. Unset it, or set pgfo_replication to quorum.")
         elif not given and value != DEFAULT_LOCATION:
             values[key] = [*values[key], name, value]
+    init, is_asynchronous = values.get("init_options"), "asynchronous" in values.get("replication", [])
+    if is_asynchronous and init is not None and "--shadow" not in init and not option(init, "--replication"):
+        values["init_options"] = [*init, "--replication", "asynchronous"]
     return problems
 
 

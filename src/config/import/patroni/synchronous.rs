@@ -25,8 +25,7 @@ pub(super) fn import(settings: &Settings, draft: &mut Draft) -> bool {
     let is_strict = settings.scalar(STRICT).is_some_and(is_on);
     if !mode.is_some_and(|mode| is_on(mode) || mode.text.eq_ignore_ascii_case("quorum")) {
         if let Some(mode) = mode.filter(|mode| !mode.says_off()) {
-            let what =
-                format!("Patroni reads {:?} as off, so the cluster was imported as asynchronous", mode.text);
+            let what = format!("Patroni reads {:?} as off, so no replication mode was imported", mode.text);
             draft.notes.push(settings.note(MODE, what).for_safety());
         } else if is_strict {
             draft

@@ -144,7 +144,9 @@ fn copies_missing(view: &MemberView, seen: &Confirmations<'_>, excluded: &[Membe
     let (copies, configured) = (figures.copies?, figures.copies_configured());
     // Without the paused primary's daemon, its setting may be unknown.
     let is_unknown = || is_paused(view) && view.sync_standing_of(seen.state.primary).is_none();
-    if copies >= configured || is_unknown() {
+    // A new cluster has no second member yet that could take over or keep a copy.
+    let is_single = !seen.state.policy.strict && members(view).count() == 1;
+    if copies >= configured || is_unknown() || is_single {
         return None;
     }
     let primary = view.settings.name(seen.state.primary);

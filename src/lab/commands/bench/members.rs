@@ -40,16 +40,15 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// Returns sections for the configuration files. The command line overrides `defaults`, which has the form of `with`. A
-    /// default is never written, so that older releases can be measured.
+    /// Returns sections for the configuration files. The command line overrides `defaults`, which has the form of `with`.
     pub(super) fn toml(&self, defaults: &str, replication: Replication) -> String {
         let timing = match self.timing {
             None | Some(Timing::Default) => "",
             Some(Timing::Fast) => "timing.preset=fast",
             Some(Timing::Tolerant) => "timing.preset=tolerant",
         };
-        let mode = if replication == Replication::Quorum { "replication.mode=quorum" } else { "" };
-        let all = [defaults, &self.with, timing, mode];
+        let mode = format!("replication.mode={}", replication.name());
+        let all = [defaults, &mode, &self.with, timing];
         let mut sections: BTreeMap<&str, BTreeMap<&str, &str>> = BTreeMap::new();
         for (section, key, value) in all.into_iter().flat_map(str::split_whitespace).filter_map(parts) {
             sections.entry(section).or_default().insert(key, value);
@@ -94,7 +93,10 @@ mod tests {
             Members { with, timing: Some(Timing::Fast) }.toml("rejoin.mode=rewind", Replication::Quorum),
             "[rejoin]\nmode = \"manual\"\n[replication]\nmode = \"quorum\"\nstandbys = 2\n[timing]\npreset = \"fast\"\n"
         );
-        assert_eq!(Members::default().toml("", Replication::Asynchronous), "");
+        assert_eq!(
+            Members::default().toml("", Replication::Asynchronous),
+            "[replication]\nmode = \"asynchronous\"\n"
+        );
         assert!(read_settings("lease=4s").is_err());
     }
 }

@@ -7,7 +7,7 @@
         cluster: "{{ _pgfo.cluster }}"
         command: >-
           {{ ['invite', _pgfo_host.name, '--address', _pgfo_plan.addresses.get(inventory_hostname, _pgfo_host.address)]
-             + ([] if inventory_hostname in groups.pgfo_data else ['--witness'] + (['--keep-wal'] if _pgfo.keep_wal else []))
+             + ([] if inventory_hostname in groups.pgfo_data else ['--witness'] + ([] if _pgfo.keep_wal else ['--votes-only']))
              + _pgfo.invite_options }}
       delegate_to: "{{ _pgfo_signer or _pgfo_delegate }}"
       register: _pgfo_invitation

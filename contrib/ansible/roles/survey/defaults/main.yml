@@ -9,8 +9,8 @@ pgfo_cluster: main
 # that no other cluster has on its host.
 pgfo_name: "{{ inventory_hostname }}"
 pgfo_address: "{{ ansible_facts.default_ipv4.address | default(ansible_host) | default(inventory_hostname) }}"
-# For each witness: whether it keeps WAL. The value applies when the witness joins.
-pgfo_keep_wal: false
+# For each witness: whether it keeps WAL, so that its host holds data. The value applies when the witness joins.
+pgfo_keep_wal: true
 # For each host: the keys of `pgfo member set`, such as {priority: 200, location: b}. A new member starts in that location.
 pgfo_member: {}
 
