@@ -152,6 +152,9 @@ table! {
         /// Makes the [failover slots](archive-and-slots.md#logical-replication) of PostgreSQL 17 and later survive a failover. pgfo
         /// then sets up their synchronization, and manages `synchronized_standby_slots`.
         synchronize_slots: bool = implicit(false), values::boolean, Live, DataMembers, Settable, Plain, NotToWitness;
+        /// Controls whether, in quorum mode, PostgreSQL preloads the [commit guard](commit-guard.md). Without it, a commit whose wait
+        /// is cancelled succeeds although no standby may have it.
+        commit_guard: bool = implicit(true), values::boolean, Live, Copied, Settable, Plain, NotToWitness;
         /// Lists the [logical replication slots](archive-and-slots.md#logical-replication) whose loss in a failover is no fault. `*`
         /// stands for any text.
         expendable_slots: Vec<String> = none, values::slot_names, Live, DataMembers, Settable, Plain, NotToWitness;

@@ -35,7 +35,7 @@ const OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 const ROLE_WITHOUT_GRANT: &str = "SELECT CASE WHEN NOT has_parameter_privilege('restart_after_crash', 'ALTER SYSTEM') THEN format('%I', current_user) END";
 /// Gives the value of `synchronous_standby_names` in the operator's configuration files.
 const NAMES_IN_FILES: &str = "SELECT (SELECT setting FROM pg_file_settings WHERE lower(name) = 'synchronous_standby_names' \
-    AND sourcefile NOT LIKE '%/postgresql.auto.conf' ORDER BY seqno DESC LIMIT 1)";
+    AND sourcefile !~ '/(postgresql.auto|pgfo.quorum_commit).conf$' ORDER BY seqno DESC LIMIT 1)";
 
 /// Overrides for the daemon's main loop, the member that offers them, and the channel for the reason if it cannot apply them.
 pub(crate) type Offered = (Overrides, String, oneshot::Sender<Result<(), String>>);

@@ -2,6 +2,7 @@
 //! makes no decisions. It reports what it observed, and an outcome that it could not observe is *unknown*, never "failed".
 
 mod archive;
+pub mod commit_guard;
 mod connection;
 mod conninfo;
 mod control;
@@ -87,6 +88,7 @@ pub use replication::standby_name::{Naming, receiver_name};
 pub use session::Session;
 pub use sessionless::{Sessionless, recovering_segment, terminate_waiting_logins};
 pub use settings::editor::{EditError, SettingEditor, SettingReport, SettingState};
+pub use settings::included;
 pub use settings::role_password::{NO_STATEMENT_LOG, accepts_login, set_role_password};
 pub use start::check::{START_CHECK_MAX, check_next_start, check_start, check_start_with, setting_at_start};
 pub use start::data_directory::unwritable;

@@ -3,6 +3,7 @@
 use anyhow::{Context as _, ensure};
 use pgfo_postgres::format::files::{DEPTH_MAX, Files as _, LocalFiles};
 use pgfo_postgres::format::values::escaped;
+use pgfo_postgres::included::is_included;
 use pgfo_system::limited;
 use pgfo_system::raw_text;
 use std::path::{Path, PathBuf};
@@ -21,7 +22,8 @@ pub struct Assignment {
     pub value: String,
 }
 
-/// Returns the assignments of a file and of the files that it includes, in the order in which PostgreSQL reads them.
+/// Returns the assignments of a file and of the files that it includes, in the order in which PostgreSQL reads them. The files
+/// that pgfo includes are left out, because their values are not the operator's.
 pub fn assignments(file: &Path) -> anyhow::Result<Vec<Assignment>> {
     let mut found = Vec::new();
     collect(file, 0, &mut found)?;
@@ -36,6 +38,7 @@ fn collect(file: &Path, depth: usize, found: &mut Vec<Assignment>) -> anyhow::Re
         let named = file.with_file_name(raw_text::os_string(&value));
         let included = match name.as_str() {
             "include" => vec![named],
+            "include_if_exists" if is_included(&named) => continue,
             "include_if_exists" => named.exists().then_some(named).into_iter().collect(),
             "include_dir" => LocalFiles.included(&named)?,
             _ => {

@@ -99,6 +99,7 @@ headings! {
     ModeNotInForce = "mode-not-in-force", "The configured replication mode is not in force";
     SyncSettingFails = "sync-setting-fails", "The synchronous standbys cannot be set";
     GuaranteeAtRisk = "guarantee-at-risk", "Quorum commit cannot keep its guarantee";
+    CommitGuardMissing = "commit-guard-missing", "The commit guard is not in force";
 }
 
 /// Formats a reference: the heading in double quotes, followed by `in /usr/share/doc/pgfo/runbook.md`.

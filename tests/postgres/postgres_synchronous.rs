@@ -2,7 +2,9 @@
 
 use crate::support_pg::{Cluster, as_postgres, bin, deadline};
 use pgfo_events::{Lsn, MemberId, SyncOrder, SyncReport, SyncRule};
-use pgfo_postgres::{BLOCKED, Connector, Needs, ReadinessChecker, SyncMarker, SyncSession, Synchronized};
+use pgfo_postgres::{
+    BLOCKED, Connector, Needs, ReadinessChecker, SyncMarker, SyncSession, Synchronized, included,
+};
 use rustix::process::{Pid, Signal, kill_process};
 use std::time::{Duration, Instant};
 
@@ -105,6 +107,34 @@ async fn a_value_counts_only_once_the_checkpointer_uses_it_and_the_operator_gets
     apply(&mut sync, &SyncRule::Unmanaged).await;
     assert_eq!(cluster.sql(SETTINGS), "ANY 1 (node1)|on");
     assert_eq!(SyncMarker::load(&cluster.data()).unwrap(), None);
+}
+
+#[tokio::test]
+async fn commits_wait_after_a_restart_but_not_on_a_host_without_pgfo() {
+    let (cluster, rule) = (primary(), any(1, &[1]));
+    let (mut sync, anchor) = (session(&cluster, "node1"), cluster.data().with_file_name("pgfo"));
+    let altered =
+        || std::fs::read_to_string(cluster.data().join("postgresql.auto.conf")).unwrap().lines().count() - 2;
+    apply(&mut sync, &SyncRule::ALONE).await;
+    check(&mut sync).await;
+    assert_eq!(altered(), 2, "ALTER SYSTEM serves until the file is included");
+    std::fs::create_dir(&anchor).unwrap();
+    cluster.configure(&included::directive(&anchor, &cluster.data().join(included::QUORUM_COMMIT)));
+    for changed in [&SyncRule::Blocked, &rule] {
+        apply(&mut sync, changed).await;
+        assert_eq!((&check(&mut sync).await.setting, altered()), (changed, 0));
+    }
+    cluster.set("restart_after_crash", "on");
+    apply(&mut sync, &rule).await;
+    assert_eq!((&check(&mut sync).await.setting, altered()), (&rule, 0));
+
+    cluster.stop("immediate");
+    cluster.start();
+    assert_eq!(cluster.sql(SETTINGS), r#"ANY 1 ("node-2")|off"#);
+    cluster.stop("immediate");
+    std::fs::remove_dir(&anchor).unwrap();
+    cluster.start();
+    assert_eq!(cluster.sql(&format!("CREATE TABLE restored (); {SETTINGS}")), "|on");
 }
 
 #[tokio::test]

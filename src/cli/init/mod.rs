@@ -227,6 +227,7 @@ fn init(args: &InitArgs, report: &mut Report) -> Result<(), Refusal> {
         mode_lines = match asks_mode && !args.dry_run {
             true => vec![
                 "Ask whether commits wait for a standby (replication.mode), which is the default.".to_owned(),
+                mode::INCLUDES.to_owned(),
             ],
             false => mode.planned(),
         };

@@ -8,6 +8,9 @@ use pgfo_host::exit::Refusal;
 use pgfo_postgres::LOWERED_COMMIT;
 use pgfo_set_up::instance::Instance;
 
+pub(super) const INCLUDES: &str = "In quorum mode, preload pgfo's commit guard into new sessions, so that a commit whose wait is cancelled does not \
+    succeed without a copy (failover.commit_guard), and include pgfo's settings at the end of postgresql.conf.";
+
 /// The mode that `pgfo init` plans.
 pub(super) struct Mode {
     /// `None` if only the operator can decide. The file then names no mode, and the status asks for one.
@@ -43,7 +46,7 @@ impl Mode {
                 let mode = format!(
                     "Use the replication mode {it}: each commit waits for a standby, and pgfo manages synchronous_standby_names."
                 );
-                std::iter::once(mode).chain(self.superseded()).collect()
+                [mode, INCLUDES.to_owned()].into_iter().chain(self.superseded()).collect()
             }
             (None, Some(names)) => vec![format!(
                 "Keep your synchronous_standby_names = '{names}'. `pgfo status` reports a fault until you choose a mode, with \

@@ -28,12 +28,13 @@ const ORIGIN: &str = "origin.json";
 /// The directory in which a backup is recovered. It holds only a copy, so an unfinished one can be discarded.
 pub(super) const STAGING: &str = "restoring";
 /// The files that tie data to its former cluster.
-const TIES: [&str; 9] = [
+const TIES: [&str; 10] = [
     pgfo_postgres::CHECKPOINT_LIST,
     seal::SEAL_FILE,
     seal::MARK_FILE,
     ArchiveGap::FILE,
     SyncMarker::FILE,
+    pgfo_postgres::included::QUORUM_COMMIT,
     "pgfo.members.json",
     "pgfo.suspended",
     "pgfo.promoting",

@@ -11,6 +11,7 @@ use crate::overrides;
 use crate::reports::Reports;
 use crate::tasks::archive_watch::ArchiveWatch;
 use crate::tasks::collations::CollationWatch;
+use crate::tasks::commit_guard::CommitGuardTask;
 use crate::tasks::default_mode::{self, DefaultMode};
 use crate::tasks::disk::watch_the_disk;
 use crate::tasks::failover_slots::FailoverSlotWatch;
@@ -351,6 +352,7 @@ pub(super) fn maintain_postgres(
     maintain(parts, |context| FailoverSlotWatch::new(context, parts.observer(Actor::Daemon)));
     maintain(parts, |_| CollationWatch::default());
     maintain(parts, |_| DefaultMode::new(parts.calls.clone(), parts.claims.clone()));
+    maintain(parts, |_| CommitGuardTask::new(&parts.path, &postgres.data_directory, &config.log.directory));
 }
 
 /// Starts a maintenance task with a runner of its own.

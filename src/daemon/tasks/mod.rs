@@ -6,6 +6,7 @@ pub(super) mod archive_gap;
 pub(super) mod archive_proof;
 pub(super) mod archive_watch;
 pub(super) mod collations;
+pub(super) mod commit_guard;
 pub(super) mod cpu_priority;
 pub(crate) mod default_mode;
 pub(super) mod disk;

@@ -14,8 +14,9 @@ use pgfo_host::credential_files::{KEYS, PASSWORD, acceptance_file, places};
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::http_lock::HttpLock;
 use pgfo_host::unit;
+use pgfo_postgres::commit_guard::{self, CommitGuard};
 use pgfo_postgres::guard::seal;
-use pgfo_postgres::{AWAITED_SLOTS, MANAGED_SETTINGS, SyncMarker};
+use pgfo_postgres::{AWAITED_SLOTS, MANAGED_SETTINGS, SyncMarker, included};
 use pgfo_set_up::conf_file::{self, AUTO_CONF};
 use pgfo_set_up::files::{self, Owner};
 use pgfo_set_up::instance::{self, Instance};
@@ -158,7 +159,7 @@ pub(super) fn remove(
     }
     if data_dir.as_deref().is_some_and(SyncMarker::exists) {
         plan.add(
-            "End quorum commit, and restore your values of:",
+            "End quorum commit, remove the commit guard, and restore your values of:",
             MANAGED_SETTINGS.map(str::to_owned).into(),
         );
     }
@@ -191,8 +192,16 @@ pub(super) fn remove(
     // A server that the daemon started exits when its lock file is gone. It would otherwise call this host the primary for good.
     files::remove(&HttpLock::path(&config.node.run_directory))?;
     files::remove(&placement.check_directory().join(format!("{}.sock", config.cluster.name)))?;
+    let guards: Vec<_> = data_dir.iter().flat_map(|data| CommitGuard::places(data, log)).collect();
+    if let Some(server) = &server {
+        files::change(&server.config_file, |text| included::with_directives(text, &[], false))?;
+    }
     if let Some(data) = &data_dir {
         end_quorum_commit(data)?;
+        guards
+            .iter()
+            .try_for_each(|it| it.withdraw().map(drop))
+            .context("could not switch the commit guard off")?;
         release_standby(data).context("could not reset primary_slot_name and restore_command")?;
         if config.failover.synchronize_slots {
             replace_settings(data, &OF_SLOT_SYNC, "")
@@ -209,6 +218,12 @@ pub(super) fn remove(
             (false, _) => {}
         }
         found.iter().try_for_each(|instance| drop_roles(instance, server, departure, dialog))?;
+    }
+    // A server that has ignored the reload, as with a rejected line, still needs the library for every login.
+    let preloads =
+        found.iter().map(|it| it.ask("SHOW session_preload_libraries")).collect::<Result<Vec<_>, _>>()?;
+    if !preloads.concat().concat().iter().any(|it| commit_guard::is_listed(it)) {
+        guards.iter().try_for_each(CommitGuard::remove).context("could not remove the commit guard")?;
     }
     forget(config)?;
     if hand_back.is_none() {

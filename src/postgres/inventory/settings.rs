@@ -4,6 +4,7 @@
 use super::observable::is_harmless;
 use super::property::{Kind, Property, Value};
 use super::{Row, text};
+use crate::commit_guard::without_library;
 use crate::format::host_specific::{SettingScope, is_secret_setting};
 use crate::format::values::Type;
 use crate::readiness::synchronous_words;
@@ -127,9 +128,10 @@ impl Settings {
     }
 }
 
-/// Returns the operator's value. During a failover, pgfo wraps `restore_command` or hides it behind a command of its own.
+/// Returns the operator's value. During a failover, pgfo wraps `restore_command` or hides it behind a command of its own. It also adds
+/// the commit guard to `session_preload_libraries`.
 fn operators(value: &str) -> Option<String> {
-    if is_pgfos(value) { original(value) } else { Some(value.to_owned()) }
+    if is_pgfos(value) { original(value) } else { Some(without_library(value)) }
 }
 
 /// Returns a value that equals the other values with the same effect on a primary.

@@ -4,6 +4,7 @@ use crate::connection::link::{Connector, Link, LinkError};
 use crate::format::setting_change::SettingChange;
 use crate::format::values::{boolean, has_quoted_elements, literal};
 use crate::inventory::has_hostssl_rule;
+use crate::settings::included::COMMIT_GUARD;
 use crate::start::options::StartOptions;
 use pgfo_system::text::closest;
 use pgfo_system::wait::{Expired, Wait};
@@ -228,7 +229,8 @@ impl<'a> SettingEditor<'a> {
         let name = literal(&change.name);
         self.row(&format!(
             "WITH files AS MATERIALIZED (SELECT * FROM pg_file_settings), \
-              own AS (SELECT *, sourcefile LIKE '%/postgresql.auto.conf' AS automatic FROM files WHERE lower(name) = {name}) \
+              own AS (SELECT *, sourcefile LIKE '%/postgresql.auto.conf' AS automatic FROM files WHERE lower(name) = {name} \
+               AND sourcefile NOT LIKE '%/{COMMIT_GUARD}') \
              SELECT s.context, s.source, s.setting, f.error, coalesce(o.setting, s.boot_val) AS after_reset, \
               CASE WHEN s.source IN ('client', 'session', 'user', 'database', 'database user', 'global') OR s.name IS NULL \
                THEN coalesce(f.setting, s.boot_val) ELSE current_setting({name}, true) END AS value, \

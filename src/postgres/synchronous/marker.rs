@@ -4,6 +4,7 @@
 //! The first line has the operator's values, and never changes. The second line has the value that pgfo wrote last. It changes
 //! during a failover, so it is not flushed: if it is lost, pgfo writes the setting again.
 
+use crate::settings::included::QUORUM_COMMIT;
 use pgfo_system::os::{if_there, write_whole_for};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -67,7 +68,13 @@ impl SyncMarker {
     }
 
     pub fn remove(data_dir: &Path) -> io::Result<()> {
+        Self::remove_settings(data_dir)?;
         if_there(fs::remove_file(data_dir.join(Self::FILE))).map(drop)
+    }
+
+    /// Removes the included file with pgfo's values, and returns whether it existed.
+    pub(super) fn remove_settings(data_dir: &Path) -> io::Result<bool> {
+        Ok(if_there(fs::remove_file(data_dir.join(QUORUM_COMMIT)))?.is_some())
     }
 
     /// Returns the operator's entry for each managed setting in `postgresql.auto.conf`. `None` stands for no entry.

@@ -5,6 +5,7 @@ mod admission;
 mod apply;
 pub(crate) mod commit_queue;
 mod marker;
+mod place;
 mod status;
 mod value;
 mod verification;
@@ -67,6 +68,8 @@ pub struct SyncSession {
     admission: Admission,
     /// The `primary_conninfo` that was last removed from the primary. A value on the command line stays.
     cleared: Option<ClearedUpstream>,
+    /// The reload after which `postgresql.auto.conf` was last checked for pgfo's values.
+    tidied_at: Option<i64>,
 }
 
 /// The hash of a `primary_conninfo`, which may contain a password.
@@ -86,6 +89,7 @@ impl SyncSession {
             applying,
             admission,
             cleared: None,
+            tidied_at: None,
         }
     }
 
@@ -124,7 +128,7 @@ impl SyncSession {
                 (status, verified) = (self.restore(status, deadline).await?, true);
             }
             Some(rule) => (status, verified) = self.change(rule, status, members, deadline).await?,
-            None => {}
+            None => self.leave_auto_conf(&status, members, deadline).await?,
         }
         self.clear_upstream(&status, deadline).await?;
         if let Some(padding) = status.padding().filter(|_| self.marker.is_some()) {
@@ -159,6 +163,38 @@ impl SyncSession {
         }
         let differs = |name: &String| status.streams_as().is_some_and(|now| !now.eq_ignore_ascii_case(name));
         Ok(Synchronized { report, rename_to: name.filter(differs) })
+    }
+
+    /// Moves pgfo's values from `postgresql.auto.conf` to the included file. No value in effect changes.
+    async fn leave_auto_conf(
+        &mut self,
+        status: &Status,
+        members: &[String],
+        deadline: Instant,
+    ) -> Outcome<()> {
+        let is_pgfos =
+            self.session.sessionless.is_none() && self.rule(status, members) != SyncRule::Unmanaged;
+        if !is_pgfos || self.tidied_at.replace(status.load_time) == Some(status.load_time) {
+            return Ok(());
+        }
+        let value = status.value().to_owned();
+        self.in_data_dir(move |dir| place::write(dir, &value), deadline).await?;
+        // The operator's entry for `restart_after_crash` returns on a standby, so that setting stays where it is.
+        let stays = |name: &str| {
+            name == RESTART_AFTER_CRASH
+                && self.marker.as_ref().is_some_and(|it| it.original.contains_key(name))
+        };
+        let moved = async {
+            let redundant = place::redundant(&mut self.session, deadline).await?;
+            let resets: Vec<_> =
+                redundant.iter().filter(|name| !stays(name)).map(|name| alter_reset(name)).collect();
+            if resets.is_empty() { Ok(()) } else { self.session.alter(&resets, deadline).await }
+        };
+        match moved.await {
+            // The values stay in effect, and the readiness checks report a missing privilege or a rejected line.
+            Err(OperationError::Failed(_)) => Ok(()),
+            other => other,
+        }
     }
 
     /// Q10: empties a primary's `primary_conninfo`. With such a leftover, its diverged data would connect to its successor at its
@@ -252,10 +288,14 @@ impl SyncSession {
             (false, false) if was_off => None,
             (false, _) => Some(alter_set(RESTART_AFTER_CRASH, "off")),
         };
-        let statements: Vec<_> = restart.into_iter().chain([alter_set(STANDBY_NAMES, &value)]).collect();
+        let mut statements: Vec<_> = restart.into_iter().chain([alter_set(STANDBY_NAMES, &value)]).collect();
+        let governed = place::governed(&mut self.session, deadline).await?;
+        statements.retain(|change| !governed.contains(&change.name.as_str()));
         marker.written = Some(value.clone());
         self.marker = Some(marker.clone());
-        self.in_data_dir(move |dir| marker.save(dir), deadline).await?;
+        let names = value.clone();
+        self.in_data_dir(move |dir| marker.save(dir).and_then(|()| place::write(dir, &names)), deadline)
+            .await?;
         if before.waiting > 0 {
             self.session.alter_urgently(&statements, deadline).await?;
         } else {
@@ -288,12 +328,14 @@ impl SyncSession {
 
     /// Gives both settings back to the operator.
     async fn restore(&mut self, before: Status, deadline: Instant) -> Outcome<Status> {
+        let had_file = self.in_data_dir(SyncMarker::remove_settings, deadline).await?;
         let statements = match &self.marker {
             Some(marker) => {
                 let restart = (!before.restarts_after_crash).then(|| restoring(marker, RESTART_AFTER_CRASH));
                 restart.into_iter().chain([restoring(marker, STANDBY_NAMES)]).collect()
             }
             None if before.value() == BLOCKED => vec![alter_reset(STANDBY_NAMES)],
+            None if had_file => Vec::new(),
             None => return Ok(before),
         };
         self.session.alter(&statements, deadline).await?;

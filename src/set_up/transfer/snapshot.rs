@@ -9,8 +9,10 @@ use crate::settings::ALIKE;
 use anyhow::{Context as _, bail};
 use pgfo_config::Placement;
 use pgfo_config::{Overrides, Sharing};
+use pgfo_postgres::commit_guard::without_library;
 use pgfo_postgres::format::auth_file::AuthFile;
 use pgfo_postgres::format::files::Files;
+use pgfo_postgres::included::is_included;
 use pgfo_postgres::{Connector, MANAGED_SETTINGS, SettingScope, SyncMarker};
 use pgfo_system::restore_command::{is_of_other_file, is_pgfos, original};
 use serde::{Deserialize, Serialize};
@@ -125,13 +127,15 @@ impl Snapshot {
         let mut read =
             |file| AuthFile::read(files, file).map_err(|why| snapshot.unread = Some(why.to_string()));
         (snapshot.hba, snapshot.ident) = (read(hba_file).ok(), read(ident_file).ok());
-        let not_applied = snapshot.read_files(server, files)?;
+        let (not_applied, overlaid) = snapshot.read_files(server, files)?;
         for mut row in running {
+            row[5] = without_library(&row[5]);
             if is_migrated && row[1] == "command line" {
                 "configuration file".clone_into(&mut row[1]);
             }
             snapshot.add_running(row, &not_applied);
         }
+        snapshot.unloaded.retain(|name, _| !overlaid.contains(name));
         if let Some(marker) = marker {
             restore_originals(&mut snapshot.settings, &SyncMarker::parse(&marker));
             snapshot.unloaded.retain(|name, _| !MANAGED_SETTINGS.contains(&name.as_str()));
@@ -168,15 +172,25 @@ impl Snapshot {
         self.command_line.iter().filter(differs).cloned().collect()
     }
 
-    /// Reads the settings in the files, and returns the names of those that PostgreSQL could not apply now.
-    fn read_files(&mut self, server: &Server, files: &dyn Files) -> anyhow::Result<BTreeSet<String>> {
+    /// Reads the settings in the files, and returns the names of those that PostgreSQL could not apply now, and of those that pgfo's
+    /// included files override.
+    fn read_files(
+        &mut self,
+        server: &Server,
+        files: &dyn Files,
+    ) -> anyhow::Result<(BTreeSet<String>, Vec<String>)> {
         // If the role may not read the file, pgfo's lines are copied like the operator's.
         let main = files.read(&self.files[0]).ok().flatten().unwrap_or_default();
         let own: Vec<_> =
             marked::lines(&main).iter().filter_map(|l| conf_file::parse(l.as_bytes())).collect();
         let (mut not_applied, mut used) = (BTreeSet::new(), BTreeSet::from(self.files.clone()));
+        let mut overlaid = Vec::new();
         for [name, value, file, line, error] in server.rows(IN_FILES)? {
             match error.as_str() {
+                "" if is_included(&file) => {
+                    overlaid.push(name);
+                    continue;
+                }
                 "" => {}
                 NOT_APPLIED => _ = not_applied.insert(name.clone()),
                 _ if error.contains("without restarting") => continue,
@@ -209,7 +223,7 @@ impl Snapshot {
             used.remove(&self.files[2]);
         }
         self.needs_reload = used.iter().any(|file| files.changed_at(file).is_none_or(|at| at > loaded));
-        Ok(not_applied)
+        Ok((not_applied, overlaid))
     }
 
     fn add_running(&mut self, row: [String; 7], not_applied: &BTreeSet<String>) {

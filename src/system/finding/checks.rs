@@ -179,6 +179,8 @@ checks! {
     DefaultMode = "default-mode", Fault, ModeNotInForce, Ignored;
     StandbyName = "standby-name", Fault, FailoverWouldFail, NoSwitchover;
     SyncSetting = "sync-setting", Fault, SyncSettingFails, NoSwitchover;
+    /// The commit guard is not in force. It is a hint if that concerns only old sessions, or if the operator has switched it off.
+    CommitGuard = "commit-guard", Fault, CommitGuardMissing, Noted;
     SyncName = "sync-name", Fault, GuaranteeAtRisk, NoSwitchover;
 
     // pgfo's own parts.

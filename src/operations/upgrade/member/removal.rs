@@ -32,8 +32,9 @@ const SETTINGS: [&str; 7] = [
     "environment",
 ];
 /// The files that pgfo keeps in a data directory, and that both versions need.
-const OF_PGFO: [&str; 7] = [
+const OF_PGFO: [&str; 8] = [
     pgfo_postgres::SUPERVISOR_SETTINGS,
+    pgfo_postgres::included::QUORUM_COMMIT,
     "pgfo.members.json",
     "pgfo.guarded",
     "pgfo.suspended",
@@ -189,7 +190,10 @@ fn remove_version(version: &Places) -> anyhow::Result<Vec<PathBuf>> {
     remove_data(&Unused::prove(version)?)?;
     let mut others = Vec::new();
     for entry in version.directories().map(entries).collect::<anyhow::Result<Vec<_>>>()?.concat() {
-        if is_setting(&entry) || entry.is_symlink() && entry == version.data.join("pg_wal") {
+        if is_setting(&entry)
+            || entry == version.data.join(pgfo_postgres::commit_guard::DIRECTORY)
+            || entry.is_symlink() && entry == version.data.join("pg_wal")
+        {
             files::remove(&entry)?;
         } else if !entry.ends_with("conf.d") || fs::remove_dir(&entry).is_err() {
             others.push(entry);
