@@ -6,6 +6,7 @@ mod cascade;
 mod check;
 mod clients;
 mod commands;
+mod commit_guard;
 mod comparison;
 mod components;
 mod config_sync;
