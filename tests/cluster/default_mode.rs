@@ -1,7 +1,7 @@
 //! A cluster whose files name no replication mode: its change to quorum commit, and the second primaries that it silences.
 
 use crate::support::{self, within};
-use pgfo_lab::testbed::{Cluster, Node, Session};
+use pgfo_lab::testbed::{Cluster, Node, Session, Signal, StopMode};
 use pgfo_postgres::SyncMarker;
 use std::time::Duration;
 
@@ -83,10 +83,29 @@ fn neither_a_standby_that_is_promoted_by_hand_nor_a_resumed_host_acknowledges_a_
     assert_eq!(cluster.wait_primary(Some("node1"), within(60)).unwrap().name(), "node2");
     client.wait_acks(20, within(20)).unwrap();
     for pid in node1.processes().into_iter().filter(|pid| !own.contains(pid)) {
-        support::signal(pid, pgfo_lab::testbed::Signal::CONT);
+        support::signal(pid, Signal::CONT);
     }
     assert_no_commit(&mut session);
     assert_eq!(node1.query_one(waiting).unwrap(), "t");
     node1.thaw_node().unwrap();
     assert_eq!(client.lost(node2).unwrap(), []);
+}
+
+/// The files of such a primary demand no standby, so only its seal keeps it from acknowledging commits.
+#[test]
+fn a_primary_that_was_replaced_while_it_committed_alone_starts_read_only_without_pgfo() {
+    let builder = support::quick_cluster().data(2).witness(1).toml("[node.tags]\nnosync = true");
+    let cluster = builder.default_mode().build().unwrap();
+    let [node1, node2] = ["node1", "node2"].map(|name| cluster.node(name));
+    let is_alone = || match node1.status().map_err(|why| why.to_string())?.raw["replication"].take() {
+        seen if seen["copies"] == 1 && seen["settled"] == true => Ok(()),
+        seen => Err(seen.to_string()),
+    };
+    cluster.wait_until("commits with one copy", within(30), is_alone).unwrap();
+    node1.stop_postgres(StopMode::Fast).unwrap();
+    assert_eq!(cluster.wait_primary(Some("node1"), within(60)).unwrap().name(), node2.name());
+    node1.kill_node().unwrap();
+    node1.start_postgres().unwrap();
+    assert_eq!(node1.query_one("SHOW synchronous_standby_names").unwrap(), "");
+    assert!(node1.is_in_recovery().unwrap());
 }
