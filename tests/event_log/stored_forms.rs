@@ -2,14 +2,20 @@
 
 use crate::replay_support::{Cluster, NODE2, args, promoted, replay_json, write_all};
 use bincode::Options as _;
+use pgfo_config::{Config, Overrides, Placement};
 use pgfo_core::Nanos;
 use pgfo_events::{
     Actor, ArchiveAction, ClientAccess, HeartbeatExtensions, HistoryCheck, HistoryFork, HookEnd, HookRun,
     Lineage, Lsn, MemberId, Observation, Position, Reach, ReachCheck, Term, Timeline,
 };
 use pgfo_host::exit::Exit;
+use pgfo_log::Checkpoint;
+use pgfo_log::retention::{QUIET_DIR, open_state, quiet_periods};
 use pgfo_postgres::ArchiveGap;
 use pgfo_postgres::rejoin::{DivergenceMark, RejoinState, rejoin_state};
+use pgfo_set_up::access::Access;
+use pgfo_set_up::invitation::Invitation;
+use std::path::Path;
 
 #[test]
 fn files_that_release_0_3_0_wrote_are_read() {
@@ -39,6 +45,38 @@ fn files_that_release_0_5_0_wrote_are_read() {
     write("rejoin.lock", "");
     write("rejoin.json", r#"{"phase": "aliased", "room": "/r", "stamp": "s", "primary": "node2"}"#);
     assert!(matches!(rejoin_state(dir.path()).unwrap(), RejoinState::Interrupted { .. }));
+}
+
+/// The samples come from two clusters on the same hosts. `main` had a plain `pgfo init`, and `b` ran `pgfo replication asynchronous`.
+#[test]
+fn files_that_release_0_6_0_wrote_are_read() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/release-0.6.0");
+    let config = |name: &str| {
+        let text = std::fs::read_to_string(dir.join(name)).unwrap();
+        Config::parse(&Path::new("/etc/pgfo").join(name), &text).unwrap().0
+    };
+    let (first, further) = (config("pgfo.toml"), config("clusters/b/pgfo.toml"));
+    assert!(first.awaits_default_mode() && !first.replication.is_quorum());
+    assert_eq!((&first.placement, &further.placement), (&Placement::First, &Placement::Data("b".to_owned())));
+    assert!(dir.join(further.placement.data_mark().strip_prefix("/etc/pgfo").unwrap()).exists());
+    let chosen = further.with_overrides(&Overrides::read(&dir.join("b")).unwrap());
+    assert!(!chosen.awaits_default_mode() && !chosen.replication.is_quorum());
+    let list = pgfo_config::read_members(&dir.join("b")).unwrap().unwrap();
+    assert_eq!(further.with_members(Some(&list)).unwrap().this_member().address.port(), 7655);
+
+    let access = Access::written(&std::fs::read(dir.join("pg_hba.conf")).unwrap()).unwrap();
+    assert!(access.is_restricted && access.networks == ["10.0.0.0/24"]);
+    let invitation = Invitation::read(&dir.join("b.invite")).unwrap();
+    assert_eq!(
+        (invitation.cluster.as_str(), invitation.role().as_str(), invitation.keep_wal),
+        ("b", "pgfo", false)
+    );
+
+    let [period] = quiet_periods(&dir).unwrap()[..] else { panic!("the sample has one period") };
+    let file = std::fs::read_dir(dir.join(QUIET_DIR)).unwrap().next().unwrap().unwrap().path();
+    let checkpoint = Checkpoint::open(&std::fs::read(file).unwrap()).unwrap();
+    assert_eq!((period.first.0, period.last, checkpoint.core_revision), (1002, checkpoint.seq, 19));
+    assert_eq!(open_state(&checkpoint).unwrap().view.primary(), Some(MemberId(0)));
 }
 
 #[test]

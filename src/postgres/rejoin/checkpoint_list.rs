@@ -156,6 +156,14 @@ mod tests {
     }
 
     #[test]
+    fn the_list_of_a_standby_of_release_0_6_0_is_read() {
+        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/release-0.6.0");
+        let list = CheckpointList::read(dir.as_ref()).unwrap();
+        assert_eq!(start(&list, "node2", 50_616_168, 1), Some(Some(50_616_048)));
+        assert_eq!(start(&list, "node2", 50_616_100, 1), Some(Some(33_554_528)));
+    }
+
+    #[test]
     fn a_rewind_begins_at_a_checkpoint_that_was_complete_before_the_fork() {
         let mut list: CheckpointList = serde_json::from_str(STORED).unwrap();
         assert_eq!(start(&list, "node1", 100, 1), None);
