@@ -150,6 +150,8 @@ impl Task for DefaultMode {
         } else if view.primary() == Some(view.me()) && is_primary(&view, view.me()) {
             let hindrances = self.hindrances(&view).await;
             if !hindrances.is_empty() {
+                // Each round opens a session on every member.
+                self.interval = Duration::from_secs(10);
                 return Ok(hindrances);
             }
             info!(context.logger, "no replication mode is chosen: changing to quorum commit");
