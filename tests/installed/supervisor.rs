@@ -354,3 +354,20 @@ fn an_import_needs_wal_that_ends_with_the_checkpoint_of_the_control_file() {
         assert_eq!(containers.path(VERSION_FILE).exists(), code == 0);
     }
 }
+
+#[test]
+fn a_volume_of_an_earlier_release_stays_asynchronous_if_the_variable_says_so() {
+    let mut containers = Containers::new("node1", "");
+    containers.variables.insert("PGFO_REPLICATION", "asynchronous".to_owned());
+    let (file, section) =
+        (containers.path("node1/pgfo/pgfo.toml"), "[replication]\nmode = \"asynchronous\"\n");
+    for _ in 0..2 {
+        containers.start("node1", 1);
+        containers.await_log("node1", "is the primary");
+        containers.stop("node1");
+        // Release 0.6.0 did not write the section.
+        let text = fs::read_to_string(&file).unwrap();
+        assert!(text.contains(section), "{text}");
+        fs::write(&file, text.replace(section, "")).unwrap();
+    }
+}
