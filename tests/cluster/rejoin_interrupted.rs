@@ -128,9 +128,10 @@ fn an_automatic_rejoin_replaces_data_whose_rewind_cannot_continue() {
     assert_same_accounts(&cluster, primary, old);
 }
 
-/// The rewound data needs WAL that the next primary never had.
+/// The rewound data needs WAL that the next primary never had. Its pages may have the source's hint bits about that WAL, which a second
+/// rewind would keep.
 #[test]
-fn data_that_loses_its_source_before_its_first_start_is_rewound_again() {
+fn data_that_loses_its_source_before_its_first_start_is_replaced() {
     let cluster = diverged(0, 1);
     let [old, source, primary] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
     let config = fs::read_to_string(old.config_file()).unwrap();
@@ -148,7 +149,11 @@ fn data_that_loses_its_source_before_its_first_start_is_rewound_again() {
     source.kill_node().unwrap();
     adopt(&cluster, primary);
     await_notified_of(&cluster, old, primary);
-    assert_rewound(&cluster, primary, old);
+    let (code, lines) = rejoin(old, &[]);
+    assert!(code == 5 && said(&lines, "result")["why"].to_string().contains("hint bits"), "{lines:?}");
+    let (code, lines) = rejoin(old, &["--in-turn"]);
+    assert_eq!((code, &said(&lines, "result")["method"]), (0, &"base-backup".into()), "{lines:?}");
+    assert_same_accounts(&cluster, primary, old);
 }
 
 /// The source's host vanishes without closing the connection on which `pg_rewind` waits.

@@ -101,8 +101,8 @@ impl CheckpointList {
         Ok(text.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default())
     }
 
-    /// Returns the list of rewound or copied data, whose recovery begins with no dirty buffer. The copy of a standby may have
-    /// hint bits up to `replayed`, because that standby's restartpoint ended later than the checkpoint.
+    /// Returns the list of rewound or copied data, whose recovery begins with no dirty buffer. Its pages may have hint bits
+    /// up to `replayed`, the minimum recovery point, because the source's own restartpoint may have ended later than the checkpoint.
     pub(crate) fn of_backup(label: &str, replayed: Lsn) -> Self {
         let lsn =
             |name| label.lines().find_map(|line| line.strip_prefix(name)?.split(' ').next()?.parse().ok());
@@ -131,6 +131,11 @@ impl CheckpointList {
             self.completed.push(new);
             self.completed.drain(..self.completed.len().saturating_sub(ENTRIES_MAX));
         }
+    }
+
+    /// Returns whether the data began as a copy that has changes after `fork`, although its recovery began before it.
+    pub(crate) fn begins_across(&self, fork: Lsn) -> bool {
+        self.completed.first().is_some_and(|first| first.checkpoint < fork && fork < first.by)
     }
 
     /// `timeline` is that of the last record before the fork point.
@@ -180,6 +185,11 @@ mod tests {
             "the restartpoint at 400 ended after the fork"
         );
         assert_eq!(start(&list, "node1", 480, 2), Some(Some(400)));
+
+        let rewound =
+            CheckpointList::of_backup("START WAL LOCATION: 0/10 (file)\nCHECKPOINT LOCATION: 0/20", Lsn(90));
+        assert_eq!([89, 90].map(|fork| start(&rewound, "node1", fork, 1)), [None, Some(Some(0x20))]);
+        assert_eq!([0x20, 89, 90].map(|fork| rewound.begins_across(Lsn(fork))), [false, true, false]);
 
         list.add(Completed { checkpoint: Lsn(200), redo: Lsn(190), by: Lsn(210), written_by: None });
         assert_eq!(start(&list, "node1", 480, 2), Some(Some(200)), "older data was restored");

@@ -2,6 +2,7 @@
 //! changes nothing.
 
 use super::archive::{Archive, PROBE};
+use super::checkpoint_list::CheckpointList;
 use super::comparison::HistoryRelation;
 use super::controldata::{ControlData, FRESH};
 use super::divergence::compare;
@@ -274,7 +275,16 @@ pub(super) fn find(
         (HistoryRelation::Unknown { why }, _) => (Method::BaseBackup, why.clone()),
         (_, Some(gone)) => (Method::BaseBackup, gone),
     };
-    allowed(method, &why, job, job.allowed)?;
+    // An automatic rejoin replaces the result of a rewind whose source was lost before the next primary had the copied changes.
+    let list = || {
+        CheckpointList::read(&job.data_dir)
+            .map_err(at("could not read the list of checkpoints in", &job.data_dir))
+    };
+    let is_undone = match &relation {
+        HistoryRelation::Past { fork, .. } if job.allowed.limit.is_some() => list()?.begins_across(*fork),
+        _ => false,
+    };
+    allowed(method, &why, job, Allowed { rebuild: job.allowed.rebuild || is_undone, ..job.allowed })?;
     if method == Method::BaseBackup {
         redundant::require_room_for_another(job)?;
     }

@@ -10,7 +10,6 @@ use crate::rejoin::plan::{self, begins_at};
 use crate::rejoin::room::Room;
 use crate::rejoin::state::State;
 use crate::rejoin::{copy, logs, timelines};
-use pgfo_events::Lsn;
 use pgfo_events::rejoin::{Method, Step};
 use pgfo_system::limited;
 use pgfo_system::os::if_there;
@@ -71,8 +70,7 @@ impl Run<'_> {
         }
         room.take_over_missing(&from)?;
         Room::relocate(&from, data)?;
-        let replayed =
-            if method == Method::Rewind { Lsn(0) } else { ControlData::read(self.tools, data)?.replayed };
+        let replayed = ControlData::read(self.tools, data)?.replayed;
         let label = if_there(limited::read_to_string(data.join(FRESH)));
         label
             .and_then(|label| CheckpointList::of_backup(&label.unwrap_or_default(), replayed).write(data))
