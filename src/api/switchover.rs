@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 /// This check is stricter in a dry run, because only a switchover tries a pooler's corrected file again.
 pub const POOLER_CHECK: &str = "pooler";
 
+/// The name of the check which notes that unlogged tables may lose rows. The command proceeds only with the operator's consent.
+pub const UNLOGGED_CHECK: &str = "unlogged";
+
 /// The name of the check which notes that the votes stay in another location.
 pub const VOTES_CHECK: &str = "votes";
 
@@ -58,7 +61,7 @@ pub struct Answer {
     pub outage_ms: Option<u64>,
 }
 
-/// Returns the unlogged relations of a member's PostgreSQL, by database.
+/// Returns the unlogged relations of a member's PostgreSQL that hold data, by database.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ListUnlogged {}
 

@@ -65,6 +65,9 @@ enum LocationCommand {
         /// How long to wait for open transactions to finish. 0 means no wait.
         #[arg(long, value_name = "TIME", default_value = "10s", value_parser = read_drain)]
         drain: Nanos,
+        /// Proceeds even if unlogged tables have rows, which the new primary lacks.
+        #[arg(long)]
+        discard_unlogged: bool,
     },
     /// Continues in this member's location after most voters were lost with theirs. The latest commits may be lost.
     Takeover(Named),
@@ -91,8 +94,8 @@ pub fn run(args: &LocationArgs) -> anyhow::Result<Exit> {
         }
         LocationCommand::Passive(named) => (named, Action::Set { passive: true }),
         LocationCommand::Active(named) => (named, Action::Set { passive: false }),
-        LocationCommand::Swap { named, to, drain } => {
-            (named, Action::Swap { to: to.as_deref(), drain: *drain })
+        LocationCommand::Swap { named, to, drain, discard_unlogged } => {
+            (named, Action::Swap { to: to.as_deref(), drain: *drain, discards_unlogged: *discard_unlogged })
         }
         LocationCommand::Takeover(named) => (named, Action::Takeover),
         LocationCommand::Abandon(named) => (named, Action::Abandon),

@@ -25,11 +25,14 @@ pub struct RestartArgs {
     /// back.
     #[arg(conflicts_with = "all")]
     name: Option<String>,
-    /// Restarts each standby, then switches over to one of them, which also restarts the former primary. During a pause, the
-    /// primary is restarted in place. If a limit such as `max_connections` is lowered, the primary is restarted first and in
+    /// Restarts each standby, then switches over to one of them, which also restarts the former primary. During a pause, or if
+    /// unlogged tables have rows, the primary is restarted in place. If a limit such as `max_connections` is lowered, the primary is restarted first and in
     /// place.
     #[arg(long)]
     all: bool,
+    /// Switches over even if that empties unlogged tables.
+    #[arg(long, requires = "all")]
+    discard_unlogged: bool,
     /// Only checks the configuration, lists the members to restart with their pending settings, and runs the primary's checkpoints
     /// to estimate the outage.
     #[arg(long)]
@@ -60,6 +63,7 @@ pub fn run(args: &RestartArgs) -> anyhow::Result<Exit> {
         dry_run: args.dry_run,
         checks: !args.no_check,
         estimates: !args.no_estimate,
+        discards_unlogged: args.discard_unlogged,
         timeout: args.timeout,
         show_shutdown: shutdown::show_progress(),
     };

@@ -43,6 +43,9 @@ pub struct SwitchoverArgs {
     /// make progress, and the promotion gets 60s more than three times the estimated outage.
     #[arg(long, value_name = "TIME", value_parser = read_duration)]
     timeout: Option<Nanos>,
+    /// Proceeds even if unlogged tables have rows, which the new primary lacks.
+    #[arg(long)]
+    discard_unlogged: bool,
     /// Runs the checks and the checkpoints, and estimates the outage, without switching over.
     #[arg(long)]
     dry_run: bool,
@@ -64,6 +67,7 @@ impl SwitchoverArgs {
             timeout: self.timeout,
             dry_run,
             estimates,
+            discards_unlogged: self.discard_unlogged,
             show: shutdown::show_progress(),
         }
     }

@@ -28,6 +28,32 @@ fn point(standby: &Node, host: &str, at: &Node) {
 }
 
 #[test]
+fn no_command_empties_an_unlogged_table_without_consent() {
+    let builder = support::quick_cluster().data(2).witness(1).wal_store("").as_installed();
+    let cluster = support::healthy(builder.toml("[replication]\nmode = 'quorum'"));
+    let [one, two] = ["node1", "node2"].map(|name| cluster.node(name));
+    let (mut writer, limit) = (one.session().unwrap(), std::time::Duration::from_secs(20));
+    let count = |node: &Node| node.query_one("SELECT count(*) FROM cache").unwrap();
+    support::switchover::ready(one, "node2");
+    one.query("CREATE UNLOGGED TABLE cache (id int)").unwrap();
+    // The switchover would wait for this transaction to commit.
+    writer.query("BEGIN; INSERT INTO cache VALUES (1)", limit).unwrap();
+    await_output(&cluster, two, &["switchover", "--no-estimate"], 5, "--discard-unlogged accepts the loss");
+    writer.query("COMMIT", limit).unwrap();
+    await_output(&cluster, two, &["switchover"], 5, "public.cache");
+
+    let started = || one.query_one("SELECT pg_postmaster_start_time()").unwrap();
+    let (before, (code, text)) = (started(), run(two, &["restart", "--all"]));
+    assert!(code == 0 && text.contains("node1 is restarted in place"), "{code}: {text}");
+    assert!(started() != before && !one.is_in_recovery().unwrap());
+    assert_eq!(count(one), "1");
+
+    await_output(&cluster, two, &["switchover", "--discard-unlogged"], 0, "node2 is the primary");
+    assert_eq!(count(two), "0");
+    support::finish(cluster);
+}
+
+#[test]
 fn a_switchover_asks_the_successor_and_warns_of_what_it_breaks() {
     let cluster = support::healthy(support::quick_cluster().data(3));
     let [one, two, three] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
@@ -36,11 +62,14 @@ fn a_switchover_asks_the_successor_and_warns_of_what_it_breaks() {
     let to_node2 = ["switchover", "--to", "node2", "--dry-run"];
     await_output(&cluster, one, &to_node2, 0, "there is no unlogged table");
 
-    one.query("CREATE UNLOGGED TABLE staging (id serial)").unwrap();
-    let text = await_output(&cluster, three, &to_node2, 0, "! unlogged");
+    one.query("CREATE UNLOGGED TABLE staging (id serial); INSERT INTO staging DEFAULT VALUES").unwrap();
+    let text = await_output(&cluster, three, &to_node2, 5, "--discard-unlogged accepts");
     assert!(text.contains("afterwards: public.staging in database postgres;"), "{text}");
-    let (code, text) = run(three, &["restart", "--all", "--dry-run"]);
+    let (code, text) = run(three, &["restart", "--all", "--dry-run", "--discard-unlogged"]);
     assert!(code == 0 && text.contains("warning: switchover: unlogged tables"), "{code}: {text}");
+    // The pages of deleted rows are no reason to refuse.
+    one.query("DELETE FROM staging").unwrap();
+    await_output(&cluster, one, &to_node2, 0, "there is no unlogged table with rows");
 
     // Neither standby has an `application_name`, and only one of them is behind in replay.
     for standby in [two, three] {

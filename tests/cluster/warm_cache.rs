@@ -58,6 +58,7 @@ fn only_a_warmed_successor_has_the_hot_table_in_its_cache() {
         .unwrap();
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
     warm.query("SELECT pg_wal_replay_resume()").unwrap();
+    old.query("DROP TABLE unlogged").unwrap();
 
     for (from, to, expected) in [(old, warm, (blocks, 0)), (warm, cold, (0, blocks))] {
         ready(from, to.name());

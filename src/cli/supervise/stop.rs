@@ -86,7 +86,10 @@ fn hand_over(
     let drain = format!("--drain={}ms", drain.as_millis());
     let preferred = preferred_successor(supervisor, &status).map(|name| format!("--to={name}"));
     for to in preferred.iter().map(Some).chain([None]) {
-        if succeeds_by(home.pgfo(&["switchover", "--no-estimate", &drain])?.args(to), primary_by)? {
+        if succeeds_by(
+            home.pgfo(&["switchover", "--no-estimate", "--discard-unlogged", &drain])?.args(to),
+            primary_by,
+        )? {
             return Ok(());
         }
         // A switchover that has begun is not repeated, because another member may be the primary by now.

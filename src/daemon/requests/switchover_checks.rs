@@ -3,7 +3,7 @@
 
 use super::exclusion::Standbys;
 use pgfo_api::exclusion::STRICT_REMEDY;
-use pgfo_api::switchover::{Check, VOTES_CHECK};
+use pgfo_api::switchover::{Check, UNLOGGED_CHECK, VOTES_CHECK};
 use pgfo_core::{MemberView, Nanos};
 use pgfo_events::{Ability, MemberId, NoSwitchover, Refusal, SyncObstacle};
 use pgfo_postgres::{BEHIND_BYTES_MAX, Primary, Prospects, REPLAY_QUICK, ReplayProgress, Unlogged};
@@ -107,11 +107,11 @@ impl Seen<'_> {
         let describe = |Unlogged { database, names, more }: &Unlogged| match (names.join(", "), more) {
             (names, _) if names.is_empty() => format!("some in database {database}"),
             (names, 0) => format!("{names} in database {database}"),
-            (names, _) => format!("{names} and {more} more in database {database}"),
+            (names, _) => format!("{names} and up to {more} more in database {database}"),
         };
         let text = match &self.unlogged {
             Ok(found) if found.is_empty() => {
-                return Check::fine("unlogged", "there is no unlogged table".to_owned());
+                return Check::fine(UNLOGGED_CHECK, "there is no unlogged table with rows".to_owned());
             }
             Ok(found) => format!(
                 "unlogged tables will be empty afterwards: {}; to keep their rows, run ALTER TABLE … SET LOGGED first",
@@ -122,7 +122,7 @@ impl Seen<'_> {
                 self.old.0
             ),
         };
-        Check::note("unlogged", text)
+        Check::note(UNLOGGED_CHECK, text)
     }
 
     /// The shutdown aborts a backup of the primary, and the promotion invalidates a backup of the successor.

@@ -1,10 +1,11 @@
 //! Prepares and requests a switchover, and waits for a commit on the new primary.
 
+use super::call::call;
 use super::commit_check::{Writable, await_commit};
 use super::request::{Submission, submit};
 use super::shutdown::{self, ShowProgress, ShutdownEnd, Unprepared};
 use super::status;
-use pgfo_api::switchover::{Answer, Check, POOLER_CHECK};
+use pgfo_api::switchover::{Answer, Check, ListUnlogged, POOLER_CHECK, UNLOGGED_CHECK};
 use pgfo_config::Config;
 use pgfo_core::Nanos;
 use pgfo_host::exit::Refusal;
@@ -16,6 +17,8 @@ use std::time::{Duration, Instant};
 const PROMOTION_MAX: Duration = Duration::from_secs(60);
 /// A longer outage is shown as a warning.
 const OUTAGE_QUICK_MS: u64 = 5_000;
+/// The timeout for the primary's search for unlogged tables.
+const UNLOGGED_WITHIN: Duration = Duration::from_secs(15);
 
 pub struct Request {
     /// The successor, unless the daemon is to choose it.
@@ -27,13 +30,23 @@ pub struct Request {
     pub dry_run: bool,
     /// Whether the command runs the checkpoints, which yields the estimate of the outage. Otherwise only the switchover itself runs them.
     pub estimates: bool,
+    /// Whether the operator accepts that unlogged tables lose their rows.
+    pub discards_unlogged: bool,
     pub show: ShowProgress,
 }
 
 impl Default for Request {
     fn default() -> Self {
         let (drain, show) = (Nanos::from_millis(10_000), Arc::new(|_: Option<&_>| {}));
-        Self { to: None, drain, timeout: None, dry_run: false, estimates: true, show }
+        Self {
+            to: None,
+            drain,
+            timeout: None,
+            dry_run: false,
+            estimates: true,
+            discards_unlogged: false,
+            show,
+        }
     }
 }
 
@@ -56,12 +69,29 @@ pub struct Outcome {
 impl<'a> Switchover<'a> {
     /// The checks run before the checkpoints, so that a refusal comes at once, and again after them.
     pub fn request(config: &'a Config, request: Request) -> Result<Self, Refusal> {
-        let Request { to, drain, timeout, dry_run, estimates, show } = request;
+        let Request { to, drain, timeout, dry_run, estimates, discards_unlogged, show } = request;
         let (begun, limit) = (Instant::now(), timeout.map(|it| Duration::from_nanos(it.0)));
-        let send = |dry_run, timeout: Duration| {
+        let submitted = |dry_run, timeout: Duration| {
             let command = Command::Switchover { to: to.clone(), drain_ms: drain.as_millis(), dry_run };
             let (answer, submission) = submit(config, command, Duration::from_nanos(drain.0) + timeout)?;
             Ok::<_, Refusal>(Self { answer, config, submission, show: Arc::clone(&show) })
+        };
+        let send = |dry_run: bool, timeout| {
+            if !discards_unlogged && (dry_run || may_have_unlogged_rows(config)?) {
+                let mut checked = submitted(true, timeout)?;
+                let note = checked.answer.checks.iter_mut().find(|it| is_about_unlogged_rows(it));
+                let is_refused = note.is_some();
+                if let Some(note) = note {
+                    *note = Check::forbids(
+                        UNLOGGED_CHECK,
+                        format!("{}; --discard-unlogged accepts the loss", note.says),
+                    );
+                }
+                if dry_run || is_refused {
+                    return Ok(checked);
+                }
+            }
+            submitted(dry_run, timeout)
         };
         let mut this = send(dry_run || estimates, limit.unwrap_or(PROMOTION_MAX))?;
         let is_final = |check: &Check| check.forbids && (dry_run || check.check != POOLER_CHECK);
@@ -117,4 +147,17 @@ impl<'a> Switchover<'a> {
         let shutdown = seen.is_ok().then(|| shutdown::end(self.config, former));
         Some(Outcome { seen, took, shutdown })
     }
+}
+
+/// Returns whether a check says that a switchover would, or might, empty an unlogged table that has rows.
+pub(crate) fn is_about_unlogged_rows(check: &Check) -> bool {
+    check.check == UNLOGGED_CHECK && check.note
+}
+
+/// This question costs much less than all checks.
+fn may_have_unlogged_rows(config: &Config) -> Result<bool, Refusal> {
+    let Some(primary) = status(config)?.primary else { return Ok(true) };
+    Ok(
+        !matches!(call(config, &primary, &ListUnlogged {}, UNLOGGED_WITHIN), Ok(Ok(found)) if found.is_empty()),
+    )
 }

@@ -21,7 +21,7 @@ use votes::Mode;
 #[derive(Clone, Copy, Debug)]
 pub enum Action<'a> {
     Set { passive: bool },
-    Swap { to: Option<&'a str>, drain: Nanos },
+    Swap { to: Option<&'a str>, drain: Nanos, discards_unlogged: bool },
     Takeover,
     Abandon,
     Rejoin,
@@ -38,7 +38,9 @@ pub fn run(job: &Job<'_>, action: Action<'_>, dialog: &mut dyn Dialog) -> Result
     };
     let exit = claim::hold(job.config, operation, job.consent.dry_run, |held| match action {
         Action::Set { passive } => job.set(passive, held, dialog),
-        Action::Swap { to, drain } => swap::run(job, to, drain, held, dialog),
+        Action::Swap { to, drain, discards_unlogged } => {
+            swap::run(job, to, drain, discards_unlogged, held, dialog)
+        }
         Action::Takeover => takeover::run(job, Mode::Takeover, held, dialog),
         Action::Abandon => abandon::run(job, held, dialog),
         Action::Rejoin => rejoin::run(job, held, dialog),

@@ -19,6 +19,7 @@ pub(super) fn run(
     job: &Job<'_>,
     to: Option<&str>,
     drain: Nanos,
+    discards_unlogged: bool,
     held: &Held,
     dialog: &mut dyn Dialog,
 ) -> Result<Exit, Refusal> {
@@ -47,6 +48,7 @@ pub(super) fn run(
                 timeout,
                 dry_run,
                 estimates: !dry_run,
+                discards_unlogged,
                 ..Request::default()
             },
         )?)

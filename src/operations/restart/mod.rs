@@ -1,5 +1,5 @@
 //! Restarts PostgreSQL to apply settings that require a restart. Standbys are restarted one at a time. The primary is restarted by a
-//! switchover, or in place during a pause. If a limit is lowered, the primary comes first.
+//! switchover, or in place during a pause and if unlogged tables have rows. If a limit is lowered, the primary comes first.
 
 mod order;
 mod plan;
@@ -47,6 +47,8 @@ pub struct Request {
     pub checks: bool,
     /// Whether a dry run runs the checkpoints that estimate the outage.
     pub estimates: bool,
+    /// Whether the operator prefers a switchover to the rows of unlogged tables.
+    pub discards_unlogged: bool,
     /// How long to wait for each instance, and for its checkpoints. Otherwise those run for as long as they make progress.
     pub timeout: Option<Nanos>,
     pub show_shutdown: ShowProgress,
@@ -100,11 +102,17 @@ impl Restart<'_> {
             // The daemon reports whether the member does not exist or has no PostgreSQL.
             self.current_run(name)?;
         }
-        let plan = Plan::new(config, progress, &status, named, request.checks)?;
+        let plan = Plan::new(config, progress, &status, named, request)?;
         plan.warnings.iter().for_each(|warning| progress.show(Event::Warning(warning)));
         let first = plan.primary_first.as_ref().zip(plan.primary.as_ref());
         if let Some((why, name)) = first {
             progress.note(&format!("{why}, so the primary {name} is restarted first and in place"));
+        }
+        if let Some(name) = plan.primary.as_ref().filter(|_| plan.keeps_unlogged) {
+            progress.note(&format!(
+                "the primary {name} is restarted in place, because a switchover would empty its unlogged tables; \
+                 --discard-unlogged switches over"
+            ));
         }
         if request.dry_run {
             return self.describe(&plan);
@@ -276,7 +284,9 @@ impl Restart<'_> {
 
     fn switch_over(&self) -> Result<(), End> {
         let (timeout, show) = (self.request.timeout, Arc::clone(&self.request.show_shutdown));
-        let request = switchover::Request { timeout, show, ..switchover::Request::default() };
+        let discards_unlogged = self.request.discards_unlogged;
+        let request =
+            switchover::Request { timeout, discards_unlogged, show, ..switchover::Request::default() };
         let switchover = Switchover::request(self.config, request)?;
         let answer = &switchover.answer;
         self.progress.show(Event::SwitchoverChecked(answer));

@@ -27,19 +27,21 @@ pub(super) struct Plan {
     /// Why the primary is restarted before the standbys, if it is.
     pub(super) primary_first: Option<String>,
     pub(super) switches_over: bool,
+    /// Whether the primary is restarted in place because a switchover would empty its unlogged tables.
+    pub(super) keeps_unlogged: bool,
     /// The standbys to restart that confirm commits.
     pub(super) synchronous: Vec<String>,
     pub(super) warnings: Vec<String>,
 }
 
 impl Plan {
-    /// Returns the plan for the member `named`, or for all members. Without `checks`, only the strict policy refuses a restart.
+    /// Returns the plan for the member `named`, or for all members. Without checks, only the strict policy refuses a restart.
     pub(super) fn new(
         config: &Config,
         progress: &Progress<'_>,
         status: &StatusReport,
         named: Option<&str>,
-        checks: bool,
+        request: &super::Request,
     ) -> Result<Self, Refusal> {
         let with_data = || status.members.iter().filter(|m| m.role != Role::Witness).map(|m| &m.name);
         let is_meant = |name: &&String| named.is_none_or(|named| named == *name);
@@ -75,8 +77,12 @@ impl Plan {
             primary.filter(|_| is_rolling).and_then(|(_, limits)| order::primary_first(limits));
         // An operator who paused the cluster wants the primary to stay where it is.
         plan.switches_over = is_rolling && status.pause.is_none() && plan.primary_first.is_none();
-        let successor = if plan.switches_over { plan.try_switchover(config, progress) } else { None };
-        if !checks {
+        let successor = if plan.switches_over {
+            plan.try_switchover(config, progress, request.discards_unlogged)
+        } else {
+            None
+        };
+        if !request.checks {
             return Ok(plan);
         }
         if let Some(primary) = primary {
@@ -130,7 +136,12 @@ impl Plan {
 
     /// Runs the checks of the switchover, keeps their warnings, and returns the successor. A check that fails now does not end
     /// the command, because the restart of the standbys may be what fixes it.
-    fn try_switchover(&mut self, config: &Config, progress: &Progress<'_>) -> Option<String> {
+    fn try_switchover(
+        &mut self,
+        config: &Config,
+        progress: &Progress<'_>,
+        discards_unlogged: bool,
+    ) -> Option<String> {
         let drain_ms = switchover::Request::default().drain.as_millis();
         let command = Command::Switchover { to: None, drain_ms, dry_run: true };
         let checking = || submit::<Answer>(config, command, QUERY_TIMEOUT);
@@ -138,6 +149,10 @@ impl Plan {
         let (answer, _) = answer
             .map_err(|it| self.warnings.push(format!("the switchover could not be checked: {}", it.why)))
             .ok()?;
+        if !discards_unlogged && answer.checks.iter().any(switchover::is_about_unlogged_rows) {
+            (self.switches_over, self.keeps_unlogged) = (false, true);
+            return None;
+        }
         for check in answer.checks.iter().filter(|check| check.note || check.forbids) {
             let about =
                 if check.forbids { "the switchover would be refused at present" } else { "switchover" };

@@ -218,6 +218,7 @@ VARIABLES: dict[str, tuple[Converter, tuple[str, ...]]] = {
     "postgres_settings": (postgres_settings, (DATA,)),
     "postgres_rules": (lines(text(r"(?s).*")), (DATA,)),
     "restart": (optional(flag, False), (DATA,)),
+    "discard_unlogged": (optional(flag, False), (DATA,)),
     "remove": (names(NAME), (DATA,)),
     "timeout": (number(0, 1_000_000), MEMBERS),
     "haproxy_options": (haproxy_options, (HAPROXY,)),

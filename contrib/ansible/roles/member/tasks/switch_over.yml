@@ -34,7 +34,7 @@
 - name: Make sure that every primary can move
   pgfo.cluster.run:
     cluster: "{{ item }}"
-    command: [switchover]
+    command: "{{ ['switchover'] + (['--discard-unlogged'] if _pgfo.discard_unlogged else []) }}"
   loop: "{{ _pgfo_moving if _pgfo_moving | length > 1 and not ansible_check_mode else [] }}"
   check_mode: true
   changed_when: false
@@ -43,7 +43,7 @@
 - name: Switch over to a standby
   pgfo.cluster.run:
     cluster: "{{ item }}"
-    command: [switchover]
+    command: "{{ ['switchover'] + (['--discard-unlogged'] if _pgfo.discard_unlogged else []) }}"
   loop: "{{ _pgfo_moving }}"
 
 - name: Wait for the standbys

@@ -53,6 +53,8 @@ pgfo_postgres_settings: {}
 pgfo_postgres_rules: []
 # Whether a run may restart PostgreSQL, with one switchover, to apply a setting. The run that creates the cluster always may.
 pgfo_restart: false
+# Whether the switchover before a reboot or an upgrade may empty unlogged tables that have rows.
+pgfo_discard_unlogged: false
 # The members to remove. They must no longer be in the inventory.
 pgfo_remove: []
 # How many seconds a playbook waits for a healthy cluster.
