@@ -149,6 +149,9 @@ pub struct Failover {
     /// Whether quorum commit ensures that the failover keeps every acknowledged commit. `loss_bytes` is 0 then.
     #[serde(default)]
     pub lossless: bool,
+    /// Whether it keeps at least every commit that the synchronous standbys have confirmed.
+    #[serde(default)]
+    pub keeps_confirmed: bool,
     /// Why no standby would take over.
     pub blocker: Option<Blocker>,
     /// The members whose PostgreSQL would not come back after a stop or a reboot.
@@ -197,6 +200,7 @@ impl Failover {
             (Some(successor), _) => {
                 let loss = match self.loss_bytes {
                     _ if self.lossless => "no acknowledged commit".to_owned(),
+                    _ if self.keeps_confirmed => "no confirmed commit, but possibly others".to_owned(),
                     Some(0) => "no WAL".to_owned(),
                     Some(loss) => format!("{} of WAL", bytes(loss)),
                     None => "an unknown amount of WAL".to_owned(),

@@ -92,7 +92,7 @@ pub struct Replication {
     pub state: Option<String>,
     /// The witnesses that keep WAL.
     pub wal_stores: Vec<WalStoreSeen>,
-    /// The positions of the recent timeline forks after which the former primary had acknowledged no commit.
+    /// The positions of the recent timeline forks after which the former primary has no confirmed commit.
     pub lossless_forks: Vec<String>,
 }
 

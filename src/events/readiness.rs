@@ -47,6 +47,11 @@ impl Readiness {
         found.truncate(FOUND_MAX);
         Self { loaded, streams_as: bounded(streams_as), found }
     }
+
+    /// Returns whether PostgreSQL was queried, and no finding can have been left out.
+    pub const fn is_complete(&self) -> bool {
+        self.loaded != 0 && self.found.len() < FOUND_MAX
+    }
 }
 
 /// Returns a text that is limited in length and has no line breaks.

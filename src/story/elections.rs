@@ -238,7 +238,7 @@ pub(super) fn won(
 ) -> Description {
     let (me, w) = (scene.me(), &scene.words);
     let loss = match (kind, loss_bytes_max) {
-        _ if scene.memory.has_proven(term) => "; it has received every acknowledged commit".to_owned(),
+        _ if scene.memory.has_proven(term) => "; it has received every confirmed commit".to_owned(),
         (CandidacyKind::Failover, Some(0)) => {
             "; it has all WAL up to the last known position of the former primary".to_owned()
         }

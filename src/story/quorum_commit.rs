@@ -38,7 +38,7 @@ pub fn sync_rule(settings: &Settings, rule: &SyncRule) -> String {
 pub fn sync_state(settings: &Settings, state: &SyncState) -> String {
     let primary = settings.name(state.primary);
     let before_floor = || match &state.floor {
-        Some(floor) => format!("every acknowledged commit lies before {}", position(floor)),
+        Some(floor) => format!("every confirmed commit lies before {}", position(floor)),
         None => "no commit has been acknowledged".to_owned(),
     };
     match &state.rule {
@@ -49,11 +49,11 @@ pub fn sync_state(settings: &Settings, state: &SyncState) -> String {
             format!("only {primary} is certain to have every acknowledged commit")
         }
         SyncRule::Any { count, standbys } if usize::from(*count) == standbys.len() => {
-            format!("every acknowledged commit is on {primary} and on {}", names(settings, standbys))
+            format!("every confirmed commit is on {primary} and on {}", names(settings, standbys))
         }
         SyncRule::Any { count, standbys } => {
             format!(
-                "every acknowledged commit is on {primary} and on at least {count} of {}",
+                "every confirmed commit is on {primary} and on at least {count} of {}",
                 names(settings, standbys)
             )
         }
@@ -157,7 +157,7 @@ pub(super) fn decided(scene: &Scene<'_>, decision: &SyncDecision) -> Description
         SyncDecision::PositionReported { position, .. } => reported(me, position.as_ref()),
         SyncDecision::Proven(proof) => {
             let text =
-                format!("{me} has every acknowledged commit: {}", sync_proof(settings, settings.me, proof));
+                format!("{me} has every confirmed commit: {}", sync_proof(settings, settings.me, proof));
             description(Level::Info, "candidate complete", text)
         }
         SyncDecision::Excluded { member, lasts } => exclusion(scene, me, *member, *lasts),

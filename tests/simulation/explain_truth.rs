@@ -187,7 +187,7 @@ impl Comparison<'_> {
             let (least, most) = (Some(near.at_least_ns), Some(near.at_most_ns));
             note(exceeds(least, Some(gap)) || exceeds(Some(end - stopped), most), Wrong::OutageWithinReach);
             // With quorum commit, an isolated primary serves no client that writes.
-            note(self.page.is_lossless(), Wrong::Contradiction);
+            note(self.page.is_proven(), Wrong::Contradiction);
         }
     }
 
@@ -204,8 +204,9 @@ impl Comparison<'_> {
         let lost = branches.into_iter().map(|old| self.truth.lost(old, new.branch));
         let (bytes, flushed, is_acknowledged) =
             lost.fold((0, 0, false), |all, one| (all.0 + one.0, all.1 + one.1, all.2 || one.2));
+        // Every simulated commit waits for its standbys.
+        note(self.page.is_proven() && is_acknowledged, Wrong::Lossless);
         if let Some(guarantee) = self.page.quorum_commit.as_ref().filter(|it| it.lossless) {
-            note(is_acknowledged, Wrong::Lossless);
             return note(guarantee.unacknowledged_bytes > Some(bytes), Wrong::LossAtLeast);
         }
         note(loss.bytes_min > Some(bytes), Wrong::LossAtLeast);
@@ -404,7 +405,7 @@ fn an_isolated_primary_serves_its_own_clients_only_without_quorum_commit() {
             "end_at_ms": 60_000,
         });
         let page = first_report(scenario, &[0, 1, 2]);
-        assert_eq!(page.is_lossless(), standbys == 1, "{page:#?}");
+        assert_eq!(page.is_proven(), standbys == 1, "{page:#?}");
         assert_eq!(page.cause.map(|cause| cause.kind), Some(Why::CutOff));
         assert_eq!(page.write_outage.unwrap().within_reach.is_some(), standbys == 0);
     }

@@ -16,6 +16,12 @@ fn a_lost_host_costs_no_commit_and_the_logs_prove_why_it_was_replaced() {
         seen => Err(seen.to_string()),
     };
     cluster.wait_until("the standby and the witness to confirm commits", within(15), both_confirm).unwrap();
+    let config = new.config_file().display().to_string();
+    let is_lossless = || match support::pgfo(new, &["check", "--config", &config]).1 {
+        said if said.contains("and lose no acknowledged commit") => Ok(()),
+        said => Err(said),
+    };
+    cluster.wait_until("the primary's settings to be checked", within(15), is_lossless).unwrap();
     let client = writing(&cluster);
 
     old.kill_node().unwrap();

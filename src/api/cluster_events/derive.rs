@@ -307,7 +307,8 @@ impl Deriver {
         }
     }
 
-    /// Returns a clause about the acknowledged commits, if the winner has recorded a synchronous state.
+    /// Returns a clause about the commits, if the winner has recorded a synchronous state. Only the report of the incident knows
+    /// whether the former primary may have acknowledged commits that no standby had confirmed.
     fn commits_kept(&self, winner: &Announcement) -> String {
         let is_own = |state: &&Arc<SyncState>| state.policy.is_quorum() && state.version.term == winner.term;
         let proof =
@@ -318,12 +319,12 @@ impl Deriver {
             }
             (_, Some(proof)) => {
                 format!(
-                    "; no acknowledged commit was lost: {}",
+                    "; no confirmed commit was lost: {}",
                     pgfo_story::sync_proof(&self.settings, winner.primary, proof)
                 )
             }
             (Some(state), None) if state.lossless_since < winner.term => {
-                "; no acknowledged commit was lost".to_owned()
+                "; no confirmed commit was lost".to_owned()
             }
             (Some(_), None) => {
                 "; acknowledged commits may be lost, because the election had no proof".to_owned()

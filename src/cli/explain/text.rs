@@ -159,7 +159,12 @@ pub(super) fn loss(page: &Page) -> Option<(String, &'static str)> {
         (Some(count), ..) if is_partial => {
             Some((format!("{} or more transactions", grouped(count)), "not all of the WAL was read"))
         }
-        (Some(0), ..) | (None, _, Some(0)) => Some(("None".to_owned(), "the new primary has every commit")),
+        (Some(0), ..) | (None, _, Some(0)) => {
+            Some(("None".to_owned(), "the new primary has every commit in the former primary's WAL"))
+        }
+        (None, ..) if page.is_proven() => {
+            Some(("No confirmed commit".to_owned(), "commits that did not wait for a standby may be lost"))
+        }
         (Some(1), ..) => Some(("1 transaction".to_owned(), "committed, but not on the new primary")),
         (Some(count), ..) => {
             Some((format!("{} transactions", grouped(count)), "committed, but not on the new primary"))

@@ -175,7 +175,7 @@ fn sentences(member: &str, plan: &Plan, lossless_forks: &[String]) -> String {
 fn lost(loss: &Loss, lossless_forks: &[String]) -> String {
     let Loss { from, to, .. } = loss;
     let is_unacknowledged = lossless_forks.contains(from);
-    let kind = if is_unacknowledged { "unacknowledged" } else { "committed" };
+    let kind = if is_unacknowledged { "unconfirmed" } else { "committed" };
     let transactions = match loss.transactions {
         1 => format!("1 {kind} transaction"),
         number => format!("{number} {kind} transactions"),
@@ -209,7 +209,7 @@ fn lost(loss: &Loss, lossless_forks: &[String]) -> String {
         );
     }
     if is_unacknowledged && loss.transactions > 0 {
-        text += "\n  no acknowledged commit is lost, unless a client cancelled its wait or lowered synchronous_commit";
+        text += "\n  no commit that the standbys had confirmed is lost; `pgfo explain` says whether any other can have been acknowledged";
     }
     text
 }

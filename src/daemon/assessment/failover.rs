@@ -6,7 +6,7 @@ use crate::health::facts::of_status;
 use crate::health::local_status::StatusInputs;
 use crate::health::names;
 use crate::health::readiness::{bars_commits, effects, is_cut_off};
-use crate::health::replication::election::keeps_guarantee;
+use crate::health::replication::election::{keeps_confirmed, keeps_guarantee};
 use pgfo_api::assessment::{Blocker, BlockerKind, Failover};
 use pgfo_api::status::{Member, Role, StatusReport};
 use pgfo_core::MemberView;
@@ -44,6 +44,7 @@ impl<'a> Prospects<'a> {
             successor: outcome.as_ref().ok().map(|member| view.settings.name(*member).to_owned()),
             loss_bytes: loss_bytes.filter(|_| self.knows_primary()),
             lossless,
+            keeps_confirmed: outcome.is_ok() && keeps_confirmed(view),
             blocker: outcome.err().map(|blocker| self.describe(blocker)),
             would_not_start: unstartable.map(|member| view.settings.name(member).to_owned()).collect(),
             needs_standbys: view.sync_state().is_some_and(|state| {

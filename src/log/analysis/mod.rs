@@ -2,6 +2,7 @@
 //! This module itself prints only the progress of reading.
 
 mod audit;
+pub mod escapes;
 pub mod incidents;
 pub mod live;
 mod merge;

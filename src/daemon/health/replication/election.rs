@@ -2,10 +2,10 @@
 
 use crate::health::readiness::of_findings;
 use pgfo_core::MemberView;
-use pgfo_events::{Capability, Fencing, MemberId};
+use pgfo_events::{Capability, MemberId};
+use pgfo_log::analysis::escapes::{Escape, checks_commit_guard};
 use pgfo_operator::Unusable;
 use pgfo_story::sync_obstacle;
-use pgfo_system::finding::Check;
 
 /// Returns why an election could not use a member's position, as a clause whose subject is that member.
 pub(crate) fn unusable(view: &MemberView, member: MemberId) -> Option<&'static str> {
@@ -30,16 +30,13 @@ pub(super) fn older_voters(view: &MemberView) -> impl Iterator<Item = MemberId> 
     view.settings.others().filter(|member| view.votes(*member) && !view.has_left(*member)).filter(is_older)
 }
 
-/// Returns whether the acknowledged commits are where the synchronous state says.
-pub(crate) fn keeps_guarantee(view: &MemberView) -> bool {
-    view.binding_sync_state().is_some()
-        && view.settings.fencing != Fencing::Off
-        && older_voters(view).next().is_none()
-        && !view.settings.ids().any(|member| lowers_synchronous_commit(view, member))
+/// Returns whether the confirmed commits are where the synchronous state says.
+pub(crate) fn keeps_confirmed(view: &MemberView) -> bool {
+    view.binding_sync_state().is_some() && older_voters(view).next().is_none()
 }
 
-/// Returns whether a member's whole server acknowledges commits without waiting for a standby's flush.
-fn lowers_synchronous_commit(view: &MemberView, member: MemberId) -> bool {
-    view.readiness_of(member)
-        .is_some_and(|readiness| readiness.found.iter().any(|one| Check::of(one) == Check::SynchronousCommit))
+/// Returns whether an election would keep every acknowledged commit, because the primary acknowledges only confirmed ones.
+pub(crate) fn keeps_guarantee(view: &MemberView) -> bool {
+    let report = view.primary().and_then(|it| Some((view.readiness_of(it)?, checks_commit_guard(view, it))));
+    keeps_confirmed(view) && Escape::all(view.settings.fencing, report).is_empty()
 }

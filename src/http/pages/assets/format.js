@@ -59,7 +59,8 @@
 /**
  * @typedef {Object} Assessment The judgement of `pgfo check`.
  * @property {string} level
- * @property {{successor: ?string, loss_bytes: ?number, lossless: boolean, blocker: ?{kind: string, what: string}}} failover
+ * @property {{successor: ?string, loss_bytes: ?number, lossless: boolean, keeps_confirmed: boolean,
+ *   blocker: ?{kind: string, what: string}}} failover
  * @property {Fault[]} problems
  * @property {Array<{kind: string, what: string, overdue: boolean}>} planned
  * @property {Fault[]} expected

@@ -106,12 +106,13 @@ const BLOCKERS = new Map([
  * @returns {Tree} The tile that says whether the cluster could fail over now, to whom, and with what loss.
  */
 function readiness({ assessment }) {
-  const { successor, loss_bytes: loss, lossless, blocker } = assessment.failover;
+  const { successor, loss_bytes: loss, lossless, keeps_confirmed: keepsConfirmed, blocker } = assessment.failover;
   if (!successor) {
     const [value, detail] = BLOCKERS.get(blocker && blocker.kind) || ['Not known', blocker ? blocker.what : ''];
     return fact('Failover', value, detail, { tone: 'warn' });
   }
   if (lossless) return fact('Failover', 'Possible', `to ${successor}, losing no acknowledged commit`);
+  if (keepsConfirmed) return fact('Failover', 'Possible', `to ${successor}, losing no confirmed commit`);
   const losing = known(loss) ? `losing ${loss === 0 ? 'no WAL' : bytes(loss)}` : 'with an unknown loss';
   return fact('Failover', 'Possible', `to ${successor}, ${losing}`);
 }

@@ -7,6 +7,7 @@ use super::gathered::{
     Foretold, Gathered, Glance, HeartbeatSummary, Kept, Met, Paused, ReportedEligibility, SyncFact, SyncNote,
 };
 use crate::ReadError;
+use crate::analysis::escapes::checks_commit_guard;
 use crate::analysis::read::audit_without;
 use crate::analysis::{AuditOptions, Log, Seen, audit_reader, key, part, same_past, sets};
 use crate::detection::{Reading, Shown};
@@ -104,7 +105,12 @@ impl Gathering {
                     let process = view.peers.get(usize::from(who.0)).and_then(|peer| peer.process);
                     self.found.met.extend(process.map(|_| Met { seq: Seq(0), peer: who, process }));
                     let found = view.readiness_of(who).map(|found| Arc::new(found.clone()));
-                    let foretold = |found| Foretold { seq: Seq(0), who, found };
+                    let foretold = |found| Foretold {
+                        seq: Seq(0),
+                        who,
+                        found,
+                        checks_guard: checks_commit_guard(view, who),
+                    };
                     self.found.foretold.extend(found.map(foretold));
                 }
             }
@@ -123,8 +129,14 @@ impl Gathering {
                 seq: after,
                 who,
                 found: Arc::new(found),
+                checks_guard: checks_commit_guard(view, who),
             }));
         }
+    }
+
+    fn note_readiness(&mut self, seq: Seq, who: MemberId, found: &Arc<pgfo_events::Readiness>) {
+        let checks_guard = self.view.as_ref().is_some_and(|view| checks_commit_guard(view, who));
+        self.found.foretold.push(Foretold { seq, who, found: Arc::clone(found), checks_guard });
     }
 
     fn note_eligibility(&mut self, record: &Record, who: MemberId, h: &Heartbeat) {
@@ -190,14 +202,14 @@ impl Gathering {
                 });
             }
             Event::Observed(Observation::ReadinessChecked(found)) => {
-                self.found.foretold.extend(me.map(|who| Foretold { seq, who, found: found.clone() }));
+                me.into_iter().for_each(|who| self.note_readiness(seq, who, found));
             }
             Event::Observed(Observation::MessageReceived {
                 from,
                 message: Message::ReadinessChecked(found),
                 ..
             }) => {
-                self.found.foretold.push(Foretold { seq, who: *from, found: found.clone() });
+                self.note_readiness(seq, *from, found);
             }
             Event::Observed(Observation::PeerConnected { member, process }) => {
                 self.found.met.push(Met { seq, peer: *member, process: Some(*process) });

@@ -105,6 +105,8 @@ pub struct Foretold {
     pub seq: Seq,
     pub who: MemberId,
     pub found: Arc<Readiness>,
+    /// Whether the member's release checks the commit guard.
+    pub checks_guard: bool,
 }
 
 /// An operator's pause that a member learned of. `planned` is `None` when the pause ended.

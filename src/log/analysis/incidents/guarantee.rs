@@ -1,33 +1,39 @@
 //! Explains what quorum commit meant for an incident: why no acknowledged commit was lost, or why one may have been, and for which
-//! members the election waited. It calls an election lossless only if a record says so, and the new timeline contains the
-//! position of the proof.
+//! members the election waited. It calls an election lossless only if a record says so, the new timeline contains the
+//! position of the proof, and the former primary's findings show no way around quorum commit.
 
 use super::gathered::{Gathered, SyncFact, SyncNote};
 use super::incident::Incident;
 use super::loss::Loss;
+use super::readiness::escapes;
+use crate::analysis::escapes::Escape;
 use crate::analysis::span;
+use crate::detection::Outcome;
 use pgfo_events::loss::Count;
 use pgfo_events::{
-    Decision, Event, Fencing, MemberId, Message, NoElection, Observation, Record, Settings, SyncDecision,
-    SyncProof, SyncRule, SyncState, Term,
+    Decision, Event, MemberId, Message, NoElection, Observation, Record, Settings, SyncDecision, SyncProof,
+    SyncRule, SyncState, Term,
 };
 use pgfo_story::{grouped, listed, lost_transactions, sync_proof, sync_state};
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A shorter wait is part of an ordinary election, and does not explain the outage.
 const WAIT_MIN_NANOS: i64 = 1_000_000_000;
 
-const EXCEPTIONS: &str = "the exceptions are commits whose wait was cancelled, commits with a lowered synchronous_commit, \
-                          rows that were only read on a standby, and commits that the restore of a backup removed";
-const UNFENCED: &str =
-    "fencing was off, so the proof does not cover commits that the former primary acknowledged later";
+const EXCEPTIONS: &str = "the records cannot show commits whose own session lowered synchronous_commit, rows that were only \
+                          read on a standby, or commits that the restore of a backup removed";
 
 /// What quorum commit meant for one incident.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Guarantee {
     /// Whether the records show that the winner has every acknowledged commit.
     pub lossless: bool,
+    /// Whether they show that it has every commit that the synchronous standbys had confirmed.
+    pub proven: bool,
+    /// Why a proven election is not lossless.
+    pub escapes: BTreeSet<Escape>,
     /// Whether the operator accepted the loss of acknowledged commits.
     pub overridden: bool,
     /// Why nothing was lost, or what may have been lost. Empty if no member was elected.
@@ -114,26 +120,27 @@ impl<'a> Evidence<'a> {
         (evidence.before.is_some() || evidence.is_attested).then_some(evidence)
     }
 
-    const fn is_lossless(&self) -> bool {
+    const fn is_proven(&self) -> bool {
         self.proof.is_some() || self.is_attested
     }
 
-    fn words(&self, settings: &Settings, old: MemberId, winner: MemberId) -> String {
+    /// `kind` says which commits the proof covers.
+    fn words(&self, settings: &Settings, old: MemberId, winner: MemberId, kind: &str) -> String {
         let (old_name, name) = (settings.name(old), settings.name(winner));
         let state = self.before.map(|state| sync_state(settings, state));
         let state = state
             .map_or_else(String::new, |state| format!("; according to the last synchronous state, {state}"));
         match (self.proof, self.before) {
             (Some(proof), _) => {
-                format!("no acknowledged commit was lost: {}", sync_proof(settings, winner, proof))
+                format!("no {kind} commit was lost: {}", sync_proof(settings, winner, proof))
             }
             (None, Some(before)) if self.is_attested && before.primary == winner => {
                 format!(
-                    "no acknowledged commit was lost: {name} was the primary that acknowledged them, and kept its data"
+                    "no {kind} commit was lost: {name} was the primary that acknowledged them, and kept its data"
                 )
             }
             _ if self.is_attested => format!(
-                "no acknowledged commit was lost: {name} verified before its promotion that it had all of them{state}; the \
+                "no {kind} commit was lost: {name} verified before its promotion that it had all of them{state}; the \
                  event log of {name} has the positions"
             ),
             _ if self.is_overridden => format!(
@@ -164,7 +171,7 @@ pub(super) fn guarantee(
     logs: &[Gathered],
     incident: &Incident,
     settings: &Settings,
-    loss: Option<&mut Loss>,
+    mut loss: Option<&mut Loss>,
 ) -> Option<Guarantee> {
     let (old, mut evidence) = (incident.about.0, evidence(logs, incident)?);
     // A primary that waited for no standby acknowledged all of its WAL, so no proof covers WAL that it no longer has.
@@ -178,10 +185,13 @@ pub(super) fn guarantee(
     if is_short || loss.as_ref().is_some_and(|loss| loss.is_fork_assumed) {
         (evidence.proof, evidence.is_attested) = (None, false);
     }
-    let lossless = evidence.is_lossless();
-    let overridden = evidence.is_overridden && !lossless;
+    let proven = evidence.is_proven();
+    let escapes = if proven { escapes(logs, incident, settings) } else { BTreeSet::new() };
+    let (lossless, overridden) = (proven && escapes.is_empty(), evidence.is_overridden && !proven);
     let mut found = Guarantee {
         lossless,
+        proven,
+        escapes,
         overridden,
         wait: wait(logs, incident, settings, overridden),
         ..Guarantee::default()
@@ -192,8 +202,15 @@ pub(super) fn guarantee(
             "acknowledged commits may be lost: {} did not replay all of its WAL",
             settings.name(winner)
         ),
-        false => evidence.words(settings, old, winner),
+        false => evidence.words(settings, old, winner, if lossless { "acknowledged" } else { "confirmed" }),
     });
+    let escaped = |escape: &Escape| {
+        format!(
+            "commits that no standby had confirmed may have been acknowledged: {}",
+            escape.words(settings.name(old))
+        )
+    };
+    found.words.extend(found.escapes.iter().map(escaped));
     for (_, kept) in incident.records(logs).filter(|(_, kept)| kept.action.who == winner) {
         let Event::Decided(Decision::CatchUpOrdered { from, until, .. }) = &kept.record.event else {
             continue;
@@ -209,12 +226,17 @@ pub(super) fn guarantee(
             found.fetched_from.push(source);
         }
     }
+    // A commit with `synchronous_commit = off` can be missing from the former primary's own WAL.
+    let is_unbounded = found.escapes.contains(&Escape::Lowered) && incident.outcome() != Outcome::Switchover;
+    if let Some(loss) = loss.as_deref_mut().filter(|_| is_unbounded) {
+        loss.bytes_max = None;
+        loss.count = loss.count.and_then(Count::transactions).filter(|count| *count > 0).map(Count::AtLeast);
+    }
     if let Some(loss) = loss.filter(|_| lossless) {
         found.unacknowledged_bytes = loss.bytes_min;
         found.unacknowledged_transactions = loss.count.and_then(Count::transactions);
         found.words.extend(unacknowledged(loss, settings.name(old)));
         found.words.push(EXCEPTIONS.to_owned());
-        found.words.extend((settings.fencing == Fencing::Off).then(|| UNFENCED.to_owned()));
         (loss.bytes_min, loss.bytes_max, loss.count) = (Some(0), Some(0), Some(Count::Exactly(0)));
     }
     Some(found)
@@ -287,7 +309,7 @@ mod tests {
 
     /// Returns whether the election of `B` in term 3 counts as lossless, or `None` if it counts as asynchronous.
     fn lossless(facts: &[SyncFact]) -> Option<bool> {
-        Evidence::of(facts.iter(), Term(2), Some((B, Term(3)))).map(|evidence| evidence.is_lossless())
+        Evidence::of(facts.iter(), Term(2), Some((B, Term(3)))).map(|evidence| evidence.is_proven())
     }
 
     #[test]

@@ -123,6 +123,9 @@ impl Page {
                 let is_short = loss.as_ref().is_some_and(|loss| loss.elected_at.is_some());
                 (guarantee.overridden || is_short).then(|| "acknowledged commits may be lost".to_owned())
             }
+            (Some(Guarantee { proven: true, .. }), Some(count)) => {
+                Some(format!("{} lost, which no standby had confirmed", lost_transactions(count)))
+            }
             (_, Some(count)) => Some(format!("{} lost", lost_transactions(count))),
         };
         let Headline { kind, sentence, details } =
@@ -174,6 +177,11 @@ impl Page {
     /// Returns whether quorum commit has kept every acknowledged commit.
     pub fn is_lossless(&self) -> bool {
         self.quorum_commit.as_ref().is_some_and(|it| it.lossless)
+    }
+
+    /// Returns whether quorum commit has kept every commit that the synchronous standbys had confirmed.
+    pub fn is_proven(&self) -> bool {
+        self.quorum_commit.as_ref().is_some_and(|it| it.proven)
     }
 
     /// Returns why no standby could be elected for a time, if quorum commit was the reason.

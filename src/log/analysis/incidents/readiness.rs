@@ -1,10 +1,12 @@
 //! Collects the findings that the members' readiness checks had reported before an incident.
 
+use super::clocks::tied;
 use super::gathered::Gathered;
 use super::incident::Incident;
+use crate::analysis::escapes::Escape;
 use pgfo_events::{MemberId, Readiness, Settings};
 use pgfo_system::finding::Check;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the findings that each member had last reported when the incident began. Hints are omitted, except for the
 /// logical slots that a failover loses.
@@ -25,4 +27,19 @@ pub(super) fn foretold(logs: &[Gathered], incident: &Incident, settings: &Settin
         graves.map(|one| format!("{name}: {one}")).collect::<Vec<_>>()
     };
     last.iter().flat_map(graves).collect()
+}
+
+/// Returns the escapes from quorum commit that the former primary's reports leave open. Its last complete report before the incident
+/// counts, and so does each later one until another member took over.
+pub(super) fn escapes(logs: &[Gathered], incident: &Incident, settings: &Settings) -> BTreeSet<Escape> {
+    let end = incident.announced_at(logs).unwrap_or(incident.ended);
+    let reports = || {
+        let all = tied(logs, incident.tied)
+            .flat_map(|log| log.foretold.iter().map(move |one| (log.at(one.seq), one)));
+        all.filter(|(at, one)| one.who == incident.about.0 && *at <= end)
+    };
+    let complete = reports().filter(|(at, one)| *at <= incident.began && one.found.is_complete());
+    let since = complete.map(|(at, _)| at).max().unwrap_or(i64::MAX);
+    let counted = reports().filter(|(at, _)| *at >= since);
+    Escape::all(settings.fencing, counted.map(|(_, one)| (&*one.found, one.checks_guard)))
 }

@@ -28,6 +28,9 @@ impl Case {
             reached: count,
             lossless_since: TERM,
         }));
+        let primary = &mut view.peers[usize::from(N1.0)];
+        primary.capabilities = Some(pgfo_events::Capabilities::CURRENT);
+        primary.readiness = Some(Arc::new(pgfo_events::Readiness::new(1, "n1", Vec::new())));
         let standing =
             |applied| SyncStanding { version: VERSION, policy: POLICY, applied, ..SyncStanding::default() };
         case.with(N1, |it| {
@@ -83,6 +86,11 @@ fn a_standby_reports_the_copies_and_a_failover_without_loss() {
     assert!(failover.sentence().ends_with("and lose no acknowledged commit"), "{failover:?}");
     assert_eq!(failover.loss_bytes, Some(0));
     assert!(!Case::healthy().assessed().failover.lossless);
+
+    let mut unchecked = case;
+    unchecked.published.view.peers[usize::from(N1.0)].readiness = None;
+    let failover = unchecked.assessed().failover;
+    assert!(!failover.lossless && failover.sentence().contains("lose no confirmed commit"), "{failover:?}");
 }
 
 #[test]
