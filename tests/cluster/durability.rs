@@ -31,11 +31,17 @@ fn run_rounds(options: &str) -> Value {
     found
 }
 
+/// Returns the number of commits that the clients have cancelled, timed out or terminated.
+fn interruptions(found: &Value) -> u64 {
+    ["cancelled", "timed_out", "terminated"].iter().map(|how| found[how].as_u64().unwrap()).sum()
+}
+
 #[test]
 fn quorum_commit_loses_nothing_in_two_faults_at_a_time() {
     let found = run_rounds("--layout witness --faults 2 --only isolated,power-cut");
     assert!(found["faults"] == 2 && found["lost"] == 0 && found["disappeared"] == 0, "{found}");
     assert!(found["unknown"].as_u64() > Some(0), "clients kept writing to the isolated primary: {found}");
+    assert!(found["commit_guard"] == true && interruptions(&found) > 0, "{found}");
     let isolated = &found["rounds"][0];
     assert!(isolated["faults"][0]["bounded"] == true && found["bound_ms"] == 45_000, "{found}");
     assert!(found["longest_outage_ms"].as_u64() > Some(1_000), "the lease had to expire: {found}");
@@ -47,6 +53,12 @@ fn quorum_commit_loses_nothing_in_two_faults_at_a_time() {
 fn the_check_finds_what_asynchronous_replication_loses() {
     let found = run_rounds("--layout witness --faults 1 --replication asynchronous");
     assert!(found["lost"].as_u64() > Some(0) && found["disappeared"].as_u64() > Some(0), "{found}");
+}
+
+#[test]
+fn the_check_finds_what_interrupted_waits_lose_without_the_commit_guard() {
+    let found = run_rounds("--faults 1 --no-commit-guard");
+    assert!(found["lost"].as_u64() > Some(0) && interruptions(&found) > 0, "{found}");
 }
 
 /// The benchmark fails unless the cluster recovers from every storm without an operator, and quorum commit loses nothing.
@@ -69,8 +81,8 @@ fn the_cluster_recovers_from_one_storm() {
 
 #[test]
 #[ignore = "takes long: run `make test-long`"]
-fn two_databases_recover_from_storms_under_the_available_policy() {
-    run_storms("--layout wal-witness --storms 7 --seed 1 --with replication.policy=available");
+fn two_databases_recover_from_storms_with_the_defaults() {
+    run_storms("--storms 7 --seed 1");
 }
 
 #[test]

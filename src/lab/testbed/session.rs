@@ -38,10 +38,32 @@ impl Session {
     /// Returns an error if PostgreSQL refuses the statement, the connection breaks, or `within` passes. After a timeout, the
     /// outcome is unknown and the session must not be used again.
     pub fn query(&mut self, sql: &str, within: Duration) -> Result<Rows> {
-        let client = &self.client;
-        let answer =
-            self.runtime.block_on(async { tokio::time::timeout(within, client.simple_query(sql)).await });
-        match answer {
+        self.await_rows(self.client.simple_query(sql), within)
+    }
+
+    /// Like [`Self::query`], but sends a cancel request after each `patience` without a response.
+    pub fn query_cancelling(&mut self, sql: &str, patience: Duration, within: Duration) -> Result<Rows> {
+        let cancel = async {
+            loop {
+                tokio::time::sleep(patience).await;
+                let _fails_like_the_query = self.client.cancel_token().cancel_query(NoTls).await;
+            }
+        };
+        let response = async {
+            tokio::select! {
+                response = self.client.simple_query(sql) => response,
+                never = cancel => never,
+            }
+        };
+        self.await_rows(response, within)
+    }
+
+    fn await_rows(
+        &self,
+        response: impl Future<Output = std::result::Result<Vec<SimpleQueryMessage>, tokio_postgres::Error>>,
+        within: Duration,
+    ) -> Result<Rows> {
+        match self.runtime.block_on(async { tokio::time::timeout(within, response).await }) {
             Ok(Ok(messages)) => Ok(messages.iter().filter_map(row).collect()),
             Ok(Err(error)) => Err(postgres_error(&self.peer, "query", &error)),
             Err(_elapsed) => Err(unknown(&self.peer, "query", within)),

@@ -53,9 +53,11 @@ impl Members {
         for (section, key, value) in all.into_iter().flat_map(str::split_whitespace).filter_map(parts) {
             sections.entry(section).or_default().insert(key, value);
         }
-        let line = |(key, value): (&str, &str)| match value.parse::<u32>() {
-            Ok(number) => format!("{key} = {number}\n"),
-            Err(_) => format!("{key} = {value:?}\n"),
+        let line = |(key, value): (&str, &str)| match value.parse::<u32>().is_ok()
+            || value.parse::<bool>().is_ok()
+        {
+            true => format!("{key} = {value}\n"),
+            false => format!("{key} = {value:?}\n"),
         };
         let section = |(name, keys): (&str, BTreeMap<&str, &str>)| {
             format!("[{name}]\n{}", keys.into_iter().map(line).collect::<String>())

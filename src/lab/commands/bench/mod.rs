@@ -145,9 +145,12 @@ pub struct BenchArgs {
     /// Plays this many storms in the durability benchmark: overlapping faults that aim at promotions, rewinds and switchovers.
     #[arg(long, value_name = "N", conflicts_with_all = ["faults", "only"], value_parser = clap::value_parser!(u64).range(1..=10_000))]
     storms: Option<u64>,
-    /// The members in the durability benchmark [default: three].
+    /// The members in the durability benchmark [default: wal-witness].
     #[arg(long, value_enum)]
     layout: Option<durability::Layout>,
+    /// Switches the commit guard off in the durability benchmark, which must then find a loss unless it plays storms.
+    #[arg(long)]
+    no_commit_guard: bool,
     /// Limits the durability benchmark to these kinds of faults.
     #[arg(long, value_enum, value_name = "FAULT", value_delimiter = ',')]
     only: Vec<durability::Kind>,
@@ -206,8 +209,8 @@ impl BenchArgs {
                 "--faults and --layout apply only to `pgfo bench durability`",
             ),
             (
-                self.storms.is_some() && what != What::Durability,
-                "--storms applies only to `pgfo bench durability`",
+                (self.storms.is_some() || self.no_commit_guard) && what != What::Durability,
+                "--storms and --no-commit-guard apply only to `pgfo bench durability`",
             ),
             (
                 !self.only.is_empty() && what != What::Durability,
@@ -410,6 +413,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
     let plan = durability::Plan {
         layout: args.layout.unwrap_or_default(),
         replication: bench.replication,
+        has_commit_guard: !args.no_commit_guard,
         faults: args.faults.unwrap_or(100),
         storms: args.storms,
         seed: args.seed,

@@ -19,12 +19,11 @@ pub(super) const fn key_of(value: u64) -> u64 {
 /// What a client knows about its append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
+    /// The statement or its retry succeeded, with or without a warning.
     Acknowledged,
-    /// The commit returned with a warning, because its wait for a standby was cancelled. It is visible, but not acknowledged.
-    Cancelled,
     /// The server was read-only, so the value was not written.
     Refused,
-    /// There was no response, so the value may or may not have been written.
+    /// There was an error or no response, so the value may or may not have been written.
     Unknown,
 }
 
@@ -32,16 +31,12 @@ pub(super) enum Outcome {
 struct Append {
     member: usize,
     sent: Instant,
-    ended: Option<Instant>,
     outcome: Outcome,
 }
 
 /// One list, as a client read it on a writable primary.
 #[derive(Clone, Debug)]
 pub(super) struct Read {
-    pub(super) member: usize,
-    /// When the client's session began.
-    pub(super) connected: Instant,
     pub(super) key: u64,
     pub(super) values: Vec<u64>,
 }
@@ -71,8 +66,6 @@ pub(super) struct Findings {
     pub(super) lost: BTreeSet<u64>,
     /// Read on a writable primary, but missing in the end.
     pub(super) disappeared: BTreeSet<u64>,
-    /// Like `disappeared`, but visible only because the wait was cancelled or terminated. The guarantee excludes these.
-    pub(super) excepted: BTreeSet<u64>,
     /// In a list although no client appended them to it, or in a list twice.
     pub(super) never_written: BTreeSet<u64>,
     /// Read at another place in their list than they have in the end.
@@ -82,13 +75,12 @@ pub(super) struct Findings {
 impl History {
     /// Records that an append is about to be sent, and returns its value.
     pub(super) fn begin(&mut self, member: usize, sent: Instant) -> u64 {
-        self.appends.push(Append { member, sent, ended: None, outcome: Outcome::Unknown });
+        self.appends.push(Append { member, sent, outcome: Outcome::Unknown });
         self.next_value() - 1
     }
 
-    pub(super) fn end(&mut self, value: u64, outcome: Outcome, ended: Instant) {
-        let append = &mut self.appends[value as usize];
-        (append.outcome, append.ended) = (outcome, Some(ended));
+    pub(super) fn end(&mut self, value: u64, outcome: Outcome) {
+        self.appends[value as usize].outcome = outcome;
     }
 
     pub(super) fn commit(&mut self, commit: Commit) {
@@ -146,29 +138,11 @@ impl History {
             findings
                 .reordered
                 .extend(kept.iter().zip(list).find(|(read, last)| read != last).map(|pair| pair.0));
-            for value in gone.into_iter().filter(|value| !findings.never_written.contains(value)) {
-                match self.appends[value as usize].was_exposed_to(read) {
-                    true => findings.excepted.insert(value),
-                    false => findings.disappeared.insert(value),
-                };
-            }
+            findings
+                .disappeared
+                .extend(gone.into_iter().filter(|value| !findings.never_written.contains(value)));
         }
-        findings.excepted.retain(|value| !findings.disappeared.contains(value));
         findings
-    }
-}
-
-impl Append {
-    /// Returns whether the read may have seen this commit only because its wait was cut short. A server that shuts down terminates
-    /// the waits, and the sessions that are open then can see those commits. A session that begins after a restart must not, and
-    /// neither must a session on another member.
-    fn was_exposed_to(&self, read: &Read) -> bool {
-        let was_cut_short = match self.outcome {
-            Outcome::Cancelled => true,
-            Outcome::Unknown => self.ended.is_none_or(|ended| read.connected < ended),
-            Outcome::Acknowledged | Outcome::Refused => false,
-        };
-        was_cut_short && read.member == self.member
     }
 }
 
@@ -180,31 +154,28 @@ pub(super) fn missing(values: &[u64], lists: &Lists) -> BTreeSet<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::Outcome::{Acknowledged, Cancelled, Refused, Unknown};
+    use super::Outcome::{Acknowledged, Refused, Unknown};
     use super::*;
     use std::time::Duration;
 
-    /// Checks appends of 0, 1, 2 and so on to member 0, which all end after 10 s. A read has a member, the second at which its
-    /// session began, and values.
-    fn check(outcomes: &[Outcome], reads: &[(usize, u64, &[u64])], last: &[u64]) -> Findings {
-        let start = Instant::now();
+    /// Checks appends of 0, 1, 2 and so on.
+    fn check(outcomes: &[Outcome], reads: &[&[u64]], last: &[u64]) -> Findings {
         let mut history = History::default();
         for outcome in outcomes {
-            let value = history.begin(0, start);
-            history.end(value, *outcome, start + Duration::from_secs(10));
+            let value = history.begin(0, Instant::now());
+            history.end(value, *outcome);
         }
-        for (member, second, values) in reads {
-            let connected = start + Duration::from_secs(*second);
-            history.read(Read { member: *member, connected, key: 0, values: values.to_vec() });
+        for values in reads {
+            history.read(Read { key: 0, values: values.to_vec() });
         }
         history.check(&Lists::from([(0, last.to_vec())]))
     }
 
     #[test]
     fn only_an_acknowledged_value_must_survive() {
-        let all = [Acknowledged, Cancelled, Unknown, Refused, Acknowledged];
-        assert_eq!(check(&all, &[(0, 0, &[0])], &[0, 4]), Findings::default());
-        assert_eq!(check(&all, &[(0, 0, &[0, 2])], &[0, 2, 1, 4]), Findings::default());
+        let all = [Acknowledged, Unknown, Unknown, Refused, Acknowledged];
+        assert_eq!(check(&all, &[&[0]], &[0, 4]), Findings::default());
+        assert_eq!(check(&all, &[&[0, 2]], &[0, 2, 1, 4]), Findings::default());
         assert_eq!(check(&all, &[], &[0, 1, 2]), Findings { lost: [4].into(), ..Findings::default() });
     }
 
@@ -219,19 +190,9 @@ mod tests {
     #[test]
     fn a_value_that_was_read_must_survive() {
         let disappeared = Findings { disappeared: [1].into(), ..Findings::default() };
-        let outcomes = [Acknowledged, Unknown];
-        assert_eq!(check(&outcomes, &[(0, 11, &[0, 1])], &[0]), disappeared, "read after a restart");
-        assert_eq!(check(&outcomes, &[(1, 0, &[0, 1])], &[0]), disappeared, "read after a failover");
-        assert_eq!(check(&outcomes, &[(0, 0, &[0, 1]), (0, 11, &[0, 1])], &[0]), disappeared);
+        assert_eq!(check(&[Acknowledged, Unknown], &[&[0, 1]], &[0]), disappeared);
         let both = Findings { lost: [1].into(), ..disappeared };
-        assert_eq!(check(&[Acknowledged; 2], &[(0, 0, &[0, 1])], &[0]), both);
-    }
-
-    #[test]
-    fn a_wait_that_was_cut_short_is_an_exception() {
-        let excepted = Findings { excepted: [1].into(), ..Findings::default() };
-        assert_eq!(check(&[Acknowledged, Cancelled], &[(0, 11, &[0, 1])], &[0]), excepted);
-        assert_eq!(check(&[Acknowledged, Unknown], &[(0, 9, &[0, 1])], &[0]), excepted);
+        assert_eq!(check(&[Acknowledged; 2], &[&[0, 1]], &[0]), both);
     }
 
     #[test]
@@ -239,14 +200,14 @@ mod tests {
         let found = |reads, last| check(&[Acknowledged, Refused], reads, last).never_written;
         assert_eq!(found(&[], &[0, 1]), [1].into(), "refused");
         assert_eq!(found(&[], &[0, 0]), [0].into(), "twice");
-        assert_eq!(found(&[(0, 0, &[0, 7])], &[0]), [7].into(), "never sent");
+        assert_eq!(found(&[&[0, 7]], &[0]), [7].into(), "never sent");
         let other_list = check(&[Unknown; 40], &[], &[LIST_LENGTH]);
         assert_eq!(other_list.never_written, [LIST_LENGTH].into());
     }
 
     #[test]
     fn a_read_is_a_beginning_of_its_list() {
-        let found = |read, last| check(&[Acknowledged; 3], &[(0, 0, read)], last).reordered;
+        let found = |read, last| check(&[Acknowledged; 3], &[read], last).reordered;
         assert_eq!(found(&[1, 0], &[0, 1, 2]), [1].into());
         assert_eq!(found(&[0, 2], &[0, 1, 2]), [2].into());
         assert_eq!(found(&[1, 0], &[1, 0, 2]), [].into());
@@ -256,9 +217,9 @@ mod tests {
     fn the_latest_acknowledgement_names_the_primary() {
         let (start, mut history) = (Instant::now(), History::default());
         let at = |second| start + Duration::from_secs(second);
-        for (member, second, outcome) in [(0, 1, Acknowledged), (1, 2, Acknowledged), (2, 3, Cancelled)] {
+        for (member, second, outcome) in [(0, 1, Acknowledged), (1, 2, Acknowledged), (2, 3, Unknown)] {
             let value = history.begin(member, at(second));
-            history.end(value, outcome, at(second));
+            history.end(value, outcome);
         }
         assert_eq!(history.acknowledging(start).collect::<Vec<_>>(), [1, 0]);
         assert_eq!(history.acknowledging(at(3)).next(), None);

@@ -1,6 +1,6 @@
 //! Checks that quorum commit loses nothing and that commits resume within the bound: clients append to lists and read them, while
-//! random faults hit a cluster two at a time. In asynchronous mode the same run must find losses, which shows that the check
-//! works.
+//! random faults hit a cluster two at a time. In asynchronous mode or without the commit guard, the same run must find losses,
+//! which shows that the check works.
 
 mod arena;
 mod backup;
@@ -43,11 +43,11 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 #[derive(clap::ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Layout {
     /// Three data members.
-    #[default]
     Three,
     /// Two data members and a witness.
     Witness,
     /// Two data members and a witness that keeps WAL.
+    #[default]
     WalWitness,
     /// Two data members in each of two zones, and a witness that keeps WAL in a third. The faults hit whole zones.
     Zones,
@@ -69,6 +69,7 @@ impl Layout {
 pub(super) struct Plan<'a> {
     pub(super) layout: Layout,
     pub(super) replication: Replication,
+    pub(super) has_commit_guard: bool,
     pub(super) faults: u64,
     /// The number of storms that replace the rounds of two faults.
     pub(super) storms: Option<u64>,
@@ -111,6 +112,11 @@ impl Means {
 }
 
 impl Plan<'_> {
+    /// Returns whether no commit may be lost.
+    fn is_protected(self) -> bool {
+        self.replication == Replication::Quorum && self.has_commit_guard
+    }
+
     const fn conditions(self) -> Conditions {
         Conditions::of(self.seed, self.storms.is_some())
     }
@@ -168,7 +174,9 @@ pub(super) fn measure(bench: &Bench, plan: Plan<'_>) -> anyhow::Result<Measured>
     let findings = arena.lists(0, SETTLED_WITHIN).map(|lists| workload.history().check(&lists));
     let mut failures: Vec<String> = played.err().into_iter().collect();
     match &findings {
-        Ok(findings) => failures.extend(report::failures(findings, is_quorum, plan.storms.is_none())),
+        Ok(findings) => {
+            failures.extend(report::failures(findings, plan.is_protected(), plan.storms.is_none()))
+        }
         Err(_) => {
             failures.push("the commits could not be checked, because there is no single primary".into())
         }
@@ -177,7 +185,7 @@ pub(super) fn measure(bench: &Bench, plan: Plan<'_>) -> anyhow::Result<Measured>
     let faults: usize = rounds.iter().map(|round| round.faults.len()).sum();
     let (layout, seconds) = (plan.layout.to_possible_value().unwrap_or_default(), begun.elapsed().as_secs());
     let (layout, mode, seed) = (layout.get_name(), plan.replication.name(), plan.seed);
-    let (tables, mut json) = report::tables(&rounds, &workload.history(), findings.as_ref().ok());
+    let (tables, mut json) = report::tables(&rounds, &workload, findings.as_ref().ok());
     let (policy, bound) = (
         is_quorum.then_some(settings.policy),
         (is_quorum && plan.storms.is_none())
@@ -188,11 +196,11 @@ pub(super) fn measure(bench: &Bench, plan: Plan<'_>) -> anyhow::Result<Measured>
         policy.map_or_else(String::new, |policy| format!(", policy {policy}")),
         lease.as_millis()
     );
-    let target = match bound {
-        Some(bound) => format!("nothing lost, no outage longer than {} s", bound.as_secs()),
-        None if is_quorum => "nothing lost".to_owned(),
-        None if plan.storms.is_some() => "the same data on all members".to_owned(),
-        None => "losses found".to_owned(),
+    let target = match (plan.is_protected(), bound) {
+        (true, Some(bound)) => format!("nothing lost, no outage longer than {} s", bound.as_secs()),
+        (true, None) => "nothing lost".to_owned(),
+        (false, _) if plan.storms.is_some() => "the same data on all members".to_owned(),
+        (false, _) => "losses found".to_owned(),
     };
     text += &format!("{target}, and recovery after every round: {}\n", word(reached));
     let kept = (!reached || bench.sandbox.keep).then(|| cluster.sandbox().root());
@@ -217,7 +225,7 @@ pub(super) fn measure(bench: &Bench, plan: Plan<'_>) -> anyhow::Result<Measured>
         "lease_ms": lease.as_millis() as u64, "failures": failures, "kept": kept, "reached": reached,
         "policy": policy, "bound_ms": bound.map(|bound| bound.as_millis() as u64),
         "disks_lose_writes": means.disks, "links_are_cut": means.networks, "warnings": warnings,
-        "conditions": conditions, "mixed_scripts": workload.scripts(),
+        "commit_guard": plan.is_protected(), "conditions": conditions, "mixed_scripts": workload.scripts(),
     });
     more.as_object().into_iter().flatten().for_each(|(key, value)| json[key] = value.clone());
     Ok(Measured { json, text, reached })
@@ -251,7 +259,8 @@ fn build(bench: &Bench, plan: Plan<'_>, means: Means, warnings: &mut Vec<String>
         }
     };
     let builder = if plan.storms.is_some() { builder.setting(storms::SETTINGS) } else { builder };
-    let builder = builder.toml(&bench.members.toml(&format!("{rejoin} {confirm}"), plan.replication));
+    let guard = if plan.has_commit_guard { "" } else { "replication.commit_guard=false" };
+    let builder = builder.toml(&bench.members.toml(&format!("{rejoin} {confirm} {guard}"), plan.replication));
     let (cluster, primary) = healthy(builder.pgfo(&bench.pgfo).sandbox(bench.sandbox.clone()))?;
     if plan.replication == Replication::Quorum {
         cluster.wait_quorum(plan.layout.holders() - 1, Deadline::after(SETTLED_WITHIN))?;
@@ -269,7 +278,7 @@ fn build(bench: &Bench, plan: Plan<'_>, means: Means, warnings: &mut Vec<String>
     Ok(cluster)
 }
 
-/// Plays all rounds. A loss in quorum mode ends the run, so that the logs and the data still show how it came about.
+/// Plays all rounds. The loss of a protected commit ends the run, so that the logs and the data still show how it came about.
 fn play(bench: &Bench, arena: &Arena<'_>, plan: Plan<'_>, rounds: &mut Vec<Round>) -> anyhow::Result<()> {
     let mut left = plan.storms.unwrap_or(plan.faults);
     let progress = bar(left, "{bar:30} {pos}/{len}, {elapsed} elapsed, about {eta} left");
@@ -291,7 +300,7 @@ fn play(bench: &Bench, arena: &Arena<'_>, plan: Plan<'_>, rounds: &mut Vec<Round
         rounds.push(round);
         played?;
         ensure!(
-            lost == 0 || !arena.is_quorum,
+            lost == 0 || !plan.is_protected(),
             "{lost} of its acknowledged commits are missing\n{}",
             arena.statuses()
         );

@@ -1,7 +1,8 @@
 //! The verdict of a durability run, as text and as JSON.
 
-use super::history::{Findings, History, Outcome};
+use super::history::{Findings, Outcome};
 use super::rounds::Round;
+use super::workload::{Impatience, Workload};
 use crate::commands::bench::spread::Spread;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,11 +11,11 @@ use std::time::Duration;
 /// The number of values that a failure names.
 const EXAMPLES_MAX: usize = 5;
 
-/// Returns what the findings show to be wrong. `forces_loss` says whether the run had a failover that loses asynchronous commits.
-pub(super) fn failures(findings: &Findings, is_quorum: bool, forces_loss: bool) -> Vec<String> {
+/// Returns what the findings show to be wrong. `forces_loss` says whether the run had a failover that loses unprotected commits.
+pub(super) fn failures(findings: &Findings, is_protected: bool, forces_loss: bool) -> Vec<String> {
     let mut violations = vec![(&findings.never_written, "values were never written, or are in a list twice")];
     violations.push((&findings.reordered, "values changed their place in a list"));
-    if is_quorum {
+    if is_protected {
         violations.push((&findings.lost, "acknowledged commits were lost"));
         violations.push((&findings.disappeared, "values disappeared after they were read on a primary"));
     }
@@ -24,9 +25,9 @@ pub(super) fn failures(findings: &Findings, is_quorum: bool, forces_loss: bool) 
     };
     let mut failures: Vec<String> =
         violations.into_iter().filter(|(values, _)| !values.is_empty()).map(describe).collect();
-    if !is_quorum && forces_loss && findings.lost.is_empty() {
+    if !is_protected && forces_loss && findings.lost.is_empty() {
         failures.push(
-            "no loss was found in asynchronous mode, so this run does not show that the check works".into(),
+            "no loss was found although commits were unprotected, so this run does not show that the check works".into(),
         );
     }
     failures
@@ -54,7 +55,8 @@ pub(super) fn details(round: &Round) -> String {
 }
 
 /// Returns the tables of a run, and the same figures as a JSON object. `findings` is `None` if no primary was left to check.
-pub(super) fn tables(rounds: &[Round], history: &History, findings: Option<&Findings>) -> (String, Value) {
+pub(super) fn tables(rounds: &[Round], workload: &Workload, findings: Option<&Findings>) -> (String, Value) {
+    let history = workload.history();
     let mut kinds: BTreeMap<String, (usize, usize, usize)> = BTreeMap::new();
     for fault in rounds.iter().flat_map(|round| &round.faults) {
         let result = if fault.succeeded == Some(false) { ", refused or failed" } else { "" };
@@ -73,12 +75,21 @@ pub(super) fn tables(rounds: &[Round], history: &History, findings: Option<&Find
     let counts = [
         ("acknowledged", "commits acknowledged", Some(history.count(Outcome::Acknowledged))),
         ("one_copy", "commits acknowledged with one copy", Some(one_copy)),
-        ("unknown", "commits without a response", Some(history.count(Outcome::Unknown))),
-        ("cancelled", "commits whose wait was cancelled", Some(history.count(Outcome::Cancelled))),
+        ("unknown", "commits with an unknown outcome", Some(history.count(Outcome::Unknown))),
+        ("cancelled", "late commits that were cancelled", Some(workload.interrupted(Impatience::Cancels))),
+        (
+            "timed_out",
+            "late commits with a statement_timeout",
+            Some(workload.interrupted(Impatience::TimesOut)),
+        ),
+        (
+            "terminated",
+            "late commits terminated and retried",
+            Some(workload.interrupted(Impatience::Terminates)),
+        ),
         ("reads", "lists read on a primary", Some(history.reads())),
         ("lost", "acknowledged commits lost", found(|f| &f.lost)),
         ("disappeared", "values that were read and disappeared", found(|f| &f.disappeared)),
-        ("excepted", "the same after a terminated wait (allowed)", found(|f| &f.excepted)),
         ("never_written", "values that were never written", found(|f| &f.never_written)),
         ("reordered", "values that changed their place", found(|f| &f.reordered)),
     ];
@@ -101,13 +112,12 @@ mod tests {
 
     #[test]
     fn quorum_mode_must_lose_nothing_and_asynchronous_mode_must_lose_something() {
-        let excepted = Findings { excepted: [1].into(), ..Findings::default() };
         let lost = Findings { lost: [1, 2].into(), disappeared: [1].into(), ..Findings::default() };
-        assert_eq!(failures(&excepted, true, true), [""; 0]);
+        assert_eq!(failures(&Findings::default(), true, true), [""; 0]);
         assert_eq!(failures(&lost, true, true)[0], "2 acknowledged commits were lost, beginning with 1, 2");
         assert_eq!(failures(&lost, true, true).len(), 2);
         assert_eq!(failures(&lost, false, true), [""; 0]);
-        assert_eq!(failures(&excepted, false, true).len(), 1);
+        assert_eq!(failures(&Findings::default(), false, true).len(), 1);
         assert_eq!(failures(&Findings { never_written: [3].into(), ..lost }, false, true).len(), 1);
     }
 }

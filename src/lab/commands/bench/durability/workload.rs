@@ -1,16 +1,28 @@
 //! The clients that append to lists and read them, and those of the mixed workload. Each client stays on one member's host and
-//! uses its Unix socket, so an isolated primary keeps its clients. A client never retries a value, and never cancels a commit.
+//! uses its Unix socket, so an isolated primary keeps its clients. A client that appends interrupts each commit that is late, and counts every
+//! success as an acknowledgement, as applications do.
 
 use super::history::{Commit, History, Lists, Outcome, Read, key_of};
 use crate::testbed::{DemoError, Node, Rows, Session, mixed};
 use pgfo_replay::simulation::Draws;
 use serde::Serialize;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
 use std::thread::{Scope, sleep};
 use std::time::{Duration, Instant};
 
-pub(super) const CREATE: &str = "CREATE TABLE lists (key bigint PRIMARY KEY, items bigint[] NOT NULL)";
+/// A repeated `append` changes nothing, so its commit waits for no standby. `statement_timeout` does not apply to the commit at the
+/// end of a statement, but to one in a procedure.
+pub(super) const CREATE: &str = "CREATE TABLE lists (key bigint PRIMARY KEY, items bigint[] NOT NULL); \
+    CREATE TABLE appended (value bigint PRIMARY KEY); \
+    CREATE FUNCTION append(bigint, bigint) RETURNS text LANGUAGE sql AS $$ \
+      WITH new AS (INSERT INTO appended VALUES ($2) ON CONFLICT DO NOTHING RETURNING value) \
+      INSERT INTO lists SELECT $1, ARRAY[value] FROM new ON CONFLICT (key) DO UPDATE SET items = lists.items || excluded.items; \
+      SELECT current_setting('synchronous_standby_names') $$; \
+    CREATE PROCEDURE append_and_commit(bigint, bigint, INOUT standbys text) LANGUAGE plpgsql AS $$ \
+      BEGIN standbys := append($1, $2); COMMIT; END $$";
+/// The time after which a client interrupts its commit. It is much shorter than a lease.
+const PATIENCE: Duration = Duration::from_millis(300);
 /// The number of clients on each member that append. One more client reads, so that it goes on while commits wait.
 const WRITERS: usize = 2;
 /// The pause between two statements of a client.
@@ -33,6 +45,53 @@ const MIXED: [(&[mixed::Script], Duration); 3] = [
 const RESTARTPOINT_PAUSE: Duration = Duration::from_secs(2);
 /// The sequence of random numbers for the scripts.
 const SCRIPT: u64 = 21;
+
+/// How a client interrupts a commit that is late.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Impatience {
+    /// It sends cancel requests, as a driver's query timeout does.
+    Cancels,
+    /// It has set `statement_timeout`.
+    TimesOut,
+    /// It terminates the session from a new one, and repeats the statement there.
+    Terminates,
+}
+
+impl Impatience {
+    const ALL: [Self; 3] = [Self::Cancels, Self::TimesOut, Self::Terminates];
+
+    /// Appends `value`, and returns the value of `synchronous_standby_names`.
+    fn append(self, node: &Node, session: &mut Session, value: u64) -> Result<Rows, DemoError> {
+        let arguments = format!("{}, {value}", key_of(value));
+        let select = format!("SELECT append({arguments})");
+        let timeout = if matches!(self, Self::TimesOut) { PATIENCE.as_millis() } else { 0 };
+        session.query(&format!("SET statement_timeout = {timeout}"), RESPONSE_WITHIN)?;
+        match self {
+            Self::Cancels => session.query_cancelling(&select, PATIENCE, RESPONSE_WITHIN),
+            Self::TimesOut => {
+                session.query(&format!("CALL append_and_commit({arguments}, NULL)"), RESPONSE_WITHIN)
+            }
+            Self::Terminates => match session.query(&select, PATIENCE) {
+                Err(unknown @ DemoError::Unknown { .. }) => {
+                    *session = node.session()?;
+                    let terminate = format!(
+                        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query = '{select}'"
+                    );
+                    session.query(&terminate, RESPONSE_WITHIN)?;
+                    // A refusal of the retry says nothing about the first attempt.
+                    session
+                        .query(&select, RESPONSE_WITHIN)
+                        .map_err(|error| if is_refusal(&error) { unknown } else { error })
+                }
+                response => response,
+            },
+        }
+    }
+}
+
+fn is_refusal(error: &DemoError) -> bool {
+    matches!(error, DemoError::Postgres { code: Some(code), .. } if code == READ_ONLY)
+}
 
 /// The conditions under which the workload runs.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -73,6 +132,8 @@ pub(super) struct Workload {
     /// A client holds this lock in shared mode during each step.
     turn: RwLock<()>,
     scripts: AtomicU64,
+    /// The number of late commits for each [`Impatience`].
+    interrupted: [AtomicUsize; 3],
     corruption: OnceLock<String>,
 }
 
@@ -97,14 +158,12 @@ impl Workload {
         let running = Running(self);
         for (member, node) in nodes.iter().enumerate().filter(|(_, node)| !node.is_witness()) {
             for _ in 0..WRITERS {
-                scope.spawn(move || self.run(node, THINKS, |session, _| self.append(member, session)));
+                scope.spawn(move || self.run(node, THINKS, |session| self.append(member, node, session)));
             }
-            scope.spawn(move || {
-                self.run(node, THINKS, |session, connected| self.read(member, session, connected))
-            });
+            scope.spawn(move || self.run(node, THINKS, |session| self.read(session)));
             for (client, (scripts, pause)) in (0..).zip(MIXED) {
                 let (draws, mut number) = (draws.keyed(SCRIPT, &[member as u64, client]), 0);
-                let step = move |session: &mut Session, _| {
+                let step = move |session: &mut Session| {
                     // The other clients would write hundreds of megabytes of page images.
                     if conditions.wal_consistency_checking && scripts == mixed::ROWS {
                         session.query("SET wal_consistency_checking = 'all'", RESPONSE_WITHIN)?;
@@ -132,6 +191,11 @@ impl Workload {
         self.scripts.load(Ordering::Relaxed)
     }
 
+    /// Returns the number of commits that were late, and were interrupted in this way.
+    pub(super) fn interrupted(&self, how: Impatience) -> usize {
+        self.interrupted[how as usize].load(Ordering::Relaxed)
+    }
+
     /// Returns the first error of a client that indicates corrupt data.
     pub(super) fn corruption(&self) -> Option<&String> {
         self.corruption.get()
@@ -142,21 +206,16 @@ impl Workload {
     }
 
     /// Repeats `step` whenever the member is writable. After an error, which is what the faults are for, it connects again.
-    fn run(
-        &self,
-        node: &Node,
-        pause: Duration,
-        mut step: impl FnMut(&mut Session, Instant) -> Result<(), DemoError>,
-    ) {
+    fn run(&self, node: &Node, pause: Duration, mut step: impl FnMut(&mut Session) -> Result<(), DemoError>) {
         let runs = || !self.stop.load(Ordering::Relaxed);
         let mut serve = || -> Result<(), DemoError> {
-            let (mut session, connected) = (node.session()?, Instant::now());
+            let mut session = node.session()?;
             while runs() && read_lists(&mut session, "LIMIT 0")?.is_none() {
                 sleep(RETRY_PAUSE.max(pause));
             }
             while runs() {
                 let turn = self.turn.read().unwrap_or_else(PoisonError::into_inner);
-                step(&mut session, connected)?;
+                step(&mut session)?;
                 drop(turn);
                 sleep(pause);
             }
@@ -181,37 +240,32 @@ impl Workload {
         }
     }
 
-    fn append(&self, member: usize, session: &mut Session) -> Result<(), DemoError> {
+    fn append(&self, member: usize, node: &Node, session: &mut Session) -> Result<(), DemoError> {
         // The time is read while the history is locked, so that the appends are in the order of their times.
         let value = {
             let mut history = self.history();
             history.begin(member, Instant::now())
         };
-        let sql = format!(
-            "INSERT INTO lists VALUES ({}, ARRAY[{value}]) ON CONFLICT (key) DO UPDATE SET items = lists.items || excluded.items \
-             RETURNING current_setting('synchronous_standby_names')",
-            key_of(value)
-        );
-        let warnings = session.warnings();
-        let (response, ended) = (session.query(&sql, RESPONSE_WITHIN), Instant::now());
+        let (how, sent) = (Impatience::ALL[value as usize % Impatience::ALL.len()], Instant::now());
+        let response = how.append(node, session, value);
+        self.interrupted[how as usize].fetch_add(usize::from(sent.elapsed() >= PATIENCE), Ordering::Relaxed);
         let outcome = match &response {
-            Ok(_) if session.warnings() == warnings => Outcome::Acknowledged,
-            Ok(_) => Outcome::Cancelled,
-            Err(DemoError::Postgres { code: Some(code), .. }) if code == READ_ONLY => Outcome::Refused,
+            Ok(_) => Outcome::Acknowledged,
+            Err(error) if is_refusal(error) => Outcome::Refused,
             Err(_) => Outcome::Unknown,
         };
         let mut history = self.history();
-        history.end(value, outcome, ended);
-        if let (Ok(rows), Outcome::Acknowledged) = (&response, outcome) {
+        history.end(value, outcome);
+        if let Ok(rows) = &response {
             let has_one_copy = rows.iter().flatten().flatten().all(String::is_empty);
             history.commit(Commit { member, at: Instant::now(), has_one_copy });
         }
         response.map(drop)
     }
 
-    fn read(&self, member: usize, session: &mut Session, connected: Instant) -> Result<(), DemoError> {
+    fn read(&self, session: &mut Session) -> Result<(), DemoError> {
         for (key, values) in read_lists(session, "ORDER BY key DESC LIMIT 2")?.unwrap_or_default() {
-            self.history().read(Read { member, connected, key, values });
+            self.history().read(Read { key, values });
         }
         Ok(())
     }
