@@ -150,8 +150,9 @@ table! {
         /// archive either way.
         verify_archive: bool = implicit(true), values::boolean, Live, Copied, Settable, Plain, NotToWitness;
         /// Makes the [failover slots](archive-and-slots.md#logical-replication) of PostgreSQL 17 and later survive a failover. pgfo
-        /// then sets up their synchronization, and manages `synchronized_standby_slots`.
-        synchronize_slots: bool = implicit(false), values::boolean, Live, DataMembers, Settable, Plain, NotToWitness;
+        /// then sets up their synchronization, and manages `synchronized_standby_slots`. If it is not set, pgfo begins to do so when the
+        /// first failover slot exists.
+        synchronize_slots: Option<bool> = none, values::boolean, Live, DataMembers, Settable, Plain, NotToWitness;
         /// Controls whether, in quorum mode, PostgreSQL preloads the [commit guard](commit-guard.md). Without it, a commit whose wait
         /// is cancelled succeeds although no standby may have it.
         commit_guard: bool = implicit(true), values::boolean, Live, Copied, Settable, Plain, NotToWitness;
@@ -186,7 +187,7 @@ table! {
     [rejoin] Rejoin {
         /// Controls whether the daemon [rejoins](maintenance.md#rejoin-a-former-primary-or-rebuild-a-standby) a diverged member
         /// automatically. With `"manual"`, the member waits for `pgfo rejoin`. With `"rewind"`, the daemon runs `pg_rewind`, and
-        /// takes a base backup only if an interrupted rewind cannot continue. With
+        /// takes a base backup only if an interrupted rewind cannot continue, or a rewind has lost its source. With
         /// `"rebuild"`, the daemon also takes a new base backup if a rewind is not possible. With asynchronous replication,
         /// the default is `"manual"`.
         mode: RejoinMode = default("rewind"), values::word, Live, DataMembers, Settable, Plain, NotToWitness;

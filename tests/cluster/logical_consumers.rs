@@ -1,4 +1,4 @@
-//! With `failover.synchronize_slots`, a subscriber and `pg_recvlogical` get each row of the cluster once, and no other row.
+//! With failover slots and without a setting, a subscriber and `pg_recvlogical` get each row of the cluster once, and no other row.
 
 use crate::histories::{eventually, on, shell, status_has};
 use crate::support::{self, await_primary_above, finish, healthy, pgfo, within};
@@ -50,7 +50,12 @@ impl Drop for Ending<'_> {
 impl Consumed {
     /// Runs `failures` while the clients work, and then compares the rows of the consumers with the cluster's.
     fn through(builder: Builder, major: u32, failures: impl FnOnce(&Self)) {
-        let cluster = healthy(with_version(builder, major).toml(SYNCHRONIZE));
+        let cluster = healthy(with_version(builder, major));
+        for node in cluster.data_nodes() {
+            let changed = "SELECT count(*) FROM pg_settings WHERE setting <> boot_val \
+                AND name IN ('synchronized_standby_slots', 'sync_replication_slots', 'hot_standby_feedback')";
+            assert_eq!(node.query_one(changed).unwrap(), "0", "there is no failover slot yet");
+        }
         // This test already has a slot, and waiting for a second one could deadlock.
         let subscriber = with_version(support::cluster().slots(64), major).data(1).build().unwrap();
         let ports: Vec<_> =
@@ -287,9 +292,9 @@ fn consumers_follow_a_crash_and_a_lost_host_of_an_asynchronous_cluster() {
         consumed.await_copies(standby);
         support::assert_same_contents(cluster);
 
-        // Without the key, the setting is the operator's again.
+        // After an opt-out, the setting is the operator's again.
         let config = std::fs::read_to_string(standby.config_file()).unwrap();
-        std::fs::write(standby.config_file(), config.replace("synchronize_slots = true", "")).unwrap();
+        std::fs::write(standby.config_file(), config + "\n[failover]\nsynchronize_slots = false\n").unwrap();
         run(standby, "reload");
         consumed.await_true(standby, "current_setting('synchronized_standby_slots') = ''", 10);
     });

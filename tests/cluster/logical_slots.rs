@@ -2,6 +2,7 @@
 
 use crate::support::{self, finish, healthy, pgfo, within};
 use pgfo_lab::testbed::{Cluster, LogMark, Node, SandboxOptions};
+use std::time::Duration;
 
 const LOGICAL: &str = "wal_level = logical\nhot_standby_feedback = on";
 
@@ -31,19 +32,86 @@ fn consume(node: &Node, slot: &str) {
     node.query(&format!("SELECT count(*) FROM pg_logical_slot_get_changes('{slot}', NULL, NULL)")).unwrap();
 }
 
+/// The subscription reads another database of the same cluster.
+#[test]
+fn a_subscription_waits_for_the_standby_or_is_a_fault() {
+    let builder = support::quick_cluster().data(2).witness(1).toml("[replication]\nmode = 'quorum'");
+    let cluster = healthy(builder.as_installed().setting(LOGICAL));
+    let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
+    let await_true = |node: &Node, sql: &str| {
+        let is_true = || match node.query_one(sql) {
+            Ok(answer) if answer == "t" => Ok(()),
+            other => Err(format!("{other:?}")),
+        };
+        cluster.wait_until(sql, within(20), is_true).unwrap();
+    };
+    let in_shop =
+        |sql: &str| primary.session_in("shop").unwrap().query(sql, Duration::from_secs(20)).unwrap();
+    primary.query("CREATE DATABASE shop").unwrap();
+    in_shop("CREATE TABLE orders AS SELECT 1 id; CREATE PUBLICATION feed FOR TABLE orders");
+    in_shop("SELECT pg_create_logical_replication_slot('feed', 'pgoutput')");
+    let idle = "CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false, slot_name = idle";
+    in_shop(&format!(
+        "CREATE SUBSCRIPTION \"it's; off\" {idle}); CREATE SUBSCRIPTION strong {idle}, synchronous_commit = remote_apply); \
+         ALTER DATABASE shop SET default_transaction_read_only = on"
+    ));
+    let shop = "format('host=%s port=%s user=postgres dbname=shop', current_setting('unix_socket_directories'), current_setting('port'))";
+    let shop = primary.query_one(&format!("SELECT {shop}")).unwrap();
+    primary.query("CREATE TABLE orders (id int)").unwrap();
+    primary
+        .query(&format!(
+            "CREATE SUBSCRIPTION feed CONNECTION '{shop}' PUBLICATION feed WITH (create_slot = false)"
+        ))
+        .unwrap();
+    await_true(
+        standby,
+        "SELECT string_agg(subsynccommit, ' ' ORDER BY subname) = 'on on remote_apply' FROM pg_subscription",
+    );
+    await_true(primary, "SELECT srsubstate = 'r' FROM pg_subscription_rel");
+    in_shop("BEGIN READ WRITE; INSERT INTO orders VALUES (2); COMMIT");
+    await_true(standby, "SELECT count(*) = 2 FROM orders");
+
+    let mut open = primary.session_in("shop").unwrap();
+    primary.query("ALTER DATABASE shop ALLOW_CONNECTIONS false").unwrap();
+    let mut alter =
+        |sql: &str| open.query(&format!("BEGIN READ WRITE; {sql}; COMMIT"), Duration::from_secs(20)).unwrap();
+    alter("ALTER SUBSCRIPTION strong SET (synchronous_commit = off); ALTER SUBSCRIPTION strong ENABLE");
+    let advice = "ALTER SUBSCRIPTION strong SET (synchronous_commit = on)";
+    assert_eq!(await_status(&cluster, standby, advice, true), 1);
+    let checked: serde_json::Value =
+        serde_json::from_str(&support::expect(standby, "check --json", 1)).unwrap();
+    assert!(
+        checked["failover"]["keeps_confirmed"] == true && checked["failover"]["lossless"] == false,
+        "{checked:#}"
+    );
+    alter(advice);
+    await_status(&cluster, standby, "the subscription strong", false);
+
+    // The report of a failover does not vouch for commits that did not wait.
+    primary.query("CREATE ROLE loader; ALTER ROLE loader SET synchronous_commit = off").unwrap();
+    await_status(&cluster, standby, "node1, node2: synchronous_commit is lowered", true);
+    primary.kill_node().unwrap();
+    cluster.wait_primary(Some("node1"), within(20)).unwrap();
+    let explained = support::expect(standby, "explain", 0);
+    assert!(
+        explained.contains("Loss: No confirmed commit (") && !explained.contains("every acknowledged"),
+        "{explained}"
+    );
+    let json: serde_json::Value =
+        serde_json::from_str(&support::expect(standby, "explain --json", 0)).unwrap();
+    let (guarantee, loss) = (&json["incidents"][0]["quorum_commit"], &json["incidents"][0]["loss"]);
+    assert!(
+        guarantee["proven"] == true && guarantee["lossless"] == false && loss["bytes_max"].is_null(),
+        "{json:#}"
+    );
+    assert_eq!(guarantee["escapes"], serde_json::json!(["lowered"]));
+}
+
 #[test]
 fn a_slot_that_a_failover_loses_is_named_before_and_afterwards() {
     let builder = support::quick_cluster().data(2).witness(1).toml("[replication]\nmode = 'quorum'");
     let cluster = healthy(builder.setting(LOGICAL));
     let (old, new) = (cluster.node("node1"), cluster.node("node2"));
-    old.query("CREATE SUBSCRIPTION feed CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false)")
-        .unwrap();
-    old.query("ALTER SUBSCRIPTION feed ENABLE").unwrap();
-    await_status(&cluster, new, "the subscription feed", true);
-    old.query("ALTER SUBSCRIPTION feed SET (synchronous_commit = on)").unwrap();
-    await_status(&cluster, old, "the subscription feed", false);
-    old.query("ALTER SUBSCRIPTION feed DISABLE").unwrap();
-
     old.query("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')").unwrap();
     let lost = "would lose the logical replication slot cdc";
     await_status(&cluster, old, lost, true);
@@ -71,7 +139,11 @@ fn a_failover_slot_needs_a_copy_and_synchronized_standby_slots_unless_it_is_expe
         ..SandboxOptions::default()
     };
     let builder = support::quick_cluster().sandbox(sandbox).data(2).witness(1);
-    let cluster = healthy(builder.setting(LOGICAL).toml("[failover]\nexpendable_slots = ['spare_*']"));
+    let cluster = healthy(
+        builder
+            .setting(LOGICAL)
+            .toml("[failover]\nsynchronize_slots = false\nexpendable_slots = ['spare_*']"),
+    );
     let (primary, standby) = (cluster.node("node1"), cluster.node("node2"));
     primary.query("SELECT pg_create_physical_replication_slot('node2', true)").unwrap();
     for (slot, is_failover) in [("reader", true), ("spare_1", false), ("spare_2", true)] {
@@ -119,7 +191,14 @@ fn a_lost_slot_and_a_changed_collation_are_faults_until_they_are_repaired() {
         postgres_bin: Some(support::postgres(17).dir().into()),
         ..SandboxOptions::default()
     };
-    let cluster = healthy(support::quick_cluster().sandbox(sandbox).data(2).witness(1).setting(LOGICAL));
+    let cluster = healthy(
+        support::quick_cluster()
+            .sandbox(sandbox)
+            .data(2)
+            .witness(1)
+            .setting(LOGICAL)
+            .toml("[failover]\nsynchronize_slots = false"),
+    );
     let [old, new, witness] = [0, 1, 2].map(|at| &cluster.nodes()[at]);
     let create = "SELECT pg_create_logical_replication_slot('feed', 'test_decoding', failover => true)";
     old.query(create).unwrap();

@@ -353,7 +353,7 @@ fn no_copy(slot: &str) -> Finding {
     let what = format!(
         "this member has no usable copy of the failover slot {slot}, so a failover to it would lose that slot"
     );
-    let remedy = "a copy needs failover.synchronize_slots = true on every data member, room in max_replication_slots, a standby \
+    let remedy = "a copy needs slot synchronization, which failover.synchronize_slots = false prevents, room in max_replication_slots, a standby \
          that streams directly from the primary without recovery_min_apply_delay, and a consumer that reads; see also \
          PostgreSQL's log";
     Finding::new(Check::LogicalSlotCopy, what, remedy)

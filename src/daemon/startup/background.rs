@@ -29,6 +29,7 @@ use crate::tasks::shadow::{suppose_a_guard, watch_others};
 use crate::tasks::slot_sync::SlotSyncTask;
 use crate::tasks::stall_history;
 use crate::tasks::standby_settings;
+use crate::tasks::subscriptions::SubscriptionTask;
 use crate::tasks::{cpu_priority, vip, vip_clients};
 use crate::wal_store::{self, LoginChecks, OwnWal, SharedFiles, StoreParts, StoreTask};
 use pgfo_actors::{
@@ -348,8 +349,10 @@ pub(super) fn maintain_postgres(
     let (names, slot_names) = watch::channel(std::collections::BTreeSet::new());
     maintain(parts, |context| MemberSlots::new(context, names));
     let data_dir = postgres.data_directory.clone();
-    maintain(parts, |context| SlotSyncTask::new(context, data_dir, slot_names, controller.clone()));
-    maintain(parts, |context| FailoverSlotWatch::new(context, parts.observer(Actor::Daemon)));
+    let (slot_seen, has_slot) = watch::channel(false);
+    maintain(parts, |context| SlotSyncTask::new(context, data_dir, slot_names, has_slot, controller.clone()));
+    maintain(parts, |context| FailoverSlotWatch::new(context, parts.observer(Actor::Daemon), slot_seen));
+    maintain(parts, |_| SubscriptionTask::default());
     maintain(parts, |_| CollationWatch::default());
     maintain(parts, |_| DefaultMode::new(parts.calls.clone(), parts.claims.clone()));
     maintain(parts, |_| CommitGuardTask::new(&parts.path, &postgres.data_directory, &config.log.directory));

@@ -11,6 +11,7 @@ use pgfo_system::finding::{Check, Finding};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use tokio::sync::watch;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while the primary cannot have failover slots.
@@ -59,6 +60,8 @@ pub(crate) struct FailoverSlotWatch {
     saved: Saved,
     /// The primary of the last comparison, and whether it can have failover slots.
     compared: Option<(Primary, bool)>,
+    /// Whether the primary has a failover slot that is not expendable.
+    has_slot: watch::Sender<bool>,
 }
 
 /// A primary, and when its PostgreSQL loaded its configuration.
@@ -98,9 +101,9 @@ impl Task for FailoverSlotWatch {
 }
 
 impl FailoverSlotWatch {
-    pub(crate) fn new(context: &Context, observer: Observer) -> Self {
+    pub(crate) fn new(context: &Context, observer: Observer, has_slot: watch::Sender<bool>) -> Self {
         let (file, saved) = Stored::load(context, FILE_NAME);
-        Self { observer, file, saved, compared: None }
+        Self { observer, file, saved, compared: None, has_slot }
     }
 
     /// Returns how many of the primary's slots the local instance lacks.
@@ -128,6 +131,9 @@ impl FailoverSlotWatch {
         let originals = slots.of_primary(&link, deadline()).await?;
         found
             .extend(saved.note(&SlotListing::of(&link, deadline()).await?).iter().map(|slot| returned(slot)));
+        // The slots of `pg_failover_slots` are among the originals, but not in the listing.
+        let has_slot = !originals.is_disjoint(&saved.seen);
+        self.has_slot.send_if_modified(|before| std::mem::replace(before, has_slot) != has_slot);
         let (needed, expected) = if primary.member == me {
             (&saved.lost | &saved.expected, BTreeSet::new())
         } else {

@@ -29,6 +29,7 @@ pub(super) mod stall_history;
 pub(super) mod standby_settings;
 pub(super) mod start_checks;
 pub(crate) mod start_repair;
+pub(super) mod subscriptions;
 pub(crate) mod supervisor;
 pub(crate) mod upgrade;
 pub(super) mod vip;

@@ -41,6 +41,11 @@ pub(crate) trait Task {
     /// Returns the pause before the next round. A change of the configuration ends the pause.
     fn interval(&self) -> Duration;
 
+    /// Ends the pause early by returning.
+    async fn woken(&mut self) {
+        std::future::pending().await
+    }
+
     /// Returns the finding for a task that keeps failing or hangs.
     fn failed(why: &str) -> Finding;
 
@@ -117,6 +122,7 @@ impl Context {
             }
             tokio::select! {
                 Ok(()) = config.changed() => {}
+                () = task.woken() => {}
                 () = sleep_about(pause) => {}
             }
         }

@@ -1,5 +1,6 @@
 //! Performs `failover.synchronize_slots` on the local PostgreSQL. A standby copies the primary's failover slots, and a primary's
-//! consumers wait for its standbys. No election depends on this task.
+//! consumers wait for its standbys. Without the key, that begins with the first failover slot, and outlasts it, because only the
+//! synchronization drops the copies. No election depends on this task.
 
 mod awaited;
 
@@ -15,7 +16,7 @@ use pgfo_actors::{PostgresController, StreamThroughSlot};
 use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_events::Lsn;
-use pgfo_postgres::{AWAITS_STANDBY, Link, SlotReceiver, SlotSync};
+use pgfo_postgres::{AWAITS_STANDBY, Link, SLOT_SYNC_MARKER, SlotReceiver, SlotSync};
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::os;
 use pgfo_system::wait::Wait;
@@ -29,15 +30,15 @@ use tokio::time::Instant;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The interval of the steps that disturb a server.
 const SLOW_INTERVAL: Duration = Duration::from_secs(5);
-/// The interval while slots are not synchronized. A change of the configuration ends it.
+/// The interval while slots are not synchronized. A change of the configuration or the first failover slot ends it.
 const IDLE_INTERVAL: Duration = Duration::from_secs(3_600);
-/// This empty file in the log directory shows that `synchronized_standby_slots` has pgfo's value.
-const MARKER: &str = "synchronize-slots";
 
 pub(crate) struct SlotSyncTask {
     data_dir: PathBuf,
     /// The `primary_slot_name` of each member that has one.
     slot_names: watch::Receiver<BTreeSet<String>>,
+    /// Whether the primary has a failover slot.
+    has_slot: watch::Receiver<bool>,
     controller: Addr<PostgresController>,
     is_wanted: bool,
     is_marked: bool,
@@ -68,6 +69,12 @@ impl Task for SlotSyncTask {
         if self.is_wanted || self.is_marked { INTERVAL } else { IDLE_INTERVAL }
     }
 
+    async fn woken(&mut self) {
+        if self.has_slot.changed().await.is_err() {
+            std::future::pending().await
+        }
+    }
+
     fn failed(why: &str) -> Finding {
         let what = format!("pgfo cannot manage the synchronization of logical slots on this member: {why}");
         let remedy = "see /usr/share/doc/pgfo/privileges.md for the required grants, and PostgreSQL's log for errors in its configuration";
@@ -76,7 +83,9 @@ impl Task for SlotSyncTask {
 
     async fn round(&mut self, context: &Context) -> anyhow::Result<Vec<Finding>> {
         let config = context.config.borrow().clone();
-        self.is_wanted = config.failover.synchronize_slots && !config.this_member().removed;
+        let is_needed = *self.has_slot.borrow_and_update() || self.is_marked;
+        self.is_wanted =
+            config.failover.synchronize_slots.unwrap_or(is_needed) && !config.this_member().removed;
         let Some(view) = copy_if(&context.view, |_, _| self.is_wanted || self.is_marked) else {
             self.run.take_if(|_| !self.is_wanted);
             self.troubled_since = None;
@@ -109,12 +118,14 @@ impl SlotSyncTask {
         context: &Context,
         data_dir: PathBuf,
         slot_names: watch::Receiver<BTreeSet<String>>,
+        has_slot: watch::Receiver<bool>,
         controller: Addr<PostgresController>,
     ) -> Self {
-        let is_marked = context.config.borrow().log.directory.join(MARKER).exists();
+        let is_marked = context.config.borrow().log.directory.join(SLOT_SYNC_MARKER).exists();
         Self {
             data_dir,
             slot_names,
+            has_slot,
             controller,
             is_wanted: false,
             is_marked,
@@ -130,7 +141,7 @@ impl SlotSyncTask {
         view: &MemberView,
         run: &mut Run,
     ) -> anyhow::Result<Vec<Finding>> {
-        let marker = config.log.directory.join(MARKER);
+        let marker = config.log.directory.join(SLOT_SYNC_MARKER);
         if !self.is_wanted {
             if run.is_supported {
                 SlotSync::release(&run.link, deadline()).await?;
@@ -143,11 +154,17 @@ impl SlotSyncTask {
         if !run.is_supported {
             return Ok(vec![unsupported()]);
         }
+        let state = SlotSync::of(&run.link, deadline()).await?;
         if !self.is_marked {
+            // An operator who makes decoding wait for a standby outside the cluster has a setup of their own.
+            let is_foreign =
+                |slot: &String| !slot.starts_with("pgfo_") && !self.slot_names.borrow().contains(slot);
+            if config.failover.synchronize_slots.is_none() && state.awaited.iter().any(is_foreign) {
+                return Ok(Vec::new());
+            }
             blocking(move || os::write_whole(&marker, b"", 0o600)).await?;
             self.is_marked = true;
         }
-        let state = SlotSync::of(&run.link, deadline()).await?;
         let mut receivers = self.members_among(config, &state);
         // M13: the link to a passive location must not delay the consumers.
         receivers
@@ -266,7 +283,7 @@ fn next_list(
 }
 
 fn unsupported() -> Finding {
-    let what = "failover.synchronize_slots has no effect on this member";
+    let what = "pgfo cannot synchronize failover slots on this member";
     let remedy = "it needs wal_level = logical, and PostgreSQL 17.7, 18.1 or later";
     Finding::new(Check::SlotSynchronization, what, remedy).hint_if(true)
 }

@@ -136,6 +136,12 @@ fn require_no_failover_slots(primary: &Connector) -> Result<(), Refusal> {
     }
 }
 
+/// Returns whether this member's daemon manages the synchronization of failover slots.
+fn synchronizes_slots(config: &Config) -> bool {
+    let has_begun = || config.log.directory.join(pgfo_postgres::SLOT_SYNC_MARKER).exists();
+    config.failover.synchronize_slots.unwrap_or_else(has_begun)
+}
+
 /// Takes pgfo off all members. `ends_routing` accepts the end of the virtual address and of the health checks.
 pub fn all(
     config: &Config,
@@ -228,7 +234,7 @@ fn leave_all(
     let connector = ConnInfo::parse(conninfo.expose(), &Environment::of_process())
         .and_then(Connector::new)
         .context("invalid conninfo")?;
-    if config.failover.synchronize_slots {
+    if synchronizes_slots(config) {
         require_no_failover_slots(&connector)?;
     }
     let mut plan = Plan::default();

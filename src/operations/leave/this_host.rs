@@ -163,7 +163,8 @@ pub(super) fn remove(
             MANAGED_SETTINGS.map(str::to_owned).into(),
         );
     }
-    if config.failover.synchronize_slots && data_dir.is_some() {
+    let synchronizes_slots = super::synchronizes_slots(config);
+    if synchronizes_slots && data_dir.is_some() {
         plan.add(
             "Reset these settings, so that logical decoding waits for no standby:",
             OF_SLOT_SYNC.map(str::to_owned).into(),
@@ -203,7 +204,7 @@ pub(super) fn remove(
             .try_for_each(|it| it.withdraw().map(drop))
             .context("could not switch the commit guard off")?;
         release_standby(data).context("could not reset primary_slot_name and restore_command")?;
-        if config.failover.synchronize_slots {
+        if synchronizes_slots {
             replace_settings(data, &OF_SLOT_SYNC, "")
                 .context("could not end the synchronization of slots")?;
         }

@@ -61,8 +61,8 @@ pub(super) const QUERIES: &[Query] = &[
         Check::LogicalSlotAhead,
         "SELECT format('%sthe consumer of the failover slot %s can receive commits that no standby has, and would keep them \
          after a failover', CASE WHEN pg_is_in_recovery() THEN 'if this member became the primary, ' END, slot_name), \
-         'with failover.synchronize_slots = true on every data member, pgfo lists the standbys that keep up in \
-         synchronized_standby_slots; set that key unless it is set, or accept that by listing the slot in failover.expendable_slots' \
+         'pgfo lists the standbys that keep up in synchronized_standby_slots unless failover.synchronize_slots is false; \
+         remove that value if it is set, or accept that by listing the slot in failover.expendable_slots' \
          FROM pg_replication_slots WHERE failover AND NOT temporary AND {followers} > 0 AND slot_name::text !~ '{expendable}' \
          AND (pg_is_in_recovery() OR {streaming} > 0) AND synced >= pg_is_in_recovery() AND btrim(current_setting('synchronized_standby_slots')) = '' ORDER BY slot_name",
     )
@@ -70,8 +70,8 @@ pub(super) const QUERIES: &[Query] = &[
     Query::new(
         Check::LogicalSlotWaits,
         "SELECT format('decoding from the failover slots waits, because synchronized_standby_slots lists slots that no standby \
-         uses: %s', string_agg(listed, ', ')), 'let the standbys stream through their slots; without \
-         failover.synchronize_slots, you can also remove those names from the setting and reload PostgreSQL' \
+         uses: %s', string_agg(listed, ', ')), 'let the standbys stream through their slots; with \
+         failover.synchronize_slots = false, you can also remove those names from the setting and reload PostgreSQL' \
          FROM regexp_split_to_table(lower(current_setting('synchronized_standby_slots')), '[\\s,\"]+') listed \
          LEFT JOIN pg_replication_slots ON slot_name = listed AND slot_type = 'physical' WHERE listed <> '' \
          AND NOT pg_is_in_recovery() AND EXISTS (SELECT FROM pg_replication_slots WHERE failover) AND active IS NOT TRUE \
@@ -93,7 +93,7 @@ pub(super) const QUERIES: &[Query] = &[
     Query::new(
         Check::LogicalSlotCopy,
         "SELECT format('as a standby, this member cannot copy the failover slots, because it lacks %s', string_agg(name, ', ')), \
-         'pgfo sets that with failover.synchronize_slots = true, and reports a fault if it cannot' FROM pg_settings WHERE name IN ('primary_slot_name', \
+         'pgfo sets that unless failover.synchronize_slots is false, and reports a fault if it cannot' FROM pg_settings WHERE name IN ('primary_slot_name', \
          'sync_replication_slots', 'hot_standby_feedback') AND setting IN ('', 'off') AND {followers} > 0 AND EXISTS (SELECT FROM \
          pg_replication_slots WHERE failover AND NOT temporary AND slot_name::text !~ '{expendable}') \
          AND (current_setting('recovery_min_apply_delay') = '0' OR NOT pg_is_in_recovery()) HAVING count(*) > 0",

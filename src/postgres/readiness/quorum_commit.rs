@@ -22,7 +22,7 @@ pub const LOWERED_COMMIT: &str = "SELECT format('synchronous_commit is %s for th
      'remote_apply') \
      UNION ALL SELECT format('ALTER ROLE ALL sets %s: the primary acknowledges commits that no standby has flushed, \
      and a failover can lose them', item), 'on the primary: ALTER ROLE ALL RESET synchronous_commit' FROM \
-     pg_db_role_setting, unnest(setconfig) item WHERE setrole = 0 AND setdatabase = 0 AND NOT pg_is_in_recovery() \
+     pg_db_role_setting, unnest(setconfig) item WHERE setrole = 0 AND setdatabase = 0 \
      AND item ~* '^synchronous_commit=(?!(on|true|yes|1|remote_apply)$)'";
 
 pub(super) const QUERIES: &[Query] = &[
@@ -45,7 +45,7 @@ pub(super) const QUERIES: &[Query] = &[
          AND has_function_privilege('pg_show_all_file_settings()', 'EXECUTE')",
     )
     .in_quorum_mode(true),
-    // These settings are replicated, so only the primary reports them.
+    // A standby reports these replicated settings too, so that they are on record from the moment of its promotion.
     Query::new(
         Check::SynchronousCommitLowered,
         "SELECT format('synchronous_commit is lowered for %s: these commits are acknowledged before a standby has \
@@ -56,17 +56,7 @@ pub(super) const QUERIES: &[Query] = &[
          r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase WHERE setrole <> 0 OR setdatabase <> 0 \
          UNION ALL SELECT 'function ' || oid::regprocedure, proconfig FROM pg_proc WHERE proconfig IS NOT NULL) owners, \
          unnest(setconfig) item WHERE item ~* '^synchronous_commit=(?!(on|true|yes|1|remote_apply)$)' \
-         AND NOT pg_is_in_recovery() HAVING count(*) > 0",
+         HAVING count(*) > 0",
     )
-    .in_quorum_mode(true),
-    // An apply worker ignores the server's value, and its default is `off`.
-    Query::new(
-        Check::SubscriptionCommit,
-        "SELECT format('the subscription %I in database %I commits with synchronous_commit = %s: a failover can lose rows \
-         that the publisher never sends again', subname, datname, subsynccommit), format('in that database: ALTER \
-         SUBSCRIPTION %I SET (synchronous_commit = on)', subname) FROM pg_subscription JOIN pg_database d ON d.oid = subdbid \
-         WHERE subenabled AND lower(subsynccommit) NOT IN ('on', 'true', 'yes', '1', 'remote_apply') AND NOT pg_is_in_recovery()",
-    )
-    .allowed("has_column_privilege('pg_subscription', 'subsynccommit', 'SELECT')")
     .in_quorum_mode(true),
 ];

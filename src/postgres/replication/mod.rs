@@ -9,3 +9,4 @@ pub(crate) mod replay_progress;
 pub(crate) mod slot_sync;
 pub(crate) mod slots;
 pub(crate) mod standby_name;
+pub(crate) mod subscriptions;

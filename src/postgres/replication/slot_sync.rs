@@ -22,6 +22,8 @@ use tokio::time::Instant;
 pub const AWAITED_SLOTS: &str = "synchronized_standby_slots";
 /// No slot has this name, so decoding waits for as long as it is listed.
 pub const AWAITS_STANDBY: &str = "pgfo_awaits_standby";
+/// This empty file in the log directory shows that `synchronized_standby_slots` has pgfo's value.
+pub const SLOT_SYNC_MARKER: &str = "synchronize-slots";
 /// The settings that every data member needs in order to copy the failover slots as a standby.
 const SWITCHES: [&str; 2] = ["hot_standby_feedback", "sync_replication_slots"];
 

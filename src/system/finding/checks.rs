@@ -171,7 +171,7 @@ checks! {
     /// The operator's `synchronous_standby_names` already blocks the primary's commits.
     CommitsWait = "synchronous", Fault, CommitsWait, WAITS;
     SynchronousCommit = "synchronous-commit", Fault, FailoverWouldFail, NoSwitchover;
-    SubscriptionCommit = "subscription-commit", Hint, FailoverWouldFail, Ignored;
+    SubscriptionCommit = "subscription-commit", Fault, GuaranteeAtRisk, Noted;
     SynchronousCommitLowered = "synchronous-commit-lowered", Hint, FailoverWouldFail, Ignored;
     QuorumCommitGrant = "quorum-commit-grant", Fault, FailoverWouldFail, NoSwitchover;
     QuorumCommitLeft = "quorum-commit-left", Fault, FailoverWouldFail, NoSwitchover;
