@@ -35,6 +35,8 @@ pub enum Capability {
     TypedRestarts = 12,
     /// Passive locations, takeovers, and confirmations from another location (M13, O4, Q15).
     Locations = 13,
+    /// The readiness findings say if the commit guard is not in force.
+    CommitGuard = 14,
 }
 
 /// A set of capabilities. It may contain capabilities of later releases.
@@ -59,7 +61,8 @@ impl Capabilities {
         .with(Capability::QuorumCommit)
         .with(Capability::StopNotices)
         .with(Capability::TypedRestarts)
-        .with(Capability::Locations);
+        .with(Capability::Locations)
+        .with(Capability::CommitGuard);
 
     #[must_use]
     pub const fn with(self, capability: Capability) -> Self {

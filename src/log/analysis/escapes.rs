@@ -7,8 +7,8 @@ use pgfo_system::finding::Check;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-/// The core revision of the first release that has the commit guard.
-const GUARDED_SINCE: u32 = 19;
+/// The major and the minor version of the first release that has the commit guard.
+const GUARDED_SINCE: [u32; 2] = [0, 7];
 
 /// A way in which a commit can be acknowledged without the confirmation of the standbys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -24,12 +24,14 @@ pub enum Escape {
     Unfenced,
 }
 
-/// Returns whether a member's daemon is known to be of a release that loads the commit guard and checks it.
-pub fn checks_commit_guard(view: &MemberView, member: MemberId) -> bool {
-    if member == view.me() {
-        return view.revision.to_stored() >= GUARDED_SINCE;
-    }
-    view.peer(member).and_then(|peer| peer.capabilities).is_some_and(|it| it.has(Capability::Locations))
+/// Returns whether a peer's daemon is known to be of a release that loads the commit guard and checks it.
+pub fn checks_commit_guard(view: &MemberView, peer: MemberId) -> bool {
+    view.peer(peer).and_then(|peer| peer.capabilities).is_some_and(|it| it.has(Capability::CommitGuard))
+}
+
+/// Returns the same for the daemon that has written a log, which does not record its own capabilities.
+pub(super) fn has_commit_guard(version: &str) -> bool {
+    version.split('.').map_while(|number| number.parse::<u32>().ok()).ge(GUARDED_SINCE)
 }
 
 impl Escape {
@@ -81,6 +83,12 @@ mod tests {
             remedy: String::new(),
         };
         Readiness::new(loaded, "", checks.iter().map(finding).collect())
+    }
+
+    #[test]
+    fn releases_are_compared_by_their_numbers() {
+        let versions = ["", "0.6.0", "0.7.0", "0.10.1", "1.0.0"];
+        assert_eq!(versions.map(has_commit_guard), [false, false, true, true, true]);
     }
 
     #[test]

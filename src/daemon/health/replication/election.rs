@@ -37,6 +37,8 @@ pub(crate) fn keeps_confirmed(view: &MemberView) -> bool {
 
 /// Returns whether an election would keep every acknowledged commit, because the primary acknowledges only confirmed ones.
 pub(crate) fn keeps_guarantee(view: &MemberView) -> bool {
-    let report = view.primary().and_then(|it| Some((view.readiness_of(it)?, checks_commit_guard(view, it))));
+    let report = view
+        .primary()
+        .and_then(|it| Some((view.readiness_of(it)?, it == view.me() || checks_commit_guard(view, it))));
     keeps_confirmed(view) && Escape::all(view.settings.fencing, report).is_empty()
 }

@@ -7,7 +7,7 @@ use super::gathered::{
     Foretold, Gathered, Glance, HeartbeatSummary, Kept, Met, Paused, ReportedEligibility, SyncFact, SyncNote,
 };
 use crate::ReadError;
-use crate::analysis::escapes::checks_commit_guard;
+use crate::analysis::escapes::{checks_commit_guard, has_commit_guard};
 use crate::analysis::read::audit_without;
 use crate::analysis::{AuditOptions, Log, Seen, audit_reader, key, part, same_past, sets};
 use crate::detection::{Reading, Shown};
@@ -79,6 +79,8 @@ struct Gathering {
     clock: ClockWatch,
     memory: StoryMemory,
     view: Option<MemberView>,
+    /// Whether the release that has written the current record checks the commit guard.
+    checks_guard: bool,
     found: Gathered,
 }
 
@@ -92,6 +94,8 @@ impl Gathering {
             Seen::Beginning(states) => {
                 let view = &states.view;
                 self.view = Some(view.clone());
+                self.checks_guard =
+                    states.start.as_ref().is_some_and(|start| has_commit_guard(&start.version));
                 self.clock.resume(states);
                 self.found.resumed = view.announced().copied();
                 self.reading = Reading::behind(&view.settings, view.announced());
@@ -104,14 +108,9 @@ impl Gathering {
                 for who in view.settings.ids() {
                     let process = view.peers.get(usize::from(who.0)).and_then(|peer| peer.process);
                     self.found.met.extend(process.map(|_| Met { seq: Seq(0), peer: who, process }));
-                    let found = view.readiness_of(who).map(|found| Arc::new(found.clone()));
-                    let foretold = |found| Foretold {
-                        seq: Seq(0),
-                        who,
-                        found,
-                        checks_guard: checks_commit_guard(view, who),
-                    };
-                    self.found.foretold.extend(found.map(foretold));
+                    if let Some(found) = view.readiness_of(who) {
+                        self.note_readiness(Seq(0), who, Arc::new(found.clone()));
+                    }
                 }
             }
             Seen::Record(record) => self.see(record),
@@ -121,22 +120,22 @@ impl Gathering {
 
     /// Continues after a quiet period. Of the facts that outlast their record, only readiness findings change in such a period.
     fn skip(&mut self, after: Seq, states: &States) {
-        let view = self.view.insert(states.view.clone());
+        let view = &states.view;
+        self.view = Some(view.clone());
         for who in view.settings.ids() {
             let known = self.found.foretold.iter().rfind(|it| it.who == who).map(|it| &*it.found);
-            let found = view.readiness_of(who).filter(|found| Some(*found) != known).cloned();
-            self.found.foretold.extend(found.map(|found| Foretold {
-                seq: after,
-                who,
-                found: Arc::new(found),
-                checks_guard: checks_commit_guard(view, who),
-            }));
+            if let Some(found) = view.readiness_of(who).filter(|found| Some(*found) != known) {
+                self.note_readiness(after, who, Arc::new(found.clone()));
+            }
         }
     }
 
-    fn note_readiness(&mut self, seq: Seq, who: MemberId, found: &Arc<pgfo_events::Readiness>) {
-        let checks_guard = self.view.as_ref().is_some_and(|view| checks_commit_guard(view, who));
-        self.found.foretold.push(Foretold { seq, who, found: Arc::clone(found), checks_guard });
+    fn note_readiness(&mut self, seq: Seq, who: MemberId, found: Arc<pgfo_events::Readiness>) {
+        let checks_guard = self.view.as_ref().is_some_and(|view| match who == view.me() {
+            true => self.checks_guard,
+            false => checks_commit_guard(view, who),
+        });
+        self.found.foretold.push(Foretold { seq, who, found, checks_guard });
     }
 
     fn note_eligibility(&mut self, record: &Record, who: MemberId, h: &Heartbeat) {
@@ -201,15 +200,18 @@ impl Gathering {
                     streams: standby.is_some_and(|p| p.streaming),
                 });
             }
+            Event::Observed(Observation::ProcessStarted(start)) => {
+                self.checks_guard = has_commit_guard(&start.version)
+            }
             Event::Observed(Observation::ReadinessChecked(found)) => {
-                me.into_iter().for_each(|who| self.note_readiness(seq, who, found));
+                me.into_iter().for_each(|who| self.note_readiness(seq, who, Arc::clone(found)));
             }
             Event::Observed(Observation::MessageReceived {
                 from,
                 message: Message::ReadinessChecked(found),
                 ..
             }) => {
-                self.note_readiness(seq, *from, found);
+                self.note_readiness(seq, *from, Arc::clone(found));
             }
             Event::Observed(Observation::PeerConnected { member, process }) => {
                 self.found.met.push(Met { seq, peer: *member, process: Some(*process) });
