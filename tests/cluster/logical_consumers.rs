@@ -294,7 +294,11 @@ fn consumers_follow_a_crash_and_a_lost_host_of_an_asynchronous_cluster() {
 
         // After an opt-out, the setting is the operator's again.
         let config = std::fs::read_to_string(standby.config_file()).unwrap();
-        std::fs::write(standby.config_file(), config + "\n[failover]\nsynchronize_slots = false\n").unwrap();
+        std::fs::write(
+            standby.config_file(),
+            config.replace("[failover]\n", "[failover]\nsynchronize_slots = false\n"),
+        )
+        .unwrap();
         run(standby, "reload");
         consumed.await_true(standby, "current_setting('synchronized_standby_slots') = ''", 10);
     });
