@@ -47,7 +47,8 @@ impl Escape {
             all.extend(report.found.iter().filter_map(|one| match Check::of(one) {
                 Check::SynchronousCommit | Check::SynchronousCommitLowered => Some(Self::Lowered),
                 Check::SubscriptionCommit => Some(Self::Subscription),
-                _ => (one.check == "commit-guard").then_some(Self::Unguarded),
+                Check::CommitGuard => Some(Self::Unguarded),
+                _ => None,
             }));
         }
         all.extend((!is_checked).then_some(Self::Unchecked));

@@ -259,11 +259,20 @@ fn build(bench: &Bench, plan: Plan<'_>, means: Means, warnings: &mut Vec<String>
         }
     };
     let builder = if plan.storms.is_some() { builder.setting(storms::SETTINGS) } else { builder };
-    let guard = if plan.has_commit_guard { "" } else { "replication.commit_guard=false" };
+    let guard = if plan.has_commit_guard { "" } else { "failover.commit_guard=false" };
     let builder = builder.toml(&bench.members.toml(&format!("{rejoin} {confirm} {guard}"), plan.replication));
     let (cluster, primary) = healthy(builder.pgfo(&bench.pgfo).sandbox(bench.sandbox.clone()))?;
     if plan.replication == Replication::Quorum {
         cluster.wait_quorum(plan.layout.holders() - 1, Deadline::after(SETTLED_WITHIN))?;
+    }
+    if plan.is_protected() {
+        // A session that begins earlier would lack the guard.
+        let preloads = |node: &Node| match node.query_one("SHOW session_preload_libraries") {
+            Ok(libraries) if !libraries.is_empty() => Ok(()),
+            other => Err(format!("{other:?} on {}", node.name())),
+        };
+        let deadline = Deadline::after(SETTLED_WITHIN);
+        cluster.wait_until("the commit guard", deadline, || cluster.data_nodes().try_for_each(preloads))?;
     }
     let primary = cluster.node(&primary);
     primary.query(&[workload::CREATE, pressure::CREATE, damage::CREATE, mixed::CREATE].join(";"))?;
