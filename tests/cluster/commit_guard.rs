@@ -206,7 +206,7 @@ fn the_library_stays_in_force_and_does_no_harm() {
     // Logins work again by themselves after the library or its directory was deleted.
     std::fs::remove_file(guard.library()).unwrap();
     await_answer(&cluster, LIBRARIES, is_listed);
-    std::fs::remove_dir_all(guard.library().parent().unwrap()).unwrap();
+    std::fs::remove_dir_all(guard.directory()).unwrap();
     await_answer(&cluster, LIBRARIES, is_listed);
 
     primary

@@ -137,7 +137,8 @@ impl Hosts {
             output.status.success(),
             "{host}: {script}\n{}\n{out}{err}{}",
             output.status,
-            self.journal(host)
+            // A command may have failed because of another host.
+            self.hosts.iter().map(|(name, _)| self.journal(name)).collect::<String>()
         );
         out.trim().to_owned()
     }

@@ -199,20 +199,23 @@ pub(super) fn remove(
     }
     if let Some(data) = &data_dir {
         end_quorum_commit(data)?;
-        guards
-            .iter()
-            .try_for_each(|it| it.withdraw().map(drop))
-            .context("could not switch the commit guard off")?;
+        guards.iter().try_for_each(|it| files::remove(&it.settings()))?;
         release_standby(data).context("could not reset primary_slot_name and restore_command")?;
         if synchronizes_slots {
             replace_settings(data, &OF_SLOT_SYNC, "")
                 .context("could not end the synchronization of slots")?;
         }
     }
+    let mut is_preloaded = false;
     if let Some(server) = &server {
         // This reload ends quorum commit at once, before the standbys reconnect.
         found.iter().try_for_each(|instance| instance.ask("SELECT pg_reload_conf()").map(drop))?;
         found.iter().try_for_each(|instance| drop_slots(instance, departure, dialog))?;
+        // A server that has ignored the reload, as with a rejected line, still needs the library for every login.
+        if let Some(instance) = &found {
+            is_preloaded =
+                commit_guard::is_listed(&instance.ask("SHOW session_preload_libraries")?.concat().concat());
+        }
         match (is_alone, keeps_settings) {
             (true, false) => settings::take_back(server)?,
             (true, true) => files::edit(&server.hba_file, &[], BlockPosition::Top)?,
@@ -220,11 +223,8 @@ pub(super) fn remove(
         }
         found.iter().try_for_each(|instance| drop_roles(instance, server, departure, dialog))?;
     }
-    // A server that has ignored the reload, as with a rejected line, still needs the library for every login.
-    let preloads =
-        found.iter().map(|it| it.ask("SHOW session_preload_libraries")).collect::<Result<Vec<_>, _>>()?;
-    if !preloads.concat().concat().iter().any(|it| commit_guard::is_listed(it)) {
-        guards.iter().try_for_each(CommitGuard::remove).context("could not remove the commit guard")?;
+    if !is_preloaded {
+        guards.iter().try_for_each(|it| files::remove(it.directory()))?;
     }
     forget(config)?;
     if hand_back.is_none() {

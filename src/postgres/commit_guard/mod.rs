@@ -33,6 +33,10 @@ impl CommitGuard {
         [data_dir, log_dir].map(|parent| Self(parent.join(DIRECTORY)))
     }
 
+    pub fn directory(&self) -> &Path {
+        &self.0
+    }
+
     pub fn library(&self) -> PathBuf {
         self.0.join(FILE)
     }
@@ -65,12 +69,6 @@ impl CommitGuard {
     pub fn withdraw(&self) -> io::Result<bool> {
         self.forget_since()?;
         Ok(if_there(fs::remove_file(self.settings()))?.is_some())
-    }
-
-    /// Removes the directory, which no running server may name any more.
-    pub fn remove(&self) -> io::Result<()> {
-        self.withdraw()?;
-        if_there(fs::remove_dir_all(&self.0)).map(drop)
     }
 
     /// Returns since when new sessions have loaded the library, which they are known to do now.
