@@ -86,6 +86,9 @@ fn a_subscription_waits_for_the_standby_or_is_a_fault() {
     );
     alter(advice);
     await_status(&cluster, standby, "the subscription strong", false);
+    // This session may have begun before the commit guard was in force.
+    drop(open);
+    await_status(&cluster, standby, "commit guard", false);
 
     // The report of a failover does not vouch for commits that did not wait.
     primary.query("CREATE ROLE loader; ALTER ROLE loader SET synchronous_commit = off").unwrap();
@@ -104,7 +107,7 @@ fn a_subscription_waits_for_the_standby_or_is_a_fault() {
         guarantee["proven"] == true && guarantee["lossless"] == false && loss["bytes_max"].is_null(),
         "{json:#}"
     );
-    assert_eq!(guarantee["escapes"], serde_json::json!(["lowered"]));
+    assert_eq!(guarantee["escapes"], serde_json::json!(["lowered"]), "{json:#}");
 }
 
 #[test]
