@@ -65,7 +65,7 @@ fn a_setting_is_checked_changed_and_applied_on_every_member() {
         0,
         "in effect, but overridden for database template1",
     );
-    assert!(text.contains("\"$user\", app") && !text.contains("s3cret"), "{text}");
+    assert!(text.contains("\"$user\", app") && !text.contains("s3cret") && !text.contains("$(x)"), "{text}");
     assert_eq!(
         (show("work_mem"), show("app.note")),
         (["9MB"; 2].map(String::from), [odd; 2].map(String::from))

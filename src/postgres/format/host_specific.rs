@@ -16,6 +16,9 @@ pub enum SettingScope {
 
 use SettingScope::{Adaptable, Host, Managed, Shared};
 
+/// The end of the name of the file in which pgfo switches `ssl` on. Its settings are neither copied nor compared.
+pub const SSL_FILE: &str = "pgfo-ssl.conf";
+
 /// The settings that are not [`Shared`].
 pub const UNSHARED_SETTINGS: [(SettingScope, &[&str]); 11] = [
     (
@@ -98,30 +101,11 @@ impl SettingScope {
 
 /// Returns whether the value of a setting can hold a secret, so that it must never be shown or logged.
 ///
-/// Shell commands and connection strings often contain credentials. The settings of extensions and applications, whose names
-/// contain a dot, are judged by the words in any part of their names.
+/// Shell commands and connection strings often contain credentials. So can any setting of an extension or an application, whose name
+/// contains a dot.
 pub fn is_secret_setting(name: &str) -> bool {
-    const WORDS: [&str; 13] = [
-        "pass",
-        "pwd",
-        "secret",
-        "key",
-        "token",
-        "credential",
-        "salt",
-        "conn",
-        "dsn",
-        "url",
-        "uri",
-        "command",
-        "license",
-    ];
     let name = name.to_ascii_lowercase();
-    if name.contains('.') {
-        WORDS.iter().any(|word| name.contains(word))
-    } else {
-        name.ends_with("_command") || name.ends_with("conninfo")
-    }
+    name.contains('.') || name.ends_with("_command") || name.ends_with("conninfo")
 }
 
 /// Returns whether an option of a `pg_hba.conf` rule, such as `ldapbindpasswd`, can hold a secret.
@@ -149,13 +133,13 @@ mod tests {
             "archive_command",
             "primary_conninfo",
             "app.settings.JWT_secret",
-            "anon.salt",
+            "app.webhook",
             "Secrets.payments",
             "api_keys.a.b",
         ] {
             assert!(is_secret_setting(name), "{name}");
         }
-        for name in ["password_encryption", "ssl_key_file", "log_replication_commands", "cron.timezone"] {
+        for name in ["password_encryption", "ssl_key_file", "log_replication_commands"] {
             assert!(!is_secret_setting(name), "{name}");
         }
     }

@@ -56,7 +56,7 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Value {
     pub text: String,
-    /// Replaces the text in comparisons. It may be the digest of a secret, so it must never be shown.
+    /// Replaces the text in comparisons. It may be a secret or its digest, so it must never be shown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     identity: Option<String>,
 }
@@ -78,6 +78,17 @@ impl Value {
             Self::plain("")
         } else {
             Self::identified("(hidden)", digest(secret.as_bytes()))
+        }
+    }
+
+    /// Returns the hidden value of a setting for which `is_secret_setting` holds. Its identity is what release 0.6.0 compares, which
+    /// made a digest only if the name of a custom setting has one of these words.
+    pub(super) fn of_secret_setting(name: &str, text: &str) -> Self {
+        const WORDS: &str = "pass pwd secret key token credential salt conn dsn url uri command license";
+        let name = name.to_ascii_lowercase();
+        match text.is_empty() || WORDS.split(' ').any(|word| name.contains(word)) {
+            true => Self::secret(text),
+            false => Self::identified("(hidden)", text),
         }
     }
 
@@ -168,7 +179,9 @@ fn without_secrets<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<
         .filter(|it| it.kind == Kind::Setting && crate::format::host_specific::is_secret_setting(&it.name))
     {
         let values = [Some(&mut it.value), it.pending.as_mut(), it.default.as_mut()].into_iter().flatten();
-        values.filter(|value| value.identity.is_none()).for_each(|value| *value = Value::secret(&value.text));
+        values
+            .filter(|value| value.identity.is_none())
+            .for_each(|value| *value = Value::of_secret_setting(&it.name, &value.text));
     }
     Ok(properties)
 }

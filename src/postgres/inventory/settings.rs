@@ -137,7 +137,7 @@ fn operators(value: &str) -> Option<String> {
 /// Returns a value that equals the other values with the same effect on a primary.
 fn value(name: &str, text: &str, members: &[String]) -> Value {
     match name {
-        _ if is_secret_setting(name) => Value::secret(text),
+        _ if is_secret_setting(name) => Value::of_secret_setting(name, text),
         "timezone" | "log_timezone" => Value::identified(text, text.to_ascii_lowercase()),
         "default_text_search_config" => Value::identified(text, text.trim_start_matches("pg_catalog.")),
         SLOT_LIMIT if text != "-1" => Value::identified(text, "limited"),
@@ -203,6 +203,13 @@ mod tests {
             let found = values("restore_command", &own, "configuration file", &["cp a b", &own]);
             assert_eq!(found, ("cp a b".to_owned(), "cp a b".to_owned()));
         }
+    }
+
+    #[test]
+    fn a_custom_setting_is_hidden_and_equals_that_of_an_earlier_release() {
+        let hidden = value("app.webhook", "https://s3cret", &[]);
+        assert_eq!((hidden.text.as_str(), hidden.identity()), ("(hidden)", "https://s3cret"));
+        assert_eq!(value("app.api_key", "s3cret", &[]), Value::secret("s3cret"));
     }
 
     #[test]
