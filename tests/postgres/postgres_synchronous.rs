@@ -282,10 +282,7 @@ async fn the_readiness_checks_name_what_breaks_the_guarantee() {
     for (hint, words) in [
         (false, "remote_write for the whole server"),
         (false, "ALTER ROLE ALL sets synchronous_commit=local"),
-        (
-            true,
-            "database postgres (off), function public.fast() (off), role \"Loader\" in database template1 (local)",
-        ),
+        (true, "lowered for 3 of the roles, databases and functions"),
     ] {
         assert!(found.iter().any(|f| f.0 == hint && f.1.contains(words)), "{words}: {found:?}");
     }

@@ -101,7 +101,7 @@ fn no_acknowledged_commit_is_lost() {
 
     let (exit, said) = command(node1, &["config", "diff"]);
     assert!(exit == 0 && !said.contains("restart_after_crash") && !said.contains("synchronous_"), "{said}");
-    await_in_status(&cluster, node1, &["role loader (remote_write)"]);
+    await_in_status(&cluster, node1, &["lowered for 1 of the roles"]);
     await_state(&cluster, node1, &[]);
     signal(checkpointer, Signal::CONT);
     await_standbys(&cluster, node1, &["node2", "node3"]);

@@ -48,13 +48,11 @@ pub(super) const QUERIES: &[Query] = &[
     // A standby reports these replicated settings too, so that they are on record from the moment of its promotion.
     Query::new(
         Check::SynchronousCommitLowered,
-        "SELECT format('synchronous_commit is lowered for %s: these commits are acknowledged before a standby has \
-         flushed them, and a failover can lose them', string_agg(format('%s (%s)', owner, split_part(item, '=', 2)), \
-         ', ' ORDER BY owner)), 'if that is not intended, remove the setting with ALTER ROLE, ALTER DATABASE or ALTER \
-         FUNCTION and RESET synchronous_commit' FROM (SELECT concat_ws(' in ', 'role ' || quote_ident(rolname), \
-         'database ' || quote_ident(datname)) AS owner, setconfig FROM pg_db_role_setting LEFT JOIN pg_roles r ON \
-         r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase WHERE setrole <> 0 OR setdatabase <> 0 \
-         UNION ALL SELECT 'function ' || oid::regprocedure, proconfig FROM pg_proc WHERE proconfig IS NOT NULL) owners, \
+        "SELECT format('synchronous_commit is lowered for %s of the roles, databases and functions: their commits are \
+         acknowledged before a standby has flushed them, and a failover can lose them', count(*)), 'if that is not \
+         intended, find the setting in pg_db_role_setting or pg_proc.proconfig, and remove it with ALTER ROLE, ALTER \
+         DATABASE or ALTER FUNCTION and RESET synchronous_commit' FROM (SELECT setconfig FROM pg_db_role_setting \
+         WHERE setrole <> 0 OR setdatabase <> 0 UNION ALL SELECT proconfig FROM pg_proc WHERE proconfig IS NOT NULL) owners, \
          unnest(setconfig) item WHERE item ~* '^synchronous_commit=(?!(on|true|yes|1|remote_apply)$)' \
          HAVING count(*) > 0",
     )
