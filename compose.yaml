@@ -22,7 +22,8 @@ x-member: &member
     PGFO_WITNESSES: witness
     PGFO_SECRET_FILE: /run/secrets/pgfo/secret
     PGFO_STOP_TIMEOUT: 25s
-    POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:-postgres}
+    POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:-}
+    PGFO_GENERATED_PASSWORD: /run/secrets/pgfo/password
     # Under their own names, these variables would hide those of an `env_file`.
     PGFO_DEFAULT_POSTGRES_USER: ${POSTGRES_USER:-}
     PGFO_DEFAULT_POSTGRES_DB: ${POSTGRES_DB:-}
@@ -35,7 +36,7 @@ x-member: &member
     PGFO_RESTORE_TIMELINE: ${PGFO_RESTORE_TIMELINE:-}
 
 services:
-  # Generates the secret of the cluster at the first start, and exits.
+  # Generates the secret of the cluster and the superuser's password at the first start, and exits.
   secret:
     <<: *container
     build:
@@ -46,7 +47,7 @@ services:
         PREVIOUS: ${PGFO_PREVIOUS:-}
     healthcheck: { disable: true }
     working_dir: /var/lib/postgresql
-    command: [sh, -c, "test -s secret || head -c 24 /dev/urandom | base64 > secret"]
+    command: [sh, -ec, "for file in secret password; do test -s $$file || head -c 24 /dev/urandom | base64 | tr +/ _- > $$file; done"]
     volumes: ["secret:/var/lib/postgresql"]
     network_mode: none
 

@@ -44,8 +44,10 @@ def failover_and_restores(project: Project) -> None:
     await_healthy(project)
 
     # The first backup reaches the last commit of the restored cluster, but only with its archive.
+    password = project.compose("exec", "-T", "proxy", "entrypoint", "password").stdout.strip()
+    expect(len(password) == 32, "the password was not generated")
     project.compose("down")
-    latest = "COMPOSE_PROJECT_NAME=latest\nPGFO_RESTORE_FROM=/backup/base/first\n"
+    latest = f"POSTGRES_PASSWORD={password}\nCOMPOSE_PROJECT_NAME=latest\nPGFO_RESTORE_FROM=/backup/base/first\n"
     (project.directory / ".env").write_text(latest + "PGFO_RESTORE_TO=2020-01-01\n")
     project.compose("up", "--detach")
     eventually(lambda: expect("restore an earlier backup" in project.logs(), "the early target was not refused"))

@@ -169,6 +169,10 @@ fn initdb(
     let (mut initdb, password_file) =
         (home.command(&server.bin_dir.join("initdb")), supervisor.run_directory.join("password"));
     initdb.arg("--no-instructions").arg("-D").arg(data_dir).arg("-U").arg(&database.user);
+    // Other containers of a pod or of the host's network share the loopback address. POSTGRES_INITDB_ARGS comes later, and prevails.
+    if database.password.is_some() && method != "trust" {
+        initdb.arg("--auth-host=scram-sha-256");
+    }
     if let Some(password) = &database.password {
         files::write(&password_file, password, 0o600, home.user()?)?;
         initdb.arg("--pwfile").arg(&password_file);
