@@ -131,9 +131,12 @@ impl Home {
         } else {
             format!(" passfile={}", Placement::First.passwords().display())
         };
-        let given = like.and_then(|it| it.conninfo.as_ref()).map(|it| ConnInfo::parameters_of(it.expose()));
+        let given =
+            like.and_then(|it| it.conninfo.as_ref()).map(|it| ConnInfo::parameters_of(&it.without_secrets()));
         let mut verifying = given.transpose()?.unwrap_or_default();
-        verifying.retain(|key, _| VERIFYING.contains(&key.as_str()));
+        // That another manager did without TLS is no reason for pgfo to do so.
+        let is_own = verifying.get("user").is_some_and(|user| user == role::ROLE);
+        verifying.retain(|key, value| VERIFYING.contains(&key.as_str()) && (is_own || value != "disable"));
         if verifying.get("sslmode").is_some_and(|mode| mode.starts_with("verify-")) {
             // The setup commands run as root, whose default is another file.
             let default = format!("{}/.postgresql/root.crt", Owner::home_of(USER)?);

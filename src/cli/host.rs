@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use pgfo_config::{
     Config, ConfigWriter, Http, Overrides, PeerAddress, Placement, VipAddress, is_network, keep_members,
 };
-use pgfo_events::{ListedMember, MemberList};
+use pgfo_events::ListedMember;
 use pgfo_host::exit::Refusal;
 use pgfo_set_up::files::{self, FIRST_LINE, Owner};
 use pgfo_set_up::instance::Instance;
@@ -212,17 +212,19 @@ pub(super) fn store_state(
     home: &Home,
     cluster: &str,
     overrides: &Overrides,
-    members: Option<&MemberList>,
+    invitation: Option<&pgfo_set_up::invitation::Invitation>,
 ) -> anyhow::Result<()> {
     let (owner, log) = (home.user()?, home.state.join(cluster));
     files::make_dir(&home.state, 0o700, owner)?;
     files::make_dir(&log, 0o700, owner)?;
     let overrides = overrides.store(&log).context("could not write the overrides")?;
-    let members = members
-        .map(|list| keep_members(&log, Some(list)))
+    let protected = invitation.map(|it| it.protected.clone()).unwrap_or_default().store(&log);
+    let protected = protected.context("could not write the names of the protected members")?;
+    let members = invitation
+        .map(|it| keep_members(&log, Some(&it.members)))
         .transpose()
         .context("could not write the member list")?;
-    for file in overrides.into_iter().chain(members.flatten()) {
+    for file in overrides.into_iter().chain(protected).chain(members.flatten()) {
         files::give_file(&file, owner)?;
     }
     Ok(())

@@ -12,13 +12,14 @@ use anyhow::Context as _;
 use pgfo_api::credentials::InspectCredentials;
 use pgfo_api::membership::Members;
 use pgfo_api::operation::Kind;
-use pgfo_config::{Config, PeerAddress, Placement, TomlText, read_duration, read_members};
+use pgfo_config::{Config, PeerAddress, Placement, Protected, TomlText, read_duration, read_members};
 use pgfo_core::Nanos;
 use pgfo_events::{ListedMember, MemberList};
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_operations::certificates::CERTIFICATE_DAYS;
 use pgfo_operations::claim;
 use pgfo_peer::Fingerprint;
+use pgfo_postgres::Protection;
 use pgfo_set_up::access::Access;
 use pgfo_set_up::files::password_in;
 use pgfo_set_up::invitation::{ADD_WAL_STORE, Invitation};
@@ -262,6 +263,19 @@ pub(super) fn enlist(config: &Config, before: &Members, wanted: ListedMember) ->
     Ok(list)
 }
 
+/// Returns the members of which the invited `member` demands TLS and channel binding. The daemon of a new cluster may not have tried
+/// this member's PostgreSQL yet.
+pub(super) fn protected_for(config: &Config, member: &str) -> anyhow::Result<Protected> {
+    let (mut protected, me) = (config.membership.protected.clone(), &config.node.name);
+    let own = config.this_member().conninfo.as_ref().filter(|_| !protected.0.contains(me));
+    if let Some(login) = own.and_then(|it| Protection::Binding.of(it.expose())) {
+        let tried = pgfo_set_up::sources::inspect(&[(me.clone(), login)], member)?;
+        protected.0.extend(tried.heard.into_iter().map(|it| it.name));
+    }
+    protected.0.remove(member);
+    Ok(protected)
+}
+
 /// Adds the passwords that the invited member needs.
 pub(super) fn with_passwords(home: &Home, invitation: Invitation) -> anyhow::Result<Invitation> {
     let password =
@@ -389,6 +403,7 @@ fn without_secrets(args: &InviteArgs, config: &Config, list: MemberList) -> Resu
     Ok(Invitation {
         clients,
         keep_wal: args.keep_wal,
+        protected: protected_for(config, &args.name)?,
         ..Invitation::new(&config.cluster.name, &args.name, list, access, valid_for)
     })
 }

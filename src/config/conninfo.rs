@@ -57,6 +57,12 @@ impl Conninfo {
         Self { login, ..self }
     }
 
+    /// Makes this host demand the proof that it knows `member` to give.
+    #[must_use]
+    pub(super) fn with_protection(self, protected: &super::Protected, member: &str) -> Self {
+        Self { login: protected.login(member, self.expose()).or(self.login), ..self }
+    }
+
     /// Returns the unmasked text, including secrets. Use it to connect, never for display.
     pub fn expose(&self) -> &str {
         self.login.as_ref().unwrap_or(&self.text)

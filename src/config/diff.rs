@@ -45,6 +45,7 @@ impl Config {
             Some(list) => Membership::of_list(list.clone(), &configured)?.instead_of(&configured),
             None => configured,
         };
+        let membership = membership.with_protection(self.membership.protected.clone());
         let mut config = Self { membership, ..self.clone() };
         config.failover.priority = config.this_member().priority.unwrap_or(self.file.priority);
         Ok(config)

@@ -29,6 +29,7 @@ mod peer_address;
 mod placement;
 mod pooler;
 mod preset;
+mod protected;
 mod reader;
 mod replication;
 mod resolve;
@@ -69,10 +70,12 @@ pub use last_valid::last_valid_places;
 pub use listed::{copy_members, keep_members, members_file, members_stored_at, read_members};
 pub use membership::{MEMBERS_MAX, Membership};
 pub use moves::Moves;
+pub use near_log::places as places_near_log;
 pub use overrides::{FileChoices, Override, Overrides, TomlText};
 pub use peer_address::PeerAddress;
 pub use placement::{CLUSTERS, Placement, Unit};
 pub use preset::{Preset, STALL_SECONDS};
+pub use protected::Protected;
 pub use replication::check_synchronous_name;
 pub use schema::{Config, LOG_AGE_MIN, LOG_SIZE_MIN};
 pub use sharing::matches_pattern;
@@ -220,6 +223,8 @@ fn in_force(
         if list.is_some() {
             config.membership.moves = Moves::read(&config.log.directory)?;
         }
+        config.membership =
+            config.membership.clone().with_protection(Protected::read(&config.log.directory)?);
         Ok(list)
     });
     let listed = listed.map_err(|e| e.to_string());

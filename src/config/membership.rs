@@ -6,6 +6,7 @@
 use super::conninfo::Conninfo;
 use super::keys::Member;
 use super::moves::Moves;
+use super::protected::Protected;
 use super::words::word_of;
 use pgfo_events::{ListedMember, MemberId, MemberList};
 use sha2::{Digest, Sha256};
@@ -27,6 +28,8 @@ pub struct Membership {
     contradictions: Vec<String>,
     /// The addresses that take precedence over those of a list.
     pub moves: Moves,
+    /// The members of which every login demands TLS and channel binding.
+    pub protected: Protected,
     /// `node.passfile`, with which this host logs in to every member.
     pub(super) passfile: Option<PathBuf>,
 }
@@ -51,6 +54,14 @@ impl Membership {
             member.conninfo = member.conninfo.take().map(|it| it.with_passfile(passfile));
         }
         Self { passfile: passfile.map(Path::to_owned), ..self }
+    }
+
+    /// Gives the connection strings, which have none yet, their protection.
+    pub(super) fn with_protection(mut self, protected: Protected) -> Self {
+        for member in &mut self.members {
+            member.conninfo = member.conninfo.take().map(|it| it.with_protection(&protected, &member.name));
+        }
+        Self { protected, ..self }
     }
 
     /// Replaces the configured membership, and records the differences.
@@ -83,6 +94,7 @@ impl Membership {
             contradictions: Vec::new(),
             passfile: None,
             moves: Moves::NONE,
+            protected: Protected(std::collections::BTreeSet::new()),
         }
     }
 

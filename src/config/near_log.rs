@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 /// Returns the possible locations of a file. The preferred one is next to the log directory, because operators move that
 /// directory away, and a member without its log still needs to know the other members. If that location is not writable, the
 /// file goes inside the log directory.
-pub(super) fn places(directory: &Path, name: &str) -> [PathBuf; 2] {
+pub fn places(directory: &Path, name: &str) -> [PathBuf; 2] {
     let mut beside = directory.as_os_str().to_owned();
     beside.push(format!(".{name}"));
     [PathBuf::from(beside), directory.join(name)]

@@ -58,7 +58,9 @@ pub(super) fn serve(
     calls.serve(move |_, TryConninfo { conninfo }| {
         let login = Conninfo::new(&conninfo).map_or(conninfo, |it| {
             let config = current.borrow();
-            settings::login(&config, &it.with_passfile(config.node.passfile.as_deref()))
+            let login = settings::login(&config, &it.with_passfile(config.node.passfile.as_deref()));
+            // A mistyped address may lead to any server.
+            config.membership.protected.login("", &login).unwrap_or(login)
         });
         async move {
             Ok(match settings::connector(&login) {

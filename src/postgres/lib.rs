@@ -33,11 +33,13 @@ pub use command::{CommandEnd, CommandReport, OUTPUT_TAIL_BYTES, run_command};
 pub use connection::answer::{
     Answer, PostmasterStart, ProbeOutcome, ReceiverStatus, SqlState, StartupWait, Step, WalReceiver,
 };
+pub use connection::link::allows_binding;
 pub use connection::link::{
     Connector, Link, LinkError, NO_TIMEOUT_OPTIONS, NO_TIMEOUTS, Relay, ReplicationLink, ServerIdentity,
     WalBatch,
 };
 pub use connection::outcome::{OperationError, Outcome};
+pub use conninfo::protection::Protection;
 pub use conninfo::{ConnInfo, ConnInfoError, Environment, Host, SslMode, VERIFYING, with_password};
 pub use control::checkpoint::{Checkpoint, checkpoint};
 pub use control::pg_ctl::{ControlError, PgCtl, PgCtlCommands, START_LOG, STARTED_BY_PGFO, StopMode};
@@ -53,9 +55,12 @@ pub use failover::replay::{ReplayState, ReplayWatch};
 pub use failover::settings::{Setting, UpstreamSettings};
 pub use format::auto_conf::write_raw_bytes;
 pub use format::expand::{ExpandError, expand, shell_quote};
-pub use format::host_specific::{SettingScope, UNSHARED_SETTINGS, is_secret_hba_option, is_secret_setting};
+pub use format::host_specific::{
+    SSL_FILE, SettingScope, UNSHARED_SETTINGS, is_secret_hba_option, is_secret_setting,
+};
 pub use format::setting_change::SettingChange;
 pub use inventory::collations::{changed_collations, database_names};
+pub use inventory::has_rule;
 pub use probing::client_commit::{ClientCommit, commit_as_client};
 pub use probing::instance::{Instance, Sender};
 pub use probing::probe::{Probe, Prober};

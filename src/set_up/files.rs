@@ -159,6 +159,9 @@ pub fn edit(path: &Path, lines: &[String], place: BlockPosition) -> anyhow::Resu
 
 /// Like [`edit`], for any change of the text.
 pub fn change(path: &Path, edit: impl Fn(&[u8]) -> Vec<u8>) -> anyhow::Result<()> {
+    /// Several tasks of the daemon edit `postgresql.conf`, and none may undo another's edit.
+    static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _turn = TURN.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let edited = || -> io::Result<()> {
         let path = links::real_path(path)?;
         let (_, meta) = pgfo_system::limited::open(&path)?;

@@ -57,6 +57,9 @@ pub struct Invitation {
     /// Whether the new member only runs a shadow beside that manager.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_shadow: bool,
+    /// The members of which the new one demands TLS and channel binding from its first login on.
+    #[serde(default, skip_serializing_if = "pgfo_config::Protected::is_empty")]
+    pub protected: pgfo_config::Protected,
     #[serde(flatten)]
     pub access: Access,
 }
@@ -97,6 +100,7 @@ impl Invitation {
             local_password: None,
             former: None,
             is_shadow: false,
+            protected: pgfo_config::Protected::default(),
             access,
         }
     }

@@ -22,6 +22,7 @@ pub mod role;
 pub mod service;
 pub mod settings;
 pub mod sources;
+pub mod ssl;
 pub mod starters;
 pub mod systemd;
 pub mod transfer;

@@ -229,3 +229,10 @@ fn the_search_for_wal_keeps_its_stored_forms() {
     let list = pgfo_events::ListExtensions { abandons: true, ..pgfo_events::ListExtensions::default() };
     assert_eq!(bincode::options().serialize(&list).unwrap(), [1, 3, 1, 1]);
 }
+
+#[test]
+fn the_names_of_the_protected_members_keep_their_form() {
+    let stored = r#"["node1","node2"]"#;
+    let names: pgfo_config::Protected = serde_json::from_str(stored).unwrap();
+    assert_eq!(serde_json::to_string(&names).unwrap(), stored);
+}

@@ -6,6 +6,7 @@ mod backups;
 mod containers;
 mod contents;
 mod credentials_and_leave;
+mod encryption;
 mod everything_on;
 #[path = "../hosts/mod.rs"]
 mod hosts;

@@ -82,6 +82,13 @@ fn both_packages_are_upgraded_while_clients_write() {
         hosts.await_run("node1", "healthy", "pgfo status", HEALTHY_WITHIN);
         assert!(hosts.run(host, "pgfo --version").contains(env!("CARGO_PKG_VERSION")));
     }
+    hosts.await_run(
+        "node1",
+        "demanding the proof",
+        "grep node2 /var/lib/pgfo/main.protected.json",
+        HEALTHY_WITHIN,
+    );
+    crate::encryption::await_protected(&hosts, "node1", "node2");
     // The hosts take a second cluster.
     hosts.run(
         "node1",

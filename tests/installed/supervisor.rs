@@ -35,6 +35,11 @@ fn members_are_stopped_killed_and_moved_without_a_lost_commit() {
     assert_eq!(primary, "node1");
     let client = containers.client();
     client.check(&containers);
+    let psql = "psql -Atw -h /dev/shm/pgfo-main-node1 -U pgfo_local postgres";
+    let encrypted = "SELECT count(*) FROM pg_stat_ssl JOIN pg_stat_replication USING (pid) WHERE ssl";
+    assert_eq!(containers.exec("node1", &format!("{psql} -c '{encrypted}'")).stdout, b"2\n");
+    let loopback = containers.exec("node1", "psql -w -h 127.0.0.1 -U app postgres -c ''");
+    assert!(String::from_utf8_lossy(&loopback.stderr).contains("no password supplied"), "{loopback:?}");
 
     containers.stop("node1");
     assert!(

@@ -2,7 +2,9 @@
 
 use crate::support_pg;
 
-use pgfo_postgres::{ConnInfo, Connector, Environment, ProbeOutcome, Prober, SettingChange, SettingEditor};
+use pgfo_postgres::{
+    ConnInfo, Connector, Environment, ProbeOutcome, Prober, Protection, SettingChange, SettingEditor,
+};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
@@ -280,4 +282,36 @@ async fn certificates_by_the_manuals_recipes_are_taken_as_libpq_takes_them() {
         })
         .collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// The rules `password`, `ldap` and `pam` ask for the plain password, as an unrelated server at a member's address may do.
+#[tokio::test]
+async fn a_protected_login_gives_its_password_only_to_scram() {
+    let rules =
+        "host all,replication guarded 127.0.0.1/32 scram-sha-256\nhost all,replication plain all password\n";
+    let cluster = with_tls(&Authority::new(), rules);
+    cluster.sql("ALTER ROLE guarded REPLICATION; CREATE ROLE plain LOGIN REPLICATION PASSWORD 'right'");
+    for has_tls in [true, false] {
+        for (user, protection, works) in [
+            ("plain", None, true),
+            ("plain", Some(Protection::Scram), false),
+            ("plain", Some(Protection::Binding), false),
+            ("guarded", Some(Protection::Scram), true),
+            ("guarded", Some(Protection::Binding), has_tls),
+        ] {
+            let text = format!("host=127.0.0.1 port={} user={user} password=right", cluster.port);
+            let text = protection.map_or(text.clone(), |it| it.of(&text).unwrap());
+            let connector = Connector::new(conninfo(&text)).unwrap();
+            let session = connector.open(None, deadline(20_000)).await.map(drop);
+            let stream = connector.open_replication("test", deadline(20_000)).await.map(drop);
+            for result in [session, stream] {
+                let refusals = [ProbeOutcome::AuthenticationFailed, ProbeOutcome::TlsFailed];
+                assert_eq!(result.is_ok(), works, "{text}: {result:?}");
+                assert!(result.err().is_none_or(|why| refusals.contains(&why.outcome)), "{text}");
+            }
+        }
+        cluster.sql("ALTER SYSTEM SET ssl = off");
+        cluster.stop("fast");
+        cluster.start();
+    }
 }

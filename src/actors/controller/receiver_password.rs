@@ -1,4 +1,4 @@
-//! Makes the WAL receiver take its password from a password file. Only the controller may change `primary_conninfo`, because a
+//! Changes how the WAL receiver logs in. Only the controller may change `primary_conninfo`, because a
 //! write from elsewhere could undo a freeze (E2).
 
 use super::PostgresController;
@@ -26,6 +26,31 @@ impl Handler<UsePassfile> for PostgresController {
             let outcome = session.use_passfile(&role, &passfile, tools.until(QUERY_TIMEOUT)).await;
             // The sender may have stopped waiting.
             _ = reply.send(outcome.map_err(|why| why.to_string()));
+        });
+    }
+}
+
+/// Replaces `primary_conninfo` if it is still `before`, unless another operation takes precedence.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct ReplaceReceiver {
+    pub before: String,
+    pub after: String,
+}
+
+impl Handler<ReplaceReceiver> for PostgresController {
+    type Result = ();
+
+    fn handle(&mut self, ReplaceReceiver { before, after }: ReplaceReceiver, _: &mut Context<Self>) {
+        self.begin_if_free(|tools| async move {
+            let mut session = tools.session.lock().await;
+            match session.replace_receiver(&before, &after, tools.until(QUERY_TIMEOUT)).await {
+                Ok(false) => {}
+                Ok(true) => slog::info!(tools.logger, "changed channel_binding in primary_conninfo"),
+                Err(why) => {
+                    slog::warn!(tools.logger, "could not change channel_binding in primary_conninfo"; "why" => %why);
+                }
+            }
         });
     }
 }

@@ -506,6 +506,15 @@ impl HostState {
         if !changes.settings.is_empty() {
             plan.add(format!("Add these settings to {}:", changes.config_file.display()), changes.lines());
         }
+        if !self.has_config
+            && !member.address.starts_with("127.")
+            && self.server.settings.get("ssl").is_some_and(|it| it.value == "off")
+        {
+            plan.add(
+                "Switch ssl on, so that the members' logins and WAL are encrypted. Clients need not use it.",
+                Vec::new(),
+            );
+        }
         if !changes.clients.is_empty() {
             plan.add(
                 format!("Add these access rules at the top of {}:", changes.hba_file.display()),

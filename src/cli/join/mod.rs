@@ -297,7 +297,7 @@ pub(super) fn write_config(
 ) -> Result<(), Refusal> {
     let Invitation { cluster, member, members, ca, certificate, key, .. } = invitation;
     home.write_certificates(member, ca, certificate, key)?;
-    host::store_state(home, cluster, primary.overrides(), Some(members))?;
+    host::store_state(home, cluster, primary.overrides(), Some(invitation))?;
     // The member's own vote counts once it has joined, and so do those of the members that a migration or a supervisor adds with it.
     let joins = |name: &String| {
         name == member || home.supervised.is_some() || former.is_some_and(|it| it.names().contains(&name))
@@ -406,7 +406,9 @@ pub(super) fn sources(invitation: &Invitation, home: &Home) -> anyhow::Result<So
         if !invitation.password.is_empty() {
             parameters.insert("password".to_owned(), invitation.password.clone());
         }
-        with_postgres.push((name, ConnInfo::of_parameters(&parameters)));
+        let text = ConnInfo::of_parameters(&parameters);
+        let login = invitation.protected.login(&name, &text).unwrap_or(text);
+        with_postgres.push((name, login));
     }
     sources::inspect(&with_postgres, &invitation.member)
 }

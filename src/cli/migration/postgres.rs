@@ -138,7 +138,17 @@ impl Former {
             .context("invalid conninfo")?;
         // The primary's commits may wait for the present name, and the connection must not lose its verification.
         let before = ConnInfo::parameters_of(setting("primary_conninfo")).unwrap_or_default();
-        let is_verified = parameters.get("sslmode").is_some_and(|it| it.starts_with("verify-"));
+        let verifies = |of: &std::collections::BTreeMap<String, String>| {
+            of.get("sslmode").is_some_and(|it| it.starts_with("verify-"))
+        };
+        let binds = parameters.get("channel_binding").is_some_and(|it| it == "require");
+        let is_verified = verifies(&parameters) || binds && !verifies(&before);
+        if !is_verified {
+            let text = ConnInfo::of_parameters(&parameters);
+            parameters =
+                ConnInfo::parameters_of(&ConnInfo::receiver_with_binding(&text, false).unwrap_or(text))
+                    .context("invalid conninfo")?;
+        }
         parameters.extend(
             before
                 .into_iter()

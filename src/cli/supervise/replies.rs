@@ -137,8 +137,10 @@ fn admit(
     let list = invite::enlist(config, members, wanted)?;
     let invitation =
         Invitation::new(&config.cluster.name, &name, list, Supervisor::access(is_witness), Duration::ZERO);
-    let invitation =
-        invite::with_passwords(&supervisor.home, Invitation { keep_wal: is_witness, ..invitation })?;
+    let invitation = invite::with_passwords(
+        &supervisor.home,
+        Invitation { keep_wal: is_witness, protected: invite::protected_for(config, &name)?, ..invitation },
+    )?;
     Ok(Reply::Invited { invitation: Box::new(invitation), is_new })
 }
 

@@ -12,6 +12,8 @@ use pgfo_postgres::{SUPERVISOR_SETTINGS, SettingChange, check_start_with};
 use pgfo_set_up::conf_file::{self, AUTO_CONF};
 use pgfo_set_up::files;
 use pgfo_set_up::marked::{self, BlockPosition};
+use pgfo_set_up::ssl::Situation;
+use pgfo_set_up::transfer::Target;
 use pgfo_system::os::write_whole;
 use pgfo_system::raw_text;
 use rustix::fs::{Access, access};
@@ -53,6 +55,19 @@ pub(super) fn apply(supervisor: &Supervisor, server: &Server) -> anyhow::Result<
         outcome => outcome.err(),
     };
     write_files(supervisor, server, &accepted).map(|()| why)
+}
+
+/// Gives a stopped instance TLS, unless the options do. The daemon does that for a running one.
+pub(super) fn switch_ssl_on(supervisor: &Supervisor, server: &Server) -> anyhow::Result<()> {
+    let is_stopped = server.has_data()? && pgfo_postgres::Postmaster::open(&server.data_dir).is_err();
+    let Some(config) = supervisor.config()?.filter(|_| is_stopped) else { return Ok(()) };
+    let own = config.this_member().conninfo.as_ref();
+    if own.and_then(|it| pgfo_postgres::Protection::Binding.of(it.expose())).is_none() {
+        return Ok(());
+    }
+    let target = Target::find(&server.data_dir, &server.bin_dir, supervisor.home.user()?)?;
+    let situation = Situation::read(&target, &config.log.directory)?;
+    situation.settle(&target, &config.node.name, !config.membership.protected.is_empty()).map(drop)
 }
 
 /// The trial start opens no session, so its postmaster loads the libraries that every session would need.

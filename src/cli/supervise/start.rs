@@ -121,6 +121,10 @@ fn configure(supervisor: &Supervisor) -> Result<(), Refusal> {
                 )
             };
             found.extend(settings::apply(supervisor, &server)?.map(kept));
+            // The first logins of the other members must find TLS. The daemon repeats a failed attempt, and reports it.
+            if let Err(why) = settings::switch_ssl_on(supervisor, &server) {
+                note(format!("could not switch ssl on: {why:#}"));
+            }
         }
     }
     Ok(supervisor.report(Check::Options, found)?)

@@ -22,6 +22,7 @@ use crate::tasks::http::HttpKeeper;
 use crate::tasks::member_slots::MemberSlots;
 use crate::tasks::own_settings;
 use crate::tasks::places;
+use crate::tasks::protection::ProtectionTask;
 use crate::tasks::rejoin::Rejoining;
 use crate::tasks::reserve::ReserveTask;
 use crate::tasks::runner::{Context, Task};
@@ -220,7 +221,7 @@ pub(super) fn watch_vip(parts: &Parts) {
 
 /// Runs the readiness checks, and the checks of pgfo's own parts.
 pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -> anyhow::Result<()> {
-    let logger = &parts.logger;
+    let (logger, is_shadow) = (&parts.logger, config.shadow);
     let own_parts = OwnParts {
         config: parts.configured.subscribe(),
         guard: parts.guard.clone(),
@@ -250,6 +251,10 @@ pub(super) fn check_readiness(parts: &Parts, config: &Config, keeper: &Keeper) -
     let (config, findings) = (parts.configured.subscribe(), parts.findings.clone());
     let renewing = crate::tasks::renewed_files::watch(config, parts.peers.clone(), findings, logger.clone());
     spawn_vital("monitor of renewed files", logger, renewing);
+    if !is_shadow {
+        let (calls, stored) = (parts.calls.clone(), parts.protected.clone());
+        maintain(parts, |context| ProtectionTask::new(context, calls, parts.operator.clone(), stored));
+    }
     spawn_vital("certificate monitor", logger, certificate::watch(parts.peers.clone(), logger.clone()));
     Ok(())
 }

@@ -8,7 +8,7 @@ use super::retiming;
 use crate::{listen, member_list, settings};
 use anyhow::Context as _;
 use pgfo_actors::{ChangeTargets, end_at_once};
-use pgfo_config::{Config, Member, Moves, PeerAddress};
+use pgfo_config::{Config, Member, Moves, PeerAddress, Protected};
 use pgfo_events::MemberList;
 use pgfo_system::finding::{Check, Finding};
 use slog::{info, warn};
@@ -80,6 +80,18 @@ impl<'a> MemberChanges<'a> {
             }
             read => Ok(read.map(drop)?),
         }
+    }
+
+    /// Applies the stored names of the members that must prove their identity.
+    pub(super) async fn follow_protected(&self, config: &mut Config) -> anyhow::Result<()> {
+        let mut new = config.clone();
+        new.membership.protected = Protected::read(&config.log.directory)?;
+        let new =
+            new.with_members(config.membership.list().map(|list| &**list)).map_err(anyhow::Error::msg)?;
+        self.reconfigure(&new).await?;
+        self.parts.configured.send_replace(new.clone());
+        *config = new;
+        Ok(())
     }
 
     /// Completes when [`Self::apply`] has to be repeated.

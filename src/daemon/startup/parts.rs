@@ -86,6 +86,8 @@ pub(super) struct Parts {
     pub(super) details: Collector,
     /// Starts a round of readiness checks early.
     pub(super) check_now: Arc<Notify>,
+    /// Notified when the stored names of the protected members have changed.
+    pub(super) protected: Arc<Notify>,
     pub(super) reloads: mpsc::Sender<ReloadRequest>,
     pub(super) offers: mpsc::Sender<Offered>,
     pub(super) exchange: Exchange,
@@ -298,6 +300,7 @@ impl Parts {
             request_feed,
             publisher,
             check_now: Arc::default(),
+            protected: Arc::default(),
             configured,
             reloads: reloads_in,
             offers: offers_in,

@@ -82,6 +82,12 @@ impl Running<'_> {
                     continue;
                 }
                 () = crate::tasks::upgrade::restart_is_due() => break,
+                () = self.parts.protected.notified() => {
+                    if let Err(why) = members.follow_protected(&mut config).await {
+                        warn!(logger, "could not change the protection of logins: {:#}", why);
+                    }
+                    continue;
+                }
                 () = members.retry_is_due() => {
                     members.apply(&mut config).await?;
                     continue;

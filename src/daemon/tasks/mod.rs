@@ -19,6 +19,7 @@ pub(super) mod leave;
 pub(super) mod member_slots;
 pub(super) mod own_settings;
 pub(super) mod places;
+pub(super) mod protection;
 pub(super) mod rejoin;
 pub(super) mod renewed_files;
 pub(super) mod reserve;

@@ -85,7 +85,7 @@ impl Context {
     /// Runs a task for as long as the daemon does.
     pub(crate) async fn run<T: Task>(self, mut task: T) {
         let (mut config, mut found, mut failure) = (self.config.clone(), Vec::new(), None);
-        let mut failing_since = None::<Instant>;
+        let (mut failing_since, mut protected) = (None::<Instant>, pgfo_config::Protected::default());
         let mut report = |found: &[Finding], why: Option<String>| {
             if let Some(why) = why.as_ref().filter(|_| why != failure) {
                 warn!(self.logger, "a maintenance task fails"; "task" => T::NAME, "why" => why);
@@ -94,7 +94,11 @@ impl Context {
             failure = why;
         };
         loop {
-            config.borrow_and_update();
+            // A connection that began without TLS must not last.
+            let now = config.borrow_and_update().membership.protected.clone();
+            if std::mem::replace(&mut protected, now) != protected {
+                self.links.borrow_mut().clear();
+            }
             let began = Instant::now();
             let outcome = {
                 let mut round = pin!(task.round(&self));

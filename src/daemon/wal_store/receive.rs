@@ -272,6 +272,10 @@ impl StoreTask {
         winner: &Announcement,
         begins_at_end: bool,
     ) -> Result<Infallible, Interruption> {
+        let binds = |this: &Self| {
+            this.connector(winner).is_ok_and(|it| it.conninfo().get("channel_binding") == Some("require"))
+        };
+        let is_bound = binds(self);
         let (mut link, layout, flushed) = self.connect(winner).await?;
         self.primary_end = flushed;
         let resumed_at = self.prepare(winner, &layout, flushed, begins_at_end).await?;
@@ -312,7 +316,8 @@ impl StoreTask {
                 }
             }
             if Instant::now() >= upkeep_at {
-                if !self.verify().await {
+                // A stream that began before the primary had TLS must not last.
+                if !self.verify().await || !is_bound && binds(self) {
                     return Err(Interruption::OtherServer);
                 }
                 begin = self.prune(winner, at).await?.0;

@@ -217,7 +217,10 @@ pub(super) fn remove(
                 commit_guard::is_listed(&instance.ask("SHOW session_preload_libraries")?.concat().concat());
         }
         match (is_alone, keeps_settings) {
-            (true, false) => settings::take_back(server)?,
+            (true, false) => {
+                settings::take_back(server)?;
+                pgfo_set_up::ssl::take_back(&server.config_file, log)?;
+            }
             (true, true) => files::edit(&server.hba_file, &[], BlockPosition::Top)?,
             (false, _) => {}
         }
@@ -253,6 +256,9 @@ fn forget(config: &Config) -> anyhow::Result<()> {
     }
     keep_members(log, None).context("could not remove the member list")?;
     Moves::default().store(log).context("could not remove the new addresses")?;
+    pgfo_config::Protected::default()
+        .store(log)
+        .context("could not remove the names of the protected members")?;
     Overrides::default().store(log).context("could not remove the overrides")?;
     let state = [KEYS, PASSWORD].into_iter().flat_map(|name| places(log, name));
     let of_config = last_valid_places(file).into_iter().chain([acceptance_file(file)]);
@@ -411,6 +417,16 @@ fn release_standby(data_dir: &Path) -> anyhow::Result<()> {
     let value = |wanted: &str| {
         conf_file::lines(&text).filter_map(conf_file::parse).filter(|(name, _)| name == wanted).last()
     };
+    // The primary's TLS settings end when pgfo's files are removed there.
+    let relaxed = value("primary_conninfo")
+        .and_then(|(_, it)| pgfo_postgres::ConnInfo::receiver_with_binding(&it, false));
+    if let Some(conninfo) = relaxed {
+        replace_settings(
+            data_dir,
+            &["primary_conninfo"],
+            &(conf_file::line("primary_conninfo", &conninfo) + "\n"),
+        )?;
+    }
     if value("primary_slot_name").is_some_and(|(_, slot)| slot.starts_with("pgfo_")) {
         replace_settings(data_dir, &["primary_slot_name"], "")?;
     }

@@ -8,10 +8,11 @@ mod rows;
 mod socket;
 
 pub use relay::Relay;
-pub use replication::{ReplicationLink, ServerIdentity, WalBatch};
+pub use replication::{ReplicationLink, ServerIdentity, WalBatch, allows_binding};
 
 use super::answer::{ProbeOutcome, SqlState, Step};
 use super::passwords::Passwords;
+use super::scram_only::{NoScram, ScramOnly};
 use super::tls::{StepCell, Traced};
 use crate::conninfo::{ConnInfo, ConnInfoError, Host, SslMode};
 use pgfo_system::names;
@@ -138,6 +139,9 @@ impl LinkError {
         // The library does not expose the error kind, so only the text distinguishes it.
         let in_tls = step == Step::Tls || error.to_string().contains("TLS handshake");
         if let Some(cause) = source.and_then(|s| s.downcast_ref::<io::Error>()) {
+            if cause.get_ref().is_some_and(|inner| inner.is::<NoScram>()) {
+                return Self::new(ProbeOutcome::AuthenticationFailed, NoScram.to_string());
+            }
             if let Some(alert) = cause.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
                 // rustls would print the reason from our own verifier as debug output.
                 let detail = match alert {
@@ -305,7 +309,7 @@ impl Connector {
         statement_timeout: Option<Duration>,
         limit: Instant,
     ) -> Result<Link, LinkError> {
-        let config = self.config(host, mode, statement_timeout);
+        let (config, is_watching) = (self.config(host, mode, statement_timeout), self.conninfo.needs_scram());
         if host.is_socket() {
             let path = format!("{}/.s.PGSQL.{}", host.name, host.port);
             let stream = timeout_at(limit, UnixStream::connect(path)).await;
@@ -317,7 +321,10 @@ impl Connector {
             let stream = timeout_at(limit, pgfo_system::tcp::connect(address)).await;
             let stream = stream.map_err(|_| LinkError::timed_out(Step::Connect))?;
             match stream.and_then(|s| self.tune(&s).map(|()| s)) {
-                Ok(stream) => return self.handshake(socket::Socket::new(stream), host, &config, limit).await,
+                Ok(stream) => {
+                    let stream = ScramOnly { stream: socket::Socket::new(stream), is_watching };
+                    return self.handshake(stream, host, &config, limit).await;
+                }
                 Err(error) => last.follow(LinkError::io(&error)),
             }
         }
@@ -410,7 +417,10 @@ impl Connector {
                 return Err(LinkError::new(ProbeOutcome::TlsFailed, "the host name is not valid for TLS"));
             }
         };
-        let connect = config.connect_raw(stream, Traced { inner, step: step.clone() });
+        let connect = config.connect_raw(
+            stream,
+            Traced { inner, step: step.clone(), needs_scram: self.conninfo.needs_scram() },
+        );
         let opened = timeout_at(limit, connect).await;
         let opened = opened.map_err(|_| LinkError::timed_out(step.get()))?;
         let (client, connection) = opened.map_err(|e| LinkError::of(&e, step.get()))?;

@@ -5,5 +5,6 @@ pub(crate) mod certificates;
 pub(crate) mod link;
 pub(crate) mod outcome;
 pub(crate) mod passwords;
+pub(crate) mod scram_only;
 pub(crate) mod sql;
 pub(crate) mod tls;

@@ -3,6 +3,8 @@
 
 use super::answer::Step;
 use super::certificates::{self, Unfit};
+use super::scram_only::ScramOnly;
+use crate::conninfo::protection::NO_ROOT;
 use crate::conninfo::{ConnInfo, ConnInfoError, SslMode};
 use pgfo_system::text;
 use rustls::client::WebPkiServerVerifier;
@@ -93,7 +95,11 @@ fn bad(key: &'static str, path: &Path, what: String) -> ConnInfoError {
 }
 
 fn file(conninfo: &ConnInfo, (key, default): (&str, &str)) -> Option<PathBuf> {
-    conninfo.get(key).map(PathBuf::from).or_else(|| conninfo.default_file(default))
+    conninfo
+        .get(key)
+        .map(PathBuf::from)
+        .or_else(|| conninfo.default_file(default))
+        .filter(|it| it != Path::new(NO_ROOT))
 }
 
 fn verifier(
@@ -342,6 +348,7 @@ impl StepCell {
 pub(crate) struct Traced<T> {
     pub(crate) inner: T,
     pub(crate) step: StepCell,
+    pub(crate) needs_scram: bool,
 }
 
 impl<S, T> TlsConnect<S> for Traced<T>
@@ -351,18 +358,18 @@ where
     T::Stream: 'static,
     T::Error: 'static,
 {
-    type Stream = T::Stream;
+    type Stream = ScramOnly<T::Stream>;
     type Error = T::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<T::Stream, T::Error>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Stream, T::Error>> + Send>>;
 
     fn connect(self, stream: S) -> Self::Future {
-        let Self { inner, step } = self;
+        let Self { inner, step, needs_scram } = self;
         step.0.store(1, Ordering::Relaxed);
         let handshake = inner.connect(stream);
         Box::pin(async move {
             let stream = handshake.await?;
             step.0.store(0, Ordering::Relaxed);
-            Ok(stream)
+            Ok(ScramOnly { stream, is_watching: needs_scram })
         })
     }
 }

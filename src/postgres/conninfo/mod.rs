@@ -4,6 +4,7 @@
 mod environment;
 mod keyword;
 mod passfile;
+pub(crate) mod protection;
 mod service;
 mod syntax;
 
@@ -363,11 +364,14 @@ impl ConnInfo {
         }
         let mut former = syntax::parse(former).unwrap_or_default();
         former.retain(|_, value| !value.is_empty());
+        // pgfo's demands depend on the upstream.
+        protection::remove(&mut former);
         let same_role = former.get("user").is_some_and(|user| user == self.user());
         // A standby's WAL receiver sets some of these parameters itself. `options` is meant for pgfo's own sessions.
         let skip = ["application_name", "fallback_application_name", "options"];
         let mut out = self.clone();
         out.parameters.retain(|key, _| !skip.contains(&key.as_str()));
+        let binds = protection::remove(&mut out.parameters);
         let password = self.password.as_ref().filter(|_| self.password_inline).cloned();
         let former_password = former.remove("password").filter(|_| same_role && self.password.is_none());
         if let Some(dbname) = former.remove("dbname") {
@@ -382,6 +386,9 @@ impl ConnInfo {
             if stays {
                 out.parameters.entry(key).or_insert(value);
             }
+        }
+        if binds {
+            protection::bind(&mut out.parameters);
         }
         let mut text = out.render(|_| true, Some(application_name));
         if let Some(password) = password.or(former_password) {

@@ -12,7 +12,7 @@ mod usage;
 
 pub use commands::missing_program;
 pub use property::{Inventory, Kind, Problem, Property, Value, digest};
-pub use rules::has_hostssl_rule;
+pub use rules::has_rule;
 pub use usage::{Usage, usage};
 
 use super::synchronous::{MANAGED_SETTINGS, SyncMarker};
@@ -47,7 +47,7 @@ SELECT current_setting('server_version_num') AS version, (extract(epoch FROM pg_
 
 /// `pg_settings` omits the settings that no loaded library defines, so their values are queried by name. A removed setting that
 /// needs a restart has a row without a name. That row is left out, because it would look like a syntax error.
-const IN_FILES: &str = "SELECT lower(name) AS name, setting, applied, \
+const IN_FILES: &str = "SELECT lower(name) AS name, setting, applied, sourcefile, \
  CASE WHEN name LIKE '%.%' THEN current_setting(name, true) END AS running, \
  EXISTS (SELECT FROM pg_db_role_setting r, unnest(r.setconfig) AS item WHERE lower(split_part(item, '=', 1)) = lower(name) \
   AND r.setrole IN (0, (SELECT oid FROM pg_roles WHERE rolname = session_user)) \
@@ -104,8 +104,17 @@ impl ServerFacts {
             let sources = running.iter_mut().filter_map(|row| row.get_mut("source"));
             sources.filter(|it| *it == "command line").for_each(|it| "configuration file".clone_into(it));
         }
+        // Each member switches TLS on by itself, so only the operator's values are compared.
+        let (own, in_files): (Vec<_>, Vec<_>) = link
+            .table(IN_FILES, deadline)
+            .await?
+            .into_iter()
+            .partition(|row| text(row, "sourcefile").ends_with(crate::SSL_FILE));
+        for row in running.iter_mut().filter(|row| own.iter().any(|it| it.get("name") == row.get("name"))) {
+            row.insert("source".to_owned(), "session".to_owned());
+        }
         Ok(Self {
-            settings: Settings::new(&running, &link.table(IN_FILES, deadline).await?),
+            settings: Settings::new(&running, &in_files),
             extensions: link.table(EXTENSIONS, deadline).await?,
             library_directory: value_if(may("reads_build"), LIBRARY_DIRECTORY).await?,
             invalid_rule: value_if(may("reads_rules"), INVALID_RULE).await?,

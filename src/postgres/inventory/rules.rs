@@ -58,10 +58,10 @@ fn load(kind: Kind, path: &Path) -> std::io::Result<(Vec<Rule>, SystemTime)> {
     Ok((file.rules(), modified))
 }
 
-/// Returns whether `pg_hba.conf` or one of its includes has a `hostssl` rule. pgfo's own rules count too.
-pub fn has_hostssl_rule(path: &Path) -> Result<bool, String> {
+/// Returns whether `pg_hba.conf` or one of its includes has a rule of one of these types. pgfo's own rules count too.
+pub fn has_rule(path: &Path, types: &[&str]) -> Result<bool, String> {
     let (lines, _) = load(Kind::Hba, path).map_err(|why| why.to_string())?;
-    Ok(lines.iter().filter_map(|fields| fields.first()).any(|kind| *kind == ["hostssl"]))
+    Ok(lines.iter().filter_map(|fields| fields.first()).any(|kind| types.iter().any(|it| *kind == [*it])))
 }
 
 /// Returns whether a rule concerns only pgfo's own connections, which the daemons and the readiness checks try out.

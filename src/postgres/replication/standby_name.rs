@@ -75,6 +75,16 @@ impl Session {
         self.alter(&[statement], deadline).await
     }
 
+    /// Replaces `primary_conninfo` if it is still `before`, and returns whether it was. The WAL receiver reconnects at once.
+    pub async fn replace_receiver(&mut self, before: &str, after: &str, deadline: Instant) -> Outcome<bool> {
+        if self.changeable_upstream(deadline).await?.0.primary_conninfo.value != before {
+            return Ok(false);
+        }
+        // The original error would quote the statement, which can contain a password.
+        let hidden = |_| OperationError::Unknown("ALTER SYSTEM SET primary_conninfo failed".to_owned());
+        self.alter(&[alter_set("primary_conninfo", after)], deadline).await.map_err(hidden).map(|()| true)
+    }
+
     /// Returns the upstream settings and the parameters of `primary_conninfo`, unless they must not be changed now.
     pub(crate) async fn changeable_upstream(
         &mut self,

@@ -3,7 +3,7 @@
 use crate::connection::link::{Connector, Link, LinkError};
 use crate::format::setting_change::SettingChange;
 use crate::format::values::{boolean, has_quoted_elements, literal};
-use crate::inventory::has_hostssl_rule;
+use crate::inventory::has_rule;
 use crate::settings::included::COMMIT_GUARD;
 use crate::start::options::StartOptions;
 use pgfo_system::text::closest;
@@ -181,7 +181,7 @@ impl<'a> SettingEditor<'a> {
     /// PostgreSQL accepts `hostssl` rules while `ssl` is off, but they match no connection then.
     async fn require_no_hostssl_rule(&self) -> Result<(), EditError> {
         let file = self.column("SELECT current_setting('hba_file')").await?.pop().unwrap_or_default();
-        let found = tokio::task::spawn_blocking(move || has_hostssl_rule(Path::new(&file))).await;
+        let found = tokio::task::spawn_blocking(move || has_rule(Path::new(&file), &["hostssl"])).await;
         match found.unwrap_or_else(|why| Err(why.to_string())) {
             Ok(false) => Ok(()),
             Ok(true) => Err(EditError::Refused(

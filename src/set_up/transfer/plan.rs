@@ -167,7 +167,8 @@ impl Plan {
             let text: String = first_settings.iter().map(|(n, v)| conf_file::line(n, v) + "\n").collect();
             self.files.insert(config_file.clone(), text.into_bytes());
         }
-        let (lines, mut altered) = (read(config_file)?, read(&self.target.auto_conf_file())?);
+        let (mut lines, mut altered) = (read(config_file)?, read(&self.target.auto_conf_file())?);
+        lines.retain(|line| !line.file.to_string_lossy().ends_with(pgfo_postgres::SSL_FILE));
         if no_archive::is_set(&self.target.data_dir)? {
             altered.pop();
         }

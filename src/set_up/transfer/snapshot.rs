@@ -187,7 +187,7 @@ impl Snapshot {
         let mut overlaid = Vec::new();
         for [name, value, file, line, error] in server.rows(IN_FILES)? {
             match error.as_str() {
-                "" if is_included(&file) => {
+                "" if is_included(&file) || file.ends_with(pgfo_postgres::SSL_FILE) => {
                     overlaid.push(name);
                     continue;
                 }

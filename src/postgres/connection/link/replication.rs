@@ -134,7 +134,13 @@ impl Connector {
             password.filter(|_| sql_options.is_none()).or_else(|| self.passwords.for_host(info, host));
         let binding_mode = info.get("channel_binding");
         let binding = binding.filter(|_| binding_mode != Some("disable"));
-        link.log_in(info.user(), password.as_deref(), binding, binding_mode == Some("require")).await?;
+        link.log_in(
+            info.user(),
+            password.as_deref(),
+            binding,
+            (binding_mode == Some("require"), info.needs_scram()),
+        )
+        .await?;
         link.results().await?;
         Ok(link)
     }
@@ -192,7 +198,7 @@ impl ReplicationLink {
         user: &str,
         password: Option<&str>,
         binding: Option<Vec<u8>>,
-        must_bind: bool,
+        (must_bind, needs_scram): (bool, bool),
     ) -> Result<(), LinkError> {
         let refuse = |why: &str| LinkError::new(ProbeOutcome::AuthenticationFailed, why);
         let password = || password.ok_or_else(|| refuse("password missing"));
@@ -205,6 +211,7 @@ impl ReplicationLink {
         }
         match method {
             0 => return Ok(()),
+            3 | 5 if needs_scram => return Err(refuse(&crate::connection::scram_only::NoScram.to_string())),
             3 => self.send(Some(b'p'), &terminated(password()?)).await?,
             5 => {
                 let salt = number(&data, 0)?;
@@ -480,6 +487,13 @@ impl LinkError {
     pub fn is_missing_file(&self) -> bool {
         self.sqlstate() == Some(SqlState(*b"58P01"))
     }
+}
+
+/// Returns whether clients can bind their logins to the certificate in this PEM file. With any other, libpq's logins fail.
+pub fn allows_binding(file: &std::path::Path) -> bool {
+    use rustls::pki_types::{CertificateDer, pem::PemObject as _};
+    let pem = pgfo_system::limited::read(file).unwrap_or_default();
+    CertificateDer::from_pem_slice(&pem).is_ok_and(|certificate| end_point(&certificate).is_some())
 }
 
 /// Returns the hash of a certificate that SCRAM binds to (`tls-server-end-point` in RFC 5929).

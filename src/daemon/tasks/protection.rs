@@ -1,0 +1,358 @@
+//! Brings the logins between the members to TLS with channel binding. A data member switches `ssl` on, and every member demands the
+//! proof of each PostgreSQL instance that has given it once. Only that instance's own daemon can release the others from the demand.
+
+use super::runner::{Context, Task, deadline};
+use crate::blocking::blocking;
+use crate::calls::Calls;
+use crate::settings;
+use actix::Addr;
+use pgfo_actors::{PostgresController, ReplaceReceiver};
+use pgfo_api::call::{Access, Call};
+use pgfo_config::{Config, Member, Postgres, Protected};
+use pgfo_events::MemberId;
+use pgfo_postgres::rejoin::{RejoinState, rejoin_state};
+use pgfo_postgres::{ConnInfo, Environment, LinkError, Postmaster, ProbeOutcome, Protection};
+use pgfo_set_up::conf_file::{self, AUTO_CONF};
+use pgfo_set_up::files::Owner;
+use pgfo_set_up::ssl::{Obstacle, Situation};
+use pgfo_set_up::transfer::Target;
+use pgfo_system::finding::{Check, Finding};
+use pgfo_system::runbook::Heading;
+use rustix::process::Signal;
+use serde::{Deserialize, Serialize};
+use slog::info;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+/// The interval during the daemon's first [`REFUSED_INTERVAL`], while a proof is missing.
+const FIRST_INTERVAL: Duration = Duration::from_secs(1);
+/// A refused login and a trial start are repeated only at this interval, because they are logged or costly.
+const REFUSED_INTERVAL: Duration = Duration::from_secs(60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A restarted WAL receiver continues at the replay position. With more WAL than this to replay, commits could wait for it.
+const MAY_RESTART: &str = "SELECT 1 WHERE NOT EXISTS (SELECT FROM pg_stat_wal_receiver) \
+ OR pg_last_wal_receive_lsn() - pg_last_wal_replay_lsn() <= 16 * 1024 * 1024";
+
+/// Asks whether the member's PostgreSQL admits the members only without TLS or without channel binding.
+#[derive(Serialize, Deserialize)]
+struct LacksProof {}
+
+impl Call for LacksProof {
+    const NAME: &'static str = "lacks-proof";
+    const ACCESS: Access = Access::Open;
+    type Reply = bool;
+}
+
+pub(crate) struct ProtectionTask {
+    calls: Calls,
+    controller: Option<Addr<PostgresController>>,
+    /// Tells the main loop that the stored names have changed.
+    stored: Arc<Notify>,
+    started: Instant,
+    is_complete: bool,
+    target: Option<Target>,
+    /// The files as they were last settled, and why and since when `ssl` stays off.
+    settled: Option<Situation>,
+    obstacle: Option<(Finding, Instant)>,
+    /// The members that have refused a protected login, each with the time and the reason.
+    refused: BTreeMap<String, (Instant, String)>,
+    /// The members that lacked the proof in the previous round. A reload or a rejoin can cause that for a moment.
+    lacking: BTreeSet<String>,
+    /// For each member, the time of the PostgreSQL configuration with which it last had the proof.
+    confirmed: BTreeMap<String, i64>,
+    receiver_refused: Option<(Instant, String)>,
+}
+
+impl ProtectionTask {
+    pub(crate) fn new(
+        context: &Context,
+        calls: Calls,
+        controller: Option<Addr<PostgresController>>,
+        stored: Arc<Notify>,
+    ) -> Self {
+        let config = context.config.clone();
+        calls.serve(move |_, LacksProof {}| {
+            let config = config.borrow().clone();
+            async move { Ok(lacks_proof(&config).await) }
+        });
+        Self {
+            calls,
+            controller,
+            stored,
+            started: Instant::now(),
+            is_complete: false,
+            target: None,
+            settled: None,
+            obstacle: None,
+            refused: BTreeMap::new(),
+            lacking: BTreeSet::new(),
+            confirmed: BTreeMap::new(),
+            receiver_refused: None,
+        }
+    }
+
+    /// Keeps `ssl` on in the running instance.
+    async fn keep_ssl(
+        &mut self,
+        context: &Context,
+        config: &Config,
+        postgres: &Postgres,
+    ) -> anyhow::Result<()> {
+        let is_due = self.obstacle.as_ref().is_some_and(|(_, at)| at.elapsed() >= REFUSED_INTERVAL);
+        let (target, settled) = (self.target.clone(), self.settled.clone().filter(|_| !is_due));
+        let (postgres, log, me) = (postgres.clone(), config.log.directory.clone(), config.node.name.clone());
+        let is_usual = !config.membership.protected.is_empty();
+        let settling = blocking(move || -> anyhow::Result<_> {
+            let data = &postgres.data_directory;
+            let Ok(postmaster) = Postmaster::open(data) else { return Ok(None) };
+            if rejoin_state(&log)? != RejoinState::Free {
+                return Ok(None);
+            }
+            let target =
+                target.map_or_else(|| Target::find(data, &postgres.bin_directory, Owner::of(data)?), Ok)?;
+            // Other checks report files that PostgreSQL cannot read either.
+            let Some(now) = Situation::read(&target, &log).ok().filter(|now| settled.as_ref() != Some(now))
+            else {
+                return Ok(None);
+            };
+            let outcome = now.settle(&target, &me, is_usual);
+            if matches!(outcome, Ok(true)) {
+                postmaster.signal(Signal::HUP)?;
+            }
+            Ok(Some((target, now, outcome)))
+        });
+        let Some((target, now, outcome)) = settling.await? else { return Ok(()) };
+        if matches!(outcome, Ok(true)) {
+            info!(
+                context.logger,
+                "changed pgfo's TLS settings of PostgreSQL, and reloaded its configuration"
+            );
+        }
+        let finding = |why: anyhow::Error| {
+            let remedy = why
+                .downcast_ref::<Obstacle>()
+                .map_or("correct that, and pgfo switches ssl on", |it| it.remedy);
+            unprotected(&format!("{why:#}"), remedy)
+        };
+        (self.target, self.settled) = (Some(target), Some(now));
+        self.obstacle = outcome.err().map(|why| (finding(why), Instant::now()));
+        Ok(())
+    }
+
+    /// Returns whether this member demands the proof of `member` from now on.
+    async fn demands(
+        &mut self,
+        context: &Context,
+        config: &Config,
+        (id, member): (MemberId, &Member),
+    ) -> bool {
+        let (name, is_me) = (&member.name, id == config.me());
+        let is_demanded = config.membership.protected.0.contains(name);
+        let Some(login) = login(config, member, Some(Protection::Binding)) else { return is_demanded };
+        // Only the WAL store of a witness may stream.
+        let streams = config.postgres.is_some() || config.active_wal_store().is_some();
+        if is_demanded {
+            let (loaded, is_refused) = {
+                let view = context.view.borrow();
+                let mut own = view.readiness_of(config.me()).into_iter().flat_map(|it| &it.found);
+                let is_refused = own.any(|it| Check::of(it).heading() == Heading::LoginRefused);
+                (view.readiness_of(id).map_or(0, |it| it.loaded), is_refused)
+            };
+            if !is_refused && self.confirmed.get(name) == Some(&loaded) {
+                return true;
+            }
+            let answer = match is_me {
+                true => Ok(lacks_proof(config).await),
+                false => self.calls.ask(id, &LacksProof {}, CALL_TIMEOUT).await,
+            };
+            if answer == Ok(false) {
+                self.confirmed.insert(name.clone(), loaded);
+            }
+            let lacks =
+                answer == Ok(true) && log_in(&login, true, streams).await.is_err_and(|why| is_refusal(&why));
+            let lacked = self.lacking.remove(name);
+            self.lacking.extend((lacks && !lacked).then(|| name.clone()));
+            return !(lacks && lacked);
+        }
+        let is_early = self.started.elapsed() < INTERVAL;
+        if !is_early && self.refused.get(name).is_some_and(|(at, _)| at.elapsed() < REFUSED_INTERVAL) {
+            return false;
+        }
+        let outcome = log_in(&login, true, streams).await;
+        self.refused.remove(name);
+        // A missing TLS involves no login, and may end at any moment.
+        if let Some(why) = outcome
+            .as_ref()
+            .err()
+            .filter(|why| why.outcome == ProbeOutcome::AuthenticationFailed || is_me && is_refusal(why))
+        {
+            let what = if is_me && lacks_proof(config).await { why.detail.clone() } else { String::new() };
+            self.refused.insert(name.clone(), (Instant::now(), what));
+        }
+        outcome.is_ok()
+    }
+
+    /// Makes the WAL receiver demand the same of its upstream as this member does, and returns why it does not.
+    async fn bind_receiver(
+        &mut self,
+        context: &Context,
+        config: &Config,
+        postgres: &Postgres,
+    ) -> anyhow::Result<Option<Finding>> {
+        let (Some(controller), Some(target)) = (&self.controller, &self.target) else { return Ok(None) };
+        let (data, main) = (postgres.data_directory.clone(), target.config_file.clone());
+        let reading = blocking(move || {
+            let files =
+                [main, data.join(AUTO_CONF)].into_iter().filter(|_| data.join("standby.signal").exists());
+            let lines = files.flat_map(|file| conf_file::assignments(&file).unwrap_or_default());
+            anyhow::Ok(lines.filter(|it| it.name == "primary_conninfo").last().map(|it| it.value))
+        });
+        let Some(before) = reading.await? else { return Ok(None) };
+        let Ok(receiver) = ConnInfo::parse(&before, &Environment::of_process()) else { return Ok(None) };
+        let [host] = receiver.hosts() else { return Ok(None) };
+        let leads_there = |member: &&Member| {
+            let text = login(config, member, None).unwrap_or_default();
+            ConnInfo::parse(&text, &Environment::of_process())
+                .is_ok_and(|it| it.has_server(&host.name, host.port))
+        };
+        let Some(upstream) = data_members(config).map(|(_, it)| it).find(leads_there) else {
+            return Ok(None);
+        };
+        let binds = config.membership.protected.0.contains(&upstream.name)
+            && login(config, upstream, Some(Protection::Binding)).is_some();
+        let Some(after) = ConnInfo::receiver_with_binding(&before, binds) else { return Ok(None) };
+        let finding = |why: &str, remedy| {
+            let what = format!(
+                "the WAL receiver does not demand TLS and channel binding of {}: {why}",
+                upstream.name
+            );
+            Some(Finding::new(Check::Unprotected, what, remedy)).filter(|_| binds)
+        };
+        // The receiver may have a role of its own.
+        if self.receiver_refused.as_ref().is_none_or(|(at, _)| at.elapsed() >= REFUSED_INTERVAL) {
+            self.receiver_refused = match log_in(&after, false, true).await {
+                Err(why) if !is_refusal(&why) => return Ok(None),
+                outcome => outcome.err().map(|why| (Instant::now(), why.detail)),
+            };
+        }
+        if let Some((_, why)) = &self.receiver_refused {
+            return Ok(finding(why, "give its role a SCRAM password, and admit it with scram-sha-256"));
+        }
+        // Other checks report an instance that does not answer.
+        let Ok(link) = context.connect(config.me()).await else { return Ok(None) };
+        if link.rows(MAY_RESTART, deadline()).await?.is_empty() {
+            return Ok(finding(
+                "the change would interrupt it",
+                "pgfo makes the change once replay has caught up, or after `pgfo restart` there",
+            ));
+        }
+        controller.do_send(ReplaceReceiver { before, after });
+        Ok(None)
+    }
+}
+
+impl Task for ProtectionTask {
+    const NAME: &'static str = "protection of logins";
+
+    fn interval(&self) -> Duration {
+        if !self.is_complete && self.started.elapsed() < REFUSED_INTERVAL { FIRST_INTERVAL } else { INTERVAL }
+    }
+
+    fn failed(why: &str) -> Finding {
+        unprotected(why, "the daemon keeps trying")
+    }
+
+    async fn round(&mut self, context: &Context) -> anyhow::Result<Vec<Finding>> {
+        let config = context.config.borrow().clone();
+        let before = &config.membership.protected;
+        // Such members have no network between them. Those of a supervisor can get other addresses at their next start.
+        let is_local = config.membership.members().iter().all(|it| it.removed || it.address.is_loopback());
+        if is_local && before.is_empty() && std::env::var_os(pgfo_system::os::BOOT_VARIABLE).is_none() {
+            self.is_complete = true;
+            return Ok(Vec::new());
+        }
+        let is_wanted = login(&config, config.this_member(), Some(Protection::Binding)).is_some();
+        if let Some(postgres) = config.postgres.as_ref().filter(|_| is_wanted) {
+            self.keep_ssl(context, &config, postgres).await?;
+        }
+        let mut now = Protected::default();
+        for member in data_members(&config) {
+            if self.demands(context, &config, member).await {
+                now.0.insert(member.1.name.clone());
+            }
+        }
+        self.is_complete = data_members(&config)
+            .all(|(_, it)| now.0.contains(&it.name) || self.refused.contains_key(&it.name));
+        if now != *before {
+            info!(context.logger, "logins now demand TLS and channel binding of these members";
+                "members" => Vec::from_iter(now.0.iter().map(String::as_str)).join(", "));
+            let log = config.log.directory.clone();
+            blocking(move || now.store(&log)).await?;
+            self.stored.notify_one();
+        }
+        let Some(postgres) = &config.postgres else { return Ok(Vec::new()) };
+        let refusal = self
+            .refused
+            .get(&config.node.name)
+            .filter(|(_, why)| !why.is_empty() && self.started.elapsed() >= INTERVAL);
+        let remedy = "give pgfo's roles SCRAM passwords, admit them with scram-sha-256, and use a certificate with an RSA or ECDSA signature";
+        let own =
+            self.obstacle.clone().map(|it| it.0).or_else(|| refusal.map(|(_, why)| unprotected(why, remedy)));
+        Ok(own
+            .filter(|_| is_wanted)
+            .into_iter()
+            .chain(self.bind_receiver(context, &config, postgres).await?)
+            .collect())
+    }
+}
+
+fn unprotected(why: &str, remedy: &str) -> Finding {
+    Finding::new(
+        Check::Unprotected,
+        format!("the members cannot demand TLS and channel binding of this PostgreSQL: {why}"),
+        remedy,
+    )
+}
+
+fn data_members(config: &Config) -> impl Iterator<Item = (MemberId, &Member)> {
+    config.membership.iter().filter(|(_, it)| !it.removed && it.conninfo.is_some())
+}
+
+/// Returns this member's login to `member` with exactly this protection, unless the operator has chosen another.
+fn login(config: &Config, member: &Member, protection: Option<Protection>) -> Option<String> {
+    let plain = member.conninfo.clone()?.with_passfile(config.node.passfile.as_deref());
+    let text = settings::login(config, &plain);
+    protection.map_or(Some(text.clone()), |it| it.of(&text))
+}
+
+/// Tries a session and a replication connection, which `pg_hba.conf` can treat differently.
+async fn log_in(text: &str, session: bool, replication: bool) -> Result<(), LinkError> {
+    let connector = settings::connector(text).map_err(|why| LinkError::unasked(&why.to_string()))?;
+    let has_password = |host| matches!(connector.conninfo().password_for(host), Ok(Some(_)));
+    if session && !connector.conninfo().hosts().iter().any(has_password) {
+        return Err(LinkError::unasked("only a password can be bound to a channel"));
+    }
+    if session {
+        connector.open(None, deadline()).await?;
+    }
+    if replication {
+        connector.open_replication("pgfo", deadline()).await?.close().await;
+    }
+    Ok(())
+}
+
+fn is_refusal(error: &LinkError) -> bool {
+    matches!(error.outcome, ProbeOutcome::AuthenticationFailed | ProbeOutcome::TlsFailed)
+}
+
+/// Returns whether this member's own PostgreSQL refuses the protected login, but accepts the plain one.
+async fn lacks_proof(config: &Config) -> bool {
+    let own = |protection| login(config, config.this_member(), protection);
+    let (Some(bound), Some(plain)) = (own(Some(Protection::Binding)), own(None)) else { return false };
+    log_in(&bound, true, true).await.is_err_and(|why| is_refusal(&why))
+        && log_in(&plain, true, true).await.is_ok()
+}

@@ -1,0 +1,72 @@
+//! The members encrypt their logins and WAL, also where PostgreSQL had no TLS, and give nothing to a server that has not proven its
+//! identity.
+
+use crate::hosts::{Hosts, Layout};
+use crate::support::{HEALTHY_WITHIN, invite, invite_witness};
+
+fn await_true(hosts: &Hosts, host: &str, what: &str, condition: &str) {
+    let script = format!("{} -XAtc \"SELECT {condition}\" | grep -x t", hosts.psql(host));
+    hosts.await_run(host, what, &script, HEALTHY_WITHIN);
+}
+
+/// Waits until the standby demands the proof, and the primary has only encrypted connections, with two WAL streams among them.
+pub(crate) fn await_protected(hosts: &Hosts, primary: &str, standby: &str) {
+    let binds = "conninfo ~ 'channel_binding=require' AND status = 'streaming' FROM pg_stat_wal_receiver";
+    await_true(hosts, standby, "bound to its primary", binds);
+    let encrypted = "bool_and(ssl) AND count(*) FILTER (WHERE backend_type = 'walsender') = 2 \
+        FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE client_addr IS NOT NULL";
+    await_true(hosts, primary, "encrypted", encrypted);
+    let knows = format!("grep {primary} /var/lib/pgfo/main.protected.json");
+    hosts.await_run("witness1", "demanding the proof", &knows, HEALTHY_WITHIN);
+}
+
+#[test]
+fn servers_without_tls_get_it_and_still_start_everywhere() {
+    let dir = tempfile::tempdir().unwrap();
+    let [deb, rpm] = [Layout::Debian, Layout::Rpm].map(|it| it.package(dir.path(), None));
+    let hosts = Hosts::boot_layouts(&[
+        ("node1", Layout::Rpm, &rpm),
+        ("node2", Layout::Rpm, &rpm),
+        ("witness1", Layout::Debian, &deb),
+    ]);
+    // This root certificate is meant for other servers.
+    let unrelated = "rpm -U pgfo-*; install -d -o postgres ~postgres/.postgresql
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=x -keyout key -out ~postgres/.postgresql/root.crt";
+    hosts.run_on_each(&["node1", "node2"], unrelated);
+    hosts.run("witness1", "dpkg -i pgfo_*.deb");
+    await_true(&hosts, "node1", "without TLS", "current_setting('ssl') = 'off'");
+    hosts.run("node1", &format!("echo 'ssl = off' >> {}/postgresql.conf", Layout::Rpm.data_directory()));
+    hosts.run("node1", "pgfo init --cluster main --address 10.0.0.1 --http --yes");
+    invite(&hosts, "node2", "");
+    invite_witness(&hosts, "");
+    await_protected(&hosts, "node1", "node2");
+    hosts.await_run("node1", "healthy", "pgfo status && pgfo config diff", HEALTHY_WITHIN);
+    let listening = hosts.run("node2", "ss -Hltn 'sport = 8008' | awk '{ print $4 }' | sort | xargs");
+    assert_eq!(listening.trim(), "10.0.0.2:8008 127.0.0.1:8008");
+
+    // A backup has no key, and starts on a host without pgfo's files.
+    let restore = "data=$(psql -XAtc 'SHOW data_directory'); bin=$(dirname $(cut -d\" \" -f1 $data/postmaster.opts)); cd /tmp
+        $bin/pg_basebackup -c fast -D restored; test -z \"$(grep -rl 'PRIVATE KEY' restored/*.*)\"
+        sed -i s,/var/lib/pgfo,/nonexistent, restored/postgresql.conf
+        $bin/pg_ctl start -D restored -l log -o '-p 5444'; psql -p 5444 -XAtc 'SHOW ssl' | grep -x off; $bin/pg_ctl stop -D restored -m i";
+    hosts.run("node1", &format!("cd /; runuser -u postgres -- bash -e <<'END'\n{restore}\nEND"));
+
+    hosts.run("node1", "pgfo switchover");
+    await_protected(&hosts, "node2", "node1");
+
+    // The operator takes TLS away from the primary, whose daemon releases the others.
+    let (psql, cut) = (hosts.psql("node2"), "SELECT pg_terminate_backend(pid) FROM pg_stat_replication");
+    hosts.run("node2", &format!("{psql} -c 'ALTER SYSTEM SET ssl = off' -c 'SELECT pg_reload_conf()'"));
+    await_true(&hosts, "node2", "without TLS", "current_setting('ssl') = 'off'");
+    hosts.run("node2", &format!("{psql} -c '{cut}'"));
+    let plain = "count(*) = 2 FROM pg_stat_ssl JOIN pg_stat_replication USING (pid) WHERE NOT ssl";
+    await_true(&hosts, "node2", "streaming without TLS", plain);
+    hosts.await_run(
+        "node2",
+        "reporting it",
+        "pgfo status --json | grep 'pgfo config reset ssl'",
+        HEALTHY_WITHIN,
+    );
+    hosts.run("node2", &format!("{psql} -c 'ALTER SYSTEM RESET ssl'"));
+    await_protected(&hosts, "node2", "node1");
+}
