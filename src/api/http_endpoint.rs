@@ -1,7 +1,7 @@
 //! The call that asks a member where load balancers reach its health checks.
 
 use super::call::{Access, Call};
-use pgfo_config::Config;
+use pgfo_config::{Config, Listen};
 use serde::{Deserialize, Serialize};
 
 /// Asks for the HTTP server in the configuration that the daemon has loaded.
@@ -34,9 +34,10 @@ impl HttpEndpoint {
     pub fn of(config: &Config) -> Option<Self> {
         let http = config.http.as_ref()?;
         let address = config.http_address()?;
-        let is_wildcard = http.listen.ip().is_unspecified() && http.connect_address.is_none();
+        let is_wildcard = matches!(http.listen, Listen::Address(it) if it.ip().is_unspecified())
+            && http.connect_address.is_none();
         Some(Self {
-            lacks_ipv6: is_wildcard && http.listen.is_ipv4() && address.starts_with('['),
+            lacks_ipv6: is_wildcard && http.listen.ip().is_ipv4() && address.starts_with('['),
             address,
             tls: http.has_tls(),
             is_wildcard,

@@ -1,7 +1,7 @@
 //! Decides whether a new member gets an HTTP server, and with which settings.
 
 use anyhow::Context as _;
-use pgfo_config::{Config, HTTP_PORT, Http, PeerAddress, Placement};
+use pgfo_config::{Config, HTTP_PORT, Http, Listen, PeerAddress, Placement};
 use pgfo_host::exit::Refusal;
 use pgfo_set_up::neighbors::{Neighbors, Resource};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs as _};
@@ -10,7 +10,7 @@ use std::path::PathBuf;
 /// The option that `pgfo init` and `pgfo join` share.
 #[derive(clap::Args, Debug)]
 pub(super) struct HttpOption {
-    /// Runs the read-only HTTP server for health checks, metrics and the live page, by default on port 8008 of all addresses.
+    /// Runs the read-only HTTP server for health checks, metrics and the live page, by default on port 8008 of the member's address.
     /// Without this option, `pgfo init` asks, or with --yes assumes no; `pgfo join` takes the primary's settings.
     #[arg(long, value_name = "[IP:]PORT|no", num_args = 0..=1, require_equals = true, default_missing_value = "yes",
         value_parser = Wanted::parse)]
@@ -37,12 +37,12 @@ impl Wanted {
         }
     }
 
-    fn listen(self, own: &PeerAddress, usual_port: u16) -> Option<SocketAddr> {
+    const fn listen(self, usual_port: u16) -> Option<Listen> {
         match self {
             Self::No => None,
-            Self::Yes => Some(SocketAddr::new(wildcard(own), usual_port)),
-            Self::Port(port) => Some(SocketAddr::new(wildcard(own), port)),
-            Self::Address(address) => Some(address),
+            Self::Yes => Some(Listen::Port(usual_port)),
+            Self::Port(port) => Some(Listen::Port(port)),
+            Self::Address(address) => Some(Listen::Address(address)),
         }
     }
 }
@@ -57,7 +57,16 @@ impl HttpOption {
         let Some((wanted, config)) = self.http.zip(existing) else { return Ok(()) };
         let present =
             config.http.as_ref().filter(|_| config.placement != Placement::First).map(|it| it.listen.port());
-        let value = match wanted.listen(&config.this_member().address, present.unwrap_or(HTTP_PORT)) {
+        let value = match wanted.listen(present.unwrap_or(HTTP_PORT)) {
+            // Earlier releases wrote a wildcard address for a port.
+            Some(Listen::Port(port))
+                if config
+                    .http
+                    .as_ref()
+                    .is_some_and(|it| it.listen.port() == port && it.listen.ip().is_unspecified()) =>
+            {
+                return Ok(());
+            }
             listen if listen == config.http.as_ref().map(|http| http.listen) => return Ok(()),
             Some(listen) => listen.to_string(),
             None => String::new(),
@@ -76,7 +85,7 @@ impl HttpOption {
     ) -> Result<Option<Http>, Refusal> {
         let agrees = |http: &Http| {
             self.http.is_none_or(|it| {
-                [Wanted::Port(http.listen.port()), Wanted::Address(http.listen)].contains(&it)
+                [Wanted::Port(http.listen.port()), Wanted::Address(http.listen.covering())].contains(&it)
                     || it == Wanted::Yes && http.listen.port() == HTTP_PORT
             })
         };
@@ -97,7 +106,7 @@ impl HttpOption {
         let http = match self.http {
             None => inherited,
             Some(wanted) => wanted
-                .listen(own, usual_port(neighbors))
+                .listen(usual_port(neighbors))
                 .map(|listen| Http { listen, ..inherited.unwrap_or(Http::plain(listen)) }),
         };
         let Some(http) = http else { return Ok(None) };
@@ -131,7 +140,10 @@ fn adapted(http: Http, primary: &str, own_files: &[PathBuf; 2], own: &PeerAddres
         pairs.find(|(theirs, _)| *theirs == file).map_or(file, |(_, own)| own.clone())
     };
     Http {
-        listen: SocketAddr::new(ip, http.listen.port()),
+        listen: match http.listen {
+            Listen::Port(_) => http.listen,
+            Listen::Address(it) => Listen::Address(SocketAddr::new(ip, it.port())),
+        },
         connect_address: None,
         certificate: http.certificate.map(renamed),
         key: http.key.map(renamed),
@@ -161,7 +173,8 @@ fn wildcard(own: &PeerAddress) -> IpAddr {
     }
 }
 
-fn require_free(listen: SocketAddr, own: &PeerAddress, neighbors: &Neighbors) -> Result<(), Refusal> {
+fn require_free(listen: Listen, own: &PeerAddress, neighbors: &Neighbors) -> Result<(), Refusal> {
+    let (place, listen) = (described(listen), listen.covering());
     let conflict = neighbors.conflict(&Resource::Port(listen.ip().to_string(), listen.port()));
     let why = match conflict.map_or_else(|| TcpListener::bind(listen).map_err(|why| why.to_string()), Err) {
         Ok(_) if listen.port() == own.port() => "the daemon needs that port".to_owned(),
@@ -170,8 +183,15 @@ fn require_free(listen: SocketAddr, own: &PeerAddress, neighbors: &Neighbors) ->
         Err(why) => why,
     };
     Err(Refusal::refused(format!(
-        "the HTTP server cannot listen on {listen}: {why}; free the port, choose another one with --http=PORT, or pass --http=no"
+        "the HTTP server cannot listen on {place}: {why}; free the port, choose another one with --http=PORT, or pass --http=no"
     )))
+}
+
+fn described(listen: Listen) -> String {
+    match listen {
+        Listen::Port(port) => format!("port {port} of the member's address"),
+        Listen::Address(address) => address.to_string(),
+    }
 }
 
 /// Returns the line of a plan that states the decision.
@@ -183,7 +203,7 @@ pub(super) fn planned(http: Option<&Http>) -> String {
     let access = if http.has_authentication() { "with" } else { "without" };
     format!(
         "Serve health checks, metrics and the live page by {protocol} on {}, read-only and {access} authentication.",
-        http.listen
+        described(http.listen)
     )
 }
 
@@ -192,7 +212,7 @@ pub(super) const TO_ASK: &str = "Ask whether to serve health checks, metrics and
 
 /// Asks on the terminal, unless the default port is taken. No answer means no.
 pub(super) fn ask(own: &PeerAddress, neighbors: &Neighbors) -> anyhow::Result<Option<Http>> {
-    let listen = SocketAddr::new(wildcard(own), usual_port(neighbors));
+    let listen = Listen::Port(usual_port(neighbors));
     if require_free(listen, own, neighbors).is_err() {
         anstream::eprintln!(
             "Port {} is in use, so there is no HTTP server. You can add one with `pgfo set http.listen=ADDRESS:PORT` later.",
@@ -202,7 +222,7 @@ pub(super) fn ask(own: &PeerAddress, neighbors: &Neighbors) -> anyhow::Result<Op
     }
     anstream::eprint!(
         "Load balancers and monitors need pgfo's HTTP server. It is read-only, and shows the state of the cluster to every\n\
-         host that can reach it. Run it on {listen}, here and on the members that join? [y/N] "
+         host that can reach it. Run it on port {listen}, here and on the members that join? [y/N] "
     );
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).context("could not read the answer")?;
@@ -224,6 +244,7 @@ mod tests {
             ..Http::plain(listen.parse().unwrap())
         };
         for (theirs, own, expected) in [
+            ("8009", "10.0.0.2:7654", "8009"),
             ("0.0.0.0:8009", "10.0.0.2:7654", "0.0.0.0:8009"),
             ("0.0.0.0:8008", "[fd00::2]:7654", "[::]:8008"),
             ("10.0.0.1:8008", "10.0.0.2:7654", "10.0.0.2:8008"),

@@ -2,12 +2,12 @@
 
 use super::finding::{ConfigFault, Findings};
 use super::keys::Http;
+use super::listen::Listen;
 use super::values::HTTP_PORT;
-use std::net::SocketAddr;
 
 impl Http {
     /// Returns a server without TLS and authentication.
-    pub const fn plain(listen: SocketAddr) -> Self {
+    pub const fn plain(listen: Listen) -> Self {
         Self {
             listen,
             connect_address: None,

@@ -8,6 +8,7 @@ use super::command_line::CommandLine;
 use super::conninfo::Conninfo;
 use super::hook_command::HookCommand;
 use super::hooks::{self, Hook};
+use super::listen::Listen;
 use super::peer_address::PeerAddress;
 use super::preset::Preset;
 use super::reader::Section;
@@ -89,8 +90,9 @@ table! {
     /// `[http]`: the HTTP server. The section names the files that hold its secrets, and never contains a secret itself.
     #[derive(Serialize, Deserialize)]
     [http] Http {
-        /// Sets the `"IP:port"` on which the server listens, such as `"0.0.0.0:8008"`. `"[::]:8008"` covers IPv4 and IPv6.
-        listen: SocketAddr = required("0.0.0.0:8008"), values::http_listen, Live, Own, Settable, Plain, ToWitness;
+        /// Sets where the server listens. A port alone, such as `"8008"`, stands for the member's address, the virtual address and
+        /// 127.0.0.1. `"IP:port"` is one address, `"0.0.0.0:8008"` covers IPv4, and `"[::]:8008"` also IPv6.
+        listen: Listen = required("0.0.0.0:8008"), values::http_listen, Live, Own, Settable, Plain, ToWitness;
         /// Sets the `"host:port"` by which other hosts reach the server, for example behind NAT or a proxy. If it is not set,
         /// that is `http.listen`, with the host of `member.address` in place of a wildcard.
         connect_address: Option<PeerAddress> = none, values::http_address, Live, Own, FileOnly, Plain, ToWitness;

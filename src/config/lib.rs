@@ -21,6 +21,7 @@ mod keys;
 mod last_valid;
 mod layers;
 mod listed;
+mod listen;
 mod membership;
 mod moves;
 mod near_log;
@@ -68,6 +69,7 @@ pub use keys::{
 };
 pub use last_valid::last_valid_places;
 pub use listed::{copy_members, keep_members, members_file, members_stored_at, read_members};
+pub use listen::Listen;
 pub use membership::{MEMBERS_MAX, Membership};
 pub use moves::Moves;
 pub use near_log::places as places_near_log;

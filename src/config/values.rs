@@ -285,8 +285,10 @@ pub(super) fn address(value: &DeValue<'_>) -> Result<PeerAddress, ConfigFault> {
     PeerAddress::parse(address).map_err(|why| ConfigFault::new(format!("{} {why}", quote(address)), remedy))
 }
 
-pub(super) fn http_listen(value: &DeValue<'_>) -> Result<SocketAddr, ConfigFault> {
-    listen(value).map_err(with_port)
+pub(super) fn http_listen(value: &DeValue<'_>) -> Result<super::listen::Listen, ConfigFault> {
+    let port = value.as_integer().map(ToString::to_string).or_else(|| value.as_str().map(str::to_owned));
+    let parsed = port.and_then(|text| text.parse().ok());
+    parsed.map_or_else(|| listen(value).map(super::listen::Listen::Address).map_err(with_port), Ok)
 }
 
 pub(super) fn http_address(value: &DeValue<'_>) -> Result<PeerAddress, ConfigFault> {

@@ -198,7 +198,7 @@ fn check_settings(old: &Config, new: &Config) -> anyhow::Result<BTreeMap<String,
             anyhow::bail!("{}; {}", error.what, error.remedy);
         }
         if old.http.as_ref().is_none_or(|old| old.listen.port() != http.listen.port()) {
-            TcpListener::bind(http.listen)
+            TcpListener::bind(http.listen.covering())
                 .with_context(|| format!("the HTTP server cannot listen on {}", http.listen))?;
         }
     }

@@ -2,7 +2,7 @@
 //! these settings to a directory that both share.
 
 use crate::http_files::Contents;
-use pgfo_config::{Config, Http};
+use pgfo_config::{Config, Http, Listen};
 use pgfo_system::{limited, os};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -21,8 +21,18 @@ pub struct ServerSettings {
     pub run_directory: PathBuf,
     pub http: Option<Http>,
     pub url: Option<String>,
+    /// Where the server listens if `http.listen` is only a port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub own: Option<OwnAddresses>,
     /// The files that `http` names. It is empty unless the settings come from the daemon.
     pub files: Contents,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnAddresses {
+    /// The name or the address of the member's host.
+    pub host: String,
+    pub vip: Option<std::net::IpAddr>,
 }
 
 impl ServerSettings {
@@ -35,6 +45,12 @@ impl ServerSettings {
             run_directory: config.node.run_directory.clone(),
             http: config.http.clone(),
             url: config.http_url(),
+            own: config.http.as_ref().filter(|it| matches!(it.listen, Listen::Port(_))).map(|_| {
+                OwnAddresses {
+                    host: config.this_member().address.host().to_owned(),
+                    vip: config.vip.as_ref().map(|vip| vip.address.ip),
+                }
+            }),
             files: Contents::default(),
         }
     }

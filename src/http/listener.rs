@@ -27,12 +27,14 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    pub(super) fn bind(address: SocketAddr) -> io::Result<Self> {
+    /// `may_be_absent` allows an address that this host has only at times.
+    pub(super) fn bind(address: SocketAddr, may_be_absent: bool) -> io::Result<Self> {
         let socket = if address.is_ipv6() { TcpSocket::new_v6()? } else { TcpSocket::new_v4()? };
         if address.is_ipv6() {
             // `[::]` includes the IPv4 addresses, whatever the host's default is.
             sockopt::set_ipv6_v6only(&socket, false)?;
         }
+        sockopt::set_ip_freebind(&socket, may_be_absent)?;
         socket.set_reuseaddr(true)?;
         socket.set_send_buffer_size(SEND_BUFFER_BYTES)?;
         socket.set_nodelay(true)?;

@@ -68,10 +68,11 @@ pub fn run(config: ServerSettings, origin: Origin, detached: bool) -> anyhow::Re
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let tasks = LocalSet::new();
     let ended = tasks.block_on(&runtime, async {
+        let own = config.own.clone();
         let source = Rc::new(Source::new(config));
         source.role.send_replace(role);
         let shared = Rc::new(Shared::new(Rc::clone(&source)));
-        let settings = Settings::new(shared, http, origin, detached, listener)?;
+        let settings = Settings::new(shared, (http, own), origin, detached, listener)?;
         serve(&source, settings, lock.as_ref().filter(|_| detached)).await
     });
     drop(tasks);

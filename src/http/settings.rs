@@ -9,42 +9,48 @@ use super::origin::Origin;
 use anyhow::Context as _;
 use pgfo_config::Http;
 use pgfo_host::http_files::{HttpFiles, HttpTls};
+use pgfo_host::http_settings::{OwnAddresses, ServerSettings};
 use pgfo_system::control::SubscriberProblem;
 use pgfo_system::journal::{self, Priority};
+use pgfo_system::names;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// The interval at which renewed files are noticed.
 const REREAD: Duration = Duration::from_secs(10);
 /// The interval while there is a problem.
 const RETRY: Duration = Duration::from_secs(1);
+const RESOLVE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Settings {
     shared: Rc<Shared>,
     http: Http,
+    own: Option<OwnAddresses>,
     origin: Origin,
     detached: bool,
     /// The last certificate that was usable.
     tls: Option<HttpTls>,
     listener: Option<Listener>,
+    /// The listeners for the member's other addresses. A new program opens them again.
+    further: Vec<Listener>,
 }
 
 impl Settings {
     pub(super) fn new(
         shared: Rc<Shared>,
-        http: Http,
+        (http, own): (Http, Option<OwnAddresses>),
         origin: Origin,
         detached: bool,
         inherited: Option<std::net::TcpListener>,
     ) -> anyhow::Result<Self> {
         let listener =
             inherited.map(Listener::of).transpose().context("could not use the inherited socket")?;
-        Ok(Self { shared, http, origin, detached, tls: None, listener })
+        Ok(Self { shared, http, own, origin, detached, tls: None, listener, further: Vec::new() })
     }
 
     /// Keeps the settings applied, and returns when a reload has removed `[http]`.
@@ -70,8 +76,8 @@ impl Settings {
                 journal::report(Priority::Warning, message);
             }
             match self.load().await {
-                Ok(Some(http)) => self.http = http,
-                Ok(None) => return,
+                Ok(ServerSettings { http: Some(http), own, .. }) => (self.http, self.own) = (http, own),
+                Ok(_) => return,
                 // The daemon reports an invalid file in the status.
                 Err(why) => {
                     let message = format!("pgfo: the HTTP server keeps its previous settings: {why:#}");
@@ -81,9 +87,9 @@ impl Settings {
         }
     }
 
-    async fn load(&self) -> anyhow::Result<Option<Http>> {
+    async fn load(&self) -> anyhow::Result<ServerSettings> {
         let origin = self.origin.clone();
-        Ok(spawn_blocking(move || origin.load()).await??.http)
+        spawn_blocking(move || origin.load()).await?
     }
 
     /// Applies the settings as far as possible, and returns what prevents the rest.
@@ -104,27 +110,61 @@ impl Settings {
         self.shared.tls.replace(self.tls.as_ref().map(|tls| tls.server.clone().into()));
         self.shared.credentials.replace(Credentials::new(&self.http, files.password, files.token));
         if self.http.has_tls() && self.tls.is_none() {
-            self.listener = None;
-        } else if let Err(why) = self.bind() {
-            problems.push(cannot_listen(self.http.listen, &why));
+            (self.listener, self.further) = (None, Vec::new());
+        } else {
+            let (first, further) = self.addresses().await;
+            self.further.retain(|listener| further.contains(&listener.address));
+            problems.extend(self.bind(first).err().map(|why| cannot_listen(first, &why)));
+            for address in further {
+                if self.further.iter().all(|listener| listener.address != address) {
+                    match Listener::bind(address, true) {
+                        Ok(listener) => self.further.push(listener),
+                        Err(why) => problems.push(cannot_listen(address, &why)),
+                    }
+                }
+            }
         }
-        if let Some(listener) = &mut self.listener {
+        for listener in self.listener.iter_mut().chain(&mut self.further) {
             listener.start(&self.shared);
         }
         problems
     }
 
-    /// Listens on the configured address. The previous address stays in use until then, unless it occupies the port.
-    fn bind(&mut self) -> io::Result<()> {
-        let address = self.http.listen;
+    /// Returns the main address and the further ones. Like the daemon, the server listens on all addresses if the member's own is
+    /// not one of this host, as behind NAT.
+    async fn addresses(&self) -> (SocketAddr, Vec<SocketAddr>) {
+        let Some(OwnAddresses { host, vip }) = &self.own else {
+            return (self.http.listen.covering(), Vec::new());
+        };
+        let at = |ip: IpAddr| SocketAddr::new(ip, self.http.listen.port());
+        let mut found = match host.parse() {
+            Ok(ip) => vec![ip],
+            // Debian gives the host's own name a loopback address, which the other hosts do not see.
+            Err(_) => {
+                let resolved = names::addresses(host, Instant::now() + RESOLVE_MAX).await.unwrap_or_default();
+                resolved.into_iter().filter(|ip| !ip.is_loopback() || host == "localhost").collect()
+            }
+        };
+        let everywhere = match found.iter().any(IpAddr::is_ipv6) {
+            true => IpAddr::from(Ipv6Addr::UNSPECIFIED),
+            false => Ipv4Addr::UNSPECIFIED.into(),
+        };
+        found.retain(|ip| std::net::TcpListener::bind((*ip, 0)).is_ok());
+        let Some(first) = found.iter().min().copied() else { return (at(everywhere), Vec::new()) };
+        found.extend(vip.iter().copied().chain((!first.is_loopback()).then_some(Ipv4Addr::LOCALHOST.into())));
+        (at(first), found.into_iter().filter(|ip| *ip != first).map(at).collect())
+    }
+
+    /// Listens on the main address. The previous address stays in use until then, unless it occupies the port.
+    fn bind(&mut self, address: SocketAddr) -> io::Result<()> {
         if self.listener.as_ref().is_some_and(|listener| listener.address == address) {
             return Ok(());
         }
-        let mut bound = Listener::bind(address);
+        let mut bound = Listener::bind(address, false);
         let is_in_use = bound.as_ref().is_err_and(|why| why.kind() == ErrorKind::AddrInUse);
         if is_in_use && self.listener.as_ref().is_some_and(|it| it.address.port() == address.port()) {
             self.listener = None;
-            bound = Listener::bind(address);
+            bound = Listener::bind(address, false);
         }
         self.listener = Some(bound?);
         let protocol = if self.http.has_tls() { "HTTPS" } else { "HTTP" };

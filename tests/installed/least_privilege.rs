@@ -237,7 +237,7 @@ fn six_commands_build_a_production_cluster_and_one_takes_pgfo_out() {
     check_root_is_not_misled(&hosts);
     check_http_user(&hosts);
     refused(&hosts, "node1", "pgfo set access.wal_witnesses=witnes1", 5, "witness1 keeps WAL");
-    refused(&hosts, "node1", "pgfo set http.listen=10.0.0.1:8008", 5, "set http.listen=0.0.0.0:8008");
+    refused(&hosts, "node1", "pgfo set http.listen=10.0.0.1:8008", 5, "set http.listen=8008");
     hosts.run("node1", "pgfo set vip.address= --dry-run 2>&1 | grep 'no longer connect to 10.0.0.100'");
     hosts.run("witness1", "pgfo pause && pgfo resume");
     hosts.run(

@@ -191,7 +191,7 @@ fn require_fit_for_all(preview: &Replies<'_>, next: &Config, changed: &[&str]) -
     let listen = next.http.as_ref().map(|http| http.listen).filter(|_| changed.contains(&"http.listen"));
     match listen.filter(|it| !it.ip().is_unspecified() && !it.ip().is_loopback()) {
         Some(listen) => Err(Refusal::refused(format!(
-            "only one host can listen on {}: set http.listen=0.0.0.0:{}, or set the key in each member's pgfo.toml",
+            "only one host can listen on {}: set http.listen={} for each member's own address, or set the key in each member's pgfo.toml",
             listen.ip(),
             listen.port()
         ))),

@@ -20,7 +20,8 @@ const REMEDY: &str =
 /// Replaces the listening addresses in the configuration at which the other members can no longer reach this one.
 pub(super) fn update_listeners(supervisor: &Supervisor, config: &Config) -> anyhow::Result<()> {
     let daemon = config.node.listen.map(|it| (it, supervisor.me.address.port()));
-    for (old, port) in daemon.into_iter().chain(config.http.as_ref().map(|it| (it.listen, it.listen.port())))
+    for (old, port) in
+        daemon.into_iter().chain(config.http.as_ref().map(|it| (it.listen.covering(), it.listen.port())))
     {
         let was_own = old.ip().to_string() == config.this_member().address.host();
         let is_outdated = was_own || TcpListener::bind((old.ip(), 0)).is_err();

@@ -197,6 +197,6 @@ impl Supervisor {
     }
 
     pub(super) fn http(&self) -> Http {
-        Http::plain(SocketAddr::new(self.listen, self.args.http_port))
+        Http::plain(pgfo_config::Listen::Address(SocketAddr::new(self.listen, self.args.http_port)))
     }
 }

@@ -79,13 +79,15 @@ pub fn sharing(sections: &str) -> Sharing {
 pub fn http(sections: &str) -> Option<Http> {
     let table: Table = sections.parse().unwrap_or_default();
     let text = |key: &str| table.get("http")?.get(key)?.as_str();
+    let port = || Some(table.get("http")?.get("listen")?.as_integer()?.to_string());
+    let listen = text("listen").map(str::to_owned).or_else(port)?;
     Some(Http {
         certificate: text("certificate").map(Into::into),
         key: text("key").map(Into::into),
         username: text("username").map(Into::into),
         password_file: text("password_file").map(Into::into),
         token_file: text("token_file").map(Into::into),
-        ..Http::plain(text("listen")?.parse().ok()?)
+        ..Http::plain(listen.parse().ok()?)
     })
 }
 

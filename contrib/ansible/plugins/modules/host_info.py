@@ -61,6 +61,7 @@ versions: {description: The major versions of PostgreSQL's server that are insta
 is_configured: {description: Whether the host has a pgfo.toml of the cluster., type: bool, returned: always}
 config: {description: That file., type: str, returned: always}
 port: {description: "The member's port, if the host has other members.", type: int, returned: always}
+http_listen: {description: "Its value of http.listen, or an empty string.", type: str, returned: always}
 http_port: {description: "The port of its HTTP server, if the host has other members.", type: int, returned: always}
 others: {description: The host's members of other clusters. Their roles are unknown with C(wait_for=primary)., type: list, returned: always}
 is_primary: {description: Whether the host is the primary now., type: bool, returned: always}
@@ -123,11 +124,12 @@ def claims(module: Module, member: Member) -> dict[str, Any]:
     addresses = dict(zip(values(text, "member", "name"), values(text, "member", "address")))
 
     def port(address: str) -> int | None:
-        return int(match[1]) if (match := re.search(r":([0-9]+)$", address)) else None
+        return int(match[1]) if (match := re.search(r"(?:^|:)([0-9]+)$", address)) else None
 
     return {
         "port": port(value(text, "node", "listen") or addresses.get(value(text, "node", "name"), "")),
         "http_port": port(value(text, "http", "listen")),
+        "http_listen": value(text, "http", "listen"),
         "vip": value(text, "vip", "address").partition("/")[0],
     }
 
@@ -175,7 +177,7 @@ def main() -> None:
     current = {member["name"]: member for member in listed.get("members", []) if not member["removed"]}
     directories = {command: path and os.path.realpath(path) for command, path in (module.params["directories"] or {}).items()}
     taken = [Path(member.data_directory).resolve() for member in others if member.data_directory]
-    own_claims = claims(module, own) if own and others else {}
+    own_claims = claims(module, own) if own else {}
     module.finish(
         changed=False,
         host=module.params["host"],
@@ -185,8 +187,9 @@ def main() -> None:
         versions=sorted(programs_by_version()),
         is_configured=bool(own),
         config=str(own.config) if own else "",
-        port=own_claims.get("port"),
-        http_port=own_claims.get("http_port"),
+        port=own_claims.get("port") if others else None,
+        http_port=own_claims.get("http_port") if others else None,
+        http_listen=own_claims.get("http_listen", ""),
         others=[describe_other(module, member, statuses.get(member.cluster, {})) for member in others],
         is_primary=reaches_primary(status) and status["primary"] == name,
         has_authority=bool(own and has_authority(own)),

@@ -29,7 +29,7 @@ def unnamed_cluster(members: list[dict[str, Any]], migrate_from: set[str]) -> st
 
 
 def port_of(address: str) -> int | None:
-    match = re.fullmatch(r"(?:\[.*\]|[^:]*):([0-9]+)", address)
+    match = re.fullmatch(r"(?:(?:\[.*\]|[^:]*):)?([0-9]+)", address)
     return int(match[1]) if match else None
 
 

@@ -20,8 +20,10 @@
   when: inventory_hostname == _pgfo_delegate
   vars:
     _pgfo_poolers: "{{ _pgfo_plan.poolers | select('in', _pgfo_listed) | map('extract', _pgfo_listed, 'address') }}"
+    # Clients may depend on the other addresses of a server that listens on all of them.
+    _pgfo_http_host: "{{ '0.0.0.0:' if ':' in _pgfo_host.http_listen else '' }}"
     _pgfo_wanted: >-
-      {{ ({'http.listen': '0.0.0.0:%s' % _pgfo.http_port} if _pgfo.http_port else {})
+      {{ ({'http.listen': _pgfo_http_host ~ _pgfo.http_port} if _pgfo.http_port else {})
          | combine({'pooler': _pgfo_poolers | map('regex_replace', ':[0-9]+$', '') | product([_pgfo.pgbouncer_port]) | map('join', ':')}
                    if _pgfo_poolers else {}, _pgfo.settings) }}
   block:
