@@ -7,7 +7,7 @@ mod library;
 pub mod server;
 
 use crate::format::values::{Type, list};
-use crate::settings::included::{self, COMMIT_GUARD};
+use crate::included::{self, COMMIT_GUARD};
 use pgfo_system::os::if_there;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};

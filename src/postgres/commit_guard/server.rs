@@ -4,7 +4,7 @@ use super::{PRELOAD, is_listed};
 use crate::connection::link::{Link, LinkError};
 use crate::format::values::literal;
 use crate::format::version::{MAJOR_MIN, MAJOR_TESTED};
-use crate::settings::included::is_included;
+use crate::included::is_included;
 use pgfo_system::raw_text;
 use std::collections::BTreeMap;
 use std::path::PathBuf;

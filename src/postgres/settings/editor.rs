@@ -3,8 +3,8 @@
 use crate::connection::link::{Connector, Link, LinkError};
 use crate::format::setting_change::SettingChange;
 use crate::format::values::{boolean, has_quoted_elements, literal};
+use crate::included::COMMIT_GUARD;
 use crate::inventory::has_rule;
-use crate::settings::included::COMMIT_GUARD;
 use crate::start::options::StartOptions;
 use pgfo_system::text::closest;
 use pgfo_system::wait::{Expired, Wait};

@@ -4,7 +4,7 @@
 //! The first line has the operator's values, and never changes. The second line has the value that pgfo wrote last. It changes
 //! during a failover, so it is not flushed: if it is lost, pgfo writes the setting again.
 
-use crate::settings::included::QUORUM_COMMIT;
+use crate::included::QUORUM_COMMIT;
 use pgfo_system::os::{if_there, write_whole_for};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
