@@ -208,7 +208,7 @@ pub fn is_alone(instance: &Instance, server: &Server, host: &str) -> anyhow::Res
 /// Returns the settings that pgfo's block needs, or an error if that block cannot override one of them.
 fn missing(server: &Server, options: &SetupOptions) -> anyhow::Result<Vec<Wanted>> {
     let lines = conf_file::assignments(&server.config_file)?;
-    let included = |wanted: &Wanted| own_included(&lines, &server.config_file, wanted.name);
+    let included = |wanted: &Wanted| own_settings::included(&lines, &server.config_file, wanted.name);
     let mut settings = wanted(&server.settings, options);
     settings.retain(|wanted| wanted.is_required() || included(wanted).is_none());
     let fixed = settings.iter().filter_map(|wanted| {

@@ -426,7 +426,7 @@ fn check_settings(settings: &Settings, record: &mut Record, found: &mut Findings
         record.carried.dropped.push(name.to_owned());
         let has_effect = name != OBSOLETE && settings.0.get(name).is_some_and(|(_, is_default)| !is_default);
         if has_effect && record.plan.settings.get(name) != Some(&None) {
-            let file = own_included(&lines, Path::new(""), name).map_or(&main, |line| &line.file);
+            let file = own_settings::included(&lines, Path::new(""), name).map_or(&main, |line| &line.file);
             let why = format!(
                 "PostgreSQL {} lacks the setting {name}, which {} sets",
                 record.new.major,
