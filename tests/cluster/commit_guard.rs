@@ -132,12 +132,12 @@ fn no_interruption_ends_a_wait(major: u32) {
         primary.query(&format!("SELECT pg_terminate_backend(pid) {WAITING} AND query LIKE '%(10)'")).unwrap();
         await_waiters(&cluster, 10);
     }
-    assert_eq!(primary.query_one(log).unwrap(), "7", "the sessions that log no warning still log none");
+    assert_eq!(primary.query_one(log).unwrap(), "8", "the two silent sessions log nothing");
     assert_eq!(primary.query_one("SELECT count(*) FROM t").unwrap(), "0");
     assert!(!cancelled.iter().chain([&terminated, &retry]).any(JoinHandle::is_finished));
 
     signal(receiver, Signal::CONT);
-    assert_eq!(cancelled.map(|it| it.join().unwrap()), [Some(1); 9]);
+    assert_eq!(cancelled.map(|it| it.join().unwrap()), [Some(0); 9]);
     assert_eq!([terminated, retry].map(|it| it.join().unwrap()), [None, Some(0)]);
     assert_eq!(
         primary.query_one("SELECT string_agg(n::text, ' ' ORDER BY n) FROM t").unwrap(),
@@ -150,7 +150,7 @@ fn no_interruption_ends_a_wait(major: u32) {
     let last = waiter(primary, "", "INSERT INTO t VALUES (11)");
     await_waiters(&cluster, 1);
     primary.query(&format!("SELECT pg_terminate_backend(pid) {WAITING}")).unwrap();
-    await_answer(&cluster, log, |it| it == "8");
+    await_answer(&cluster, log, |it| it == "9");
     let began = std::time::Instant::now();
     signal(postmaster_pid(primary), Signal::INT);
     assert_eq!(last.join().unwrap(), None);
@@ -202,6 +202,17 @@ fn the_library_stays_in_force_and_does_no_harm() {
         node.query("SELECT pg_reload_conf()").unwrap();
     }
     await_answer(&cluster, LIBRARIES, |it| it.starts_with("plpgsql, ") && is_listed(it));
+
+    // A tool that rewrites postgresql.conf loses pgfo's lines only until the daemon has seen the edit.
+    let file = data.join("postgresql.conf");
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(
+        &file,
+        text.split_inclusive('\n').filter(|line| !line.contains("line of pgfo")).collect::<String>(),
+    )
+    .unwrap();
+    let lines = "SELECT count(*) FROM regexp_matches(pg_read_file('postgresql.conf'), 'line of pgfo', 'g')";
+    await_answer(&cluster, lines, |it| it == "2");
 
     // Logins work again by themselves after the library or its directory was deleted.
     std::fs::remove_file(guard.library()).unwrap();

@@ -38,6 +38,7 @@ import! {
     static log_min_messages: c_int;
     static synchronous_commit: c_int;
     static ProcDiePending: c_int;
+    static whereToSendOutput: c_int;
     static XactLastRecEnd: u64;
     fn GetConfigOption(name: Text, missing_ok: bool, restricted: bool) -> Text;
     fn load_external_function(file: Text, name: Text, required: bool, handle: Any) -> extern "C" fn() -> *const Magic;
@@ -62,6 +63,7 @@ import! {
 
 /// The supported major versions, with the size of their `Pg_magic_struct`.
 const VERSIONS: [(c_int, usize); 5] = [(14, 24), (15, 56), (16, 56), (17, 56), (18, size_of::<Magic>())];
+const LOG_SERVER_ONLY: c_int = 16;
 const WARNING: c_int = 19;
 const REMOTE_APPLY: c_int = 4;
 const PRE_COMMIT_AND_PRE_PREPARE: [c_int; 2] = [5, 7];
@@ -125,17 +127,18 @@ unsafe extern "C" fn on_utility(statement: Any, b: Text, c: bool, d: c_int, e: A
 
 /// In the server's log, `LOG` and `LOG_SERVER_ONLY` rank between `ERROR`, which is 21, and `FATAL`.
 const fn rank(level: c_int) -> c_int {
-    if matches!(level, 15 | 16) { 43 } else { 2 * level }
+    if matches!(level, 15 | LOG_SERVER_ONLY) { 43 } else { 2 * level }
 }
 
-/// PostgreSQL's warning remains only if it is still true. The repeated wait is for a standby's flush, and not for its replay.
+/// A message to the client would flush the statement's result early. PostgreSQL's warning stays only for `remote_apply`, because the
+/// repeated wait is for a standby's flush.
 unsafe extern "C" fn on_message(message: *mut ErrorData) {
     let (level, function) = ((*message).level, (*message).function);
     if level == WARNING && !function.is_null() && CStr::from_ptr(function) == c"SyncRepWaitForLSN" {
         IS_GIVEN_UP = IS_GIVEN_UP.and(Some(true));
-        if IS_GIVEN_UP == Some(true) || wait_again() && synchronous_commit != REMOTE_APPLY {
-            ((*message).to_server, (*message).to_client) = (false, false);
-        }
+        let stays = IS_GIVEN_UP != Some(true) && wait_again() && synchronous_commit == REMOTE_APPLY;
+        (*message).to_server &= stays;
+        (*message).to_client &= stays;
     }
     (*message).to_server &= LOG_LEVEL.is_none_or(|least| rank(level) >= rank(least));
     if let Some(next) = NEXT_LOG_HOOK.flatten().filter(|_| (*message).to_server) {
@@ -154,7 +157,7 @@ unsafe fn wait_again() -> bool {
                 break;
             }
         }
-        if { IS_GIVEN_UP }.is_none() && errstart(WARNING, null()) {
+        if { IS_GIVEN_UP }.is_none() && errstart(LOG_SERVER_ONLY, null()) {
             errmsg_internal(
                 c"the transaction is committed locally, and keeps waiting for a standby".as_ptr(),
             );
@@ -166,7 +169,9 @@ unsafe fn wait_again() -> bool {
         is_released = IS_GIVEN_UP == Some(false);
     }
     IS_GIVEN_UP = None;
-    is_terminated.then(|| must_exit.write_volatile(1));
+    if is_terminated {
+        (ProcDiePending, whereToSendOutput) = (1, 0);
+    }
     is_released
 }
 
