@@ -49,7 +49,7 @@ impl<'a> Copies<'a> {
         let states = notes.filter_map(|(at, fact)| match fact {
             SyncFact::State(state) => Some((at, &**state)),
             SyncFact::Proven(_, proof) => Some((at, &*proof.state)),
-            SyncFact::Overridden(_) => None,
+            SyncFact::Overridden(_) | SyncFact::Bypassed => None,
         });
         // An isolated primary goes on proposing states that no other member accepts.
         let earlier = states.clone().filter(|(at, _)| *at <= struck.earliest).map(|(_, state)| state);

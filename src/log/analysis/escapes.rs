@@ -22,6 +22,8 @@ pub enum Escape {
     /// The commit guard is not in force, or the primary's release has none.
     Unguarded,
     Unfenced,
+    /// The primary's own log shows that its settings of quorum commit were changed outside pgfo.
+    Bypassed,
 }
 
 /// Returns whether a peer's daemon is known to be of a release that loads the commit guard and checks it.
@@ -65,6 +67,7 @@ impl Escape {
             Self::Unguarded => format!(
                 "the commit guard was not in force on {old}, so a cancelled wait counted as a success"
             ),
+            Self::Bypassed => format!("the settings of quorum commit on {old} were changed outside pgfo"),
             Self::Unfenced => format!("fencing was off, so {old} may have continued"),
         }
     }

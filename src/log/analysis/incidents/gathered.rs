@@ -133,6 +133,8 @@ pub enum SyncFact {
     Proven(MemberId, Arc<SyncProof>),
     /// The operator accepted the loss of acknowledged commits in the election of this term.
     Overridden(Term),
+    /// This primary ran with settings of quorum commit that pgfo had not written.
+    Bypassed,
 }
 
 #[derive(Clone, Debug)]

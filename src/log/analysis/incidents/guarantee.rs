@@ -11,8 +11,8 @@ use crate::analysis::span;
 use crate::detection::Outcome;
 use pgfo_events::loss::Count;
 use pgfo_events::{
-    Decision, Event, MemberId, Message, NoElection, Observation, Record, Settings, SyncDecision, SyncProof,
-    SyncRule, SyncState, Term,
+    Decision, Event, MemberId, Message, NoElection, Observation, Record, Settings, SyncDecision,
+    SyncObservation, SyncProof, SyncRule, SyncState, Term,
 };
 use pgfo_story::{grouped, listed, lost_transactions, sync_proof, sync_state};
 use serde::Serialize;
@@ -57,21 +57,25 @@ pub struct Wait {
 
 /// Returns what a record of the member `me` says about quorum commit.
 pub(super) fn in_record(record: &Record, me: MemberId) -> Option<SyncNote> {
-    let fact =
-        match &record.event {
-            Event::Decided(Decision::QuorumCommit(decision)) => match decision {
-                SyncDecision::Proposed { state, .. } | SyncDecision::Adopted(state) => {
-                    SyncFact::State(Arc::clone(state))
-                }
-                SyncDecision::Proven(proof) => SyncFact::Proven(me, Arc::clone(proof)),
-                _ => return None,
-            },
-            Event::Decided(Decision::VoteRequested(ask))
-            | Event::Observed(Observation::MessageReceived {
-                message: Message::VoteRequested(ask), ..
-            }) if ask.extensions.accepts_data_loss => SyncFact::Overridden(ask.ask.term),
+    let fact = match &record.event {
+        Event::Decided(Decision::QuorumCommit(decision)) => match decision {
+            SyncDecision::Proposed { state, .. } | SyncDecision::Adopted(state) => {
+                SyncFact::State(Arc::clone(state))
+            }
+            SyncDecision::Proven(proof) => SyncFact::Proven(me, Arc::clone(proof)),
             _ => return None,
-        };
+        },
+        Event::Observed(Observation::QuorumCommit(SyncObservation::Checked {
+            outcome: Ok(report), ..
+        })) if !report.in_recovery && report.setting == SyncRule::Unmanaged => SyncFact::Bypassed,
+        Event::Decided(Decision::VoteRequested(ask))
+        | Event::Observed(Observation::MessageReceived { message: Message::VoteRequested(ask), .. })
+            if ask.extensions.accepts_data_loss =>
+        {
+            SyncFact::Overridden(ask.ask.term)
+        }
+        _ => return None,
+    };
     Some(SyncNote { seq: record.seq, fact })
 }
 
@@ -96,7 +100,7 @@ impl<'a> Evidence<'a> {
         let states = facts.clone().map(|fact| match fact {
             SyncFact::State(state) => Some(&**state),
             SyncFact::Proven(_, proof) => Some(&*proof.state),
-            SyncFact::Overridden(_) => None,
+            SyncFact::Overridden(_) | SyncFact::Bypassed => None,
         });
         let won = winner.map(|(_, term)| term);
         let is_earlier =
@@ -186,7 +190,10 @@ pub(super) fn guarantee(
         (evidence.proof, evidence.is_attested) = (None, false);
     }
     let proven = evidence.is_proven();
-    let escapes = if proven { escapes(logs, incident, settings) } else { BTreeSet::new() };
+    let mut escapes = if proven { escapes(logs, incident, settings) } else { BTreeSet::new() };
+    let is_bypassed =
+        logs.iter().any(|log| log.me() == Some(old) && is_bypassed(&log.sync, incident.about.1));
+    escapes.extend((proven && is_bypassed && !is_reelected).then_some(Escape::Bypassed));
     let (lossless, overridden) = (proven && escapes.is_empty(), evidence.is_overridden && !proven);
     let mut found = Guarantee {
         lossless,
@@ -240,6 +247,23 @@ pub(super) fn guarantee(
         (loss.bytes_min, loss.bytes_max, loss.count) = (Some(0), Some(0), Some(Count::Exactly(0)));
     }
     Some(found)
+}
+
+/// Q6: returns whether the primary of `tenure` saw a foreign setting after its last state that required a standby. The election may not
+/// have known of that.
+fn is_bypassed(notes: &[SyncNote], tenure: Term) -> bool {
+    let (mut requires_standby, mut is_bypassed) = (false, false);
+    for note in notes {
+        match &note.fact {
+            SyncFact::State(state) if state.version.term > tenure => break,
+            SyncFact::State(state) if state.version.term == tenure && state.rule.count() > 0 => {
+                (requires_standby, is_bypassed) = (true, false);
+            }
+            SyncFact::Bypassed => is_bypassed = requires_standby,
+            _ => {}
+        }
+    }
+    is_bypassed
 }
 
 /// Describes the WAL that only the former primary had.

@@ -169,7 +169,7 @@ fn fork_of(logs: &[Gathered], won: Term) -> Option<Fork> {
         Event::Decided(Decision::PrimaryAnnounced(a) | Decision::AnnouncementAdopted(a)) => {
             let missed = logs.iter().flat_map(|log| &log.sync).find_map(|note| match &note.fact {
                 SyncFact::State(state) => state.floor_missed_by(a),
-                SyncFact::Proven(..) | SyncFact::Overridden(_) => None,
+                SyncFact::Proven(..) | SyncFact::Overridden(_) | SyncFact::Bypassed => None,
             });
             a.fork().map(|(line, at)| Fork { at, opened: Some(line.opened), missed, ..Fork::default() })
         }
