@@ -14,7 +14,7 @@ use pgfo_host::credential_files::{KEYS, PASSWORD, acceptance_file, places};
 use pgfo_host::exit::{Exit, Refusal};
 use pgfo_host::http_lock::HttpLock;
 use pgfo_host::unit;
-use pgfo_postgres::commit_guard::{self, CommitGuard};
+use pgfo_postgres::commit_guard::CommitGuard;
 use pgfo_postgres::guard::seal;
 use pgfo_postgres::{AWAITED_SLOTS, MANAGED_SETTINGS, SyncMarker, included};
 use pgfo_set_up::conf_file::{self, AUTO_CONF};
@@ -159,7 +159,7 @@ pub(super) fn remove(
     }
     if data_dir.as_deref().is_some_and(SyncMarker::exists) {
         plan.add(
-            "End quorum commit, remove the commit guard, and restore your values of:",
+            "End quorum commit, switch the commit guard off, and restore your values of:",
             MANAGED_SETTINGS.map(str::to_owned).into(),
         );
     }
@@ -206,16 +206,10 @@ pub(super) fn remove(
                 .context("could not end the synchronization of slots")?;
         }
     }
-    let mut is_preloaded = false;
     if let Some(server) = &server {
         // This reload ends quorum commit at once, before the standbys reconnect.
         found.iter().try_for_each(|instance| instance.ask("SELECT pg_reload_conf()").map(drop))?;
         found.iter().try_for_each(|instance| drop_slots(instance, departure, dialog))?;
-        // A server that has ignored the reload, as with a rejected line, still needs the library for every login.
-        if let Some(instance) = &found {
-            is_preloaded =
-                commit_guard::is_listed(&instance.ask("SHOW session_preload_libraries")?.concat().concat());
-        }
         match (is_alone, keeps_settings) {
             (true, false) => {
                 settings::take_back(server)?;
@@ -226,7 +220,8 @@ pub(super) fn remove(
         }
         found.iter().try_for_each(|instance| drop_roles(instance, server, departure, dialog))?;
     }
-    if !is_preloaded {
+    // The parallel workers of open sessions still load the library.
+    if found.is_none() {
         guards.iter().try_for_each(|it| files::remove(it.directory()))?;
     }
     forget(config)?;

@@ -16,7 +16,7 @@ use std::time::SystemTime;
 use std::{fs, io};
 
 pub const PRELOAD: &str = "session_preload_libraries";
-/// Base backups, rewinds and the backup tools skip names that begin with `pgsql_tmp`.
+/// Base backups and the backup tools skip names that begin with `pgsql_tmp`.
 pub const DIRECTORY: &str = "pgsql_tmp.commit_guard";
 const FILE: &str = "pgfo_commit_guard.so";
 /// An empty file that was created when new sessions began to load the library.
@@ -30,7 +30,9 @@ pub struct CommitGuard(PathBuf);
 impl CommitGuard {
     /// Returns the possible directories, best first.
     pub fn places(data_dir: &Path, log_dir: &Path) -> [Self; 2] {
-        [data_dir, log_dir].map(|parent| Self(parent.join(DIRECTORY)))
+        let beside_log = format!("{}.{DIRECTORY}", log_dir.file_name().unwrap_or_default().display());
+        // The log directory itself may be moved or deleted while PostgreSQL runs.
+        [data_dir.join(DIRECTORY), log_dir.with_file_name(beside_log)].map(Self)
     }
 
     pub fn directory(&self) -> &Path {
