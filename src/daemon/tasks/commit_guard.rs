@@ -1,5 +1,6 @@
 //! Makes `postgresql.conf` include pgfo's files in quorum mode, and keeps the commit guard in force (Q16).
 
+use super::edits::Edits;
 use super::runner::{Context, Task, deadline};
 use crate::blocking::blocking;
 use crate::settings;
@@ -41,6 +42,7 @@ struct Host {
     pgfo_toml: PathBuf,
     data_dir: PathBuf,
     places: [CommitGuard; 2],
+    edits: Edits,
 }
 
 #[derive(Clone, PartialEq)]
@@ -59,12 +61,25 @@ struct Files {
     edited: Option<SystemTime>,
 }
 
+impl Conditions {
+    /// Returns whether at most `postgresql.conf` has changed.
+    fn is_like(&self, other: &Self) -> bool {
+        Self { files: Files { edited: other.files.edited, ..self.files.clone() }, ..self.clone() } == *other
+    }
+}
+
 impl Task for CommitGuardTask {
     const NAME: &'static str = "commit guard";
     const RETRY_MAX: Duration = INTERVAL;
 
     fn interval(&self) -> Duration {
-        if self.settled.as_ref().is_some_and(|it| it.is_quorum) { INTERVAL } else { INTERVAL_MIN }
+        let is_watched = self.settled.as_ref().is_some_and(|it| it.is_quorum && it.files.edited.is_some());
+        if is_watched { INTERVAL } else { INTERVAL_MIN }
+    }
+
+    /// A tool that rewrites `postgresql.conf` reloads it soon afterwards, and pgfo's lines must be back by then.
+    async fn woken(&mut self) {
+        self.host.edits.next().await;
     }
 
     fn failed(why: &str) -> Finding {
@@ -101,7 +116,12 @@ impl Task for CommitGuardTask {
 impl CommitGuardTask {
     pub(crate) fn new(pgfo_toml: &Path, data_dir: &Path, log_dir: &Path) -> Self {
         let places = CommitGuard::places(data_dir, log_dir);
-        let host = Host { pgfo_toml: pgfo_toml.to_owned(), data_dir: data_dir.to_owned(), places };
+        let host = Host {
+            pgfo_toml: pgfo_toml.to_owned(),
+            data_dir: data_dir.to_owned(),
+            places,
+            edits: Edits::new(),
+        };
         Self {
             host,
             link: None,
@@ -124,8 +144,18 @@ impl CommitGuardTask {
         };
         let state = State::read(&link, deadline()).await?;
         now.loaded = state.loaded;
-        if self.settled.take().as_ref() != Some(&now) {
-            self.outcome = self.settle(context, (&link, &connector), &now).await?;
+        match self.settled.take() {
+            Some(before) if before == now => {}
+            // The operator decides when an edit takes effect, so no reload follows.
+            Some(before) if before.is_like(&now) && self.outcome.is_ok() => {
+                let (host, server, now) =
+                    (self.host.clone(), Server::read(&link, deadline()).await?, now.clone());
+                let written =
+                    blocking(move || host.write(&server, now.is_quorum, now.files.installed.as_ref()))
+                        .await?;
+                self.outcome = written.1.and(self.outcome.clone());
+            }
+            _ => self.outcome = self.settle(context, (&link, &connector), &now).await?,
         }
         let mut found = Vec::new();
         match self.outcome.clone() {
@@ -246,7 +276,7 @@ impl CommitGuardTask {
         let host = self.host.clone();
         let Some(guard) = blocking(move || host.install()).await? else {
             return Ok(Err(not_in_force(
-                "the data directory and log.directory are mounted with noexec",
+                "the data directory and the parent of log.directory are mounted with noexec",
                 "remount one of them with exec",
             )));
         };
@@ -269,6 +299,7 @@ impl Host {
             Some(_) => installed = self.withdraw(None).map(|_| None)?,
             None => {}
         }
+        config_file.inspect(|file| self.edits.watch(file));
         let edited = config_file.and_then(|file| file.metadata().ok()?.modified().ok());
         Ok(Files { has_marker: SyncMarker::exists(&self.data_dir), installed, edited })
     }

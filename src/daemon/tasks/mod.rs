@@ -10,6 +10,7 @@ pub(super) mod commit_guard;
 pub(super) mod cpu_priority;
 pub(crate) mod default_mode;
 pub(super) mod disk;
+mod edits;
 pub(super) mod failover_slots;
 pub(super) mod guard;
 pub(super) mod health_checks;

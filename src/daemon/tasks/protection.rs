@@ -250,7 +250,7 @@ impl ProtectionTask {
                 "pgfo makes the change once replay has caught up, or after `pgfo restart` there",
             ));
         }
-        controller.do_send(ReplaceReceiver { before, after });
+        controller.send(ReplaceReceiver { before, after }).await?;
         Ok(None)
     }
 }
