@@ -111,7 +111,7 @@ fn drift_is_reported_at_once_and_blocks_a_switchover_until_it_is_resolved() {
     let expected = [
         "statement_timeout differs: 0 on node1, but 1h on node2; run `pgfo config sync`",
         "extra_float_digits differs: 1 on node1, but 0 on node2",
-        "app.tenant differs: '' on node1, but b on node2",
+        "app.tenant differs: '' on node1, but (hidden) on node2",
         "app.jwt_secret differs",
         "archive_command differs: (hidden) #1 on node1, but (hidden) #2 on node2",
         "pg_ident.conf differs: `staff alice postgres` is missing on node1",

@@ -6,12 +6,13 @@ use pgfo_lab::testbed::SandboxOptions;
 use pgfo_lab::testbed::takeover::{self, TakeoverFault};
 use std::time::Duration;
 
-/// A subscriber finds its slot on the new primary, with the changes that it has not read yet.
+/// A subscriber finds its slot on the new primary, with the changes that it has not read yet. The operator synchronizes the slot.
 #[test]
 fn a_logical_failover_slot_is_kept() {
     let postgres_bin = Some(support::postgres(17).dir().into());
     let sandbox = SandboxOptions { postgres_bin, ..SandboxOptions::default() };
     let builder = support::quick_cluster().sandbox(sandbox).data(2).witness(1);
+    let builder = builder.toml("[failover]\nsynchronize_slots = false");
     let cluster =
         support::healthy(builder.setting("wal_level = logical").setting("hot_standby_feedback = on"));
     let (old, new) = (cluster.node("node1"), cluster.node("node2"));
