@@ -331,6 +331,22 @@ mod tests {
         })
     }
 
+    #[test]
+    fn a_foreign_setting_counts_only_while_the_tenure_still_required_a_standby() {
+        let requiring = |term| {
+            let rule = SyncRule::Any { count: 1, standbys: vec![B] };
+            SyncFact::State(Arc::new(SyncState { rule, ..(*state(term, A, 1, 0)).clone() }))
+        };
+        let in_term_2 = |facts: &[SyncFact]| {
+            let notes = facts.iter().map(|fact| SyncNote { seq: Default::default(), fact: fact.clone() });
+            is_bypassed(&Vec::from_iter(notes), Term(2))
+        };
+        assert!(in_term_2(&[requiring(2), SyncFact::Bypassed, requiring(3)]));
+        assert!(!in_term_2(&[SyncFact::Bypassed, requiring(2)]), "the mode was being switched on");
+        assert!(!in_term_2(&[requiring(2), SyncFact::Bypassed, requiring(2)]), "the voters knew");
+        assert!(!in_term_2(&[requiring(2), requiring(3), SyncFact::Bypassed]), "a later tenure");
+    }
+
     /// Returns whether the election of `B` in term 3 counts as lossless, or `None` if it counts as asynchronous.
     fn lossless(facts: &[SyncFact]) -> Option<bool> {
         Evidence::of(facts.iter(), Term(2), Some((B, Term(3)))).map(|evidence| evidence.is_proven())
