@@ -100,6 +100,7 @@ headings! {
     SyncSettingFails = "sync-setting-fails", "The synchronous standbys cannot be set";
     GuaranteeAtRisk = "guarantee-at-risk", "Quorum commit cannot keep its guarantee";
     CommitGuardMissing = "commit-guard-missing", "The commit guard is not in force";
+    Unprotected = "unprotected", "The members' connections are unprotected";
 }
 
 /// Formats a reference: the heading in double quotes, followed by `in /usr/share/doc/pgfo/runbook.md`.

@@ -35,8 +35,18 @@ fn servers_without_tls_get_it_and_still_start_everywhere() {
     hosts.run_on_each(&["node1", "node2"], unrelated);
     hosts.run("witness1", "dpkg -i pgfo_*.deb");
     await_true(&hosts, "node1", "without TLS", "current_setting('ssl') = 'off'");
-    hosts.run("node1", &format!("echo 'ssl = off' >> {}/postgresql.conf", Layout::Rpm.data_directory()));
+    let data = Layout::Rpm.data_directory();
+    hosts.run(
+        "node1",
+        &format!(
+            "cd {data}; echo 'ssl = off' >> postgresql.conf; echo 'hostnossl app app all md5' >> pg_hba.conf"
+        ),
+    );
     hosts.run("node1", "pgfo init --cluster main --address 10.0.0.1 --http --yes");
+    let reports = |remedy| format!("! pgfo status --json > status && grep '{remedy}' status");
+    hosts.await_run("node1", "reporting the entry", &reports("change them to host"), HEALTHY_WITHIN);
+    let reload = format!("{} -c 'SELECT pg_reload_conf()'", hosts.psql("node1"));
+    hosts.run("node1", &format!("sed -i s/^hostnossl/host/ {data}/pg_hba.conf; {reload}"));
     invite(&hosts, "node2", "");
     invite_witness(&hosts, "");
     await_protected(&hosts, "node1", "node2");
@@ -61,12 +71,13 @@ fn servers_without_tls_get_it_and_still_start_everywhere() {
     hosts.run("node2", &format!("{psql} -c '{cut}'"));
     let plain = "count(*) = 2 FROM pg_stat_ssl JOIN pg_stat_replication USING (pid) WHERE NOT ssl";
     await_true(&hosts, "node2", "streaming without TLS", plain);
-    hosts.await_run(
-        "node2",
-        "reporting it",
-        "pgfo status --json | grep 'pgfo config reset ssl'",
-        HEALTHY_WITHIN,
-    );
+    hosts.await_run("node2", "reporting it", &reports("pgfo config reset ssl"), HEALTHY_WITHIN);
+
+    // The runbook's advice declines the protection.
+    let conninfo = "host=10.0.0.2 user=pgfo dbname=postgres passfile=/etc/pgfo/pgpass";
+    hosts.run("node2", &format!("pgfo member set node2 conninfo='{conninfo} channel_binding=disable'"));
+    hosts.await_run("node2", "healthy without TLS", "pgfo status", HEALTHY_WITHIN);
+    hosts.run("node2", &format!("pgfo member set node2 conninfo='{conninfo}'"));
     hosts.run("node2", &format!("{psql} -c 'ALTER SYSTEM RESET ssl'"));
     await_protected(&hosts, "node2", "node1");
 }

@@ -65,6 +65,8 @@ pub(crate) struct ProtectionTask {
     /// For each member, the time of the PostgreSQL configuration with which it last had the proof.
     confirmed: BTreeMap<String, i64>,
     receiver_refused: Option<(Instant, String)>,
+    /// When the local PostgreSQL last loaded its configuration. A reload may remove an obstacle.
+    loaded: i64,
 }
 
 impl ProtectionTask {
@@ -92,6 +94,7 @@ impl ProtectionTask {
             lacking: BTreeSet::new(),
             confirmed: BTreeMap::new(),
             receiver_refused: None,
+            loaded: 0,
         }
     }
 
@@ -208,8 +211,8 @@ impl ProtectionTask {
         let reading = blocking(move || {
             let files =
                 [main, data.join(AUTO_CONF)].into_iter().filter(|_| data.join("standby.signal").exists());
-            let lines = files.flat_map(|file| conf_file::assignments(&file).unwrap_or_default());
-            anyhow::Ok(lines.filter(|it| it.name == "primary_conninfo").last().map(|it| it.value))
+            let mut lines = files.flat_map(|file| conf_file::assignments(&file).unwrap_or_default());
+            anyhow::Ok(lines.rfind(|it| it.name == "primary_conninfo").map(|it| it.value))
         });
         let Some(before) = reading.await? else { return Ok(None) };
         let Ok(receiver) = ConnInfo::parse(&before, &Environment::of_process()) else { return Ok(None) };
@@ -245,10 +248,8 @@ impl ProtectionTask {
         // Other checks report an instance that does not answer.
         let Ok(link) = context.connect(config.me()).await else { return Ok(None) };
         if link.rows(MAY_RESTART, deadline()).await?.is_empty() {
-            return Ok(finding(
-                "the change would interrupt it",
-                "pgfo makes the change once replay has caught up, or after `pgfo restart` there",
-            ));
+            let remedy = "pgfo makes the change once replay has caught up, or after `pgfo restart` there";
+            return Ok(finding("the change would interrupt it", remedy).map(|it| it.hint_if(true)));
         }
         controller.send(ReplaceReceiver { before, after }).await?;
         Ok(None)
@@ -263,7 +264,7 @@ impl Task for ProtectionTask {
     }
 
     fn failed(why: &str) -> Finding {
-        unprotected(why, "the daemon keeps trying")
+        unprotected(why, "the daemon keeps trying").hint_if(true)
     }
 
     async fn round(&mut self, context: &Context) -> anyhow::Result<Vec<Finding>> {
@@ -274,6 +275,11 @@ impl Task for ProtectionTask {
         if is_local && before.is_empty() && std::env::var_os(pgfo_system::os::BOOT_VARIABLE).is_none() {
             self.is_complete = true;
             return Ok(Vec::new());
+        }
+        let loaded = context.view.borrow().readiness_of(config.me()).map_or(0, |it| it.loaded);
+        if std::mem::replace(&mut self.loaded, loaded) != loaded {
+            self.refused.remove(&config.node.name);
+            self.settled.take_if(|_| self.obstacle.is_some());
         }
         let is_wanted = login(&config, config.this_member(), Some(Protection::Binding)).is_some();
         if let Some(postgres) = config.postgres.as_ref().filter(|_| is_wanted) {

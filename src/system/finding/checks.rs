@@ -83,7 +83,7 @@ checks! {
     /// The daemon could not update pgfo's rules in `pg_hba.conf`, or the roles of the witnesses.
     Access = "access", Fault, LoginRefused, Noted;
     /// The members cannot demand TLS and channel binding of each other.
-    Unprotected = "unprotected", Hint, FailoverWouldFail, Ignored;
+    Unprotected = "unprotected", Fault, Unprotected, Ignored;
     PasswordEnds = "password-ends", Hint, FailoverWouldFail, Ignored;
 
     // The settings of the local PostgreSQL.
