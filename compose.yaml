@@ -23,7 +23,7 @@ x-member: &member
     PGFO_SECRET_FILE: /run/secrets/pgfo/secret
     PGFO_STOP_TIMEOUT: 25s
     POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:-}
-    PGFO_GENERATED_PASSWORD: /run/secrets/pgfo/password
+    PGFO_GENERATED_PASSWORD: /run/secrets/postgres/password
     # Under their own names, these variables would hide those of an `env_file`.
     PGFO_DEFAULT_POSTGRES_USER: ${POSTGRES_USER:-}
     PGFO_DEFAULT_POSTGRES_DB: ${POSTGRES_DB:-}
@@ -47,19 +47,20 @@ services:
         PREVIOUS: ${PGFO_PREVIOUS:-}
     healthcheck: { disable: true }
     working_dir: /var/lib/postgresql
-    command: [sh, -ec, "for file in secret password; do test -s $$file || head -c 24 /dev/urandom | base64 | tr +/ _- > $$file; done"]
-    volumes: ["secret:/var/lib/postgresql"]
+    command: [sh, -ec, "for file in secret /backup/password; do test -s $$file || head -c 24 /dev/urandom | base64 | tr +/ _- > $$file; done"]
+    # A new volume gets the permissions of its mount point, and the image has only these two writable ones.
+    volumes: ["secret:/var/lib/postgresql", "password:/backup"]
     network_mode: none
 
   node1:
     <<: *member
     hostname: node1
-    volumes: ["node1:/var/lib/postgresql", "secret:/run/secrets/pgfo:ro"]
+    volumes: ["node1:/var/lib/postgresql", "secret:/run/secrets/pgfo:ro", "password:/run/secrets/postgres:ro"]
 
   node2:
     <<: *member
     hostname: node2
-    volumes: ["node2:/var/lib/postgresql", "secret:/run/secrets/pgfo:ro"]
+    volumes: ["node2:/var/lib/postgresql", "secret:/run/secrets/pgfo:ro", "password:/run/secrets/postgres:ro"]
 
   witness:
     <<: *member
@@ -69,10 +70,12 @@ services:
   proxy:
     <<: *member
     command: [proxy]
+    volumes: ["password:/run/secrets/postgres:ro"]
     ports: ["127.0.0.1:${PGFO_PORT:-5432}:5432"]
 
 volumes:
   secret:
+  password:
   node1:
   node2:
   witness:
