@@ -42,7 +42,7 @@ fn servers_without_tls_get_it_and_still_start_everywhere() {
             "cd {data}; echo 'ssl = off' >> postgresql.conf; echo 'hostnossl app app all md5' >> pg_hba.conf"
         ),
     );
-    hosts.run("node1", "pgfo init --cluster main --address 10.0.0.1 --http --yes");
+    hosts.run("node1", "pgfo init --cluster main --address 10.0.0.1 --http --accept-changes --yes");
     let reports = |remedy| format!("! pgfo status --json > status && grep '{remedy}' status");
     hosts.await_run("node1", "reporting the entry", &reports("change them to host"), HEALTHY_WITHIN);
     let reload = format!("{} -c 'SELECT pg_reload_conf()'", hosts.psql("node1"));
@@ -80,4 +80,11 @@ fn servers_without_tls_get_it_and_still_start_everywhere() {
     hosts.run("node2", &format!("pgfo member set node2 conninfo='{conninfo}'"));
     hosts.run("node2", &format!("{psql} -c 'ALTER SYSTEM RESET ssl'"));
     await_protected(&hosts, "node2", "node1");
+
+    // It makes no difference whether the operator or pgfo has switched TLS on.
+    let own = "openssl req -x509 -newkey rsa:2048 -nodes -days 365 -subj /CN=node1 -keyout server.key -out server.crt; chown postgres server.*";
+    hosts.run("node1", &format!("cd {data}; {own}; echo 'ssl = on' >> postgresql.conf; {reload}"));
+    await_true(&hosts, "node1", "using its certificate", "current_setting('ssl_cert_file') = 'server.crt'");
+    let alike = "pgfo status && pgfo config sync --dry-run > plan && ! grep \"ssl: 'on'\" plan";
+    hosts.await_run("node2", "healthy with two kinds of TLS", alike, HEALTHY_WITHIN);
 }

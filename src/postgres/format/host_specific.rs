@@ -16,7 +16,7 @@ pub enum SettingScope {
 
 use SettingScope::{Adaptable, Host, Managed, Shared};
 
-/// The end of the name of the file in which pgfo switches `ssl` on. Its settings are neither copied nor compared.
+/// The end of the name of the file in which pgfo switches `ssl` on. Its settings are not copied.
 pub const SSL_FILE: &str = "pgfo-ssl.conf";
 
 /// The settings that are not [`Shared`].

@@ -74,6 +74,8 @@ pub enum InventoryError {
 /// What the server reports about itself. [`Self::inventory`] adds what only its host's files show.
 pub struct ServerFacts {
     settings: Settings,
+    /// The settings with which pgfo has switched `ssl` on.
+    own_ssl: Vec<String>,
     server: Row,
     extensions: Vec<Row>,
     library_directory: Option<String>,
@@ -104,17 +106,11 @@ impl ServerFacts {
             let sources = running.iter_mut().filter_map(|row| row.get_mut("source"));
             sources.filter(|it| *it == "command line").for_each(|it| "configuration file".clone_into(it));
         }
-        // Each member switches TLS on by itself, so only the operator's values are compared.
-        let (own, in_files): (Vec<_>, Vec<_>) = link
-            .table(IN_FILES, deadline)
-            .await?
-            .into_iter()
-            .partition(|row| text(row, "sourcefile").ends_with(crate::SSL_FILE));
-        for row in running.iter_mut().filter(|row| own.iter().any(|it| it.get("name") == row.get("name"))) {
-            row.insert("source".to_owned(), "session".to_owned());
-        }
+        let in_files = link.table(IN_FILES, deadline).await?;
+        let own = in_files.iter().filter(|row| text(row, "sourcefile").ends_with(crate::SSL_FILE));
         Ok(Self {
             settings: Settings::new(&running, &in_files),
+            own_ssl: own.map(|row| text(row, "name").to_owned()).collect(),
             extensions: link.table(EXTENSIONS, deadline).await?,
             library_directory: value_if(may("reads_build"), LIBRARY_DIRECTORY).await?,
             invalid_rule: value_if(may("reads_rules"), INVALID_RULE).await?,
@@ -150,6 +146,13 @@ impl ServerFacts {
         properties.extend(files::libraries(&self.settings, bin_dir, self.library_directory.as_deref()));
         properties.extend(files::locales());
         properties.extend(files::referenced(&self.settings, data_dir));
+        // Each member switches TLS on in its own time. No client relies on that yet, and none verifies pgfo's certificate.
+        if self.own_ssl.iter().any(|name| name == "ssl_cert_file") {
+            properties.retain(|it| !it.name.starts_with("ssl_cert_file."));
+        }
+        for property in properties.iter_mut().filter(|it| matches!(it.kind, Kind::Setting | Kind::File)) {
+            property.is_harmless |= !self.own_ssl.is_empty() && property.name.starts_with("ssl");
+        }
         // The order of directory entries varies, and must not change the inventory's digest.
         properties.sort_by(|a, b| (a.kind, &a.name).cmp(&(b.kind, &b.name)));
         properties.dedup_by(|a, b| (a.kind, &a.name) == (b.kind, &b.name));

@@ -218,6 +218,7 @@ impl Plan {
                 {
                     self.leave_out(name, "pgfo manages it in quorum mode");
                 }
+                _ if name == "ssl" && primary.has_own_ssl && from.and_then(boolean) == Some(true) => {}
                 _ if name == RETRIES && want.altered.as_deref() == Some(RETRY_INTERVAL) => {
                     self.leave_out(name, "the primary has the value that pgfo sets during a failover");
                 }

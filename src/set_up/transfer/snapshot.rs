@@ -77,6 +77,8 @@ pub struct Snapshot {
     /// Whether `port` comes from a file outside the directory of `postgresql.conf`, so that other hosts can use the same
     /// `postgresql.conf`.
     pub is_portable: bool,
+    /// Whether pgfo has switched `ssl` on, which `settings` does not show.
+    pub has_own_ssl: bool,
     /// Whether a file may have changed since the last reload.
     pub needs_reload: bool,
     /// `pg_hba.conf`, or `None` if it could not be read.
@@ -135,6 +137,7 @@ impl Snapshot {
             }
             snapshot.add_running(row, &not_applied);
         }
+        snapshot.has_own_ssl = overlaid.iter().any(|name| name == "ssl");
         snapshot.unloaded.retain(|name, _| !overlaid.contains(name));
         if let Some(marker) = marker {
             restore_originals(&mut snapshot.settings, &SyncMarker::parse(&marker));
