@@ -52,6 +52,8 @@ pub(crate) fn assert_least_privilege(hosts: &Hosts) {
         "rotate password",
         "config set work_mem=9MB",
         "timing fast",
+        "switchover",
+        "restart node2",
     ] {
         refused(hosts, "witness1", &format!("pgfo {command}"), 5, "data member");
     }

@@ -80,6 +80,10 @@ impl Commands {
             let why = "the other members are not gone: one of them is running, and refuses this host";
             return Err(ControlError::new("key-refused", why, refusal.to_string()));
         }
+        if config.has_own_role() && matches!(command, Command::Switchover { .. } | Command::Restart { .. }) {
+            let why = "this witness's database role may not run the checks of a switchover or a restart";
+            return Err(ControlError::new("witness", why, "run the command on a data member"));
+        }
         match command.clone() {
             Command::Switchover { to, drain_ms, dry_run } => {
                 let request = SwitchoverRequest { to, drain: Nanos::from_millis(drain_ms), dry_run };
