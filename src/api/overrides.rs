@@ -71,6 +71,9 @@ pub struct MemberReplication {
     /// The operator's `synchronous_standby_names`, if the proposed overrides would make it apply again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<String>,
+    /// How a lowered `synchronous_commit` would defeat the proposed quorum commit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lowered: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -17,6 +17,7 @@ use pgfo_core::MemberView;
 use pgfo_events::{Capability, MemberId, SyncObstacle, SyncRule};
 use pgfo_host::credential_files::off_thread;
 use pgfo_host::http_files::HttpFiles;
+use pgfo_postgres::LOWERED_COMMIT;
 use pgfo_postgres::SyncMarker;
 use pgfo_set_up::neighbors::{Neighbors, Resource};
 use pgfo_system::control::{ControlError, SubscriberProblem};
@@ -113,6 +114,7 @@ fn inspect(config: &Config, view: &MemberView, stalls: &[Stall]) -> Inspected {
             may_confirm: has_wal && config.this_member().has_vote() && !config.is_nosync(),
             superseded: None,
             restored: None,
+            lowered: None,
         },
         timing: MemberTiming {
             preset: config.timing.preset,
@@ -162,6 +164,9 @@ async fn preview(
         match local_value(config, "SHOW synchronous_standby_names").await {
             Ok(names) => {
                 inspected.replication.superseded = names;
+                let unknown = |why| Some(format!("could not check synchronous_commit: {why:#}"));
+                inspected.replication.lowered =
+                    local_value(config, LOWERED_COMMIT).await.unwrap_or_else(unknown);
                 // The query fails before PostgreSQL 15, where the role must be a superuser anyway.
                 if let Ok(Some(role)) = local_value(config, ROLE_WITHOUT_GRANT).await {
                     inspected.obstacle = Some(format!(
@@ -250,7 +255,7 @@ async fn operators_names(config: &Config) -> anyhow::Result<Option<String>> {
 }
 
 /// Returns the value that a query gives on the local instance, unless it is empty.
-async fn local_value(config: &Config, sql: &'static str) -> anyhow::Result<Option<String>> {
+pub(crate) async fn local_value(config: &Config, sql: &'static str) -> anyhow::Result<Option<String>> {
     let config = config.clone();
     // A connector reads the password file and the certificates, and their disk may hang.
     let connector = tokio::task::spawn_blocking(move || settings::local(&config)).await??;
@@ -258,7 +263,7 @@ async fn local_value(config: &Config, sql: &'static str) -> anyhow::Result<Optio
     let deadline = Instant::now() + QUERY_TIMEOUT;
     let link = connector.open_needed(Some(QUERY_TIMEOUT), deadline).await?;
     let rows = link.rows(sql, deadline).await?;
-    let value = rows.into_iter().flatten().next().context("the query returned no row")?;
+    let value = rows.into_iter().flatten().next().flatten();
     Ok(value.filter(|value| !value.trim().is_empty()))
 }
 

@@ -32,6 +32,8 @@ fn an_obstacle_changes_nothing_until_it_is_removed_or_the_operator_chooses() {
 
     let own = "ANY 1 (node2, barman)";
     alter_all(&cluster, &format!("SET synchronous_standby_names = '{own}'"));
+    let preview = support::expect(cluster.node("node1"), "replication quorum --dry-run", 0);
+    assert!(preview.contains("node1: synchronous_commit is local"), "{preview}");
     alter_all(&cluster, "SET synchronous_commit = on");
     await_fault(&cluster, witness, &["which quorum commit would supersede", "pgfo replication quorum"]);
     for node in [node1, node2] {

@@ -258,6 +258,8 @@ fn warn(preview: &Replies<'_>, old: Replication, wanted: Replication, report: &m
             let (name, names) = (&member.name, printable(names));
             format!("{name}: pgfo supersedes synchronous_standby_names = '{names}' for as long as quorum mode is on")
         }));
+        let lowered = inspected.replication.lowered.as_deref();
+        report.warnings.extend(lowered.map(|what| format!("{}: {}", member.name, printable(what))));
         report.warnings.extend(inspected.replication.restored.as_ref().map(|names| {
             let (name, names) = (&member.name, printable(names));
             format!(
