@@ -171,7 +171,7 @@ versions!(
 
 #[test]
 fn the_library_stays_in_force_and_does_no_harm() {
-    let cluster = guarded(quorum("available"));
+    let cluster = guarded(quorum("available").toml("[config]\naccept_changes = true"));
     let primary = cluster.node("node1");
     let data = primary.data_directory().unwrap();
     let [guard, _] = CommitGuard::places(data, data);
@@ -192,6 +192,10 @@ fn the_library_stays_in_force_and_does_no_harm() {
     await_answer(&cluster, LIBRARIES, |it| it.starts_with("auto_explain, ") && is_listed(it));
     let altered = "SELECT pg_read_file('postgresql.auto.conf') ~ 'preload|synchronous_standby|restart_after'";
     await_answer(&cluster, altered, |it| it == "f");
+    expect(primary, "config set session_preload_libraries=plpgsql", 0);
+    await_answer(&cluster, LIBRARIES, |it| it.starts_with("plpgsql, ") && is_listed(it));
+    expect(primary, "config reset session_preload_libraries", 0);
+    await_answer(&cluster, LIBRARIES, |it| !it.contains(',') && is_listed(it));
     for node in cluster.data_nodes() {
         let file = node.data_directory().unwrap().join("postgresql.conf");
         let text = std::fs::read_to_string(&file).unwrap() + "session_preload_libraries = 'plpgsql'\n";

@@ -1,15 +1,21 @@
 //! Checks or changes settings of the local PostgreSQL instance when a member asks for it, and logs each change.
 
 use super::permission::require_accepted;
+use crate::blocking::blocking;
+use crate::overrides::local_value;
+use crate::tasks::commit_guard::with_moved;
 use pgfo_api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME};
 use pgfo_config::{Config, Postgres};
 use pgfo_events::{MemberId, StartCheck};
+use pgfo_postgres::commit_guard::PRELOAD;
 use pgfo_postgres::inventory::missing_program;
 use pgfo_postgres::{
     ConnInfo, Connector, EditError, Environment, MANAGED_SETTINGS, SettingChange, SettingEditor,
     SettingReport, SettingState, SyncMarker, check_start_with,
 };
+use pgfo_set_up::files;
 use pgfo_system::control::ControlError;
+use pgfo_system::raw_text;
 use slog::{Logger, info, warn};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -55,6 +61,9 @@ pub(crate) async fn serve(
     let editor = SettingEditor::open(&connector, &postgres.data_directory, Instant::now() + QUERIES_TIMEOUT);
     let editor = editor.await.map_err(refusal)?;
     if !call.dry_run {
+        if call.changes.iter().any(|it| it.name == PRELOAD && it.value.is_none()) {
+            reset_moved(&config).await.map_err(|why| invalid(format!("{why:#}")))?;
+        }
         return apply(editor, &call.changes, &by, &logger).await.map_err(refusal);
     }
     let mut reports = Vec::new();
@@ -66,6 +75,12 @@ pub(crate) async fn serve(
         try_start(postgres.clone(), has_unit, call.changes).await?;
     }
     Ok(reports)
+}
+
+/// Removes the list of libraries that the commit guard's task has moved out of the reach of `ALTER SYSTEM`.
+async fn reset_moved(config: &Config) -> anyhow::Result<()> {
+    let file = local_value(config, "SHOW config_file").await?.unwrap_or_default();
+    blocking(move || files::change(raw_text::os_string(&file).as_ref(), |text| with_moved(text, ""))).await
 }
 
 fn managed_in_quorum_mode(change: &SettingChange, postgres: &Postgres) -> Option<String> {

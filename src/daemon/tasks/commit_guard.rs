@@ -21,6 +21,8 @@ const INTERVAL: Duration = Duration::from_secs(3);
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 const RELOAD_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const OR_SWITCH_OFF: &str = "or accept that with `pgfo set failover.commit_guard=false`";
+/// Ends the line of `postgresql.conf` that stands for the operator's `ALTER SYSTEM`.
+const MOVED: &str = "  # pgfo moved this from postgresql.auto.conf.";
 const CONSEQUENCE: &str = "a commit whose wait is cancelled can succeed without a copy";
 
 pub(crate) struct CommitGuardTask {
@@ -341,15 +343,10 @@ impl Host {
             .chain(guard.map(CommitGuard::settings));
         let directives: Vec<String> = files.map(|file| included::directive(&anchor, &file)).collect();
         // `postgresql.auto.conf` is read last, and a list with the library must not be in it: a restored backup would refuse logins.
-        let moved =
-            (guard.is_some() && server.altered.is_some() && operators != server.in_files).then(|| {
-                format!(
-                    "\n{}  # pgfo moved this from postgresql.auto.conf.\n",
-                    conf_file::line(PRELOAD, &operators)
-                )
-            });
+        let moved = (guard.is_some() && server.altered.is_some() && operators != server.in_files)
+            .then(|| format!("{}{MOVED}\n", conf_file::line(PRELOAD, &operators)));
         let edit = |text: &[u8]| {
-            let text = [text, &pgfo_system::raw_text::encode(moved.as_deref().unwrap_or_default())].concat();
+            let text = moved.as_ref().map_or_else(|| text.to_vec(), |line| with_moved(text, line));
             included::with_directives(&text, &directives, server.is_overridden || moved.is_some())
         };
         let before = conf_file::read_if_there(&server.config_file)?.unwrap_or_default();
@@ -370,6 +367,14 @@ impl Host {
             }
         })
     }
+}
+
+/// Returns the text of `postgresql.conf` with `line`, which may be empty, in place of an earlier moved line.
+pub(crate) fn with_moved(text: &[u8], line: &str) -> Vec<u8> {
+    let others = conf_file::lines(text).filter(|it| !it.trim_ascii_end().ends_with(MOVED.as_bytes()));
+    let mut text = others.collect::<Vec<_>>().concat();
+    text.extend((!line.is_empty() && !text.ends_with(b"\n")).then_some(b'\n'));
+    [text, pgfo_system::raw_text::encode(line)].concat()
 }
 
 /// Reloads the configuration, and waits until this session has done so, which the postmaster has before.
