@@ -36,7 +36,7 @@ pub(super) fn planned(accepts: Option<bool>) -> &'static str {
             "Let `pgfo config` on any member change PostgreSQL's configuration here (config.accept_changes)."
         }
         Some(false) => {
-            "Keep `pgfo config` from changing PostgreSQL's configuration here; --accept-changes allows it."
+            "Refuse changes of PostgreSQL's configuration by `pgfo config` on this host; --accept-changes allows them."
         }
         None => "Ask whether `pgfo config` may change PostgreSQL's configuration here.",
     }

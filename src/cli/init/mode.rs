@@ -44,7 +44,7 @@ impl Mode {
         match (self.replication, &self.standby_names) {
             (Some(it), _) if it.is_quorum() => {
                 let mode = format!(
-                    "Use the replication mode {it}: each commit waits for a standby, and pgfo manages synchronous_standby_names."
+                    "Use the replication mode {it}: each commit waits for a standby, and pgfo manages synchronous_standby_names and restart_after_crash."
                 );
                 [mode, INCLUDES.to_owned()].into_iter().chain(self.superseded()).collect()
             }
