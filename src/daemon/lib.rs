@@ -17,6 +17,7 @@ pub mod health;
 mod hooks;
 mod incidents;
 pub mod listen;
+mod local_query;
 mod logging;
 mod matrix;
 mod member_list;

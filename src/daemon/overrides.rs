@@ -2,6 +2,7 @@
 
 use crate::calls::Calls;
 use crate::calls::permission::not_from_witness;
+use crate::local_query::{QUERY_TIMEOUT, local_value};
 use crate::reports::Reports;
 use crate::settings;
 use crate::tasks::guard::set_reserve;
@@ -28,9 +29,8 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 const OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Gives the role's name if it lacks the privilege that only quorum commit needs. Release 0.2 did not grant it.
 const ROLE_WITHOUT_GRANT: &str = "SELECT CASE WHEN NOT has_parameter_privilege('restart_after_crash', 'ALTER SYSTEM') THEN format('%I', current_user) END";
@@ -252,19 +252,6 @@ async fn operators_names(config: &Config) -> anyhow::Result<Option<String>> {
         Some(altered) => Ok(Some(altered).filter(|names| !names.trim().is_empty())),
         None => local_value(config, NAMES_IN_FILES).await,
     }
-}
-
-/// Returns the value that a query gives on the local instance, unless it is empty.
-pub(crate) async fn local_value(config: &Config, sql: &'static str) -> anyhow::Result<Option<String>> {
-    let config = config.clone();
-    // A connector reads the password file and the certificates, and their disk may hang.
-    let connector = tokio::task::spawn_blocking(move || settings::local(&config)).await??;
-    let Some(connector) = connector else { return Ok(None) };
-    let deadline = Instant::now() + QUERY_TIMEOUT;
-    let link = connector.open_needed(Some(QUERY_TIMEOUT), deadline).await?;
-    let rows = link.rows(sql, deadline).await?;
-    let value = rows.into_iter().flatten().next().flatten();
-    Ok(value.filter(|value| !value.trim().is_empty()))
 }
 
 fn in_force(view: &MemberView) -> InForce {

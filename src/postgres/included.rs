@@ -13,6 +13,8 @@ pub const QUORUM_COMMIT: &str = "pgfo.quorum_commit.conf";
 /// The file beside the commit guard that preloads it.
 pub const COMMIT_GUARD: &str = "pgfo.commit_guard.conf";
 const DIRECTIVE: &str = "include_if_exists";
+/// Ends the line of `postgresql.conf` that stands for the operator's `ALTER SYSTEM`.
+const MOVED: &str = "  # pgfo moved this from postgresql.auto.conf.";
 
 /// Returns whether this path names one of the files.
 pub fn is_included(path: impl AsRef<Path>) -> bool {
@@ -48,9 +50,19 @@ pub fn with_directives(text: &[u8], directives: &[String], must_be_last: bool) -
     if !must_be_last && own.iter().map(|it| it.trim()).eq(directives.iter().map(|it| it.trim())) {
         return raw_text::encode(&text);
     }
-    let others = others.concat();
-    let end = if directives.is_empty() || others.is_empty() || others.ends_with('\n') { "" } else { "\n" };
-    raw_text::encode(&format!("{others}{end}{}", directives.concat()))
+    appended(&others.concat(), &directives.concat())
+}
+
+/// Returns the text of `postgresql.conf` without an earlier moved line, and with `setting` as the new one.
+pub fn with_moved(text: &[u8], setting: Option<&str>) -> Vec<u8> {
+    let text = raw_text::decode(text);
+    let others: String = text.split_inclusive('\n').filter(|it| !it.trim_end().ends_with(MOVED)).collect();
+    appended(&others, &setting.map(|it| format!("{it}{MOVED}\n")).unwrap_or_default())
+}
+
+fn appended(text: &str, lines: &str) -> Vec<u8> {
+    let end = if lines.is_empty() || text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
+    raw_text::encode(&format!("{text}{end}{lines}"))
 }
 
 /// Returns the content of a file with these settings.

@@ -218,6 +218,20 @@ fn the_library_stays_in_force_and_does_no_harm() {
     let lines = "SELECT count(*) FROM regexp_matches(pg_read_file('postgresql.conf'), 'line of pgfo', 'g')";
     await_answer(&cluster, lines, |it| it == "2");
 
+    // A misspelled library of the operator does not keep pgfo's away once it is corrected.
+    let standby = cluster.node("node2");
+    let mut session = standby.session().unwrap();
+    for sql in ["ALTER SYSTEM SET session_preload_libraries = misspelled", "SELECT pg_reload_conf()"] {
+        session.query(sql, PATIENCE).unwrap();
+    }
+    await_status(&cluster, "is not in force", true);
+    let file = standby.data_directory().unwrap().join("postgresql.conf");
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("misspelled", "plpgsql")).unwrap();
+    session.query("SELECT pg_reload_conf()", PATIENCE).unwrap();
+    await_status(&cluster, "is not in force", false);
+    assert!(is_listed(&standby.query_one(LIBRARIES).unwrap()));
+    drop(session);
+
     // Logins work again by themselves after the library or its directory was deleted.
     std::fs::remove_file(guard.library()).unwrap();
     await_answer(&cluster, LIBRARIES, is_listed);

@@ -2,12 +2,12 @@
 
 use super::permission::require_accepted;
 use crate::blocking::blocking;
-use crate::overrides::local_value;
-use crate::tasks::commit_guard::with_moved;
+use crate::local_query::local_value;
 use pgfo_api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME};
 use pgfo_config::{Config, Postgres};
 use pgfo_events::{MemberId, StartCheck};
 use pgfo_postgres::commit_guard::PRELOAD;
+use pgfo_postgres::included::with_moved;
 use pgfo_postgres::inventory::missing_program;
 use pgfo_postgres::{
     ConnInfo, Connector, EditError, Environment, MANAGED_SETTINGS, SettingChange, SettingEditor,
@@ -80,7 +80,7 @@ pub(crate) async fn serve(
 /// Removes the list of libraries that the commit guard's task has moved out of the reach of `ALTER SYSTEM`.
 async fn reset_moved(config: &Config) -> anyhow::Result<()> {
     let file = local_value(config, "SHOW config_file").await?.unwrap_or_default();
-    blocking(move || files::change(raw_text::os_string(&file).as_ref(), |text| with_moved(text, ""))).await
+    blocking(move || files::change(raw_text::os_string(&file).as_ref(), |text| with_moved(text, None))).await
 }
 
 fn managed_in_quorum_mode(change: &SettingChange, postgres: &Postgres) -> Option<String> {

@@ -21,8 +21,6 @@ const INTERVAL: Duration = Duration::from_secs(3);
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 const RELOAD_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const OR_SWITCH_OFF: &str = "or accept that with `pgfo set failover.commit_guard=false`";
-/// Ends the line of `postgresql.conf` that stands for the operator's `ALTER SYSTEM`.
-const MOVED: &str = "  # pgfo moved this from postgresql.auto.conf.";
 const CONSEQUENCE: &str = "a commit whose wait is cancelled can succeed without a copy";
 
 pub(crate) struct CommitGuardTask {
@@ -249,6 +247,8 @@ impl CommitGuardTask {
             Err(why) if may_concern_library(&why) => {
                 blocking(move || guard.withdraw()).await?;
                 reload(link).await?;
+                // A login that still fails has another cause, such as one of the operator's libraries.
+                connector.open(None, deadline()).await.context("logins fail without it too")?;
                 Ok(Err(self.refusal.insert(cannot_load(&why.detail)).clone()))
             }
             Err(why) => Err(why.into()),
@@ -344,9 +344,10 @@ impl Host {
         let directives: Vec<String> = files.map(|file| included::directive(&anchor, &file)).collect();
         // `postgresql.auto.conf` is read last, and a list with the library must not be in it: a restored backup would refuse logins.
         let moved = (guard.is_some() && server.altered.is_some() && operators != server.in_files)
-            .then(|| format!("{}{MOVED}\n", conf_file::line(PRELOAD, &operators)));
+            .then(|| conf_file::line(PRELOAD, &operators));
         let edit = |text: &[u8]| {
-            let text = moved.as_ref().map_or_else(|| text.to_vec(), |line| with_moved(text, line));
+            let text =
+                if moved.is_some() { included::with_moved(text, moved.as_deref()) } else { text.to_vec() };
             included::with_directives(&text, &directives, server.is_overridden || moved.is_some())
         };
         let before = conf_file::read_if_there(&server.config_file)?.unwrap_or_default();
@@ -367,14 +368,6 @@ impl Host {
             }
         })
     }
-}
-
-/// Returns the text of `postgresql.conf` with `line`, which may be empty, in place of an earlier moved line.
-pub(crate) fn with_moved(text: &[u8], line: &str) -> Vec<u8> {
-    let others = conf_file::lines(text).filter(|it| !it.trim_ascii_end().ends_with(MOVED.as_bytes()));
-    let mut text = others.collect::<Vec<_>>().concat();
-    text.extend((!line.is_empty() && !text.ends_with(b"\n")).then_some(b'\n'));
-    [text, pgfo_system::raw_text::encode(line)].concat()
 }
 
 /// Reloads the configuration, and waits until this session has done so, which the postmaster has before.
