@@ -210,13 +210,18 @@ fn the_library_stays_in_force_and_does_no_harm() {
     // A tool that rewrites postgresql.conf loses pgfo's lines only until the daemon has seen the edit.
     let file = data.join("postgresql.conf");
     let text = std::fs::read_to_string(&file).unwrap();
-    std::fs::write(
-        &file,
-        text.split_inclusive('\n').filter(|line| !line.contains("line of pgfo")).collect::<String>(),
-    )
-    .unwrap();
+    let own: String = text.split_inclusive('\n').filter(|line| !line.contains("line of pgfo")).collect();
+    std::fs::write(&file, &own).unwrap();
     let lines = "SELECT count(*) FROM regexp_matches(pg_read_file('postgresql.conf'), 'line of pgfo', 'g')";
     await_answer(&cluster, lines, |it| it == "2");
+    // Its reload may come while the daemon handles the edit. The pauses vary that moment.
+    for pause in 0..20 {
+        std::fs::write(&file, &own).unwrap();
+        std::thread::sleep(std::time::Duration::from_micros(500 * pause));
+        signal(postmaster_pid(primary), Signal::HUP);
+        await_answer(&cluster, lines, |it| it == "2");
+        await_answer(&cluster, LIBRARIES, is_listed);
+    }
 
     // A misspelled library of the operator does not keep pgfo's away once it is corrected.
     let standby = cluster.node("node2");

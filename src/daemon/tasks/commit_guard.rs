@@ -34,6 +34,9 @@ pub(crate) struct CommitGuardTask {
     refusal: Option<Finding>,
     /// Whether the library was withdrawn since the last successful login.
     has_withdrawn: bool,
+    /// Whether files were written without a reload. The operator's next reload may have come before that write. No open session can
+    /// tell, because it reads the files only when it gets a statement, so that reload is repeated.
+    owes_reload: bool,
     config_file: Option<PathBuf>,
 }
 
@@ -74,7 +77,7 @@ impl Task for CommitGuardTask {
 
     fn interval(&self) -> Duration {
         let is_watched = self.settled.as_ref().is_some_and(|it| it.is_quorum && it.files.edited.is_some());
-        if is_watched { INTERVAL } else { INTERVAL_MIN }
+        if is_watched && !self.owes_reload { INTERVAL } else { INTERVAL_MIN }
     }
 
     /// A tool that rewrites `postgresql.conf` reloads it soon afterwards, and pgfo's lines must be back by then.
@@ -129,6 +132,7 @@ impl CommitGuardTask {
             outcome: Ok(None),
             refusal: None,
             has_withdrawn: false,
+            owes_reload: false,
             config_file: None,
         }
     }
@@ -150,10 +154,11 @@ impl CommitGuardTask {
             Some(before) if before.is_like(&now) && self.outcome.is_ok() => {
                 let (host, server, now) =
                     (self.host.clone(), Server::read(&link, deadline()).await?, now.clone());
-                let written =
+                let (has_changed, included) =
                     blocking(move || host.write(&server, now.is_quorum, now.files.installed.as_ref()))
                         .await?;
-                self.outcome = written.1.and(self.outcome.clone());
+                self.owes_reload |= has_changed;
+                self.outcome = included.and(self.outcome.clone());
             }
             _ => self.outcome = self.settle(context, (&link, &connector), &now).await?,
         }
@@ -225,8 +230,10 @@ impl CommitGuardTask {
             );
             has_changed = true;
         }
+        has_changed |= self.owes_reload;
         if has_changed || guard.is_some() && included.is_ok() && !preloads {
             reload(link).await?;
+            self.owes_reload = false;
         }
         let Some(guard) = guard.filter(|_| included.is_ok()) else {
             return Ok(usable.and(included).map(|()| None));
