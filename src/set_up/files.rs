@@ -162,15 +162,6 @@ pub fn change(path: &Path, edit: impl Fn(&[u8]) -> Vec<u8>) -> anyhow::Result<()
     /// Several tasks of the daemon edit `postgresql.conf`, and none may undo another's edit.
     static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
     let _turn = TURN.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-    let edited = || -> io::Result<()> {
-        let path = links::real_path(path)?;
-        let (_, meta) = pgfo_system::limited::open(&path)?;
-        let before = pgfo_system::limited::read(&path)?;
-        let after = edit(&before);
-        if before == after {
-            return Ok(());
-        }
-        write_whole_for(Some((meta.uid(), meta.gid())), &path, &after, meta.mode() & 0o7777)
-    };
-    edited().with_context(|| format!("could not update {}", path.display()))
+    pgfo_system::foreign_file::change(path, edit)
+        .with_context(|| format!("could not update {}", path.display()))
 }

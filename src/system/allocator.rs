@@ -1,5 +1,4 @@
-//! Returns memory that a long-running process does not use to the operating system. This is the only place with `unsafe`,
-//! because these calls have no safe wrappers.
+//! Returns memory that a long-running process does not use to the operating system. These calls have no safe wrappers.
 
 /// Makes glibc allocate every large buffer as a separate mapping from now on, and returns whether that succeeded. Call this
 /// function before any thread starts.

@@ -4,6 +4,7 @@ pub mod allocator;
 pub mod control;
 pub mod control_file;
 pub mod finding;
+pub mod foreign_file;
 pub mod journal;
 pub mod limited;
 pub mod links;

@@ -33,6 +33,17 @@ pub fn write_whole(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 
 /// Like [`write_whole`], but gives the file to another user and group.
 pub fn write_whole_for(owner: Option<(u32, u32)>, path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    write_whole_if(owner, path, bytes, mode, || Ok(true)).map(drop)
+}
+
+/// Like [`write_whole_for`], but asks `may_replace` at the last moment, and returns its answer.
+pub(crate) fn write_whole_if(
+    owner: Option<(u32, u32)>,
+    path: &Path,
+    bytes: &[u8],
+    mode: u32,
+    may_replace: impl Fn() -> io::Result<bool>,
+) -> io::Result<bool> {
     let resolved = links::resolve(path, Purpose::Entry)?;
     let path = resolved.held.as_path();
     let mut beside = path.as_os_str().to_owned();
@@ -49,8 +60,11 @@ pub fn write_whole_for(owner: Option<(u32, u32)>, path: &Path, bytes: &[u8], mod
     }
     file.write_all(bytes)?;
     file.sync_all()?;
+    if !may_replace()? {
+        return std::fs::remove_file(&beside).map(|()| false);
+    }
     std::fs::rename(&beside, path)?;
-    File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
+    File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all().map(|()| true)
 }
 
 /// The initial working directory of this process. The arguments may be relative to it.

@@ -217,7 +217,7 @@ fn the_library_stays_in_force_and_does_no_harm() {
     // Its reload may come while the daemon handles the edit. The pauses vary that moment.
     for pause in 0..20 {
         std::fs::write(&file, &own).unwrap();
-        std::thread::sleep(std::time::Duration::from_micros(500 * pause));
+        std::thread::sleep(std::time::Duration::from_micros(20_000 + 500 * pause));
         signal(postmaster_pid(primary), Signal::HUP);
         await_answer(&cluster, lines, |it| it == "2");
         await_answer(&cluster, LIBRARIES, is_listed);

@@ -363,6 +363,11 @@ impl Host {
         }
         Ok(match files::change(&server.config_file, edit) {
             Ok(()) => (true, Ok(())),
+            Err(why)
+                if why.downcast_ref().map(std::io::Error::kind) == Some(std::io::ErrorKind::ResourceBusy) =>
+            {
+                return Err(why);
+            }
             Err(why) => {
                 let lines = directives.iter().map(|it| it.trim()).collect::<Vec<_>>().join("` and `");
                 (

@@ -4,7 +4,13 @@ use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::unix::AsyncFd;
+use tokio::time::timeout;
+
+/// A script may write a file in many steps.
+const QUIET: Duration = Duration::from_millis(20);
+const STEPS_MAX: usize = 1000;
 
 #[derive(Clone)]
 pub(super) struct Edits(Option<Arc<AsyncFd<OwnedFd>>>);
@@ -22,8 +28,17 @@ impl Edits {
         let _next_round_finds_it = self.0.as_ref().map(|fd| inotify::add_watch(fd.get_ref(), file, flags));
     }
 
-    /// Returns once a watched file has changed.
+    /// Returns once a watched file has changed, and no further change follows at once.
     pub(super) async fn next(&self) {
+        self.event().await;
+        for _ in 0..STEPS_MAX {
+            if timeout(QUIET, self.event()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn event(&self) {
         while let Some(fd) = &self.0
             && let Ok(mut ready) = fd.readable().await
         {
