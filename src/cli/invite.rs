@@ -267,12 +267,12 @@ pub(super) fn enlist(config: &Config, before: &Members, wanted: ListedMember) ->
 /// this member's PostgreSQL yet.
 pub(super) fn protected_for(config: &Config, member: &str) -> anyhow::Result<Protected> {
     let (mut protected, me) = (config.membership.protected.clone(), &config.node.name);
-    let own = config.this_member().conninfo.as_ref().filter(|_| !protected.0.contains(me));
+    let own = config.this_member().conninfo.as_ref().filter(|_| !protected.bound.contains(me));
     if let Some(login) = own.and_then(|it| Protection::Binding.of(it.expose())) {
         let tried = pgfo_set_up::sources::inspect(&[(me.clone(), login)], member)?;
-        protected.0.extend(tried.heard.into_iter().map(|it| it.name));
+        protected.bound.extend(tried.heard.into_iter().map(|it| it.name));
     }
-    protected.0.remove(member);
+    protected.bound.remove(member);
     Ok(protected)
 }
 

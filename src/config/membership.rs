@@ -94,7 +94,7 @@ impl Membership {
             contradictions: Vec::new(),
             passfile: None,
             moves: Moves::NONE,
-            protected: Protected(std::collections::BTreeSet::new()),
+            protected: Protected::NONE,
         }
     }
 

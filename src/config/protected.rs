@@ -12,9 +12,16 @@ const FILE: &str = "protected.json";
 
 /// The names of those members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Protected(pub BTreeSet<String>);
+pub struct Protected {
+    pub bound: BTreeSet<String>,
+    /// The other members whose daemons have confirmed that their PostgreSQL does not even offer SCRAM.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub without_scram: BTreeSet<String>,
+}
 
 impl Protected {
+    pub(super) const NONE: Self = Self { bound: BTreeSet::new(), without_scram: BTreeSet::new() };
+
     /// Reads the names that the member with this event log knows.
     pub fn read(directory: &Path) -> io::Result<Self> {
         read_near_log(directory, FILE).map(Option::unwrap_or_default).map_err(|why| {
@@ -29,13 +36,13 @@ impl Protected {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.bound.is_empty()
     }
 
     /// Returns the connection string for a login to `member`, unless `conninfo` stays as it is. The members share their roles and
     /// rules, so one that has not been reached yet uses SCRAM like the others.
     pub fn login(&self, member: &str, conninfo: &str) -> Option<String> {
-        let protection = if self.0.contains(member) { Protection::Binding } else { Protection::Scram };
-        if self.is_empty() { None } else { protection.of(conninfo) }
+        let protection = if self.bound.contains(member) { Protection::Binding } else { Protection::Scram };
+        if self.is_empty() || self.without_scram.contains(member) { None } else { protection.of(conninfo) }
     }
 }

@@ -11,8 +11,10 @@ use anyhow::{Context as _, bail};
 use pgfo_events::StartCheck;
 use pgfo_postgres::format::values::boolean;
 use pgfo_postgres::{SSL_FILE, SettingChange, allows_binding, check_start_with, has_rule};
-use pgfo_system::os::write_whole;
+use pgfo_system::os::{if_there, write_whole};
 use rustix::fs::{Access, access};
+use std::fs::Permissions;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 const CERTIFICATE: &str = "pgfo-ssl.pem";
@@ -46,8 +48,7 @@ impl Situation {
             all.extend(conf_file::assignments(&altered)?);
         }
         let of_ssl = |it: Assignment| it.name.starts_with("ssl").then_some((it.file, it.name, it.value));
-        let place = usize::from(log.parent().is_none_or(|it| access(it, Access::WRITE_OK).is_err()));
-        let own = [SSL_FILE, CERTIFICATE].map(|name| pgfo_config::places_near_log(log, name)[place].clone());
+        let own = own_files(log);
         let exists = own[1].exists();
         let mut this = Self {
             lines: all.into_iter().filter_map(of_ssl).collect(),
@@ -64,8 +65,12 @@ impl Situation {
         self.lines.iter().rfind(|it| it.1 == name && !is_own(&it.0)).map(|it| it.2.as_str())
     }
 
-    /// Brings pgfo's settings up to date, and returns whether PostgreSQL has to reload its configuration. `is_usual` means that other
-    /// members use TLS already.
+    fn is_altered(&self, name: &str) -> bool {
+        self.lines.iter().any(|it| it.1 == name && it.0.ends_with(AUTO_CONF))
+    }
+
+    /// Brings pgfo's settings up to date, and returns whether PostgreSQL has to reload its configuration. `is_usual` means that this
+    /// member or the primary has had TLS, so that the rules are meant for it.
     pub fn settle(&self, target: &Target, member: &str, is_usual: bool) -> anyhow::Result<bool> {
         let ([file, certificate], has_certificate) = &self.own;
         let present: Vec<_> =
@@ -90,8 +95,13 @@ impl Situation {
         }
         let path = certificate.to_string_lossy();
         let with_own = [("ssl", "on"), (FILES[0].0, &*path), (FILES[1].0, &*path)];
-        let with_operators =
-            self.certificate.as_deref().filter(|it| allows_binding(it)).map(|_| &with_own[..1]);
+        // `ALTER SYSTEM` overrides pgfo's certificate, which then stays for the time after a reset.
+        let is_overridden = FILES.iter().all(|(name, _)| self.is_altered(name));
+        let with_operators = self
+            .certificate
+            .as_deref()
+            .filter(|it| !is_overridden && allows_binding(it))
+            .map(|_| &with_own[..1]);
         let mut reason = String::new();
         for wanted in with_operators.into_iter().chain([&with_own[..]]) {
             let is_created = wanted.len() > 1 && !has_certificate;
@@ -105,7 +115,7 @@ impl Situation {
                 name: (*name).to_owned(),
                 value: Some((*value).to_owned()),
             };
-            let changes: Vec<_> = wanted.iter().map(change).collect();
+            let changes: Vec<_> = wanted.iter().filter(|it| !self.is_altered(it.0)).map(change).collect();
             match check_start_with(&target.bin_dir, &target.data_dir, true, &changes) {
                 StartCheck::Passed | StartCheck::BelowPrimary(_) => {
                     return write(&target.config_file, file, wanted).map(|()| true);
@@ -118,6 +128,31 @@ impl Situation {
             remedy: "correct that, and pgfo switches ssl on"
         })
     }
+}
+
+/// Returns the paths of pgfo's settings and of its certificate.
+fn own_files(log: &Path) -> [PathBuf; 2] {
+    let place = usize::from(log.parent().is_none_or(|it| access(it, Access::WRITE_OK).is_err()));
+    [SSL_FILE, CERTIFICATE].map(|name| pgfo_config::places_near_log(log, name)[place].clone())
+}
+
+/// Repairs the certificate that pgfo's settings may name. PostgreSQL does not start if it is lost, or if the group can read it, as
+/// Kubernetes arranges for every file of a volume.
+pub fn keep_certificate(log: &Path, member: &str) -> anyhow::Result<()> {
+    let [settings, certificate] = own_files(log);
+    match if_there(certificate.metadata())? {
+        None if settings.exists() => create_certificate(&certificate, member),
+        Some(found) if found.mode() & 0o777 != 0o600 => {
+            std::fs::set_permissions(&certificate, Permissions::from_mode(0o600))
+                .with_context(|| format!("could not change the mode of {}", certificate.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether this value of `ssl_cert_file` names pgfo's certificate.
+pub fn is_own_certificate(value: &str) -> bool {
+    value.ends_with(CERTIFICATE)
 }
 
 fn is_own(file: &Path) -> bool {

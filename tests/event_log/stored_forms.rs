@@ -232,7 +232,7 @@ fn the_search_for_wal_keeps_its_stored_forms() {
 
 #[test]
 fn the_names_of_the_protected_members_keep_their_form() {
-    let stored = r#"["node1","node2"]"#;
+    let stored = r#"{"bound":["node1","node2"],"without_scram":["node3"]}"#;
     let names: pgfo_config::Protected = serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&names).unwrap(), stored);
 }

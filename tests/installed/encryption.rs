@@ -2,7 +2,7 @@
 //! identity.
 
 use crate::hosts::{Hosts, Layout};
-use crate::support::{HEALTHY_WITHIN, invite, invite_witness};
+use crate::support::{HEALTHY_WITHIN, invite, invite_witness, refused};
 
 fn await_true(hosts: &Hosts, host: &str, what: &str, condition: &str) {
     let script = format!("{} -XAtc \"SELECT {condition}\" | grep -x t", hosts.psql(host));
@@ -43,6 +43,9 @@ fn servers_without_tls_get_it_and_still_start_everywhere() {
         ),
     );
     hosts.run("node1", "pgfo init --cluster main --address 10.0.0.1 --http --accept-changes --yes");
+    // Another member's TLS does not show that the primary's rules are meant for TLS.
+    let other = r#"echo '{"bound":["other"]}' | runuser -u postgres tee /var/lib/pgfo/main.protected.json"#;
+    hosts.run("node1", &format!("systemctl stop pgfo; {other}; systemctl start pgfo"));
     let reports = |remedy| format!("! pgfo status --json > status && grep '{remedy}' status");
     hosts.await_run("node1", "reporting the entry", &reports("change them to host"), HEALTHY_WITHIN);
     let reload = format!("{} -c 'SELECT pg_reload_conf()'", hosts.psql("node1"));
@@ -61,6 +64,53 @@ fn servers_without_tls_get_it_and_still_start_everywhere() {
         $bin/pg_ctl start -D restored -l log -o '-p 5444'; psql -p 5444 -XAtc 'SHOW ssl' | grep -x off; $bin/pg_ctl stop -D restored -m i";
     hosts.run("node1", &format!("cd /; runuser -u postgres -- bash -e <<'END'\n{restore}\nEND"));
 
+    // A template that drops pgfo's lines does so more than once, and a slow program loses nothing that it writes.
+    let has_line = format!("grep pgfo-ssl.conf {data}/postgresql.conf");
+    for _ in 0..2 {
+        let rewrite =
+            "grep -v 'pgfo[-.]' postgresql.conf > /tmp/own; { sleep 1; cat /tmp/own; } > postgresql.conf";
+        hosts.run("node1", &format!("cd {data}; {rewrite}; {reload}"));
+        hosts.await_run("node1", "restoring the line", &has_line, HEALTHY_WITHIN);
+        hosts.run("node1", &format!("grep -v 'pgfo[-.]' {data}/postgresql.conf | cmp - /tmp/own"));
+        await_true(&hosts, "node1", "with TLS", "current_setting('ssl') = 'on'");
+    }
+
+    // PostgreSQL would not start with a key that is lost, or that its group can read.
+    let key = "/var/lib/pgfo/main.pgfo-ssl.pem";
+    hosts.run("node1", &format!("chmod g+rw {key}"));
+    hosts.run("node2", &format!("rm {key}"));
+    for host in ["node1", "node2"] {
+        hosts.await_run(
+            host,
+            "repairing the key",
+            &format!("stat -c %a {key} | grep -x 600"),
+            HEALTHY_WITHIN,
+        );
+    }
+
+    // The operator's `ssl = on` needs the operator's certificate, and a reset of that certificate leads back to pgfo's.
+    refused(&hosts, "node1", "pgfo config set ssl=on", 5, "set ssl_cert_file and ssl_key_file too");
+    let create = "openssl req -x509 -newkey rsa:2048 -nodes -days 365 -subj /CN=own -keyout server.key -out server.crt; chown postgres server.*";
+    hosts.run_on_each(&["node1", "node2"], &format!("cd /srv; {create}"));
+    hosts.run("node1", "pgfo config set ssl_cert_file=/srv/server.crt ssl_key_file=/srv/server.key");
+
+    // The WAL receiver may name its upstream in another way than the member list.
+    let alias = "ALTER SYSTEM SET primary_conninfo = 'host=db1 user=pgfo passfile=/etc/pgfo/pgpass application_name=node2'";
+    hosts.run(
+        "node2",
+        &format!("echo '10.0.0.1 db1' >> /etc/hosts; {} -c \"{alias}\"; {reload}", hosts.psql("node2")),
+    );
+    let binds = "conninfo ~ 'db1' AND conninfo ~ 'channel_binding=require' FROM pg_stat_wal_receiver";
+    await_true(&hosts, "node2", "bound to the other name", binds);
+    hosts.run("node1", "pgfo config reset ssl_cert_file ssl_key_file");
+    await_true(
+        &hosts,
+        "node1",
+        "back at pgfo's certificate",
+        &format!("current_setting('ssl_cert_file') = '{key}'"),
+    );
+
+    hosts.await_run("node1", "healthy", "pgfo status", HEALTHY_WITHIN);
     hosts.run("node1", "pgfo switchover");
     await_protected(&hosts, "node2", "node1");
 
@@ -82,9 +132,18 @@ fn servers_without_tls_get_it_and_still_start_everywhere() {
     await_protected(&hosts, "node2", "node1");
 
     // It makes no difference whether the operator or pgfo has switched TLS on.
-    let own = "openssl req -x509 -newkey rsa:2048 -nodes -days 365 -subj /CN=node1 -keyout server.key -out server.crt; chown postgres server.*";
-    hosts.run("node1", &format!("cd {data}; {own}; echo 'ssl = on' >> postgresql.conf; {reload}"));
+    hosts.run("node1", &format!("cd {data}; {create}; echo 'ssl = on' >> postgresql.conf; {reload}"));
     await_true(&hosts, "node1", "using its certificate", "current_setting('ssl_cert_file') = 'server.crt'");
     let alike = "pgfo status && pgfo config sync --dry-run > plan && ! grep \"ssl: 'on'\" plan";
     hosts.await_run("node2", "healthy with two kinds of TLS", alike, HEALTHY_WITHIN);
+
+    // One instance gives up SCRAM, while the other keeps it. The daemon cannot restore its rules in a file of root.
+    hosts.run("node1", &format!("cd {data}; chmod 644 pg_hba.conf; chown root pg_hba.conf; sed -i s/scram-sha-256/password/ pg_hba.conf; {reload}"));
+    let released = r#"tr -d ' \n' < /var/lib/pgfo/main.protected.json | grep -F '"without_scram":["node1"]'"#;
+    for host in ["node2", "witness1"] {
+        hosts.await_run(host, "releasing node1", released, HEALTHY_WITHIN);
+    }
+    let logs_in =
+        format!("{} && ! grep -E 'cannot query|could not stream' status", reports("SCRAM passwords"));
+    hosts.await_run("node2", "logging in to node1", &logs_in, HEALTHY_WITHIN);
 }

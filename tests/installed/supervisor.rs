@@ -73,6 +73,10 @@ fn members_are_stopped_killed_and_moved_without_a_lost_commit() {
     let pid_file = containers.path("node2/15/docker/postmaster.pid");
     let text = fs::read_to_string(&pid_file).unwrap();
     fs::write(&pid_file, format!("1\n{}", text.split_once('\n').unwrap().1)).unwrap();
+    // Kubernetes gives the group access to every file of a volume.
+    let opened =
+        std::process::Command::new("chmod").args(["-R", "g+rwX"]).arg(containers.path("node2")).status();
+    assert!(opened.unwrap().success());
     containers.start("node2", 12);
     assert_eq!(containers.await_ready(&ALL).0, "node1");
 

@@ -114,6 +114,9 @@ fn configure(supervisor: &Supervisor) -> Result<(), Refusal> {
             || supervisor.config()?.as_ref().map(rejoin_of).transpose()? == Some(RejoinState::Free)
         {
             create_private(&server.data_dir)?;
+            if let Some(config) = supervisor.config()? {
+                pgfo_set_up::ssl::keep_certificate(&config.log.directory, &config.node.name)?;
+            }
             let kept = |why| {
                 (
                     format!("PostgreSQL keeps its previous settings, not those of its options: {why}"),

@@ -7,6 +7,7 @@ use pgfo_api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME}
 use pgfo_config::{Config, Postgres};
 use pgfo_events::{MemberId, StartCheck};
 use pgfo_postgres::commit_guard::PRELOAD;
+use pgfo_postgres::format::values::boolean;
 use pgfo_postgres::included::with_moved;
 use pgfo_postgres::inventory::missing_program;
 use pgfo_postgres::{
@@ -14,6 +15,7 @@ use pgfo_postgres::{
     SettingReport, SettingState, SyncMarker, check_start_with,
 };
 use pgfo_set_up::files;
+use pgfo_set_up::ssl::is_own_certificate;
 use pgfo_system::control::ControlError;
 use pgfo_system::raw_text;
 use slog::{Logger, info, warn};
@@ -72,9 +74,25 @@ pub(crate) async fn serve(
     }
     drop(editor);
     if call.trial {
+        require_certificate(&config, &call.changes).await?;
         try_start(postgres.clone(), has_unit, call.changes).await?;
     }
     Ok(reports)
+}
+
+/// A backup has the operator's `ssl = on`, but not pgfo's certificate, on which the trial start would rely.
+async fn require_certificate(config: &Config, changes: &[SettingChange]) -> Result<(), ControlError> {
+    let value = |name: &str| changes.iter().find(|it| it.name == name)?.value.as_deref();
+    if value("ssl").and_then(boolean) != Some(true) || value("ssl_cert_file").is_some() {
+        return Ok(());
+    }
+    let in_use =
+        local_value(config, "SHOW ssl_cert_file").await.map_err(|why| invalid(format!("{why:#}")))?;
+    if in_use.is_some_and(|it| is_own_certificate(&it)) {
+        let why = "ssl is on already, with pgfo's certificate. A backup lacks that certificate, and would not start with this change";
+        return Err(ControlError::new("invalid-setting", why, "set ssl_cert_file and ssl_key_file too"));
+    }
+    Ok(())
 }
 
 /// Removes the list of libraries that the commit guard's task has moved out of the reach of `ALTER SYSTEM`.

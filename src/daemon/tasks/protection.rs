@@ -1,6 +1,7 @@
 //! Brings the logins between the members to TLS with channel binding. A data member switches `ssl` on, and every member demands the
 //! proof of each PostgreSQL instance that has given it once. Only that instance's own daemon can release the others from the demand.
 
+use super::edits::Edits;
 use super::runner::{Context, Task, deadline};
 use crate::blocking::blocking;
 use crate::calls::Calls;
@@ -14,7 +15,7 @@ use pgfo_postgres::rejoin::{RejoinState, rejoin_state};
 use pgfo_postgres::{ConnInfo, Environment, LinkError, Postmaster, ProbeOutcome, Protection};
 use pgfo_set_up::conf_file::{self, AUTO_CONF};
 use pgfo_set_up::files::Owner;
-use pgfo_set_up::ssl::{Obstacle, Situation};
+use pgfo_set_up::ssl::{Obstacle, Situation, keep_certificate};
 use pgfo_set_up::transfer::Target;
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::runbook::Heading;
@@ -55,8 +56,9 @@ pub(crate) struct ProtectionTask {
     started: Instant,
     is_complete: bool,
     target: Option<Target>,
+    edits: Edits,
     /// The files as they were last settled, and why and since when `ssl` stays off.
-    settled: Option<Situation>,
+    settled: Option<(Situation, bool)>,
     obstacle: Option<(Finding, Instant)>,
     /// The members that have refused a protected login, each with the time and the reason.
     refused: BTreeMap<String, (Instant, String)>,
@@ -88,6 +90,7 @@ impl ProtectionTask {
             started: Instant::now(),
             is_complete: false,
             target: None,
+            edits: Edits::new(),
             settled: None,
             obstacle: None,
             refused: BTreeMap::new(),
@@ -108,21 +111,25 @@ impl ProtectionTask {
         let is_due = self.obstacle.as_ref().is_some_and(|(_, at)| at.elapsed() >= REFUSED_INTERVAL);
         let (target, settled) = (self.target.clone(), self.settled.clone().filter(|_| !is_due));
         let (postgres, log, me) = (postgres.clone(), config.log.directory.clone(), config.node.name.clone());
-        let is_usual = !config.membership.protected.is_empty();
+        let primary = context.view.borrow().primary();
+        let has_had_tls = |(id, it): (MemberId, &Member)| {
+            (id == config.me() || Some(id) == primary) && config.membership.protected.bound.contains(&it.name)
+        };
+        let (is_usual, edits) = (data_members(config).any(has_had_tls), self.edits.clone());
         let settling = blocking(move || -> anyhow::Result<_> {
             let data = &postgres.data_directory;
+            keep_certificate(&log, &me)?;
             let Ok(postmaster) = Postmaster::open(data) else { return Ok(None) };
             if rejoin_state(&log)? != RejoinState::Free {
                 return Ok(None);
             }
             let target =
                 target.map_or_else(|| Target::find(data, &postgres.bin_directory, Owner::of(data)?), Ok)?;
+            edits.watch(&target.config_file);
             // Other checks report files that PostgreSQL cannot read either.
-            let Some(now) = Situation::read(&target, &log).ok().filter(|now| settled.as_ref() != Some(now))
-            else {
-                return Ok(None);
-            };
-            let outcome = now.settle(&target, &me, is_usual);
+            let now = Situation::read(&target, &log).ok().map(|it| (it, is_usual));
+            let Some(now) = now.filter(|now| settled.as_ref() != Some(now)) else { return Ok(None) };
+            let outcome = now.0.settle(&target, &me, is_usual);
             if matches!(outcome, Ok(true)) {
                 postmaster.signal(Signal::HUP)?;
             }
@@ -141,7 +148,8 @@ impl ProtectionTask {
                 .map_or("correct that, and pgfo switches ssl on", |it| it.remedy);
             unprotected(&format!("{why:#}"), remedy)
         };
-        (self.target, self.settled) = (Some(target), Some(now));
+        // What was read before a change would make the same damage look settled.
+        (self.target, self.settled) = (Some(target), Some(now).filter(|_| !matches!(outcome, Ok(true))));
         self.obstacle = outcome.err().map(|why| (finding(why), Instant::now()));
         Ok(())
     }
@@ -154,29 +162,20 @@ impl ProtectionTask {
         (id, member): (MemberId, &Member),
     ) -> bool {
         let (name, is_me) = (&member.name, id == config.me());
-        let is_demanded = config.membership.protected.0.contains(name);
+        let is_demanded = config.membership.protected.bound.contains(name);
         let Some(login) = login(config, member, Some(Protection::Binding)) else { return is_demanded };
-        // Only the WAL store of a witness may stream.
-        let streams = config.postgres.is_some() || config.active_wal_store().is_some();
+        let streams = streams(config);
         if is_demanded {
-            let (loaded, is_refused) = {
-                let view = context.view.borrow();
-                let mut own = view.readiness_of(config.me()).into_iter().flat_map(|it| &it.found);
-                let is_refused = own.any(|it| Check::of(it).heading() == Heading::LoginRefused);
-                (view.readiness_of(id).map_or(0, |it| it.loaded), is_refused)
-            };
-            if !is_refused && self.confirmed.get(name) == Some(&loaded) {
+            let loaded = context.view.borrow().readiness_of(id).map_or(0, |it| it.loaded);
+            if !is_refused(context, config) && self.confirmed.get(name) == Some(&loaded) {
                 return true;
             }
-            let answer = match is_me {
-                true => Ok(lacks_proof(config).await),
-                false => self.calls.ask(id, &LacksProof {}, CALL_TIMEOUT).await,
-            };
-            if answer == Ok(false) {
+            let answer = self.confirms_lack(config, id).await;
+            if answer == Some(false) {
                 self.confirmed.insert(name.clone(), loaded);
             }
-            let lacks =
-                answer == Ok(true) && log_in(&login, true, streams).await.is_err_and(|why| is_refusal(&why));
+            let lacks = answer == Some(true)
+                && log_in(&login, true, streams).await.is_err_and(|why| is_refusal(&why));
             let lacked = self.lacking.remove(name);
             self.lacking.extend((lacks && !lacked).then(|| name.clone()));
             return !(lacks && lacked);
@@ -199,6 +198,24 @@ impl ProtectionTask {
         outcome.is_ok()
     }
 
+    /// Returns whether the member's own daemon finds that its PostgreSQL lacks the proof, if it answers.
+    async fn confirms_lack(&self, config: &Config, id: MemberId) -> Option<bool> {
+        match id == config.me() {
+            true => Some(lacks_proof(config).await),
+            false => self.calls.ask(id, &LacksProof {}, CALL_TIMEOUT).await.ok(),
+        }
+    }
+
+    /// Returns whether a member without the proof also has to be released from the demand for SCRAM.
+    async fn lacks_scram(&self, config: &Config, (id, member): (MemberId, &Member)) -> bool {
+        let is_released = config.membership.protected.without_scram.contains(&member.name);
+        let Some(login) = login(config, member, Some(Protection::Scram)) else { return false };
+        match log_in(&login, true, streams(config)).await {
+            Ok(()) => false,
+            Err(why) => is_released || is_refusal(&why) && self.confirms_lack(config, id).await == Some(true),
+        }
+    }
+
     /// Makes the WAL receiver demand the same of its upstream as this member does, and returns why it does not.
     async fn bind_receiver(
         &mut self,
@@ -216,16 +233,18 @@ impl ProtectionTask {
         });
         let Some(before) = reading.await? else { return Ok(None) };
         let Ok(receiver) = ConnInfo::parse(&before, &Environment::of_process()) else { return Ok(None) };
-        let [host] = receiver.hosts() else { return Ok(None) };
         let leads_there = |member: &&Member| {
             let text = login(config, member, None).unwrap_or_default();
             ConnInfo::parse(&text, &Environment::of_process())
-                .is_ok_and(|it| it.has_server(&host.name, host.port))
+                .is_ok_and(|it| matches!(receiver.hosts(), [host] if it.has_server(&host.name, host.port)))
         };
-        let Some(upstream) = data_members(config).map(|(_, it)| it).find(leads_there) else {
+        // Another name, a proxy or a list of hosts stands for the primary.
+        let primary = context.view.borrow().primary().filter(|it| *it != config.me() && !before.is_empty());
+        let primary = data_members(config).find(|it| Some(it.0) == primary).map(|it| it.1);
+        let Some(upstream) = data_members(config).map(|(_, it)| it).find(leads_there).or(primary) else {
             return Ok(None);
         };
-        let binds = config.membership.protected.0.contains(&upstream.name)
+        let binds = config.membership.protected.bound.contains(&upstream.name)
             && login(config, upstream, Some(Protection::Binding)).is_some();
         let Some(after) = ConnInfo::receiver_with_binding(&before, binds) else { return Ok(None) };
         let finding = |why: &str, remedy| {
@@ -239,6 +258,9 @@ impl ProtectionTask {
         if self.receiver_refused.as_ref().is_none_or(|(at, _)| at.elapsed() >= REFUSED_INTERVAL) {
             self.receiver_refused = match log_in(&after, false, true).await {
                 Err(why) if !is_refusal(&why) => return Ok(None),
+                Err(why) if why.outcome == ProbeOutcome::TlsFailed => {
+                    return Ok(finding(&why.detail, "let primary_conninfo name a server with TLS"));
+                }
                 outcome => outcome.err().map(|why| (Instant::now(), why.detail)),
             };
         }
@@ -261,6 +283,11 @@ impl Task for ProtectionTask {
 
     fn interval(&self) -> Duration {
         if !self.is_complete && self.started.elapsed() < REFUSED_INTERVAL { FIRST_INTERVAL } else { INTERVAL }
+    }
+
+    /// A tool that rewrites `postgresql.conf` may drop pgfo's line, which switches `ssl` off.
+    async fn woken(&mut self) {
+        self.edits.next().await;
     }
 
     fn failed(why: &str) -> Finding {
@@ -288,14 +315,22 @@ impl Task for ProtectionTask {
         let mut now = Protected::default();
         for member in data_members(&config) {
             if self.demands(context, &config, member).await {
-                now.0.insert(member.1.name.clone());
+                now.bound.insert(member.1.name.clone());
+            }
+        }
+        let is_doubtful = now != *before || is_refused(context, &config);
+        for member in data_members(&config)
+            .filter(|it| is_doubtful && !now.bound.is_empty() && !now.bound.contains(&it.1.name))
+        {
+            if self.lacks_scram(&config, member).await {
+                now.without_scram.insert(member.1.name.clone());
             }
         }
         self.is_complete = data_members(&config)
-            .all(|(_, it)| now.0.contains(&it.name) || self.refused.contains_key(&it.name));
+            .all(|(_, it)| now.bound.contains(&it.name) || self.refused.contains_key(&it.name));
         if now != *before {
             info!(context.logger, "logins now demand TLS and channel binding of these members";
-                "members" => Vec::from_iter(now.0.iter().map(String::as_str)).join(", "));
+                "members" => Vec::from_iter(now.bound.iter().map(String::as_str)).join(", "));
             let log = config.log.directory.clone();
             blocking(move || now.store(&log)).await?;
             self.stored.notify_one();
@@ -305,7 +340,7 @@ impl Task for ProtectionTask {
             .refused
             .get(&config.node.name)
             .filter(|(_, why)| !why.is_empty() && self.started.elapsed() >= INTERVAL);
-        let remedy = "give pgfo's roles SCRAM passwords, admit them with scram-sha-256, and use a certificate with an RSA or ECDSA signature";
+        let remedy = "give pgfo's roles SCRAM passwords, admit them with scram-sha-256, and use TLS with RSA or the curves P-256 and P-384";
         let own =
             self.obstacle.clone().map(|it| it.0).or_else(|| refusal.map(|(_, why)| unprotected(why, remedy)));
         Ok(own
@@ -349,6 +384,18 @@ async fn log_in(text: &str, session: bool, replication: bool) -> Result<(), Link
         connector.open_replication("pgfo", deadline()).await?.close().await;
     }
     Ok(())
+}
+
+/// Only the WAL store of a witness may stream.
+fn streams(config: &Config) -> bool {
+    config.postgres.is_some() || config.active_wal_store().is_some()
+}
+
+/// Returns whether the readiness checks have found that one of this member's logins is refused.
+fn is_refused(context: &Context, config: &Config) -> bool {
+    let view = context.view.borrow();
+    let mut own = view.readiness_of(config.me()).into_iter().flat_map(|it| &it.found);
+    own.any(|it| Check::of(it).heading() == Heading::LoginRefused)
 }
 
 fn is_refusal(error: &LinkError) -> bool {
