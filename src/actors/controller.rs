@@ -429,6 +429,7 @@ impl Handler<GuardReached> for PostgresController {
         let held = self.postmaster.clone();
         let dir = self.tools.config.data_dir.clone();
         let tools = self.tools.clone();
+        held.awaits_guard.set(true);
         actix::spawn(async move {
             let hello = client.request(Request::Hello { incarnation }, GUARD_ANSWER_MAX).await;
             let status = client.request(Request::Status, GUARD_ANSWER_MAX).await;
@@ -453,6 +454,7 @@ impl Handler<GuardReached> for PostgresController {
                         "hello" => describe::answer(&hello), "status" => describe::answer(&status))
                 }
             }
+            held.awaits_guard.set(false);
             drop(client);
             while let Some(event) = events.recv().await {
                 if connection.get() != number {

@@ -30,6 +30,8 @@ pub struct Held {
     /// Whether an instance has ended after its first answer. If that answer arrived after the report of the exit, the core takes the
     /// instance for a new one that is running.
     pub(crate) must_repeat_exit: Rc<Cell<bool>>,
+    /// Whether the guard's answer about its state is outstanding.
+    pub(crate) awaits_guard: Rc<Cell<bool>>,
     /// The time until which this process held a lease.
     leased_until: Rc<Cell<BootNanos>>,
 }

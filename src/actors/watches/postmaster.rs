@@ -72,8 +72,8 @@ pub async fn watch_postmaster(
             _ => false,
         };
         // I2: a postmaster that runs in another directory, or is not visible, is not gone. So the instance that answers is
-        // identified first.
-        let known = watched_any || held.answering.is_absent();
+        // identified first. The guard is heard first too, because its fence may be why a restarted daemon finds no postmaster.
+        let known = watched_any || held.answering.is_absent() && !held.awaits_guard.get();
         if held.must_repeat_exit.take() && gone {
             (reported_gone, reported_remains) = (false, false);
         }
