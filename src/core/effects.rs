@@ -211,6 +211,7 @@ const fn observation_urgency(observation: &Observation) -> Urgency {
         | Observation::SalvageReported { .. }
         | Observation::SessionsBegan { .. }
         | Observation::SlotsCompared { .. }
+        | Observation::DataCompared { .. }
         | Observation::StorageChecked { .. }
         | Observation::ShutdownChecked { .. }
         | Observation::ReadinessChecked(_)

@@ -79,6 +79,7 @@ impl Witness {
                 known_end: view.known_end(),
                 opened_timelines: view.elected_timelines().to_vec(),
                 interval_ms: view.named_interval_ms(),
+                data_verdict: view.data.verdict,
                 ..HeartbeatExtensions::default()
             },
         })))
@@ -283,7 +284,11 @@ impl Machine for Witness {
                 out.push(self.heartbeat());
             }
             // E5, G6: the other members rank this member by its last heartbeat, and report the reason for its switchover.
-            Event::Observed(Observation::ReachChecked(_) | Observation::SlotsCompared { .. })
+            Event::Observed(
+                Observation::ReachChecked(_)
+                | Observation::SlotsCompared { .. }
+                | Observation::DataCompared { .. },
+            )
             | Event::Decided(Decision::SwitchoverNeeded { .. }) => {
                 out.push(self.heartbeat());
             }

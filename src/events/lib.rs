@@ -19,6 +19,7 @@ pub mod prelude {
 
 mod archive;
 mod capabilities;
+mod data_verdict;
 mod decision;
 pub mod extension;
 mod facts;
@@ -41,6 +42,7 @@ mod sync_policy;
 
 pub use archive::ArchiveAction;
 pub use capabilities::{Capabilities, Capability};
+pub use data_verdict::DataVerdict;
 pub use decision::{Decision, NoElection, Placement, PlacementExtensions};
 pub use facts::*;
 pub use hook::{HookEnd, HookRun};

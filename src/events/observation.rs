@@ -355,4 +355,8 @@ pub enum Observation {
     },
     /// The checkpoints or the shutdown of a switchover are still making progress (G3).
     SwitchoverProgressed,
+    /// The result of comparing the local data with the primary's. Recorded when it changes (E5).
+    DataCompared {
+        verdict: super::DataVerdict,
+    },
 }

@@ -208,6 +208,7 @@ fn observed_term(observation: &Observation) -> Option<Term> {
         | Observation::ReachChecked(_)
         | Observation::ArchiveHandled(_)
         | Observation::SlotsCompared { .. }
+        | Observation::DataCompared { .. }
         | Observation::StorageChecked { .. }
         | Observation::ShutdownChecked { .. }
         | Observation::ReadinessChecked(_)

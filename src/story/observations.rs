@@ -7,9 +7,9 @@ use super::{
     Description, Level, Scene, description, membership, messages, pause, poolers, rejoin, standby, switchover,
 };
 use pgfo_events::{
-    Capabilities, Deadline, FenceOutcome, FreezeOutcome, GuardReport, HistoryCheck, LogFound, Observation,
-    OperatorRequest, PostgresIdentity, Preference, ProbeKind, ProbeReport, ProcessStart, PromotionOutcome,
-    ReplayOutcome, Service, StartOutcome, Term,
+    Capabilities, DataVerdict, Deadline, FenceOutcome, FreezeOutcome, GuardReport, HistoryCheck, LogFound,
+    Observation, OperatorRequest, PostgresIdentity, Preference, ProbeKind, ProbeReport, ProcessStart,
+    PromotionOutcome, ReplayOutcome, Service, StartOutcome, Term,
 };
 use pgfo_replay::Nanos;
 
@@ -293,6 +293,20 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
                 _ => format!("{me} has no usable copy of {missing} of the failover slots"),
             };
             description(Level::Info, "slots compared", text)
+        }
+        Observation::DataCompared { verdict } => {
+            let (level, text) = match verdict {
+                DataVerdict::Unrefuted => {
+                    (Level::Info, format!("no difference is known in the data of {me}"))
+                }
+                DataVerdict::Unchecked => {
+                    (Level::Info, format!("the data of {me} has yet to be compared with the primary's"))
+                }
+                DataVerdict::Differs => {
+                    (Level::Warning, format!("a comparison has found a difference in the data of {me}"))
+                }
+            };
+            description(level, "data compared", text)
         }
         Observation::StorageChecked { hangs: true } => description(
             Level::Warning,

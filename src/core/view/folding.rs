@@ -107,6 +107,7 @@ impl MemberView {
             }
             Observation::ReadinessChecked(readiness) => self.health.readiness = Some(Arc::clone(readiness)),
             Observation::SlotsCompared { missing } => self.data.missing_slots = *missing,
+            Observation::DataCompared { verdict } => self.data.verdict = *verdict,
             Observation::ReceiverSeen { from } => self.local.sender = *from,
             Observation::PostmasterUnit { unit } => self.instance.unit.clone_from(unit),
             Observation::PostgresLeft { clean_shutdown, end } => {

@@ -3,7 +3,7 @@
 use super::claim::Claim;
 use super::replay::Backlog;
 use crate::{BootNanos, DataState};
-use pgfo_events::{Lsn, Term};
+use pgfo_events::{DataVerdict, Lsn, Term};
 use pgfo_replay::WallNanos;
 
 /// The timeline history and the WAL of the local data directory.
@@ -28,4 +28,6 @@ pub struct LocalData {
     pub claim: Claim,
     /// The number of the primary's failover slots of which the local instance has no usable copy (E5).
     pub missing_slots: u32,
+    /// The result of the comparison with the primary's data. Only an observation changes it (E5).
+    pub verdict: DataVerdict,
 }

@@ -4,7 +4,7 @@ use super::MemberView;
 use super::instances::postgres_of;
 use crate::Change;
 use crate::choice::{Evidence, History, Merit, ReplayState, WalCopy};
-use pgfo_events::{MemberId, Position, Preference};
+use pgfo_events::{DataVerdict, MemberId, Position, Preference};
 
 impl MemberView {
     pub fn history(&self) -> History<'_> {
@@ -72,6 +72,15 @@ impl MemberView {
             },
             None => merit,
         }
+    }
+
+    /// Returns the result of comparing a member's data with the primary's. For a peer, it comes from the last heartbeat.
+    pub fn data_verdict(&self, member: MemberId) -> DataVerdict {
+        if member == self.me() {
+            return self.data.verdict;
+        }
+        let heartbeat = self.peer(member).and_then(|peer| peer.heartbeat.as_ref());
+        heartbeat.map(|heard| heard.extensions.data_verdict).unwrap_or_default()
     }
 
     /// Returns this member's preference as the next primary.

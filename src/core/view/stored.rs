@@ -21,8 +21,8 @@ use core::num::NonZeroU32;
 use pgfo_events::loss::LostCommits;
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    Announcement, Answer, BootId, Lineage, ListedRoster, Lsn, PauseId, PlannedPause, PostgresIdentity,
-    ProbeReport, ProcessIdentity, Readiness, Roster, Settings, Term, Verdict,
+    Announcement, Answer, BootId, DataVerdict, Lineage, ListedRoster, Lsn, PauseId, PlannedPause,
+    PostgresIdentity, ProbeReport, ProcessIdentity, Readiness, Roster, Settings, Term, Verdict,
 };
 use pgfo_replay::{Seq, WallNanos};
 use serde::{Deserialize, Serialize};
@@ -167,6 +167,8 @@ pub(super) struct Stored {
     opened_timelines: Vec<pgfo_events::ElectedTimeline>,
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     rewound: bool,
+    #[serde(default, skip_serializing_if = "DataVerdict::is_unrefuted")]
+    data_verdict: DataVerdict,
 }
 
 impl From<MemberView> for Stored {
@@ -257,6 +259,7 @@ impl From<MemberView> for Stored {
             backlog,
             claim,
             missing_slots,
+            verdict: data_verdict,
         } = data;
         let state = StoredData::from(state);
         let quorum_commit = StoredQuorumCommit::new(quorum_commit, &state);
@@ -357,6 +360,7 @@ impl From<MemberView> for Stored {
             backlog,
             claim,
             missing_slots: NonZeroU32::new(missing_slots),
+            data_verdict,
             losses,
             adoption,
             quorum_commit,
@@ -478,6 +482,7 @@ impl From<Stored> for MemberView {
                 backlog: s.backlog,
                 claim: s.claim,
                 missing_slots: s.missing_slots.map_or(0, NonZeroU32::get),
+                verdict: s.data_verdict,
             },
         }
     }
