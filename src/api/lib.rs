@@ -37,5 +37,6 @@ pub mod sync;
 pub mod timelines;
 pub mod trial;
 pub mod upgrade;
+pub mod verify;
 pub mod vip;
 mod words;

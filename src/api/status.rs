@@ -6,6 +6,7 @@ use super::operation::OperationSeen;
 use super::replication::Replication;
 use super::shutdown::ShutdownProgress;
 use super::stalls::StallMargin;
+use super::verify::DataReport;
 use super::words::words;
 use pgfo_core::TAKEOVER_GAP_MAX;
 use pgfo_events::Verdict;
@@ -426,6 +427,9 @@ pub struct Member {
     pub diverged: bool,
     #[serde(default)]
     pub rejoin: Option<RejoinSeen>,
+    /// The comparison of its data with the primary's. `None` for a witness, and for a member that has not reported it.
+    #[serde(default)]
+    pub data: Option<DataReport>,
 }
 
 /// A rejoin in progress. The figures are present only for a step that copies data.

@@ -149,6 +149,11 @@ enum Command {
     /// members stream, and a data directory that another process is using. Without --rebuild, it also refuses data of another
     /// cluster, and leaves a streaming standby unchanged. `rejoin.loss_max` does not limit a rejoin that you request.
     Rejoin(pgfo_cli::rejoin::RejoinArgs),
+    /// Compares every page of the standbys with the primary's, while clients keep writing.
+    ///
+    /// The command names the database, relation and block of each difference, and changes no data. The daemons also make this
+    /// comparison in the background. Interrupting the command ends its comparison.
+    Verify(pgfo_cli::verify::VerifyArgs),
     /// Acknowledges the lost commits that `pgfo status` reports, which clears the report on all members.
     ///
     /// An unreachable member stops reporting them when it reconnects. The command changes neither the database nor a copy that
@@ -265,6 +270,7 @@ fn main() -> ExitCode {
         Command::Vip(args) => pgfo_cli::vip::run(args),
         Command::Postgres(args) => pgfo_cli::postgres::run(args),
         Command::Rejoin(args) => pgfo_cli::rejoin::run(args, pgfo_actors::halt_if_requested),
+        Command::Verify(args) => pgfo_cli::verify::run(args),
         Command::Acknowledge(args) => pgfo_cli::acknowledge::run(args),
         Command::Clone(args) => pgfo_cli::clone::run(args),
         Command::Simulate(args) => commands::simulate::run(args),

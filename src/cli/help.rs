@@ -15,6 +15,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "status",
             "check",
             "events",
+            "verify",
             "switchover",
             "restart",
             "upgrade",

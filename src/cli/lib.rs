@@ -57,6 +57,7 @@ pub mod status;
 pub mod supervise;
 pub mod switchover;
 pub mod upgrade;
+pub mod verify;
 pub mod vip;
 pub mod width;
 mod writable;

@@ -183,7 +183,7 @@ impl Config {
         let Ok((new, _)) = Self::parse("".as_ref(), &file.to_string()) else { return };
         self.failover = Failover { priority: self.failover.priority, ..new.failover };
         (self.access, self.sharing, self.hooks, self.http) = (new.access, new.sharing, new.hooks, new.http);
-        (self.poolers, self.rejoin, self.vip) = (new.poolers, new.rejoin, new.vip);
+        (self.poolers, self.rejoin, self.verify, self.vip) = (new.poolers, new.rejoin, new.verify, new.vip);
     }
 
     /// Returns the keys of the file that have no effect because of `pgfo set`.
@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn the_settable_keys_are_those_that_are_applied() {
-        let applied = ["access", "config", "failover", "hooks", "http", "pooler", "rejoin", "vip"];
+        let applied = ["access", "config", "failover", "hooks", "http", "pooler", "rejoin", "verify", "vip"];
         assert_eq!(settable_sections(), applied.into(), "`apply_settings` must take over each section");
         let of_one_member =
             Key::all().filter(|key| applied.contains(&key.section()) && key.origin == Origin::FileOnly);

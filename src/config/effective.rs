@@ -84,6 +84,7 @@ pub(super) fn entries(config: &Config) -> Vec<Entry> {
         section(&config.postgres),
         section([&config.failover]),
         section([&config.rejoin]),
+        section([&config.verify]),
         section([&config.timing]),
         section([&config.heartbeat]),
         section([&config.escalation]),

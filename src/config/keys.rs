@@ -213,6 +213,18 @@ table! {
         loss_span_max: Nanos = default("10s"), values::duration, Live, DataMembers, Settable, Plain, NotToWitness;
     }
 
+    /// `[verify]`: the comparison of each standby's data with the primary's.
+    #[derive(Copy)]
+    [verify] Verify {
+        /// Controls whether a standby compares all of its pages regularly. The comparison after a start or a recovery always runs.
+        background: bool = implicit(true), values::boolean, Live, Copied, Settable, Plain, NotToWitness;
+        /// Sets the time within which every page is compared, unless `verify.rate_max` or a busy disk prevents that.
+        period: Nanos = implicit("7d"), values::age => Toml::age, Live, Copied, Settable, Plain, NotToWitness;
+        /// Limits the bytes per second that a standby compares in the background. The minimum is `"32kB"`. The primary reads as much
+        /// for each standby.
+        rate_max: ByteCount = implicit("32MB"), values::verify_rate, Live, Copied, Settable, Plain, NotToWitness;
+    }
+
     /// `[timing]`: the preset for the next five sections. The members compare the values that result from it.
     #[derive(Copy, Default)]
     [timing] Timing {
@@ -443,6 +455,7 @@ const SECTIONS: &[&[Key]] = &[
     WalStore::KEYS,
     Failover::KEYS,
     Rejoin::KEYS,
+    Verify::KEYS,
     Timing::KEYS,
     Heartbeat::KEYS,
     Escalation::KEYS,

@@ -65,7 +65,7 @@ pub use hook_command::HookCommand;
 pub use hooks::{Hook, REPMGR_EVENTS};
 pub use keys::{
     Access, Cluster, Election, Escalation, Failover, Fencing, Heartbeat, Hooks, Http, Lease, Log, Member,
-    Node, Pooler, Postgres, Rejoin, Replication, Sharing, Timing, Tls, Vip, WalStore,
+    Node, Pooler, Postgres, Rejoin, Replication, Sharing, Timing, Tls, Verify, Vip, WalStore,
 };
 pub use last_valid::last_valid_places;
 pub use listed::{copy_members, keep_members, members_file, members_stored_at, read_members};
@@ -280,6 +280,13 @@ pub fn read_duration(text: &str) -> Result<pgfo_core::Nanos, String> {
 pub fn read_copy_rate(text: &str) -> Result<ByteCount, String> {
     let rate = units::parse_size(text).and_then(values::valid_copy_rate);
     rate.map_err(|fault| format!("{}: {}", fault.problem, fault.remedy))
+}
+
+/// Parses a value of `verify.rate_max`.
+pub fn read_verify_rate(text: &str) -> Result<ByteCount, String> {
+    units::parse_size(text)
+        .and_then(values::valid_verify_rate)
+        .map_err(|fault| format!("{}: {}", fault.problem, fault.remedy))
 }
 
 /// Parses a size in the syntax of the configuration file, such as `16MB`.

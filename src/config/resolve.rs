@@ -47,6 +47,7 @@ fn read<'r>(table: &'r DeTable<'r>, findings: &'r RefCell<Findings<'_>>) -> (Con
         postgres: written(root.section("postgres")),
         failover: keys(root.section("failover").listing_first(["promote_timeout"])),
         rejoin: keys(root.section("rejoin")),
+        verify: keys(root.section("verify")),
         timing: keys(root.section("timing")),
         heartbeat: keys(root.section("heartbeat")),
         escalation: keys(root.section("escalation")),

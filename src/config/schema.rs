@@ -5,7 +5,7 @@
 use super::finding::ConfigFault;
 use super::keys::{
     Access, Cluster, Election, Escalation, Failover, Fencing, Heartbeat, Hooks, Http, Lease, Log, Node,
-    Pooler, Postgres, Rejoin, Replication, Sharing, Timing, Tls, Vip, WalStore,
+    Pooler, Postgres, Rejoin, Replication, Sharing, Timing, Tls, Verify, Vip, WalStore,
 };
 use super::membership::Membership;
 use super::overrides::{FileChoices, Overrides};
@@ -23,6 +23,7 @@ pub struct Config {
     pub postgres: Option<Postgres>,
     pub failover: Failover,
     pub rejoin: Rejoin,
+    pub verify: Verify,
     pub timing: Timing,
     pub heartbeat: Heartbeat,
     pub escalation: Escalation,

@@ -2,7 +2,6 @@
 
 mod assessment;
 mod awaited;
-mod blocking;
 mod calls;
 mod certificate;
 mod check_socket;
@@ -37,6 +36,7 @@ mod subscribers;
 mod tasks;
 mod timelines;
 mod trial;
+mod verification;
 mod wal_store;
 
 use anyhow::Context as _;

@@ -55,6 +55,7 @@ pub use failover::promotion::{Promoted, Promotion, WORKER_GRACE};
 pub use failover::replay::{ReplayState, ReplayWatch};
 pub use failover::settings::{Setting, UpstreamSettings};
 pub use format::auto_conf::write_raw_bytes;
+pub use format::block_references::ChangedBlock;
 pub use format::expand::{ExpandError, expand, shell_quote};
 pub use format::host_specific::{
     SSL_FILE, SettingScope, UNSHARED_SETTINGS, is_secret_hba_option, is_secret_setting,

@@ -1,6 +1,7 @@
 //! System calls, the control socket, and the files of PostgreSQL that several layers read.
 
 pub mod allocator;
+pub mod blocking;
 pub mod control;
 pub mod control_file;
 pub mod finding;

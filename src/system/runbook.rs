@@ -72,6 +72,8 @@ headings! {
     WouldNotStart = "would-not-start", "PostgreSQL would not start again";
     LineSetAside = "line-set-aside", "pgfo has set a configuration line aside";
     MembersDiffer = "members-differ", "The members are configured differently";
+    DataDiffers = "data-differs", "A member's data differs from the primary's";
+    DataUnchecked = "data-unchecked", "A member's data has not been compared yet";
     CollationChanged = "collation-changed", "Indexes were built with another collation version";
     DiskFull = "disk-full", "A disk is full";
     PagesDamaged = "pages-damaged", "Data pages are damaged";

@@ -144,6 +144,16 @@ pub(super) fn print(
             (&store.member, bytes(store.bytes), &store.begin_lsn, &store.end_lsn);
         writeln!(out, "{}", lines("", &format!("WAL store of {member}: {size}, from {begin} to {end}")))?;
     }
+    let standbys = report.members.iter().filter(|member| member.role != Role::Primary);
+    let compared: Vec<_> =
+        standbys.filter_map(|it| Some(format!("{} {}", it.name, it.data.as_ref()?.summary()))).collect();
+    if !compared.is_empty() {
+        writeln!(
+            out,
+            "{}",
+            lines("", &format!("last complete comparison of the data: {}", compared.join("; ")))
+        )?;
+    }
     for sentence in report.sites.iter().filter_map(crate::location::if_lost) {
         writeln!(out, "{}", lines("", &sentence))?;
     }
@@ -269,6 +279,7 @@ mod tests {
             passive: false,
             diverged: false,
             rejoin: None,
+            data: None,
             name: name.to_owned(),
             role,
             state,

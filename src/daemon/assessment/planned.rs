@@ -28,6 +28,7 @@ macro_rules! postgres_stopped_and {
         &[
             Heading::PostgresDown,
             Heading::NotStreaming,
+            Heading::DataUnchecked,
             Heading::StandbysBehind,
             Heading::ReplayBacklog,
             Heading::PrimaryDown,
@@ -44,7 +45,8 @@ const POSTGRES_STOPPED: &[Heading] = postgres_stopped_and!();
 const POSTGRES_RESTARTED: &[Heading] = postgres_stopped_and!(MembersDiffer);
 const DAEMON_STOPPED: &[Heading] = postgres_stopped_and!(NoHeartbeat, CannotVote, Unguarded, Paused);
 const REJOINING: &[Heading] = postgres_stopped_and!(CannotFollow);
-const JOINING: &[Heading] = &[Heading::PostgresDown, Heading::NotStreaming, Heading::CannotVote];
+const JOINING: &[Heading] =
+    &[Heading::PostgresDown, Heading::NotStreaming, Heading::DataUnchecked, Heading::CannotVote];
 
 pub(super) struct Work {
     pub(super) kind: WorkKind,

@@ -1,7 +1,6 @@
 //! Checks or changes settings of the local PostgreSQL instance when a member asks for it, and logs each change.
 
 use super::permission::require_accepted;
-use crate::blocking::blocking;
 use crate::local_query::local_value;
 use pgfo_api::set_settings::{POSTGRES_UNREACHABLE, SetSettings, UNKNOWN_OUTCOME};
 use pgfo_config::{Config, Postgres};
@@ -16,6 +15,7 @@ use pgfo_postgres::{
 };
 use pgfo_set_up::files;
 use pgfo_set_up::ssl::is_own_certificate;
+use pgfo_system::blocking::blocking;
 use pgfo_system::control::ControlError;
 use pgfo_system::raw_text;
 use slog::{Logger, info, warn};

@@ -1,13 +1,13 @@
 //! The events from a given record on, each exactly once and in order. The stream of durable records provides the new events, and the
 //! event log provides the earlier ones and those that the stream dropped.
 
-use crate::blocking::blocking;
 use pgfo_actors::{Delivery, RecordStream};
 use pgfo_api::cluster_events::derive::Deriver;
 use pgfo_api::cluster_events::history::{Found, collect};
 use pgfo_events::{Event, Settings};
 use pgfo_log::EventLog;
 use pgfo_replay::Seq;
+use pgfo_system::blocking::blocking;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::oneshot;

@@ -1,13 +1,13 @@
 //! Answers `pgfo events` on the control socket.
 
 use super::feed::Feed;
-use crate::blocking::blocking;
 use pgfo_actors::RecordStream;
 use pgfo_api::cluster_events::history::{Found, first_since};
 use pgfo_api::events::EventBatch;
 use pgfo_events::{Event, Settings};
 use pgfo_log::EventLog;
 use pgfo_replay::{Seq, WallNanos};
+use pgfo_system::blocking::blocking;
 use pgfo_system::control::{ClientGone, ControlError, Replier};
 use pgfo_system::os;
 use serde_json::{Value, json};

@@ -50,6 +50,8 @@ pub(crate) struct StatusInputs {
     pub(crate) listening: Option<Listening>,
     /// A rejoin of this member that keeps PostgreSQL stopped.
     pub(crate) rejoin: Option<RejoinState>,
+    /// What each data member says about the comparison of its data.
+    pub(crate) data: BTreeMap<MemberId, pgfo_api::verify::DataReport>,
     /// The progress of the rejoins of all members.
     pub(crate) rejoins: RejoinsSeen,
     /// Why the PostgreSQL of a member last failed to start.

@@ -4,6 +4,7 @@ mod advice;
 pub(super) mod ahead;
 pub(super) mod command_checks;
 pub(super) mod components;
+pub(crate) mod data;
 pub(crate) mod disturbances;
 mod duplicates;
 pub(super) mod expected;

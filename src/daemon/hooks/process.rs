@@ -1,8 +1,8 @@
 //! Runs the process of one hook. All waiting happens on a thread of its own, because starting a program blocks while its disk hangs.
 
-use crate::blocking::blocking;
 use pgfo_core::Nanos;
 use pgfo_events::HookEnd;
+use pgfo_system::blocking::blocking;
 use pgfo_system::os::ProcessStat;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{MemfdFlags, memfd_create};

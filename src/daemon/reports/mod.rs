@@ -17,6 +17,7 @@ use pgfo_api::details::Details;
 use pgfo_api::operation::Claim;
 use pgfo_api::shutdown::ShutdownProgress;
 use pgfo_api::stalls::Stall;
+use pgfo_api::verify::DataReport;
 use pgfo_events::MemberId;
 use pgfo_postgres::Obstacle;
 use serde::de::DeserializeOwned;
@@ -124,6 +125,8 @@ sections! {
     shutdown: Option<ShutdownProgress>,
     /// The long operations that this member's files show as unfinished.
     claims: Vec<Claim>,
+    /// How far this member's data has been compared with the primary's.
+    data: DataReport,
 }
 
 impl MemberReport {

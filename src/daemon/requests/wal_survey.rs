@@ -1,7 +1,6 @@
 //! Asks the sources of WAL for the plan of an adoption or a takeover (E20). It copies nothing.
 
 use super::restart::connector;
-use crate::blocking::blocking;
 use crate::calls::Calls;
 use crate::wal_store::fetcher;
 use pgfo_actors::WalFetcher;
@@ -10,6 +9,7 @@ use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_events::{Lsn, MemberId};
 use pgfo_postgres::{LocalWal, Session, WalLayout, newer_timeline_in_wal};
+use pgfo_system::blocking::blocking;
 use pgfo_system::control::ControlError;
 use std::time::Duration;
 use tokio::sync::watch;

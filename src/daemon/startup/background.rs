@@ -32,6 +32,7 @@ use crate::tasks::stall_history;
 use crate::tasks::standby_settings;
 use crate::tasks::subscriptions::SubscriptionTask;
 use crate::tasks::{cpu_priority, vip, vip_clients};
+use crate::verification::Verifier;
 use crate::wal_store::{self, LoginChecks, OwnWal, SharedFiles, StoreParts, StoreTask};
 use pgfo_actors::{
     PoolerDrivers, Watchdog, beat, listen_to_peers, run_readiness_checks, sleep_about, spawn_vital,
@@ -359,6 +360,9 @@ pub(super) fn maintain_postgres(
     maintain(parts, |context| FailoverSlotWatch::new(context, parts.observer(Actor::Daemon), slot_seen));
     maintain(parts, |_| SubscriptionTask::default());
     maintain(parts, |_| CollationWatch::default());
+    maintain(parts, |context| {
+        Verifier::new(context, parts.calls.clone(), parts.reports.clone(), parts.observer(Actor::Daemon))
+    });
     maintain(parts, |_| DefaultMode::new(parts.calls.clone(), parts.claims.clone()));
     maintain(parts, |_| CommitGuardTask::new(&parts.path, &postgres.data_directory, &config.log.directory));
 }

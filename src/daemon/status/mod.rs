@@ -24,6 +24,7 @@ use pgfo_actors::{
 };
 use pgfo_api::assessment::Assessment;
 use pgfo_api::status::StatusReport;
+use pgfo_api::verify::DataReport;
 use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_events::MemberId;
@@ -148,6 +149,7 @@ impl Status {
             comparison: self.comparer.latest(),
             rejoin,
             rejoins: self.rejoins.seen(now),
+            data: view.settings.ids().filter_map(|m| Some((m, DataReport::clone(self.reports.of(m).data.get()?)))).collect(),
             poolers: self.poolers.borrow().clone(),
             long_silent: self.notices.long_silent(),
             sync: self.notices.sync.seen(excluded.unwrap_or_default()),

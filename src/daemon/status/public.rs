@@ -40,6 +40,12 @@ const QUOTING_NOTHING: [Check; 27] = [
 
 pub(super) fn conceal(view: &mut MemberView, inputs: &mut StatusInputs) {
     inputs.comparison = inputs.comparison.as_ref().map(|comparison| Rc::new(comparison.concealed()));
+    for data in inputs.data.values_mut() {
+        data.unknown_because
+            .iter_mut()
+            .for_each(|why| "`pgfo status` on a member shows the details".clone_into(why));
+        data.differences.iter_mut().for_each(|it| (it.database, it.relation) = (None, None));
+    }
     let peers = view.peers.iter_mut().map(|peer| &mut peer.readiness);
     for readiness in peers.chain([&mut view.health.readiness]).flatten() {
         let Readiness { found, .. } = Arc::make_mut(readiness);

@@ -2,6 +2,7 @@
 
 use super::snapshot::{Snapshot, reported_lease_end};
 use crate::comparison::sentences;
+use crate::health::data;
 use crate::health::exposure::failover_loss;
 use crate::health::faults::faults;
 use crate::health::instances::{is_unidentified, takes_writes};
@@ -39,6 +40,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
         Some(stale) => vec![stale],
         None => faults(view, config, facts, &members, inputs),
     };
+    faults.extend(data::unchecked(view, &members).filter(|_| primary.is_some()));
     faults.extend(failover_loss.as_ref().and_then(FailoverLoss::fault));
     let comparison = inputs.comparison.as_deref().filter(|_| primary.is_some());
     faults.extend(comparison.into_iter().flat_map(sentences::faults));
@@ -112,6 +114,7 @@ pub(super) fn status(snapshot: &Snapshot, config: &Config, inputs: &StatusInputs
         lost_commits: crate::health::losses::seen(view),
         replication: replication::commits::report(view, primary, facts),
     };
+    report.hints.extend(data::overdue(config, &report.members));
     report.hints.extend(report.stalls.iter().filter_map(StallMargin::warning));
     if let Some(seen) = replication::waiting::current(view, primary, inputs.commits_waiting.as_ref()) {
         let commits = &mut report.replication.commits;
@@ -287,6 +290,7 @@ fn member(
         votes: view.settings.votes(member),
         location: view.settings.location(member).unwrap_or_default().to_owned(),
         passive: view.is_passive(member),
+        data: inputs.data.get(&member).cloned(),
         rejoin: inputs.rejoins.under_way.get(&member).map(|rejoin| RejoinSeen {
             step: rejoin.step,
             percent: rejoin.progress.map(|p| p.percent()),

@@ -4,10 +4,10 @@
 use super::archive_watch::{ArchiveWatch, GRACE, Situation, VERIFIED_FOR, is_covered, rows, situation};
 use super::history::copy_if;
 use super::runner::{Context, Task};
-use crate::blocking::blocking;
 use pgfo_core::MemberView;
 use pgfo_events::MemberId;
 use pgfo_postgres::{Archive, ArchiveGap, Found};
+use pgfo_system::blocking::blocking;
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::os::{if_there, write_whole};
 use std::time::Duration;

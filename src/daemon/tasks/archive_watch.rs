@@ -1,13 +1,13 @@
 //! What the tasks for the WAL archive share: the operator's commands, the stored gap, and the newest base backup.
 
 use super::runner::{Context, deadline};
-use crate::blocking::blocking;
 use anyhow::Context as _;
 use pgfo_actors::Observer;
 use pgfo_core::MemberView;
 use pgfo_events::{ArchiveAction, Lsn, Observation, Term, Timeline};
 use pgfo_postgres::rejoin::COPY_LABEL;
 use pgfo_postgres::{Archive, ArchiveGap, Link};
+use pgfo_system::blocking::blocking;
 use pgfo_system::finding::Findings;
 use pgfo_system::restore_command::{is_pgfos, original};
 use std::path::PathBuf;

@@ -2,7 +2,6 @@
 
 use super::edits::Edits;
 use super::runner::{Context, Task, deadline};
-use crate::blocking::blocking;
 use crate::settings;
 use anyhow::{Context as _, bail};
 use pgfo_postgres::commit_guard::server::{self, Server, State};
@@ -10,6 +9,7 @@ use pgfo_postgres::commit_guard::{CommitGuard, PRELOAD, without_library};
 use pgfo_postgres::included::{self, QUORUM_COMMIT};
 use pgfo_postgres::{Connector, Link, LinkError, Postmaster, Sessionless, SyncMarker};
 use pgfo_set_up::{conf_file, files};
+use pgfo_system::blocking::blocking;
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::wait::Wait;
 use rustix::process::Signal;

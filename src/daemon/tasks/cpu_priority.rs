@@ -2,10 +2,10 @@
 //! a daemon that starves all the same.
 
 use super::runner::{Context, Task};
-use crate::blocking::blocking;
 use anyhow::Context as _;
 use pgfo_config::Config;
 use pgfo_postgres::renice_if_overloaded;
+use pgfo_system::blocking::blocking;
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::{limited, os};
 use rustix::process::{Pid, getpriority_process};

@@ -2,7 +2,6 @@
 //! diverged data, reports the mark to the roles, and has the controller adjust the standby's access to the WAL archive. It also
 //! reports a standby that waits for WAL that the primary has removed.
 
-use crate::blocking::blocking;
 use actix::Addr;
 use pgfo_actors::{AdjustArchiveAccess, Observer, PostgresController, sleep_about};
 use pgfo_config::Config;
@@ -11,6 +10,7 @@ use pgfo_core::instances::divergence_of;
 use pgfo_events::{Announcement, Answer, HistoryCheck, Lsn, Observation, Term, Timeline, TimelineMark};
 use pgfo_postgres::rejoin::{Compared, DivergenceMark, compare_history};
 use pgfo_postgres::{first_checksum, local_history, removed_wal};
+use pgfo_system::blocking::blocking;
 use pgfo_system::finding::{Check, Finding, Findings};
 use slog::{Logger, warn};
 use std::path::PathBuf;

@@ -3,7 +3,6 @@
 
 use super::edits::Edits;
 use super::runner::{Context, Task, deadline};
-use crate::blocking::blocking;
 use crate::calls::Calls;
 use crate::settings;
 use actix::Addr;
@@ -17,6 +16,7 @@ use pgfo_set_up::conf_file::{self, AUTO_CONF};
 use pgfo_set_up::files::Owner;
 use pgfo_set_up::ssl::{Obstacle, Situation, keep_certificate};
 use pgfo_set_up::transfer::Target;
+use pgfo_system::blocking::blocking;
 use pgfo_system::finding::{Check, Finding};
 use pgfo_system::runbook::Heading;
 use rustix::process::Signal;

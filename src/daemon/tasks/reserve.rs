@@ -3,13 +3,13 @@
 
 use super::guard::set_reserve;
 use super::runner::{Context, Task};
-use crate::blocking::blocking;
 use pgfo_actors::GuardSeen;
 use pgfo_config::{Config, FencingMode};
 use pgfo_core::Nanos;
 use pgfo_postgres::Postmaster;
 use pgfo_postgres::guard::SuspensionCost;
 use pgfo_postgres::guard::protocol::ProcessId;
+use pgfo_system::blocking::blocking;
 use pgfo_system::finding::{Check, Finding};
 use std::time::Duration;
 use tokio::sync::watch;

@@ -1,7 +1,6 @@
 //! Runs a maintenance task in rounds. The runner owns the pause between the rounds and the task's connections, and reports a task
 //! that keeps failing or hangs. Each task has its own runner, so no task waits for another.
 
-use crate::blocking::blocking;
 use crate::settings;
 use anyhow::Context as _;
 use pgfo_actors::sleep_about;
@@ -9,6 +8,7 @@ use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_events::MemberId;
 use pgfo_postgres::Link;
+use pgfo_system::blocking::blocking;
 use pgfo_system::finding::{Finding, Findings};
 use pgfo_system::{limited, os};
 use serde::Serialize;
@@ -139,14 +139,14 @@ pub(super) fn deadline() -> Instant {
 }
 
 /// The part of a task's state that outlasts the daemon, in a JSON file in the log directory.
-pub(super) struct Stored<T> {
+pub(crate) struct Stored<T> {
     file: PathBuf,
     written: T,
 }
 
 impl<T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Stored<T> {
     /// Returns the file and its content. A file that cannot be read counts as empty.
-    pub(super) fn load(context: &Context, name: &str) -> (Self, T) {
+    pub(crate) fn load(context: &Context, name: &str) -> (Self, T) {
         let file = context.config.borrow().log.directory.join(name);
         let read = || -> anyhow::Result<Option<T>> {
             Ok(os::if_there(limited::read(&file))?.map(|bytes| serde_json::from_slice(&bytes)).transpose()?)
@@ -160,7 +160,7 @@ impl<T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Stored<T> {
     }
 
     /// Writes the file if `value` has changed.
-    pub(super) async fn save(&mut self, value: &T) -> anyhow::Result<()> {
+    pub(crate) async fn save(&mut self, value: &T) -> anyhow::Result<()> {
         if *value != self.written {
             let (file, bytes) = (self.file.clone(), serde_json::to_vec(value)?);
             let written = blocking(move || os::write_whole(&file, &bytes, 0o600)).await;

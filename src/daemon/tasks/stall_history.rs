@@ -1,13 +1,13 @@
 //! Measures the stalls that this member has as the primary, and keeps the longest ones of the cluster. Every member stores them all,
 //! so that they outlast a lost host. No decision depends on them.
 
-use crate::blocking::blocking;
 use crate::reports::Reports;
 use pgfo_actors::sleep_about;
 use pgfo_api::stalls::{STALL_DAYS, Stall, StallKind};
 use pgfo_config::{Preset, STALL_SECONDS};
 use pgfo_core::{BootNanos, MemberView, Nanos};
 use pgfo_events::{Event, MemberId, Observation, Record};
+use pgfo_system::blocking::blocking;
 use pgfo_system::{limited, os};
 use slog::{Logger, warn};
 use std::collections::BTreeMap;

@@ -1,12 +1,12 @@
 //! Sets a rejected configuration line aside if it keeps the local instance from starting while the cluster has no primary. The
 //! same applies to a standby that grants no session, whose freeze cannot ask for that line.
 
-use crate::blocking::blocking;
 use pgfo_actors::sleep_about;
 use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_postgres::rejected_line::{LINES_MAX, RejectedLine};
 use pgfo_postgres::setting_at_start;
+use pgfo_system::blocking::blocking;
 use slog::{Logger, warn};
 use std::time::Duration;
 use tokio::sync::watch;

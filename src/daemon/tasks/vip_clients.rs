@@ -1,12 +1,12 @@
 //! Passes the list of the connections to the virtual address from the primary to its possible successors. A host that is lost cannot
 //! end its connections, so the next holder of the address does that.
 
-use crate::blocking::blocking;
 use crate::reports::Reports;
 use pgfo_api::vip::{CLIENTS_FILE, VipSettings};
 use pgfo_config::Config;
 use pgfo_core::MemberView;
 use pgfo_events::{ClientAccess, MemberId};
+use pgfo_system::blocking::blocking;
 use slog::{Logger, warn};
 use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr};

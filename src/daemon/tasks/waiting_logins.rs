@@ -1,10 +1,10 @@
 //! Keeps pgfo's own logins from using up `max_connections` while a catalog in its database is locked. The clients of other databases
 //! could otherwise not log in, although that lock does not concern them.
 
-use crate::blocking::blocking;
 use pgfo_actors::sleep_about;
 use pgfo_config::Config;
 use pgfo_postgres::{ConnInfo, Environment, terminate_waiting_logins};
+use pgfo_system::blocking::blocking;
 use slog::{Logger, warn};
 use std::time::Duration;
 use tokio::sync::watch;

@@ -1,10 +1,10 @@
 //! Offers a data member's `pg_wal` to the other data members, and reports damage at which its own replay has stopped (E18).
 
-use crate::blocking::blocking;
 use pgfo_actors::{StoredWal, sleep_about};
 use pgfo_core::MemberView;
 use pgfo_events::{Answer, Lineage, Lsn, Position, SystemId};
 use pgfo_postgres::{LocalWal, Remains, WalDamage, end_of_wal};
+use pgfo_system::blocking::blocking;
 use pgfo_system::finding::{Check, Finding, Findings};
 use slog::{Logger, warn};
 use std::cell::{Cell, RefCell};

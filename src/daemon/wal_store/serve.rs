@@ -2,7 +2,6 @@
 
 use super::own_wal::OwnWal;
 use super::shared::SharedFiles;
-use crate::blocking::blocking;
 use crate::calls::permission::not_from_witness;
 use crate::calls::{Calls, LastFrame};
 use base64::Engine as _;
@@ -12,6 +11,7 @@ use pgfo_api::call::{Access, Call};
 use pgfo_api::upgrade::Upgraded;
 use pgfo_core::MemberView;
 use pgfo_events::{Lineage, Lsn};
+use pgfo_system::blocking::blocking;
 use pgfo_system::control::ControlError;
 use serde::{Deserialize, Serialize};
 use std::io;

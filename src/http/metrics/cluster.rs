@@ -192,6 +192,27 @@ fn members(out: &mut Exposition, status: &StatusReport) {
     each_member(out, status, "pgfo_member_reachable", "Whether the member's heartbeats arrive.", |member| {
         Some(is_reachable(member).into())
     });
+    each_member(
+        out,
+        status,
+        "pgfo_member_data_compared_timestamp_seconds",
+        "When all of the member's data was last compared, or 0.",
+        |member| Some(member.data.as_ref()?.compared_at.unwrap_or(0).cast_unsigned()),
+    );
+    each_member(
+        out,
+        status,
+        "pgfo_member_data_differs",
+        "Whether the member's data is known to differ from another member's.",
+        |member| Some((!member.data.as_ref()?.differences.is_empty()).into()),
+    );
+    each_member(
+        out,
+        status,
+        "pgfo_member_data_unknown",
+        "Whether the member's data cannot be compared at present.",
+        |member| Some(member.data.as_ref()?.unknown_because.is_some().into()),
+    );
     each_member(out, status, "pgfo_member_can_vote", "Whether the member could vote.", |member| {
         Some((member.votes && member.able == Some(true)).into())
     });

@@ -2,6 +2,7 @@
 
 pub mod auth_file;
 pub(crate) mod auto_conf;
+pub(crate) mod block_references;
 pub mod control_data;
 pub(crate) mod expand;
 pub mod files;

@@ -115,6 +115,7 @@ checks! {
     WalSenders = "wal-senders", Fault, FailoverWouldFail, NoSwitchover;
     ReadOnly = "read-only", Fault, FailoverWouldFail, NoCommits("its transactions are read-only by default");
     CollationVersion = "collation-version", Fault, CollationChanged, Noted;
+    DataDiffers = "data-differs", Fault, DataDiffers, Noted;
     UntestedVersion = "untested-version", Hint, FailoverWouldFail, Ignored;
     NoRewind = "no-rewind", Hint, FailoverWouldFail, Ignored;
     /// A switchover compares the settings itself, with the values that the former primary will restart with.

@@ -4,6 +4,7 @@
 use super::histories::Histories;
 use super::layout::{TimelineSpan, WalLayout};
 use super::records::RecordScanner;
+use crate::format::block_references::ChangedBlock;
 use crate::format::wal::{
     LONG_HEADER_BYTES, PageHeader, RECORD_BYTES_MAX, RECORD_HEADER_BYTES, SHORT_HEADER_BYTES, number,
 };
@@ -195,6 +196,26 @@ impl LocalWal {
             }
         }
         Ok((scanner.last.map_or(from, |it| Lsn(it.begins)), Lsn(scanner.end())))
+    }
+
+    /// Passes `visit` the blocks that the records change, each with the end of its record. It reads from the start of the page that
+    /// has `from` to at least `until`, and returns where the intact records that it has read end.
+    pub fn changed_blocks(
+        &self,
+        from: Lsn,
+        until: Lsn,
+        mut visit: impl FnMut(Lsn, ChangedBlock),
+    ) -> io::Result<Lsn> {
+        let mut scanner =
+            RecordScanner::for_files(&self.layout, from.0 - from.0 % self.layout.page_bytes, true);
+        let mut is_valid = true;
+        while is_valid && scanner.end() < until.0 {
+            let step = until.0.saturating_sub(scanner.at()).clamp(self.layout.page_bytes, READ_BYTES);
+            scanner.changed = Some(Vec::new());
+            is_valid = scanner.feed(&self.read(Lsn(scanner.at()), step)?).is_ok();
+            scanner.changed.iter().flatten().for_each(|(end, block)| visit(*end, *block));
+        }
+        Ok(Lsn(scanner.end()))
     }
 
     /// Flushes the segment in which the WAL ends. PostgreSQL has flushed the earlier ones.

@@ -1,6 +1,7 @@
 //! Follows a stream of WAL, verifies the checksum of each record, and knows where the last complete record ends.
 
 use super::layout::WalLayout;
+use crate::format::block_references::{ChangedBlock, REFERENCES_BYTES_MAX, changed_blocks};
 use crate::format::wal::{
     CHECKPOINTS, CONTINUES, DATABASE_COPY, LONG_HEADER_BYTES, OVERWRITES, PageHeader, RECORD_BYTES_MAX,
     RECORD_HEADER_BYTES, SHORT_HEADER_BYTES, SWITCH, number,
@@ -38,6 +39,8 @@ pub struct RecordScanner {
     pub(super) next_checkpoint: Option<u64>,
     /// Where the first record begins that copies a database.
     pub(super) database_copy: Option<u64>,
+    /// If this is set, it collects the blocks that each record changes, with the record's end.
+    pub(super) changed: Option<Vec<(Lsn, ChangedBlock)>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +58,8 @@ struct Record {
     total: u64,
     /// `None` if the record began before the stream.
     checksum: Option<u32>,
+    /// The bytes after the header that can hold block references, if those are collected.
+    references: Option<Vec<u8>>,
 }
 
 impl RecordScanner {
@@ -116,6 +121,7 @@ impl RecordScanner {
                 let record = self.record.get_or_insert(Record {
                     begins: self.at,
                     checksum: Some(0),
+                    references: self.changed.is_some().then(Vec::new),
                     ..Record::default()
                 });
                 let (part, length) = take(record.wants().min(self.page_bytes - in_page));
@@ -154,7 +160,8 @@ impl RecordScanner {
 
     /// Returns false if the current record is complete and has the wrong checksum or predecessor.
     fn finish_record(&mut self) -> bool {
-        let Some(Record { begins, header, checksum, .. }) = self.record.take_if(|record| record.wants() == 0)
+        let Some(Record { begins, header, checksum, total, references, .. }) =
+            self.record.take_if(|record| record.wants() == 0)
         else {
             return true;
         };
@@ -174,6 +181,10 @@ impl RecordScanner {
         }
         let switches = kind == SWITCH;
         self.end = self.at.next_multiple_of(if switches { self.segment_bytes } else { 8 });
+        if let Some((changed, references)) = self.changed.as_mut().zip(references) {
+            let blocks = changed_blocks(&references, total - RECORD_HEADER_BYTES, self.magic.unwrap_or(0));
+            changed.extend(blocks.map(|block| (Lsn(self.end), block)));
+        }
         if checksum.is_some() {
             self.last = Some(VerifiedRecord { begins, ends: self.end, checksum: number(&header[20..]) });
             self.predecessor = self.layout.is_some().then_some(begins);
@@ -195,6 +206,10 @@ impl Record {
         self.seen += part.len() as u64;
         if seen >= RECORD_HEADER_BYTES {
             self.checksum = self.checksum.map(|sum| crc32c_append(sum, part));
+            if let Some(references) = &mut self.references {
+                references
+                    .extend_from_slice(&part[..part.len().min(REFERENCES_BYTES_MAX - references.len())]);
+            }
             return true;
         }
         self.header[seen as usize..][..part.len()].copy_from_slice(part);

@@ -3,8 +3,8 @@
 use anyhow::Context as _;
 
 /// Runs work on a thread that the daemon does not wait for when it exits or restarts. Changes that an exit must not interrupt use
-/// [`pgfo_host::credential_files::off_thread`] instead.
-pub(crate) async fn blocking<T: Send + 'static, E: ToString>(
+/// `pgfo_host::credential_files::off_thread` instead.
+pub async fn blocking<T: Send + 'static, E: ToString>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> anyhow::Result<T> {
     let (sender, result) = tokio::sync::oneshot::channel();

@@ -1,0 +1,24 @@
+//! Compares the files of a running standby with those of its running primary. Each daemon reads only its own host's files
+//! ([`Instance`]), and the standby's daemon compares the digests ([`Comparison`]). This crate changes no data and decides nothing
+//! about failover.
+
+mod catalog;
+mod checksum;
+mod commit_log;
+mod comparison;
+mod difference;
+mod digests;
+mod files;
+mod instance;
+mod page;
+mod pass;
+mod reader;
+mod server;
+
+pub use comparison::{Comparison, Examined, Impossible, Primary};
+pub use difference::{DIFFERENCES_MAX, Difference, Problem, merge};
+pub use files::{Extent, PAGE_BYTES};
+pub use instance::{Encoded, Instance, Origin, Shared};
+pub use pass::{Pass, Scope};
+pub use reader::Reading;
+pub use server::ServerState;
