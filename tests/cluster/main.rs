@@ -87,6 +87,7 @@ mod status_hangs;
 mod streams;
 mod support;
 mod switchover;
+mod verification;
 mod vip;
 mod wal_store;
 mod warm_cache;

@@ -8,7 +8,7 @@ use super::session::Session;
 use pgfo_replay::simulation::Draw;
 
 /// The settings that the workload needs on every member.
-pub const SETTINGS: &str = "max_prepared_transactions = 10";
+pub const SETTINGS: &str = "max_prepared_transactions = 10\nallow_in_place_tablespaces = on";
 /// With so few buffers, the pages of open transactions reach the disk.
 pub const FEW_BUFFERS: &str = "shared_buffers = 2MB";
 /// Creates the tables. `batch` has more pages than [`FEW_BUFFERS`] holds.
@@ -76,6 +76,7 @@ pub const TABLES: &[Script] = &[
 /// that transaction grants no session until the transaction has ended.
 pub const OPEN_BATCH: &str = "BEGIN; DO 'BEGIN FOR n IN 1..100 LOOP \
     BEGIN INSERT INTO journal (note) VALUES (n); EXCEPTION WHEN unique_violation THEN NULL; END; END LOOP; END'";
+const CREATE_DATABASE: &str = "SELECT 'CREATE DATABASE passing TEMPLATE template0' WHERE NOT EXISTS (SELECT FROM pg_database WHERE datname = 'passing')";
 const HOLD: &str = "SELECT FROM pg_sleep(2 + $a / 250.0)";
 const END: &str = "SELECT CASE WHEN $b < 500 THEN 'COMMIT' ELSE 'ROLLBACK' END";
 
@@ -85,7 +86,19 @@ pub const LONG: &[Script] = &[
     &["BEGIN; UPDATE batch SET turn = turn + 1", HOLD, END],
     &["BEGIN; DELETE FROM batch", HOLD, "ROLLBACK"],
     &[
-        "SELECT 'CREATE DATABASE passing TEMPLATE template0' WHERE NOT EXISTS (SELECT FROM pg_database WHERE datname = 'passing')",
+        CREATE_DATABASE,
+        "DROP DATABASE IF EXISTS copied WITH (FORCE)",
+        "SELECT 'CREATE DATABASE copied TEMPLATE passing' \
+         || CASE WHEN current_setting('server_version_num')::int >= 150000 THEN ' STRATEGY file_copy' ELSE '' END",
+        HOLD,
+    ],
+    // The members share one machine, so the tablespace lies in the data directory. `pg_rewind` supports that since version 17.
+    &[
+        CREATE_DATABASE,
+        "SELECT format('CREATE TABLESPACE spare LOCATION %L', '') WHERE current_setting('server_version_num')::int >= 170000 \
+         AND NOT EXISTS (SELECT FROM pg_tablespace WHERE spcname = 'spare')",
+        "SELECT 'ALTER DATABASE passing SET TABLESPACE ' || spcname FROM pg_tablespace t, pg_database \
+         WHERE datname = 'passing' AND spcname IN ('pg_default', 'spare') AND t.oid <> dattablespace",
         HOLD,
     ],
     &["DROP DATABASE IF EXISTS passing WITH (FORCE)"],

@@ -20,6 +20,7 @@ mod simulate;
 mod spread;
 mod through;
 mod upgrade;
+mod verify;
 
 use crate::testbed::{
     Builder, Cluster, Deadline, Load, SandboxOptions, clean_up_on_interrupt, networks_possible,
@@ -65,7 +66,9 @@ enum What {
     Commits,
     /// Write outage of a major upgrade, compared with pg_upgrade --link on one instance.
     Upgrade,
-    /// All benchmarks except restart, endurance, noise, durability, commits and upgrade.
+    /// Time of `pgfo verify`, compared with pg_checksums --check on one copy.
+    Verify,
+    /// All benchmarks except restart, endurance, noise, durability, commits, upgrade and verify.
     All,
 }
 
@@ -77,7 +80,13 @@ impl What {
     const fn is_part_of_all(self) -> bool {
         !matches!(
             self,
-            Self::Restart | Self::Endurance | Self::Noise | Self::Durability | Self::Commits | Self::Upgrade
+            Self::Restart
+                | Self::Endurance
+                | Self::Noise
+                | Self::Durability
+                | Self::Commits
+                | Self::Upgrade
+                | Self::Verify
         )
     }
 }
@@ -117,7 +126,7 @@ pub struct BenchArgs {
     /// With --through, cuts the power of the primary's host instead of killing its postmaster, and uses libpq; requires root.
     #[arg(long, requires = "through", conflicts_with = "clients")]
     lose_host: bool,
-    /// Size of the database in the rejoin or upgrade benchmark, in megabytes.
+    /// Size of the database in the rejoin, upgrade or verify benchmark, in megabytes.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     megabytes: u64,
     /// How long to measure the idle cluster, after a warm-up of 30 seconds.
@@ -426,6 +435,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
         .as_ref()
         .map(|new| upgrade::measure(&bench, new, args.megabytes, args.runs.unwrap_or(1)))
         .transpose()?;
+    let verify = wants(What::Verify).then(|| verify::measure(&bench, args.megabytes, runs)).transpose()?;
     let (machine, described) = machine.describe();
     let parts = [
         ("takeovers", takeovers),
@@ -439,6 +449,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<Exit> {
         ("durability", durability),
         ("commits", commits),
         ("upgrade", upgrade),
+        ("verify", verify),
     ];
     let reached = parts.iter().all(|(_, part)| part.as_ref().is_none_or(|part| part.reached));
     let mut out = pipe::stdout();

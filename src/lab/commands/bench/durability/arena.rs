@@ -5,7 +5,7 @@ use super::history::{Lists, key_of, missing};
 use super::kinds::{Kind, Roles};
 use super::operator;
 use super::workload::{Workload, read_lists};
-use crate::testbed::{Cluster, Deadline, Node, mixed};
+use crate::testbed::{Cluster, Deadline, LogFollower, LogMark, Node, mixed};
 use anyhow::{bail, ensure};
 use pgfo_replay::simulation::Draws;
 use std::time::{Duration, Instant};
@@ -87,6 +87,19 @@ impl Arena<'_> {
         self.cluster.compare_contents(Deadline::after(RECOVERED_WITHIN))?;
         self.cluster.data_nodes().try_for_each(mixed::verify)?;
         self.workload.corruption().map_or(Ok(()), |error| bail!("a client has met corrupt data: {error}"))
+    }
+
+    /// Checks that pgfo's own comparison completes while the clients write, and that it has never reported a difference.
+    pub(super) fn check_verification(&self) -> anyhow::Result<()> {
+        let ran = operator::run(&self.cluster.nodes()[self.roles().primary], "verify", RECOVERED_WITHIN);
+        ensure!(ran.has_succeeded(), "the comparison did not find the data equal\n{ran}");
+        for node in self.cluster.data_nodes() {
+            let mut lines = LogFollower::since(node.daemon_log(), LogMark::START).new_lines().into_iter();
+            if let Some(alarm) = lines.find(|line| line.contains("the data differs from the primary's")) {
+                bail!("{} has reported a difference: {alarm}", node.name());
+            }
+        }
+        Ok(())
     }
 
     /// Counts the acknowledged commits from the value `first` on that the primary lacks.

@@ -259,8 +259,11 @@ fn build(bench: &Bench, plan: Plan<'_>, means: Means, warnings: &mut Vec<String>
         }
     };
     let builder = if plan.storms.is_some() { builder.setting(storms::SETTINGS) } else { builder };
+    // The background comparison runs throughout a storm.
+    let verify = if plan.storms.is_some() { "verify.period=10s" } else { "" };
     let guard = if plan.has_commit_guard { "" } else { "failover.commit_guard=false" };
-    let builder = builder.toml(&bench.members.toml(&format!("{rejoin} {confirm} {guard}"), plan.replication));
+    let builder =
+        builder.toml(&bench.members.toml(&format!("{rejoin} {confirm} {verify} {guard}"), plan.replication));
     let (cluster, primary) = healthy(builder.pgfo(&bench.pgfo).sandbox(bench.sandbox.clone()))?;
     if plan.replication == Replication::Quorum {
         cluster.wait_quorum(plan.layout.holders() - 1, Deadline::after(SETTLED_WITHIN))?;
@@ -301,7 +304,7 @@ fn play(bench: &Bench, arena: &Arena<'_>, plan: Plan<'_>, rounds: &mut Vec<Round
             _ => rounds::play(arena, number, AT_A_TIME.min(left), &mut round),
         };
         let played = played.and_then(|()| arena.lost_since(first)).map(|lost| round.lost = lost);
-        let played = played.and_then(|()| arena.check_contents());
+        let played = played.and_then(|()| arena.check_verification()).and_then(|()| arena.check_contents());
         progress.suspend(|| bench.say(&report::line(rounds.len() + 1, &round)));
         let (count, lost) = (plan.storms.map_or(round.faults.len() as u64, |_| 1), round.lost);
         progress.inc(count);
