@@ -1,10 +1,11 @@
 //! The result of comparing a member's data with the primary's. The core learns nothing else about the comparison.
 
 use crate::prelude::*;
+use core::hash::{Hash, Hasher};
 use serde::{Deserialize, Serialize};
 
-/// What is known about a member's data (E5). A greater value is worse. The order of the variants is part of the log's format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// What is known about a member's data (E22). A greater value is worse. The order of the variants is part of the log's format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DataVerdict {
     /// No difference is known: the data was compared and is equal, or the comparison is not supported.
     #[default]
@@ -18,6 +19,15 @@ pub enum DataVerdict {
 impl DataVerdict {
     pub fn is_unrefuted(&self) -> bool {
         *self == Self::Unrefuted
+    }
+}
+
+/// The default adds nothing to a hash, so it leaves the digests of decisions unchanged.
+impl Hash for DataVerdict {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        if !self.is_unrefuted() {
+            state.write_u8(*self as u8);
+        }
     }
 }
 

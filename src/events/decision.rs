@@ -48,6 +48,8 @@ pub enum NoElection {
     MayLackCommits { needed: Vec<MemberId> },
     /// The primary has crashed on several hosts, so the candidate waits for this one to restart (E19).
     FaultFollowsPrimary { member: MemberId },
+    /// The candidate's data differs, so it waits for this member, whose data is not known to differ (E22).
+    SoundMemberAwaited { member: MemberId },
 }
 
 /// The values of one member that a candidate compared to rank the candidates (E5).
@@ -70,6 +72,8 @@ crate::extensions! {
     pub struct PlacementExtensions {
         /// The rank of the member's location.
         1 => location_rank: u32,
+        /// The result of comparing the member's data with the primary's (E22).
+        2 => data_verdict: super::DataVerdict,
     }
 }
 

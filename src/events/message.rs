@@ -105,7 +105,7 @@ crate::extensions! {
         17 => opened_timelines: Vec<ElectedTimeline>,
         /// The milliseconds between the sender's heartbeats, or 0 for [`Heartbeat::USUAL_INTERVAL`].
         18 => interval_ms: u32,
-        /// The result of comparing the sender's data with the primary's (E5).
+        /// The result of comparing the sender's data with the primary's (E22).
         19 => data_verdict: super::DataVerdict,
     }
 }

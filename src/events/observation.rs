@@ -355,7 +355,7 @@ pub enum Observation {
     },
     /// The checkpoints or the shutdown of a switchover are still making progress (G3).
     SwitchoverProgressed,
-    /// The result of comparing the local data with the primary's. Recorded when it changes (E5).
+    /// The result of comparing the local data with the primary's. Recorded when it changes (E22).
     DataCompared {
         verdict: super::DataVerdict,
     },

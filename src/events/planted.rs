@@ -205,6 +205,7 @@ ruled! {
     AbandonedTakeoverWins, "O5", "An abandoned takeover keeps the higher term.";
     SessionlessIsDown, "E21", "A standby that grants no session has no position.";
     FirstSessionIsRestart, "E21", "The first session of an instance is taken for its restart.";
+    DifferenceIgnored, "E22", "The election treats a member whose data differs like any other.";
     RewoundDataKeepsTimeline, "E3", "Rewound data counts as being on its former timeline if the new one has the same ID.";
 }
 

@@ -107,12 +107,16 @@ fn may_run(view: &MemberView, facts: &Facts, member: MemberId) -> bool {
 /// E7: a standby beyond `failover.lag_max` first fetches the WAL of a standby that is not elected automatically.
 fn can_catch_up(view: &MemberView, facts: &Facts, member: MemberId) -> bool {
     let is_source = |other| {
-        matches!(
-            obstacle(view, other),
-            Some(Unelectable::PriorityZero | Unelectable::Passive | Unelectable::Manual)
-        ) && lag_bytes(view, facts, other)
-            .zip(view.settings.lag_bytes_max)
-            .is_some_and(|(lag, limit)| lag <= limit)
+        let stands_back = match obstacle(view, other) {
+            Some(why) => {
+                matches!(why, Unelectable::PriorityZero | Unelectable::Passive | Unelectable::Manual)
+            }
+            None => view.data_differs(other) && !view.data_differs(member),
+        };
+        stands_back
+            && lag_bytes(view, facts, other)
+                .zip(view.settings.lag_bytes_max)
+                .is_some_and(|(lag, limit)| lag <= limit)
     };
     matches!(obstacle(view, member), Some(Unelectable::Lagging { .. }))
         && may_run(view, facts, member)

@@ -6,7 +6,7 @@ use core::cmp::Reverse;
 use pgfo_core::instances::postgres_of;
 use pgfo_core::{MemberView, Plant, planted};
 use pgfo_events::prelude::*;
-use pgfo_events::{MemberId, Position, Timeline, Unelectable};
+use pgfo_events::{DataVerdict, MemberId, Position, Timeline, Unelectable};
 
 /// Why a successor is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,8 +30,12 @@ struct Survivor {
     is_promotable: bool,
     has_priority: bool,
     timeline: Option<Timeline>,
+    /// E22: no difference is known in the data.
+    is_sound: bool,
     /// A standby can copy the WAL of the others, but cannot use their access to the archive.
     reads_archive: bool,
+    /// E22: a comparison that is still due justifies no loss of commits, so it does not count for a diverged member.
+    is_checked: bool,
     /// With quorum commit, the successor fetches what it lacks, so the priority counts more than the position.
     priority: Option<u32>,
     /// The diverged members fetch no WAL from each other.
@@ -101,7 +105,9 @@ fn survivor(view: &MemberView, facts: &Facts, purpose: Purpose, member: MemberId
             && matches!(electable(view, member), Some(Ok(()) | Err(Unelectable::Passive))),
         has_priority: is_diverged || priority > 0,
         timeline: postgres_of(view, member).and_then(|postgres| postgres.timeline),
+        is_sound: !view.data_differs(member),
         reads_archive: !is_diverged && facts.archive_readers.contains(&member),
+        is_checked: is_diverged || view.data_verdict(member) == DataVerdict::Unrefuted,
         priority: (view.is_quorum_mode() && !is_diverged).then_some(priority),
         diverged_end: if is_diverged { wal_end(view, member) } else { None },
     }

@@ -244,6 +244,7 @@ fn abandonment_key(why: &NoElection) -> impl std::hash::Hash + use<> {
         NoElection::PrimaryBack(_) => (3, None, Vec::new()),
         NoElection::NotElectable(_) => (4, None, Vec::new()),
         NoElection::FaultFollowsPrimary { .. } => (11, None, Vec::new()),
+        NoElection::SoundMemberAwaited { .. } => (12, None, Vec::new()),
         NoElection::NotFrozen => (5, None, Vec::new()),
         NoElection::OldPrimaryRestarts { member, .. } => {
             (9, Some((vec![*member], Vec::new(), Vec::new(), 0)), Vec::new())

@@ -3,7 +3,8 @@
 use super::wording::{electable, grouped, left, lineage, position, report, unelectable};
 use super::{Description, Level, Scene, description};
 use pgfo_events::{
-    CandidacyKind, MemberId, NoElection, Placement, Position, Refusal, Term, Unelectable, Verdict,
+    CandidacyKind, DataVerdict, MemberId, NoElection, Placement, Position, Refusal, Term, Unelectable,
+    Verdict,
 };
 use pgfo_replay::BootNanos;
 
@@ -111,7 +112,12 @@ fn placements_words(scene: &Scene<'_>, placements: &[Placement]) -> String {
                 Ok(()) => String::new(),
                 can => format!(", {}", electable(can)),
             };
-            format!("{} at {at}, priority {}{can}", scene.words.name(p.member), p.preference())
+            let data = match p.extensions.data_verdict {
+                DataVerdict::Unrefuted => "",
+                DataVerdict::Unchecked => ", ranks lower because its data has not been compared yet",
+                DataVerdict::Differs => ", ranks last because its data differs",
+            };
+            format!("{} at {at}, priority {}{data}{can}", scene.words.name(p.member), p.preference())
         })
         .collect();
     words.join("; ")
@@ -160,6 +166,10 @@ pub(super) fn abandoned(scene: &Scene<'_>, term: Option<Term>, why: &NoElection)
         ),
         NoElection::FaultFollowsPrimary { member } => format!(
             "the primary has crashed on several hosts, so it waits for PostgreSQL on {} to restart",
+            w.name(*member)
+        ),
+        NoElection::SoundMemberAwaited { member } => format!(
+            "a comparison has found a difference in its data, so it lets {} try first, for two lease durations and at least 10 s",
             w.name(*member)
         ),
         NoElection::NotFrozen => "it could not verify that its WAL receiver has stopped".to_owned(),

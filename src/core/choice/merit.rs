@@ -1,7 +1,7 @@
 //! The values that the preferences compare (E5).
 
 use crate::{Plant, planted};
-use pgfo_events::{Lsn, Preference, Term, Timeline};
+use pgfo_events::{DataVerdict, Lsn, Preference, Term, Timeline};
 
 /// Replay backlogs that differ by no more than one WAL segment count as equal.
 const BACKLOG_GAP_MAX: u64 = 16 * 1024 * 1024;
@@ -11,6 +11,9 @@ const BACKLOG_GAP_MAX: u64 = 16 * 1024 * 1024;
 pub struct Merit {
     /// The last term in which the member won and then failed to serve clients, or 0.
     pub failed_in: Term,
+    /// Whether the elections repeat without success, so that `failed_in` counts more than `data` (E22).
+    pub elections_repeat: bool,
+    pub data: DataVerdict,
     /// Whether clients or the other members have trouble reaching the member (G6).
     pub is_hard_to_reach: bool,
     pub preference: Preference,

@@ -4,11 +4,15 @@ use super::earlier;
 use super::evidence::{Evidence, WalCopy};
 use crate::{Change, Plant, planted};
 use core::cmp::Ordering;
-use pgfo_events::{Lineage, MemberId, Position};
+use pgfo_events::{DataVerdict, Lineage, MemberId, Position};
 
 /// A preference. The first one in which two members differ decides between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Criterion {
+    /// No difference is known in the member's data (E22).
+    SoundData,
+    /// The member's data awaits no comparison (E22).
+    CheckedData,
     /// The member has not failed to serve clients as a winner, or failed longer ago.
     Serves,
     Reachable,
@@ -35,7 +39,13 @@ impl Evidence<'_> {
         };
         let acknowledged = self.acknowledged_end();
         let needed = |copy| acknowledged.map_or(wal(copy), |end| wal(copy).min(Some(end)));
+        let differs = |copy: &WalCopy| copy.merit.data == DataVerdict::Differs;
+        // E22: a sound member that cannot serve must not win for ever.
+        let keeps_failing = |copy: &WalCopy| copy.merit.elections_repeat.then_some(copy.merit.failed_in);
         let list = [
+            (Criterion::Serves, keeps_failing(other).cmp(&keeps_failing(one))),
+            (Criterion::SoundData, differs(other).cmp(&differs(one))),
+            (Criterion::CheckedData, b.data.cmp(&a.data)),
             (Criterion::Serves, b.failed_in.cmp(&a.failed_in)),
             (Criterion::Reachable, b.is_hard_to_reach.cmp(&a.is_hard_to_reach)),
             (Criterion::Location, a.preference.location_rank.cmp(&b.preference.location_rank)),

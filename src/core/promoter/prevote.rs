@@ -3,13 +3,18 @@
 
 use super::candidate::{Answers, Phase};
 use super::{Promoter, decided};
-use crate::choice::WalCopy;
+use crate::choice::{Criterion, WalCopy};
 use crate::{BootNanos, Change, Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
     Decision, Event, MemberId, NoElection, Placement, PlacementExtensions, Position, PreVoteResponse,
     Refusal, Term, Unelectable, Verdict,
 };
+
+/// A member whose data differs waits for a sound one for this many leases, but at least `SOUND_WAIT_MIN` (E22).
+const SOUND_WAIT_LEASES: u64 = 2;
+/// This is enough for a restart of PostgreSQL with a short crash recovery.
+const SOUND_WAIT_MIN: Nanos = Nanos::from_millis(10_000);
 
 impl Promoter {
     /// E1: if the verdict is that the primary is down, queries all members. The term does not change.
@@ -174,6 +179,9 @@ impl Promoter {
         if let Some((member, position)) = self.starting(&placements, answers) {
             return self.abandon(None, NoElection::BetterStarts { member, position }, out);
         }
+        if let Some(member) = self.awaited_sound_member(answers) {
+            return self.abandon(None, NoElection::SoundMemberAwaited { member }, out);
+        }
         // G4: the successor of a switchover does not wait for members that rank before it. Nor does an unannounced winner, which
         // has no position to be ranked by (Q3).
         let first = self.candidate.tries.preferred
@@ -249,7 +257,9 @@ impl Promoter {
                 true => (preference.priority, preference.location_rank),
                 false => (priority, 0),
             };
-            let extensions = PlacementExtensions { location_rank, ..PlacementExtensions::default() };
+            let data_verdict = self.view.data_verdict(member);
+            let extensions =
+                PlacementExtensions { location_rank, data_verdict, ..PlacementExtensions::default() };
             Some(Placement { member, position, priority, electable, extensions })
         };
         self.settings().ids().filter(|m| !self.settings().is_witness(*m)).filter_map(place).collect()
@@ -283,6 +293,38 @@ impl Promoter {
             just_started && p.position > own && !is_judged_by_proof
         };
         placements.iter().find(starts).and_then(|p| Some((p.member, p.position?)))
+    }
+
+    /// E22: returns a member with sound data that is electable, or may be in a moment, if the local data differs. The wait does
+    /// not depend on the yields, which a candidate skips or uses up within seconds.
+    fn awaited_sound_member(&self, answers: &Answers) -> Option<MemberId> {
+        use Unelectable::{Lagging, LineageUnknown, PostgresDown, Primary, Unsettled};
+        let view = &self.view;
+        let waited = self.candidate.tries.stood_back_since.map_or(0, |since| self.now().nanos_since(since));
+        let wait_max = SOUND_WAIT_MIN.0.max(SOUND_WAIT_LEASES * self.settings().lease_duration.0);
+        if !view.data_differs(view.me()) || self.is_named() || waited >= wait_max {
+            return None;
+        }
+        let may_win = |member: &MemberId| match answers.get(member) {
+            // These reasons hide those of the configuration.
+            Some((_, it)) => {
+                matches!(
+                    it.electable,
+                    Ok(()) | Err(Primary | PostgresDown | LineageUnknown | Unsettled | Lagging { .. })
+                ) && it.priority > 0
+                    && !view.is_passive(*member)
+            }
+            None => view.heartbeat(*member).is_some_and(|heard| heard.electable.is_ok()),
+        };
+        let (evidence, own) = (view.forecast([]), view.contender(view.me(), None));
+        let is_sound = |member: &MemberId| {
+            evidence.advantage(&view.contender(*member, None), &own) == Some(Criterion::SoundData)
+        };
+        self.settings()
+            .others()
+            .filter(|member| !view.is_being_removed(*member))
+            .filter(may_win)
+            .find(is_sound)
     }
 
     /// E5: returns how many electable members rank before this one.

@@ -183,6 +183,8 @@ impl MemberView {
                     h.electable,
                     Err(Unelectable::PriorityZero | Unelectable::Passive | Unelectable::Manual)
                 )
+                // E22: such a member lets a sound one try first.
+                || h.electable.is_ok() && self.data_differs(member) && !self.data_differs(self.me())
             };
             let lsn = standby_lsn(self.heartbeat(member).filter(never_runs)?, timeline)?;
             (primary.bytes_since(lsn) <= limit).then_some((member, lsn))

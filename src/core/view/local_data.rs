@@ -28,6 +28,6 @@ pub struct LocalData {
     pub claim: Claim,
     /// The number of the primary's failover slots of which the local instance has no usable copy (E5).
     pub missing_slots: u32,
-    /// The result of the comparison with the primary's data. Only an observation changes it (E5).
+    /// The result of the comparison with the primary's data. Only an observation changes it (E22).
     pub verdict: DataVerdict,
 }

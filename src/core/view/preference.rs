@@ -2,8 +2,8 @@
 
 use super::MemberView;
 use super::instances::postgres_of;
-use crate::Change;
 use crate::choice::{Evidence, History, Merit, ReplayState, WalCopy};
+use crate::{Change, Plant, planted};
 use pgfo_events::{DataVerdict, MemberId, Position, Preference};
 
 impl MemberView {
@@ -57,6 +57,12 @@ impl MemberView {
         });
         let merit = Merit {
             failed_in: self.failed_in(member),
+            elections_repeat: self.repeated_elections().is_some(),
+            data: if planted(Plant::DifferenceIgnored) {
+                DataVerdict::Unrefuted
+            } else {
+                self.data_verdict(member)
+            },
             is_hard_to_reach: self.is_hard_to_reach(member),
             replay,
             ..Merit::default()
@@ -81,6 +87,11 @@ impl MemberView {
         }
         let heartbeat = self.peer(member).and_then(|peer| peer.heartbeat.as_ref());
         heartbeat.map(|heard| heard.extensions.data_verdict).unwrap_or_default()
+    }
+
+    /// Returns whether a comparison has proven a difference in a member's data.
+    pub fn data_differs(&self, member: MemberId) -> bool {
+        self.data_verdict(member) == DataVerdict::Differs
     }
 
     /// Returns this member's preference as the next primary.

@@ -42,9 +42,7 @@ impl Hash for MemberView {
         if let Some(suspended) = self.suspended() {
             suspended.hash(state);
         }
-        if !self.data.verdict.is_unrefuted() {
-            self.data.verdict.hash(state);
-        }
+        self.data.verdict.hash(state);
         if !self.reach.is_default() {
             self.reach.hash(state);
         }

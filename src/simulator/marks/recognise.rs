@@ -184,6 +184,7 @@ impl Noted {
                 | NoElection::NotElectable(_)
                 | NoElection::MayLackCommits { .. }
                 | NoElection::FaultFollowsPrimary { .. }
+                | NoElection::SoundMemberAwaited { .. }
                 | NoElection::OldPrimaryRestarts { .. } => None,
             },
             Decision::ElectionPlanned { free_at, .. } => Mark::PromisesAwaited.when(*free_at > now),

@@ -34,8 +34,10 @@ impl MemberView {
                 if own.exited_at.is_some() {
                     own.keeps_role &= self.is_within(own.exited_at, RETURN_MAX);
                 } else {
-                    let may_return =
-                        self.is_writable() && self.settings.automatic && self.needs_naming().is_none();
+                    let may_return = self.is_writable()
+                        && self.settings.automatic
+                        && self.needs_naming().is_none()
+                        && !self.data_differs(self.me());
                     own.keeps_role = may_return && self.follows_primary(PrimaryFault::Crash);
                 }
             }

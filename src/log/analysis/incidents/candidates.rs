@@ -104,6 +104,10 @@ fn by_preference(
     let name = settings.name(winner);
     let reason = |pair, loser: &str, better: &str| {
         Some(match plan.advantages.get(&pair)? {
+            Criterion::SoundData => format!("{loser} had data that differed from the primary's"),
+            Criterion::CheckedData => {
+                format!("{loser} had data that awaited a comparison with the primary's")
+            }
             Criterion::Serves => format!("{loser} had failed to serve clients as the primary"),
             Criterion::Reachable => format!("clients or other members could not reach {loser}"),
             Criterion::Location if wal.is_ne() => format!("{better} is in a more preferred location"),
