@@ -46,6 +46,9 @@ pub struct AdoptArgs {
     /// such a member. Asynchronous mode needs it only for a lagging standby after the loss of all event logs.
     #[arg(long)]
     pub accept_data_loss: bool,
+    /// Promotes the member even if a comparison has found a difference in its data. --replace-history implies this option.
+    #[arg(long)]
+    pub accept_data_difference: bool,
     /// Does not ask for confirmation.
     #[arg(long)]
     pub yes: bool,
@@ -76,6 +79,7 @@ impl AdoptArgs {
             others_gone,
             replace_history,
             accepts_data_loss: self.accept_data_loss,
+            accepts_difference: self.accept_data_difference,
             dry_run,
         }
     }

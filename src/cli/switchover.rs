@@ -46,6 +46,9 @@ pub struct SwitchoverArgs {
     /// Proceeds even if unlogged tables have rows, which the new primary lacks.
     #[arg(long)]
     discard_unlogged: bool,
+    /// Proceeds even if a comparison has found a difference in the data of the new primary. `pgfo verify NAME` shows the difference.
+    #[arg(long, requires = "to")]
+    accept_data_difference: bool,
     /// Runs the checks and the checkpoints, and estimates the outage, without switching over.
     #[arg(long)]
     dry_run: bool,
@@ -68,6 +71,7 @@ impl SwitchoverArgs {
             dry_run,
             estimates,
             discards_unlogged: self.discard_unlogged,
+            accepts_difference: self.accept_data_difference,
             show: shutdown::show_progress(),
         }
     }

@@ -131,7 +131,10 @@ impl Witness {
         let earlier = !self.view.applies(Change::RequestsAreForwardedUniformly);
         if !self.view.reaches(member) && !earlier {
             // `pgfo status` reports a refused switchover.
-            if matches!(request.command, OperatorRequest::SwitchOver { .. }) {
+            if matches!(
+                request.command,
+                OperatorRequest::SwitchOver { .. } | OperatorRequest::SwitchOverWithDifference { .. }
+            ) {
                 let why = NoSwitchover::NotPrimary;
                 out.push(Event::Decided(Decision::SwitchoverRefused { why, to: None }));
             }
@@ -142,7 +145,7 @@ impl Witness {
             return;
         }
         // The operator got an answer based on this member's own state, so the primary must know that state too.
-        if matches!(request.command, OperatorRequest::SwitchOver { to, .. } if to == Some(me))
+        if matches!(request.command, OperatorRequest::SwitchOver { to, .. } | OperatorRequest::SwitchOverWithDifference { to, .. } if to == Some(me))
             && self.view.reaches(member)
         {
             out.push(self.heartbeat());

@@ -117,6 +117,15 @@ pub(crate) fn refusal(view: &MemberView, config: &Config, why: Refusal) -> Contr
             format!("{me} may lack acknowledged commits: {}", loss_risk(view, risk)),
             "bring the other members back, so that an election can decide; or add --accept-data-loss to give up those commits".to_owned(),
         ),
+        Refusal::DataDiffers(member) => (
+            "data-differs",
+            format!("a comparison has found a difference in the data of {}", name(member)),
+            format!(
+                "adopt another member, and then run `pgfo verify {0}` and `pgfo rejoin {0} --rebuild`; or add --accept-data-difference to \
+                 promote {0} as it is",
+                name(member)
+            ),
+        ),
         Refusal::NoRejoin(member, why) => return no_rejoin(name(member), why),
         Refusal::NoSurvivor => ("no-standby", "no standby is running".to_owned(), "start PostgreSQL on a member of the active location".to_owned()),
     };

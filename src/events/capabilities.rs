@@ -37,6 +37,8 @@ pub enum Capability {
     Locations = 13,
     /// The readiness findings say if the commit guard is not in force.
     CommitGuard = 14,
+    /// The refusal of a switchover to a member whose data differs, and the consent to one (G8).
+    DataVerdicts = 15,
 }
 
 /// A set of capabilities. It may contain capabilities of later releases.
@@ -62,7 +64,8 @@ impl Capabilities {
         .with(Capability::StopNotices)
         .with(Capability::TypedRestarts)
         .with(Capability::Locations)
-        .with(Capability::CommitGuard);
+        .with(Capability::CommitGuard)
+        .with(Capability::DataVerdicts);
 
     #[must_use]
     pub const fn with(self, capability: Capability) -> Self {

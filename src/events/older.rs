@@ -4,14 +4,16 @@
 //! Each match is complete on purpose: the author of a new variant has to say here what earlier releases receive.
 
 use super::capabilities::{Capabilities, Capability};
-use super::facts::{Ability, PauseRequest, Refusal, RestartNotice, StartCheck, Unelectable, Verdict};
+use super::facts::{
+    Ability, NoSwitchover, PauseRequest, Refusal, RestartNotice, StartCheck, Unelectable, Verdict, WentOn,
+};
 use super::message::{
     CandidacyKind, Heartbeat, HeartbeatExtensions, Message, PreVoteResponse, VoteAsk, VoteExtensions,
 };
 use super::older_encodings::{RESTART_REASON, pack_priority};
 use super::preference::Preference;
 use super::quorum_commit::SyncMessage;
-use super::request::{OperatorRequest, RequestEnvelope};
+use super::request::{OperatorRequest, RequestEnvelope, RequestRefusal};
 use crate::prelude::*;
 use alloc::sync::Arc;
 
@@ -24,6 +26,7 @@ pub fn for_peer(message: Message, to: Capabilities, location_rank: u32) -> Optio
     let requiring = |capability, message| to.has(capability).then_some(message);
     let message = if to.has(Capability::TypedRestarts) { message } else { in_words(message) };
     let message = if to.has(Capability::Locations) { message } else { without_locations(message)? };
+    let message = if to.has(Capability::DataVerdicts) { message } else { without_data_verdicts(message) };
     Some(match message {
         Message::Heartbeat(heartbeat) => Message::Heartbeat(of_heartbeat(heartbeat, to)),
         Message::PreVoteAnswered(response) => {
@@ -128,6 +131,27 @@ fn without_locations(mut message: Message) -> Option<Message> {
     is_known.then_some(message)
 }
 
+/// Translates a message for a member that knows no differences in data. As the primary, it needs no consent to a switchover (G8).
+fn without_data_verdicts(mut message: Message) -> Message {
+    match &mut message {
+        Message::Request(request) => {
+            if let OperatorRequest::SwitchOverWithDifference { to, drain } = request.command {
+                Arc::make_mut(request).command = OperatorRequest::SwitchOver { to, drain };
+            }
+        }
+        Message::SwitchoverRefused(why @ NoSwitchover::DataDiffers { .. })
+        | Message::SwitchoverGivenUp {
+            why: WentOn::Forbidden(why @ NoSwitchover::DataDiffers { .. }), ..
+        }
+        | Message::RequestAnswered {
+            answer: Err(RequestRefusal::Switchover(why @ NoSwitchover::DataDiffers { .. })),
+            ..
+        } => *why = NoSwitchover::NoOtherStandby,
+        _ => {}
+    }
+    message
+}
+
 /// Translates a message for a member that recognizes the facts of a restart by their words (M8).
 fn in_words(message: Message) -> Message {
     match message {
@@ -161,7 +185,8 @@ fn of_request(request: &RequestEnvelope) -> Option<Message> {
     Some(match &request.command {
         OperatorRequest::Adopt { .. } => Message::AdoptionRequested,
         OperatorRequest::AdoptConfirmed { .. } => Message::AdoptionConfirmed,
-        OperatorRequest::SwitchOver { to, drain } => {
+        OperatorRequest::SwitchOver { to, drain }
+        | OperatorRequest::SwitchOverWithDifference { to, drain } => {
             Message::SwitchoverRequested { term: request.term, to: *to, drain: *drain }
         }
         OperatorRequest::Pause(pause) | OperatorRequest::PauseForRestart(pause) => {

@@ -206,6 +206,7 @@ ruled! {
     SessionlessIsDown, "E21", "A standby that grants no session has no position.";
     FirstSessionIsRestart, "E21", "The first session of an instance is taken for its restart.";
     DifferenceIgnored, "E22", "The election treats a member whose data differs like any other.";
+    SwitchesToDifferingData, "G8", "A switchover promotes a member whose data differs without the consent of the operator.";
     RewoundDataKeepsTimeline, "E3", "Rewound data counts as being on its former timeline if the new one has the same ID.";
 }
 

@@ -84,6 +84,8 @@ pub enum OperatorRequest {
     PauseForRestart(Arc<PauseRequest>),
     /// Put this list in force without a quorum, because the locations that it makes passive are lost (O4).
     TakeOver(Arc<MemberList>),
+    /// Like [`Self::SwitchOver`]. The operator also accepts that the data of the target differs (G8).
+    SwitchOverWithDifference { to: Option<MemberId>, drain: Nanos },
 }
 
 /// The member that performs a command.
@@ -105,6 +107,7 @@ impl OperatorRequest {
             | Self::Restart { member, .. }
             | Self::Rejoin { member, .. } => Addressee::Member(*member),
             Self::SwitchOver { .. }
+            | Self::SwitchOverWithDifference { .. }
             | Self::Pause(_)
             | Self::PauseForRestart(_)
             | Self::ExcludeFromSync { .. }

@@ -36,6 +36,8 @@ pub struct Adoption {
     pub replaces_history: bool,
     /// Q3: the member may lack acknowledged commits.
     pub accepts_data_loss: bool,
+    /// G8: a comparison may have found a difference in the member's data.
+    pub accepts_difference: bool,
 }
 
 impl Adoption {
@@ -47,6 +49,7 @@ impl Adoption {
             are_others_gone: false,
             replaces_history: false,
             accepts_data_loss: false,
+            accepts_difference: false,
         }
     }
 
@@ -67,6 +70,7 @@ impl Action {
                     ("--replace-history", adoption.replaces_history),
                     ("--paused-primary-is-gone", adoption.is_primary_gone),
                     ("--accept-data-loss", adoption.accepts_data_loss),
+                    ("--accept-data-difference", adoption.accepts_difference),
                 ];
                 (&["adopt"], Some(name(&adoption.member)), options)
             }

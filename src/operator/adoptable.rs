@@ -52,7 +52,20 @@ pub(crate) fn adoptable(view: &MemberView, facts: &Facts) -> Option<Adoptable> {
     }
     let choices = || current(view).filter_map(|member| Some((member, choice_of(view, member)?)));
     let best = choices().map(|(_, choice)| choice).max()?;
-    let equals = choices().filter(|(_, choice)| *choice == best).map(|(member, _)| member);
+    // E22: if the best data differs, a standby on the same timeline fetches its WAL instead.
+    let differs = choices().all(|(member, choice)| choice != best || view.data_differs(member));
+    let can_fetch = |choice: &Choice| {
+        matches!((choice.kept, best.kept), (Kept::Until(own), Kept::Until(end)) if own.lineage == end.lineage)
+            && choice.is_sound
+            && best.is_sound
+            && !best.is_writable
+            && !lacks_logs
+    };
+    let equals = choices()
+        .filter(|(member, choice)| {
+            *choice == best || differs && !view.data_differs(*member) && can_fetch(choice)
+        })
+        .map(|(member, _)| member);
     let member = successors(view, facts, Purpose::Switchover, equals)
         .into_iter()
         .min_by_key(|it| view.is_passive(*it))?;

@@ -105,6 +105,7 @@ fn adopt(view: &MemberView, facts: &Facts, answers: &Answers, asked: &Adoption) 
     if is_unidentified(view, member) {
         return Err(Refusal::Unidentified(member));
     }
+    require_sound(view, asked)?;
     if !accepts_data_loss && let Some(refusal) = lags_without_logs(view, facts, member) {
         return Err(refusal);
     }
@@ -125,6 +126,19 @@ fn adopt(view: &MemberView, facts: &Facts, answers: &Answers, asked: &Adoption) 
         OperatorRequest::Adopt { member }
     };
     Ok(Checked::Request(vec![request]))
+}
+
+/// G8: refuses a member whose data differs. An operator who replaces the history has chosen that data, and a takeover has chosen a
+/// sound member if it could.
+fn require_sound(view: &MemberView, asked: &Adoption) -> Result<(), Refusal> {
+    let is_accepted = asked.accepts_difference
+        || asked.replaces_history
+        || asked.accepts_data_loss && view.is_taking_over();
+    if view.data_differs(asked.member) && !is_accepted {
+        Err(Refusal::DataDiffers(asked.member))
+    } else {
+        Ok(())
+    }
 }
 
 /// E10, M6: the first primary needs every member's word that there was no earlier one, and the same member list everywhere.
@@ -170,6 +184,7 @@ fn force(view: &MemberView, answers: &Answers, asked: &Adoption) -> Result<Check
     } else {
         view.may_replace_history().map_err(Refusal::Forced)?;
     }
+    require_sound(view, asked)?;
     let silent_pause = view.pause_known().filter(|pause| !removes && !view.reaches(pause.primary));
     if !asked.is_primary_gone
         && let Some(pause) = silent_pause
@@ -241,5 +256,11 @@ fn take_over(
     let best =
         *successors(view, facts, purpose, survivors(view, locations)).first().ok_or(Refusal::NoSurvivor)?;
     let is_primary_gone = view.pauses.paused.is_some();
-    Ok(Checked::Adopt(Adoption { is_primary_gone, accepts_data_loss: true, ..Adoption::of(best) }))
+    let accepts_difference = view.data_differs(best);
+    Ok(Checked::Adopt(Adoption {
+        is_primary_gone,
+        accepts_data_loss: true,
+        accepts_difference,
+        ..Adoption::of(best)
+    }))
 }

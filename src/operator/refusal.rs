@@ -49,6 +49,8 @@ pub enum Refusal {
     OlderRelease(MemberId),
     /// Q12: a forced adoption may lose an acknowledged commit.
     MayLoseCommits(LossRisk),
+    /// G8: a comparison has found a difference in the data of this member.
+    DataDiffers(MemberId),
     NoRejoin(MemberId, NoRejoin),
     /// O4: no member of the surviving locations runs a standby.
     NoSurvivor,
@@ -82,6 +84,7 @@ impl Refusal {
                 Adoption { is_primary_gone: true, ..asked }
             }
             Self::Unprovable(_) | Self::MayLoseCommits(_) => Adoption { accepts_data_loss: true, ..asked },
+            Self::DataDiffers(_) => Adoption { accepts_difference: true, ..asked },
             Self::OtherData(_) => Adoption { replaces_history: true, ..asked },
             _ => return None,
         }))

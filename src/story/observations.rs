@@ -270,6 +270,9 @@ pub(super) fn describe_record(scene: &Scene<'_>, observation: &Observation) -> D
         Observation::OperatorRequested(OperatorRequest::SwitchOver { to, .. }) => {
             switchover::asked(scene, *to, None)
         }
+        Observation::OperatorRequested(OperatorRequest::SwitchOverWithDifference { to, .. }) => {
+            switchover::asked_with_difference(scene, *to, None)
+        }
         Observation::OperatorRequested(OperatorRequest::ChangeMembers(list)) => {
             membership::describe_request(scene, list, None)
         }

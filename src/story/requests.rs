@@ -65,6 +65,9 @@ pub(super) fn received(scene: &Scene<'_>, from: MemberId, request: &RequestEnvel
             quorum_commit::exclusion(scene, "the operator", *member, *lasts)
         }
         OperatorRequest::SwitchOver { to, .. } => switchover::asked(scene, *to, Some(from)),
+        OperatorRequest::SwitchOverWithDifference { to, .. } => {
+            switchover::asked_with_difference(scene, *to, Some(from))
+        }
         OperatorRequest::Pause(request) | OperatorRequest::PauseForRestart(request) => {
             pause::describe_request(scene, request, Some(from))
         }

@@ -26,6 +26,13 @@ pub fn no_switchover(settings: &Settings, why: &NoSwitchover) -> String {
             format!("{} cannot be promoted: {}", name(member), unelectable(why))
         }
         NoSwitchover::NotStreaming { member } => format!("{} is not streaming", name(member)),
+        NoSwitchover::DataDiffers { member } => {
+            let name = name(member);
+            format!(
+                "a comparison has found a difference in the data of {name}; `pgfo verify {name}` shows it, `pgfo rejoin {name} --rebuild` \
+                 replaces that data, and `pgfo switchover --to {name} --accept-data-difference` promotes it as it is"
+            )
+        }
     }
 }
 
@@ -42,6 +49,15 @@ pub(super) fn asked(scene: &Scene<'_>, to: Option<MemberId>, by: Option<MemberId
         None => format!("the operator asked {me} for a switchover to {whom}"),
     };
     description(Level::Info, "switchover requested", text)
+}
+
+pub(super) fn asked_with_difference(
+    scene: &Scene<'_>,
+    to: Option<MemberId>,
+    by: Option<MemberId>,
+) -> Description {
+    let text = asked(scene, to, by).text + ", even if its data differs";
+    description(Level::Warning, "switchover requested", text)
 }
 
 pub(super) fn forwarded(scene: &Scene<'_>, primary: MemberId, to: Option<MemberId>) -> Description {

@@ -199,6 +199,7 @@ fn every_advised_command_line_is_accepted() {
         are_others_gone: true,
         replaces_history: true,
         accepts_data_loss: true,
+        accepts_difference: true,
     };
     let locations = || vec!["a".to_owned(), "b".to_owned()];
     let settings = pgfo_simulator::Scenario::default().settings(member);

@@ -19,6 +19,7 @@ pub fn is_allowed_on_witness(view: &MemberView, witness: MemberId, command: &Ope
         OperatorRequest::Rejoin { request, .. } => request.dry_run,
         OperatorRequest::ChangeMembers(list) => gives_only_own_vote(view, witness, list),
         OperatorRequest::AdoptWithLoss { .. }
+        | OperatorRequest::SwitchOverWithDifference { .. }
         | OperatorRequest::OthersAreGone { .. }
         | OperatorRequest::TakeOver(_)
         | OperatorRequest::ReplaceHistory
@@ -41,7 +42,9 @@ fn order_in(view: &MemberView, from: MemberId, message: &Message) -> Option<(&'s
     Some(match message {
         Message::Request(envelope) => {
             let name = match envelope.command {
-                OperatorRequest::SwitchOver { .. } => "switchover",
+                OperatorRequest::SwitchOver { .. } | OperatorRequest::SwitchOverWithDifference { .. } => {
+                    "switchover"
+                }
                 OperatorRequest::Pause(_) | OperatorRequest::PauseForRestart(_) => "pause",
                 OperatorRequest::Resume { .. } => "resume",
                 OperatorRequest::Restart { .. } => "restart",

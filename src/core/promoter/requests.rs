@@ -43,7 +43,10 @@ impl Promoter {
             OperatorRequest::ExcludeFromSync { member, lasts } => {
                 self.exclude_from_sync(*member, *lasts, out)
             }
-            OperatorRequest::SwitchOver { to, drain } => self.switch_over(request, *to, *drain, out),
+            OperatorRequest::SwitchOver { to, drain }
+            | OperatorRequest::SwitchOverWithDifference { to, drain } => {
+                self.switch_over(request, *to, *drain, out)
+            }
             OperatorRequest::Pause(pause) => self.plan_pause(pause, request.resumed, now, out).map(drop),
             OperatorRequest::PauseForRestart(pause) => {
                 let pause = self.plan_pause(pause, request.resumed, now, out)?;

@@ -6,8 +6,8 @@ use crate::view::{SWITCHOVER_MAX, Stop};
 use crate::{Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    Decision, Event, FenceReason, MemberId, NoSwitchover, Observation, ProbeReport, RequestAnswer,
-    RequestEnvelope, RequestRefusal, Switchover, SwitchoverFailure, WentOn,
+    Decision, Event, FenceReason, MemberId, NoSwitchover, Observation, OperatorRequest, ProbeReport,
+    RequestAnswer, RequestEnvelope, RequestRefusal, Switchover, SwitchoverFailure, WentOn,
 };
 
 /// The shutdown takes longer if a standby lags, because the remaining WAL is sent to it first.
@@ -71,12 +71,14 @@ impl Promoter {
     /// G1: checks again, because much may have changed since the request.
     fn confirm_switchover(&self, out: &mut Vec<Event>) {
         let (view, term) = (&self.view, self.view.announced_term());
-        let Some(to) = view.leadership.begun_switchover.as_ref().map(|g| g.to) else { return };
+        let Some(begun) = &view.leadership.begun_switchover else { return };
+        let to = begun.to;
         if let Some(why) = view.needless_switchover(to) {
             return out
                 .push(decided(Decision::SwitchoverGivenUp { term, why: WentOn::Failed(why.to_owned()) }));
         }
-        out.push(decided(match self.can_switch_over().and_then(|()| view.can_take_over(to, true)) {
+        let allowed = self.can_switch_over().and_then(|()| view.can_take_over(to, true));
+        out.push(decided(match allowed.and_then(|()| view.require_sound(to, begun.accepts_difference)) {
             Ok(()) => Decision::SwitchoverConfirmed(Switchover { term, to, length_max: STOP_MAX }),
             Err(why) => Decision::SwitchoverGivenUp { term, why: WentOn::Forbidden(why) },
         }));
@@ -93,7 +95,9 @@ impl Promoter {
         let term = self.view.announced_term();
         let allowed =
             if request.term == term { self.can_switch_over() } else { Err(NoSwitchover::NotPrimary) };
-        match allowed.and_then(|()| self.view.successor_for(to)) {
+        let is_accepted = matches!(request.command, OperatorRequest::SwitchOverWithDifference { .. });
+        let sound = |to| self.view.require_sound(to, is_accepted).map(|()| to);
+        match allowed.and_then(|()| self.view.successor_for(to)).and_then(sound) {
             Ok(to) => {
                 let length_max = Nanos(SWITCHOVER_MAX.0.saturating_add(drain.0));
                 let switchover = Switchover { term, to, length_max };

@@ -1,7 +1,7 @@
 //! The successor in a switchover, and whether it can take over (G1, G4).
 
 use super::MemberView;
-use crate::{BootNanos, Nanos};
+use crate::{BootNanos, Nanos, Plant, planted};
 use pgfo_events::{
     Announcement, Decision, Heartbeat, MemberId, Message, NoSwitchover, Observation, Preference, Switchover,
     SwitchoverFailure, Term, Unelectable, WentOn,
@@ -23,6 +23,9 @@ pub struct BegunSwitchover {
     pub given_up: Option<WentOn>,
     #[serde(default)]
     pub stop: Stop,
+    /// Whether the successor's data differed already when the switchover began, which the operator must have accepted (G8).
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub accepts_difference: bool,
 }
 
 /// How far the primary's shutdown has progressed, as its own daemon knows it.
@@ -46,9 +49,16 @@ pub struct RefusedSwitchover {
 impl MemberView {
     fn begin_switchover(&mut self, switchover: &Switchover) {
         let Switchover { term, to, length_max } = *switchover;
-        let until = self.after(length_max);
-        self.leadership.begun_switchover =
-            Some(BegunSwitchover { term, to, begun: self.now, until, given_up: None, stop: Stop::NotYet });
+        let (until, accepts_difference) = (self.after(length_max), self.data_differs(to));
+        self.leadership.begun_switchover = Some(BegunSwitchover {
+            term,
+            to,
+            begun: self.now,
+            until,
+            given_up: None,
+            stop: Stop::NotYet,
+            accepts_difference,
+        });
     }
 
     fn go_on(&mut self, over: Term, why: &WentOn) {
@@ -170,6 +180,14 @@ impl MemberView {
         }
         let able = self.settings.ids().filter(|m| self.can_take_over(*m, false).is_ok());
         self.forecast(able.map(|m| self.contender(m, None))).favorite().ok_or(NoSwitchover::NoOtherStandby)
+    }
+
+    /// G8: refuses a successor whose data differs, unless the operator has accepted that.
+    pub(crate) fn require_sound(&self, member: MemberId, is_accepted: bool) -> Result<(), NoSwitchover> {
+        match self.data_differs(member) && !is_accepted && !planted(Plant::SwitchesToDifferingData) {
+            true => Err(NoSwitchover::DataDiffers { member }),
+            false => Ok(()),
+        }
     }
 
     pub(super) fn preference_of(&self, member: MemberId) -> Preference {

@@ -72,7 +72,13 @@ fn precondition(view: &MemberView, advice: &Advice) -> Option<String> {
         let name = view.settings.name(member);
         format!("you have checked that {name} has the latest commits, because the event logs do not explain every timeline")
     });
-    gone.into_iter().chain(compared).reduce(|first, second| format!("{first}, and {second}"))
+    let differs = adopted.filter(|member| view.data_differs(*member)).map(|member| {
+        format!(
+            "you accept the difference that a comparison has found in the data of {}",
+            view.settings.name(member)
+        )
+    });
+    gone.into_iter().chain(compared).chain(differs).reduce(|first, second| format!("{first}, and {second}"))
 }
 
 struct Words<'a> {

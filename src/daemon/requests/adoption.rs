@@ -44,6 +44,7 @@ pub(super) async fn adopt(
         are_others_gone: asked.others_gone,
         replaces_history: asked.replace_history,
         accepts_data_loss: asked.accepts_data_loss,
+        accepts_difference: asked.accepts_difference,
     });
     let facts = Facts { other_list: other_list(view, config, peers), ..of_findings(view) };
     let (mut answers, mut unprovable, mut own_instance) = (Answers::default(), None, None);

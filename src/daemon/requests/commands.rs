@@ -85,8 +85,13 @@ impl Commands {
             return Err(ControlError::new("witness", why, "run the command on a data member"));
         }
         match command.clone() {
-            Command::Switchover { to, drain_ms, dry_run } => {
-                let request = SwitchoverRequest { to, drain: Nanos::from_millis(drain_ms), dry_run };
+            Command::Switchover { to, drain_ms, dry_run, accepts_difference } => {
+                let request = SwitchoverRequest {
+                    to,
+                    drain: Nanos::from_millis(drain_ms),
+                    dry_run,
+                    accepts_difference,
+                };
                 switchover::switch_over(request, known, config, &self.calls, &self.comparer).await
             }
             Command::Pause { lasts_ms, by, reason } => {

@@ -17,7 +17,7 @@ use pgfo_api::status::SwitchoverSeen;
 use pgfo_api::switchover::{Answer, Check};
 use pgfo_config::Config;
 use pgfo_core::{BootNanos, MemberView, Nanos};
-use pgfo_events::{MemberId, NoSwitchover, OperatorRequest, Term, Unelectable};
+use pgfo_events::{DataVerdict, MemberId, NoSwitchover, OperatorRequest, Term, Unelectable};
 use pgfo_operator::members::obstacle;
 use pgfo_operator::{Purpose, successors};
 use pgfo_story::{no_switchover, went_on};
@@ -31,6 +31,8 @@ const HEARD_HEARTBEATS: u64 = 3;
 const HEARTBEAT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest wait for a daemon that has just started. The client waits about twice as long for the checks.
 const SILENCE_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The longest wait for the comparison of a successor's data (G8).
+const VERDICT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// How long `pgfo status` reports a refused switchover.
 const REPORTED_FOR: Nanos = Nanos::from_millis(60_000);
@@ -40,6 +42,7 @@ pub(crate) struct SwitchoverRequest {
     pub(crate) to: Option<String>,
     pub(crate) drain: Nanos,
     pub(crate) dry_run: bool,
+    pub(crate) accepts_difference: bool,
 }
 
 pub(super) async fn switch_over(
@@ -66,7 +69,30 @@ pub(super) async fn switch_over(
         tokio::time::sleep(HEARTBEAT_POLL_INTERVAL).await;
         view = known().await?;
     }
-    let view = &view;
+    let first = prepare(&request, named, &view, config, calls, comparer).await?;
+    let is_unchecked = |view: &MemberView, to| view.data_verdict(to) == DataVerdict::Unchecked;
+    let to = match first.goal {
+        Some(Goal::Switchover { to, .. }) if is_unchecked(&view, to) => to,
+        _ => return Ok(first),
+    };
+    // G8: the clients are still served during this wait. The checks are outdated after it.
+    let until = Instant::now() + VERDICT_WAIT_MAX;
+    while is_unchecked(&view, to) && Instant::now() < until {
+        tokio::time::sleep(HEARTBEAT_POLL_INTERVAL).await;
+        view = known().await?;
+    }
+    prepare(&request, named, &view, config, calls, comparer).await
+}
+
+/// Chooses the successor, and runs the checks.
+async fn prepare(
+    request: &SwitchoverRequest,
+    named: Option<MemberId>,
+    view: &MemberView,
+    config: &Config,
+    calls: &Calls,
+    comparer: &Comparer,
+) -> Result<Prepared, ControlError> {
     let Some(primary) = view.primary().filter(|p| is_primary(view, *p)) else {
         return Err(ControlError::new(
             "no-primary",
@@ -81,15 +107,7 @@ pub(super) async fn switch_over(
                 Facts::gather(view, config, calls, primary, &candidates),
                 comparer.compare(Patience::BRIEF)
             );
-            let checker = Checker {
-                view,
-                primary,
-                drain: request.drain,
-                facts,
-                calls,
-                dry_run: request.dry_run,
-                comparison: &comparison,
-            };
+            let checker = Checker { view, primary, request, facts, calls, comparison: &comparison };
             let (to, checks) = checker.choose(preferred, candidates).await;
             (Some(to), checks)
         }
@@ -103,7 +121,10 @@ pub(super) async fn switch_over(
     let receipt =
         Receipt::Switchover(Answer { primary, to: to.map(name), term, checks, last, begins, outage_ms });
     let Some(to) = to.filter(|_| begins) else { return Ok(Prepared::only(receipt)) };
-    let asked = OperatorRequest::SwitchOver { to: Some(to), drain: request.drain };
+    let asked = match request.accepts_difference {
+        true => OperatorRequest::SwitchOverWithDifference { to: Some(to), drain: request.drain },
+        false => OperatorRequest::SwitchOver { to: Some(to), drain: request.drain },
+    };
     Ok(Prepared::new(receipt, asked, Goal::Switchover { term: Term(term), to, last }))
 }
 
@@ -122,18 +143,17 @@ fn candidates(view: &MemberView) -> Vec<MemberId> {
 struct Checker<'a> {
     view: &'a MemberView,
     primary: MemberId,
-    drain: Nanos,
+    request: &'a SwitchoverRequest,
     facts: Facts,
     calls: &'a Calls,
-    dry_run: bool,
     comparison: &'a Comparison,
 }
 
 impl Checker<'_> {
     /// Returns the best candidate that passes the checks, or else the best one, together with its checks. Candidates rank by
-    /// their lag, and those that have caught up keep their order.
+    /// the verdict on their data and then by their lag, and those that have caught up keep their order.
     async fn choose(&self, preferred: MemberId, mut candidates: Vec<MemberId>) -> (MemberId, Vec<Check>) {
-        candidates.sort_by_key(|m| self.facts.lag_of(*m));
+        candidates.sort_by_key(|m| (self.view.data_verdict(*m), self.facts.lag_of(*m)));
         let name = |member| self.view.settings.name(member);
         let mut refused: Vec<(MemberId, Vec<Check>)> = Vec::new();
         let mut chosen = None;
@@ -167,21 +187,45 @@ impl Checker<'_> {
 
     /// Returns all checks for a switchover to `to`. Append a new check here.
     async fn checks(&self, to: MemberId) -> Vec<Check> {
-        let Self { view, primary, drain, facts, calls, dry_run, comparison } = self;
+        let Self { view, primary, request, facts, calls, comparison } = self;
         let name = view.settings.name(to);
         let mut checks = vec![match cannot_stream(view, to) {
             true => Check::forbids("successor", format!("{name} does not stream from the primary")),
             false => Check::fine("successor", format!("{name} is streaming and can be promoted")),
         }];
+        checks.extend(data_check(view, to, request.accepts_difference));
         checks.extend(switchover_checks::election(view, to));
         checks.extend(switchover_checks::votes(view, *primary, to));
         checks.extend(switchover_checks::commits(view, *primary, to));
         add_readiness_findings(view, *primary, to, &mut checks);
         checks.extend(sentences::checks(comparison, view.settings.name(*primary), name));
-        checks.extend(facts.checks(view, to, *drain));
-        checks.extend(poolers::switchover_checks(calls, view, (*primary, to), *dry_run).await);
+        checks.extend(facts.checks(view, to, request.drain));
+        checks.extend(poolers::switchover_checks(calls, view, (*primary, to), request.dry_run).await);
         checks
     }
+}
+
+/// G8: returns what the comparison of the successor's data says, unless no difference is known.
+fn data_check(view: &MemberView, to: MemberId, accepts_difference: bool) -> Option<Check> {
+    let name = view.settings.name(to);
+    Some(match view.data_verdict(to) {
+        DataVerdict::Unrefuted => return None,
+        DataVerdict::Unchecked => Check::note(
+            "data",
+            format!(
+                "the data of {name} has not been compared with the primary's since it was rewound, copied, upgraded or recovered; a \
+                 switchover waits up to {} s for the result, and then proceeds without it",
+                VERDICT_WAIT_MAX.as_secs()
+            ),
+        ),
+        DataVerdict::Differs if accepts_difference => Check::note(
+            "data",
+            format!("a comparison has found a difference in the data of {name}, which you have accepted"),
+        ),
+        DataVerdict::Differs => {
+            Check::forbids("data", no_switchover(&view.settings, &NoSwitchover::DataDiffers { member: to }))
+        }
+    })
 }
 
 /// A switchover is done when a later term has a primary that acknowledges commits. It may be another member than `to`.

@@ -54,6 +54,10 @@ pub enum NoSwitchover {
     NotStreaming {
         member: MemberId,
     },
+    /// A comparison has found a difference in the data of the target, and the operator has not accepted it (G8).
+    DataDiffers {
+        member: MemberId,
+    },
 }
 
 /// How a switchover failed on the primary. A successful switchover is recorded as the exit of PostgreSQL.

@@ -32,6 +32,8 @@ pub struct Request {
     pub estimates: bool,
     /// Whether the operator accepts that unlogged tables lose their rows.
     pub discards_unlogged: bool,
+    /// Whether the operator accepts a successor whose data differs (G8).
+    pub accepts_difference: bool,
     pub show: ShowProgress,
 }
 
@@ -45,6 +47,7 @@ impl Default for Request {
             dry_run: false,
             estimates: true,
             discards_unlogged: false,
+            accepts_difference: false,
             show,
         }
     }
@@ -69,10 +72,16 @@ pub struct Outcome {
 impl<'a> Switchover<'a> {
     /// The checks run before the checkpoints, so that a refusal comes at once, and again after them.
     pub fn request(config: &'a Config, request: Request) -> Result<Self, Refusal> {
-        let Request { to, drain, timeout, dry_run, estimates, discards_unlogged, show } = request;
+        let Request { to, drain, timeout, dry_run, estimates, discards_unlogged, accepts_difference, show } =
+            request;
         let (begun, limit) = (Instant::now(), timeout.map(|it| Duration::from_nanos(it.0)));
         let submitted = |dry_run, timeout: Duration| {
-            let command = Command::Switchover { to: to.clone(), drain_ms: drain.as_millis(), dry_run };
+            let command = Command::Switchover {
+                to: to.clone(),
+                drain_ms: drain.as_millis(),
+                dry_run,
+                accepts_difference,
+            };
             let (answer, submission) = submit(config, command, Duration::from_nanos(drain.0) + timeout)?;
             Ok::<_, Refusal>(Self { answer, config, submission, show: Arc::clone(&show) })
         };

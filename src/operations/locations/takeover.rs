@@ -209,6 +209,7 @@ fn adopt(job: &Job<'_>, member: &Member, is_paused: bool) -> Result<Primary, Ref
         others_gone: false,
         replace_history: false,
         accepts_data_loss: true,
+        accepts_difference: false,
         dry_run: false,
     };
     submit::<IgnoredAny>(job.config, Command::Adopt(adoption), job.timeout)?.1.outcome()

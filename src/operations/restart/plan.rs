@@ -143,7 +143,7 @@ impl Plan {
         discards_unlogged: bool,
     ) -> Option<String> {
         let drain_ms = switchover::Request::default().drain.as_millis();
-        let command = Command::Switchover { to: None, drain_ms, dry_run: true };
+        let command = Command::Switchover { to: None, drain_ms, dry_run: true, accepts_difference: false };
         let checking = || submit::<Answer>(config, command, QUERY_TIMEOUT);
         let answer = progress.during(self.primary.as_ref()?, "the checks of the switchover", checking);
         let (answer, _) = answer

@@ -8,7 +8,14 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Command {
     /// Switches over to a standby (G1). With `dry_run`, only runs the checks.
-    Switchover { to: Option<String>, drain_ms: u64, dry_run: bool },
+    Switchover {
+        to: Option<String>,
+        drain_ms: u64,
+        dry_run: bool,
+        /// The operator accepts a successor whose data differs (G8). An earlier release rejects this key.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        accepts_difference: bool,
+    },
     /// Pauses the cluster for planned maintenance (M5).
     Pause { lasts_ms: u64, by: String, reason: String },
     /// Pauses the cluster for one restart of the primary. The pause ends if PostgreSQL fails to start (M8).
@@ -63,6 +70,9 @@ pub struct Adoption {
     /// The operator accepts the loss of acknowledged commits (Q3). An earlier release rejects this key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accepts_data_loss: bool,
+    /// The operator accepts that the member's data differs (G8). An earlier release rejects this key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_difference: bool,
     pub dry_run: bool,
 }
 

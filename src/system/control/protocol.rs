@@ -141,10 +141,13 @@ impl Request {
                 others_gone: false,
                 replace_history: false,
                 accepts_data_loss: false,
+                accepts_difference: false,
                 dry_run: false,
             }),
             Self::Adoption(asked) => Command::Adopt(asked),
-            Self::Switchover { to, drain_ms, dry_run } => Command::Switchover { to, drain_ms, dry_run },
+            Self::Switchover { to, drain_ms, dry_run } => {
+                Command::Switchover { to, drain_ms, dry_run, accepts_difference: false }
+            }
             Self::Pause { lasts_ms, by, reason } => Command::Pause { lasts_ms, by, reason },
             Self::Resume { confirmed } => Command::Resume { confirmed },
             Self::Restart { name, dry_run } => Command::Restart { name, dry_run },

@@ -18,7 +18,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Sends the command's own request, and returns the receipt.
 pub(super) fn submit(config: &Config, command: &Command) -> Result<Value, ClientError> {
     let request = match command.clone() {
-        Command::Switchover { to, drain_ms, dry_run } => Request::Switchover { to, drain_ms, dry_run },
+        Command::Switchover { to, drain_ms, dry_run, .. } => Request::Switchover { to, drain_ms, dry_run },
         Command::Pause { lasts_ms, by, reason } => Request::Pause { lasts_ms, by, reason },
         Command::PauseForRestart { lasts_ms, by } => {
             Request::Pause { lasts_ms, by, reason: pgfo_events::RESTART_REASON.to_owned() }
