@@ -16,5 +16,6 @@ pub struct MayRejoin {
 impl Call for MayRejoin {
     const NAME: &'static str = "may-rejoin";
     const ACCESS: Access = Access::Open;
-    type Reply = ();
+    /// The refusal of a rewind, if the old data must be kept (R8). Only the command knows whether it needs one.
+    type Reply = Option<String>;
 }

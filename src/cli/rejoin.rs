@@ -198,17 +198,23 @@ fn rejoin(
     printer.lossless_forks.clone_from(&report.replication.lossless_forks);
     let last_unit = report.postgres_unit.clone();
     let primary = primary_in(report)?;
-    // The daemon or another command has checked any other rejoin.
-    if args.run.is_none() && !args.in_turn && !args.implicit {
-        require_accepted(config, args.rebuild)?;
-    }
+    // The core judges what any other rejoin may discard (R4, R8).
+    let no_rewind =
+        if args.in_turn || args.implicit { None } else { require_accepted(config, args.rebuild)? };
+    // Without a plan, the rejoin continues an interrupted one, which may be a rewind.
+    let require_data_kept = |method: Option<Method>| match &no_rewind {
+        Some(why) if !args.rebuild && method.is_none_or(|it| it == Method::Rewind) => refused(why),
+        _ => Ok(()),
+    };
     outcome.primary = Some(primary.clone());
     let mut job = job(config, postgres, &primary, args.rebuild)?;
     job.allowed.always_rebuild = args.rebuild;
+    job.allowed.doubts_primary = no_rewind.is_some();
     job.copy_rate_max = args.max_rate.map(|rate| rate.0).or(job.copy_rate_max);
     job.copy_command = copy_command(args, config, &job, printer)?;
     if args.dry_run {
         print_dry_run(&job, printer, outcome)?;
+        require_data_kept(outcome.method)?;
         if outcome.method != Some(Method::Nothing)
             && let Some(warning) = exclusion::check(config, &job.member, Absence::Temporary)?.warning
         {
@@ -232,6 +238,7 @@ fn rejoin(
         printer.report(&News::Plan(plan.clone()));
         record_plan(outcome, plan);
     }
+    require_data_kept(outcome.method)?;
     if plan.is_some_and(|plan| plan.method == Method::Nothing) {
         outcome.streams = true;
         return Ok(());
@@ -399,11 +406,13 @@ fn primary(config: &Config) -> Result<String, Refusal> {
     primary_in(status(config)?)
 }
 
-/// Passes a rejoin of this member through the check that one of another member gets.
-fn require_accepted(config: &Config, rebuild: bool) -> Result<(), Refusal> {
+/// Passes a rejoin of this member through the check that one of another member gets. Returns why it must not rewind, if
+/// the primary's data differs (R8).
+fn require_accepted(config: &Config, rebuild: bool) -> Result<Option<String>, Refusal> {
     match call(config, &config.node.name, &MayRejoin { rebuild }, CHECKED_WITHIN)? {
+        Ok(no_rewind) => Ok(no_rewind),
         // The daemon of an earlier release has no such check.
-        Ok(()) | Err(CallError::Unsupported) => Ok(()),
+        Err(CallError::Unsupported) => Ok(None),
         Err(CallError::Refused(why)) => refused(why.to_string()),
         Err(why) => {
             refused(format!("this member's rejoin could not be checked, because {why}; repeat the command"))

@@ -126,10 +126,22 @@ pub(crate) fn refusal(view: &MemberView, config: &Config, why: Refusal) -> Contr
                 name(member)
             ),
         ),
+        Refusal::PrimaryDiffers { primary, member } => (
+            "primary-differs",
+            primary_differs(name(primary), name(member)),
+            format!("run `pgfo rejoin {} --rebuild`, which keeps the old data", name(member)),
+        ),
         Refusal::NoRejoin(member, why) => return no_rejoin(name(member), why),
         Refusal::NoSurvivor => ("no-standby", "no standby is running".to_owned(), "start PostgreSQL on a member of the active location".to_owned()),
     };
     ControlError::new(code, why, remedy)
+}
+
+/// R8: says why a member's data is not rewound.
+pub(crate) fn primary_differs(primary: &str, member: &str) -> String {
+    format!(
+        "a comparison has found a difference in the data of the primary {primary}, so a rewind of {member} could destroy the only good copy"
+    )
 }
 
 fn behind(name: &str, best: &str, gap: Gap) -> ControlError {

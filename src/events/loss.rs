@@ -92,6 +92,8 @@ pub enum Protection {
     ShortFork,
     /// A takeover has separated this data from the primary's, so two locations may have served clients.
     OtherLocation,
+    /// A comparison has found a difference in the primary's data, so this data may be the only good copy (R8).
+    PrimaryDiffers,
 }
 
 /// How many committed transactions were lost.

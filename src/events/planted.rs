@@ -207,6 +207,7 @@ ruled! {
     FirstSessionIsRestart, "E21", "The first session of an instance is taken for its restart.";
     DifferenceIgnored, "E22", "The election treats a member whose data differs like any other.";
     SwitchesToDifferingData, "G8", "A switchover promotes a member whose data differs without the consent of the operator.";
+    RewindsFromDifferingData, "R8", "An automatic rejoin copies from a primary whose data differs.";
     RewoundDataKeepsTimeline, "E3", "Rewound data counts as being on its former timeline if the new one has the same ID.";
 }
 

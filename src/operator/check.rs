@@ -55,7 +55,9 @@ pub fn check(
         Action::Adopt(asked) if asked.is_forced() => force(view, answers, asked),
         Action::Adopt(asked) => adopt(view, facts, answers, asked),
         Action::Resume { is_primary_gone } => resume(view, *is_primary_gone),
-        Action::Rejoin { member, .. } => may_rejoin(view, *member).map(|()| Checked::Rejoin(vec![*member])),
+        Action::Rejoin { member, rebuild } => {
+            may_rejoin(view, *member, *rebuild).map(|()| Checked::Rejoin(vec![*member]))
+        }
         Action::TakeOver(locations) => take_over(view, facts, Purpose::Takeover, locations),
         Action::Abandon(_) => take_over(view, facts, Purpose::Abandonment, &active_locations(view)),
         Action::RejoinLocation(location) => {
@@ -63,7 +65,7 @@ pub fn check(
                 view.settings.location(*member) == Some(location) && is_diverged(view, *member)
             };
             let members: Vec<MemberId> = current(view).filter(is_due).collect();
-            members.iter().try_for_each(|member| may_rejoin(view, *member))?;
+            members.iter().try_for_each(|member| may_rejoin(view, *member, false))?;
             Ok(Checked::Rejoin(members))
         }
     }
@@ -234,13 +236,16 @@ fn resume(view: &MemberView, is_primary_gone: bool) -> Result<Checked, Refusal> 
     Ok(Checked::Request(vec![OperatorRequest::Resume { confirmed: !is_reachable }]))
 }
 
-fn may_rejoin(view: &MemberView, member: MemberId) -> Result<(), Refusal> {
+fn may_rejoin(view: &MemberView, member: MemberId, rebuild: bool) -> Result<(), Refusal> {
     let why = match view.primary().filter(|primary| is_primary(view, *primary)) {
         _ if view.has_left(member) => NoRejoin::Removed,
         _ if view.settings.is_witness(member) => NoRejoin::Witness,
         None => NoRejoin::NoPrimary,
         Some(primary) if primary == member => NoRejoin::IsPrimary,
         Some(_) if !view.reaches(member) => NoRejoin::Unreachable,
+        Some(primary) if !rebuild && view.primary_differs() => {
+            return Err(Refusal::PrimaryDiffers { primary, member });
+        }
         Some(_) => return Ok(()),
     };
     Err(Refusal::NoRejoin(member, why))

@@ -51,6 +51,11 @@ pub enum Refusal {
     MayLoseCommits(LossRisk),
     /// G8: a comparison has found a difference in the data of this member.
     DataDiffers(MemberId),
+    /// R8: the data of `primary` differs, so that of `member` must not be rewound.
+    PrimaryDiffers {
+        primary: MemberId,
+        member: MemberId,
+    },
     NoRejoin(MemberId, NoRejoin),
     /// O4: no member of the surviving locations runs a standby.
     NoSurvivor,
@@ -75,9 +80,13 @@ pub enum NoRejoin {
 impl Refusal {
     /// Returns the command with the option that lifts this refusal, if there is such an option.
     pub(crate) fn lifted(self, action: &Action) -> Option<Action> {
-        let Action::Adopt(asked) = *action else {
-            return matches!(self, Self::ResumeUnconfirmed(_))
-                .then_some(Action::Resume { is_primary_gone: true });
+        let asked = match (action, self) {
+            (Action::Adopt(asked), _) => *asked,
+            (_, Self::ResumeUnconfirmed(_)) => return Some(Action::Resume { is_primary_gone: true }),
+            (Action::Rejoin { .. }, Self::PrimaryDiffers { member, .. }) => {
+                return Some(Action::Rejoin { member, rebuild: true });
+            }
+            _ => return None,
         };
         Some(Action::Adopt(match self {
             Self::PausedByStop(_) | Self::PausedPrimaryUnreachable(_) => {

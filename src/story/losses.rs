@@ -54,6 +54,10 @@ pub fn protection(why: Protection) -> String {
         Protection::OtherLocation => {
             "its location made these commits while a takeover separated it from the primary's".to_owned()
         }
+        Protection::PrimaryDiffers => {
+            "a comparison has found a difference in the primary's data, so its own may be the only good copy"
+                .to_owned()
+        }
         Protection::UnknownAmount => "a part of its WAL after the fork point cannot be read".to_owned(),
         Protection::TooLarge { bytes, max } => format!(
             "its commits take {} bytes of WAL, and rejoin.loss_max is {} bytes",

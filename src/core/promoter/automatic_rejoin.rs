@@ -187,6 +187,8 @@ impl AutomaticRejoin {
             && (!self.turns.is_taken(view.now) || planted(Plant::RejoinsOutOfTurn))
             // O1, O2: the operator decides when data of a former history is discarded.
             && !view.keeps_its_data()
+            // R8: the local data may be the only good copy.
+            && !view.primary_differs()
             // R4: the verdict could not be recorded.
             && !view.health.log_stalled
     }

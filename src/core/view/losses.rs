@@ -26,10 +26,17 @@ impl MemberView {
             found.committed_bytes > 0 && self.predates_takeover() && !self.follows_takeover(found);
         let protection = is_left_behind
             .then_some(Protection::OtherLocation)
+            .or_else(|| self.primary_differs().then_some(Protection::PrimaryDiffers))
             .or_else(|| self.unelected(found))
             .or(is_short.then_some(Protection::ShortFork))
             .or_else(|| self.beyond(found, limit));
         protection.map_or(DiscardVerdict::Allowed, DiscardVerdict::Protected)
+    }
+
+    /// R8: returns whether the primary's data differs. A rewind would then delete the files that the primary lacks.
+    pub fn primary_differs(&self) -> bool {
+        self.primary().is_some_and(|primary| self.data_differs(primary))
+            && !planted(Plant::RewindsFromDifferingData)
     }
 
     /// After a lossless fork, a client has only been told of commits that did not wait for a standby. The WAL does not show which

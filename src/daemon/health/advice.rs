@@ -4,7 +4,7 @@ use super::names;
 use super::no_quorum::last_known;
 use super::readiness;
 use super::replication::election::unusable;
-use crate::refusals::refusal;
+use crate::refusals::{primary_differs, refusal};
 use pgfo_api::status::{HealthFault, Member, RemedyCommand, Role, bytes};
 use pgfo_config::Config;
 use pgfo_core::MemberView;
@@ -339,6 +339,10 @@ impl Words<'_> {
                 "to keep the commits of location {0} and discard those that only {own} has, run {command}; to keep those of {own} and give up \
                  those of {0}, run `pgfo location abandon {0}` on {name}",
                 active_locations(view).join(",")
+            ),
+            _ if view.primary_differs() => format!(
+                "it waits for the operator, because {}; run {command}, which keeps the old data",
+                primary_differs(primary, name)
             ),
             _ => format!("it needs a rewind or a new base backup: run {command}"),
         };

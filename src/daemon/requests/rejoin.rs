@@ -11,26 +11,25 @@ use pgfo_core::{MemberView, Nanos};
 use pgfo_events::rejoin::{News, RejoinRequest, RunId};
 use pgfo_events::{MemberId, OperatorRequest};
 use pgfo_host::exit::Exit;
-use pgfo_operator::{Action, Answers, Facts, check};
+use pgfo_operator::{Action, Answers, Facts, Refusal, check};
 use pgfo_system::control::ControlError;
 use tokio::sync::watch;
 
 /// Registers the handler of [`MayRejoin`].
 pub(crate) fn serve(calls: &Calls, view: watch::Receiver<MemberView>, config: watch::Receiver<Config>) {
-    calls.serve(move |_, MayRejoin { rebuild }| {
+    calls.serve(move |_, MayRejoin { .. }| {
         let view = view.borrow();
-        std::future::ready(may_rejoin(&view, &config.borrow(), view.me(), rebuild))
+        std::future::ready(may_rejoin(&view, &config.borrow(), view.me()))
     });
 }
 
-fn may_rejoin(
-    view: &MemberView,
-    config: &Config,
-    member: MemberId,
-    rebuild: bool,
-) -> Result<(), ControlError> {
-    let checked = check(view, &Facts::default(), &Answers::default(), &Action::Rejoin { member, rebuild });
-    checked.map(drop).map_err(|why| refusal(view, config, why))
+/// Refuses the rejoin, or returns the refusal that applies only if it needs a rewind (R8).
+fn may_rejoin(view: &MemberView, config: &Config, member: MemberId) -> Result<Option<String>, ControlError> {
+    match check(view, &Facts::default(), &Answers::default(), &Action::Rejoin { member, rebuild: false }) {
+        Ok(_) => Ok(None),
+        Err(why @ Refusal::PrimaryDiffers { .. }) => Ok(Some(refusal(view, config, why).to_string())),
+        Err(why) => Err(refusal(view, config, why)),
+    }
 }
 
 pub(super) fn rejoin(
@@ -42,7 +41,8 @@ pub(super) fn rejoin(
     config: &Config,
 ) -> Result<Prepared, ControlError> {
     let member = config.membership.id_of(name).ok_or_else(|| unknown(name, config))?;
-    may_rejoin(view, config, member, rebuild)?;
+    // The member asks its own daemon whether it may rewind.
+    may_rejoin(view, config, member)?;
     let run = RunId(rand::random());
     let request = RejoinRequest { run, term: view.announced_term(), dry_run, rebuild, timeout };
     let goal = Goal::Rejoin { name: name.to_owned(), run };

@@ -88,6 +88,8 @@ pub struct Allowed {
     pub limit: Option<Limit>,
     /// Copy data that must not be discarded, and then rewind it. If this is false, the rejoin is refused instead.
     pub copy_protected: bool,
+    /// The primary's data differs, so its WAL shows no copy of old data to be redundant (R8).
+    pub doubts_primary: bool,
 }
 
 /// The inputs of a rejoin.

@@ -52,7 +52,9 @@ impl Run<'_> {
             redundant::find(job, &self.primary, &found.own, &found.theirs),
         );
         let done = method(self)?;
-        let Some(kept) = done.kept.as_deref().filter(|kept| kept.join("data").exists()) else {
+        let Some(kept) =
+            done.kept.as_deref().filter(|kept| kept.join("data").exists() && !job.allowed.doubts_primary)
+        else {
             return Ok(done);
         };
         let mut note = |text| (self.on_news)(News::Note(text));
