@@ -55,7 +55,9 @@ pub fn check(
         Action::Adopt(asked) if asked.is_forced() => force(view, answers, asked),
         Action::Adopt(asked) => adopt(view, facts, answers, asked),
         Action::Resume { is_primary_gone } => resume(view, *is_primary_gone),
-        Action::Rejoin { member, .. } => may_rejoin(view, *member).map(|()| Checked::Rejoin(vec![*member])),
+        Action::Rejoin { member, rebuild } => {
+            may_rejoin(view, *member, *rebuild).map(|()| Checked::Rejoin(vec![*member]))
+        }
         Action::TakeOver(locations) => take_over(view, facts, Purpose::Takeover, locations),
         Action::Abandon(_) => take_over(view, facts, Purpose::Abandonment, &active_locations(view)),
         Action::RejoinLocation(location) => {
@@ -63,7 +65,7 @@ pub fn check(
                 view.settings.location(*member) == Some(location) && is_diverged(view, *member)
             };
             let members: Vec<MemberId> = current(view).filter(is_due).collect();
-            members.iter().try_for_each(|member| may_rejoin(view, *member))?;
+            members.iter().try_for_each(|member| may_rejoin(view, *member, false))?;
             Ok(Checked::Rejoin(members))
         }
     }
@@ -105,6 +107,7 @@ fn adopt(view: &MemberView, facts: &Facts, answers: &Answers, asked: &Adoption) 
     if is_unidentified(view, member) {
         return Err(Refusal::Unidentified(member));
     }
+    require_sound(view, asked)?;
     if !accepts_data_loss && let Some(refusal) = lags_without_logs(view, facts, member) {
         return Err(refusal);
     }
@@ -125,6 +128,19 @@ fn adopt(view: &MemberView, facts: &Facts, answers: &Answers, asked: &Adoption) 
         OperatorRequest::Adopt { member }
     };
     Ok(Checked::Request(vec![request]))
+}
+
+/// G8: refuses a member whose data differs. An operator who replaces the history has chosen that data, and a takeover has chosen a
+/// sound member if it could.
+fn require_sound(view: &MemberView, asked: &Adoption) -> Result<(), Refusal> {
+    let is_accepted = asked.accepts_difference
+        || asked.replaces_history
+        || asked.accepts_data_loss && view.is_taking_over();
+    if view.data_differs(asked.member) && !is_accepted {
+        Err(Refusal::DataDiffers(asked.member))
+    } else {
+        Ok(())
+    }
 }
 
 /// E10, M6: the first primary needs every member's word that there was no earlier one, and the same member list everywhere.
@@ -170,6 +186,7 @@ fn force(view: &MemberView, answers: &Answers, asked: &Adoption) -> Result<Check
     } else {
         view.may_replace_history().map_err(Refusal::Forced)?;
     }
+    require_sound(view, asked)?;
     let silent_pause = view.pause_known().filter(|pause| !removes && !view.reaches(pause.primary));
     if !asked.is_primary_gone
         && let Some(pause) = silent_pause
@@ -219,13 +236,16 @@ fn resume(view: &MemberView, is_primary_gone: bool) -> Result<Checked, Refusal> 
     Ok(Checked::Request(vec![OperatorRequest::Resume { confirmed: !is_reachable }]))
 }
 
-fn may_rejoin(view: &MemberView, member: MemberId) -> Result<(), Refusal> {
+fn may_rejoin(view: &MemberView, member: MemberId, rebuild: bool) -> Result<(), Refusal> {
     let why = match view.primary().filter(|primary| is_primary(view, *primary)) {
         _ if view.has_left(member) => NoRejoin::Removed,
         _ if view.settings.is_witness(member) => NoRejoin::Witness,
         None => NoRejoin::NoPrimary,
         Some(primary) if primary == member => NoRejoin::IsPrimary,
         Some(_) if !view.reaches(member) => NoRejoin::Unreachable,
+        Some(primary) if !rebuild && view.primary_differs() => {
+            return Err(Refusal::PrimaryDiffers { primary, member });
+        }
         Some(_) => return Ok(()),
     };
     Err(Refusal::NoRejoin(member, why))
@@ -241,5 +261,11 @@ fn take_over(
     let best =
         *successors(view, facts, purpose, survivors(view, locations)).first().ok_or(Refusal::NoSurvivor)?;
     let is_primary_gone = view.pauses.paused.is_some();
-    Ok(Checked::Adopt(Adoption { is_primary_gone, accepts_data_loss: true, ..Adoption::of(best) }))
+    let accepts_difference = view.data_differs(best);
+    Ok(Checked::Adopt(Adoption {
+        is_primary_gone,
+        accepts_data_loss: true,
+        accepts_difference,
+        ..Adoption::of(best)
+    }))
 }
