@@ -123,7 +123,7 @@ impl fmt::Display for Difference {
             Problem::BlocksMissing => write!(f, ": missing on {standby}"),
             Problem::BlocksExtra => write!(f, ": missing on {primary}"),
             Problem::Contents => write!(f, ": the contents differ between {standby} and {primary}"),
-            Problem::Unreadable => write!(f, ": the disk of {wrong} reports a read error"),
+            Problem::Unreadable => write!(f, ": {wrong} cannot read the file"),
             Problem::InvalidHeader => write!(f, ": the page header is invalid on {wrong}"),
             Problem::Checksum => write!(f, ": the checksum fails on {wrong}"),
             Problem::HintBit => write!(f, ": a hint bit contradicts the commit log on {wrong}"),

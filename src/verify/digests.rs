@@ -68,10 +68,15 @@ impl<'d> Digester<'d> {
                 let bytes = if_there(limited::read(&path))?;
                 self.add(bytes.map_or(Content::NoFile, |it| Content::Digest(crc32fast::hash(&it))), None);
             }
-            Kind::Main | Kind::Init => match Reader::open(&path, self.reading)? {
-                None if file.block(extent.first) == 0 => self.add(Content::NoFile, None),
-                None => {}
-                Some(reader) => {
+            Kind::Main | Kind::Init => match Reader::open(&path, self.reading) {
+                // PostgreSQL runs as the same user.
+                Err(why) if why.kind() == io::ErrorKind::PermissionDenied => {
+ extent.each_page().for_each(|_| self.add(Content::Empty, Some(Flaw::Unreadable)));
+}
+                Err(why) => return Err(why),
+                Ok(None) if file.block(extent.first) == 0 => self.add(Content::NoFile, None),
+                Ok(None) => {}
+                Ok(Some(reader)) => {
                     for first in (extent.first..extent.end()).step_by(buffer.len()) {
                         let pages = &mut buffer[..READ_PAGES.min(extent.end() - first) as usize];
                         self.add_pages(&reader, file, first, pages)?;

@@ -198,7 +198,7 @@ impl Seeded {
 fn finds_seeded_changes(builder: Builder, seed: u64) {
     let cluster = healthy(builder.data(2).witness(1));
     let [primary, standby] = ["node1", "node2"].map(|name| cluster.node(name));
-    let seeded = (0..).zip(CHANGES.repeat(3)).map(|(number, change)| Seeded {
+    let seeded = (0_u64..).zip(CHANGES.repeat(3)).map(|(number, change)| Seeded {
         table: format!("t{number}"),
         change,
         draw: Draws::new(seed).draw(number, &[]),
@@ -398,33 +398,30 @@ fn a_damaged_primary_is_named_and_its_standby_may_take_over() {
 
 #[test]
 fn a_delayed_standby_is_unknown_and_a_pass_continues_after_a_restart_and_a_switchover() {
-    let cluster = healthy(builder().data(3).toml("[verify]\nperiod = \"2s\"\nrate_max = \"32kB\""));
-    let [primary, delayed, slow] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
-    let progress = |observer: &Node, what: &str, least: u64| {
-        let is_good =
-            |it: &Value| it["data"]["percent"].as_u64() > Some(least) || it["data"]["compared_at"].is_i64();
-        wait_member(&cluster, (observer, "node3"), what, within(30), is_good)["data"].clone()
+    let cluster = healthy(builder().data(3).toml("[verify]\nrate_max = \"32kB\""));
+    let [delayed, primary, slow] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+    let progress_beyond = |least: u64| {
+        let is_beyond = |it: &Value| it["data"]["percent"].as_u64() > Some(least);
+        wait_member(&cluster, (slow, "node3"), "compared further", within(30), is_beyond)["data"]["percent"].as_u64().unwrap()
     };
-    let first = progress(slow, "partly compared", 0)["percent"].as_u64().unwrap();
+    // At this rate, each step is followed by a pause of a minute, which a new daemon or a new primary ends.
+    let first = progress_beyond(0);
     slow.kill_daemon().unwrap();
     slow.start_daemon().unwrap();
-    progress(slow, "compared further", first);
+    let second = progress_beyond(first);
     cluster.wait_healthy(within(30)).unwrap();
-    expect(primary, "switchover --to node2", 0);
-    wait_member(&cluster, (primary, "node3"), "compared", within(30), |it| {
-        it["data"]["compared_at"].is_i64()
-    });
-    cluster.wait_healthy(within(30)).unwrap();
-    expect(primary, "switchover --to node1", 0);
+    expect(delayed, "switchover --to node2", 0);
+    progress_beyond(second);
     cluster.wait_healthy(within(30)).unwrap();
 
     delayed.query("ALTER SYSTEM SET recovery_min_apply_delay = '1h'").unwrap();
     delayed.restart_postgres().unwrap();
-    wait_member(&cluster, (primary, "node2"), "unknown", within(30), |it| {
+    wait_member(&cluster, (primary, "node1"), "unknown", within(30), |it| {
         it["data"]["unknown_because"].is_string()
     });
-    assert!(expect(primary, "verify node2", 6).contains("recovery_min_apply_delay"));
-    assert!(expect(primary, "verify node9", 2).contains("the standbys are node2, node3"));
+    assert!(expect(primary, "verify node1", 6).contains("recovery_min_apply_delay"));
+    assert!(expect(primary, "verify node9", 2).contains("the standbys are node1, node3"));
     expect(primary, "verify node3 --max-rate 50MB", 0);
+    wait_member(&cluster, (primary, "node3"), "compared", within(30), |it| it["data"]["compared_at"].is_i64());
     finish(&cluster);
 }

@@ -99,10 +99,15 @@ impl Sequencer {
         }
         for record in &batch {
             self.assert_allowed(record);
-            // Readers borrow the view and never wait for it to change, so no notification is sent.
+            // Readers borrow the view. They are woken only if the primary or the role of the local instance changes.
+            let roles = |view: &MemberView| {
+                let local = view.answer().map(|it| (it.in_recovery, it.postmaster_started, it.streaming));
+                (view.primary(), view.announced_term(), view.local.runs, view.is_unidentified(), local)
+            };
             self.with.view.send_if_modified(|view| {
+                let before = roles(view);
                 view.evolve(record);
-                false
+                roles(view) != before
             });
             let view = self.with.view.borrow();
             let settings = &view.settings;

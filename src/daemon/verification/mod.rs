@@ -32,8 +32,8 @@ const UNKNOWN_AFTER: Duration = Duration::from_secs(3);
 const RETRY_MIN: Duration = Duration::from_millis(200);
 /// A small database is compared within minutes, after which the daemon is idle again.
 const RATE_MIN: u64 = 256 << 10;
-/// Smaller steps would spend more time on sessions and calls than on pages.
-const STEP_BYTES: std::ops::RangeInclusive<u64> = 16 << 20..=64 << 20;
+/// Smaller steps spend more time on sessions and calls than on pages.
+const STEP_BYTES_MIN: u64 = 16 << 20;
 /// The pause after a step lasts at least this many times as long as the step, so a busy disk slows the comparison down.
 const REGULAR_PAUSE: u32 = 19;
 const REPAIR_PAUSE: u32 = 3;
@@ -256,7 +256,7 @@ impl Verifier {
         };
         let (began, done_before) = (Instant::now(), pass.done_bytes);
         let examined = pass
-            .step(&comparison, rate.saturating_mul(2).clamp(*STEP_BYTES.start(), *STEP_BYTES.end()))
+            .step(&comparison, step_bytes(rate))
             .await?;
         let (bytes, is_stuck, took) = (pass.done_bytes - done_before, pass.is_at_end(), began.elapsed());
         let why_stuck = examined.why_postponed.clone().filter(|_| is_stuck);
@@ -367,6 +367,11 @@ impl Verifier {
             self.observer.report(Observation::DataCompared { verdict }).await;
         }
     }
+}
+
+/// Returns the size of a step, which is at most what the rate allows in a minute.
+fn step_bytes(bytes_per_second: u64) -> u64 {
+    bytes_per_second.saturating_mul(2).max(STEP_BYTES_MIN).min(bytes_per_second.saturating_mul(60))
 }
 
 /// Returns the pause with which a step of this length keeps to a rate.

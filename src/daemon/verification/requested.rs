@@ -1,6 +1,6 @@
 //! Performs the comparisons that `pgfo verify` requests, one after the other.
 
-use super::{RETRY_MIN, STEP_BYTES, Verifier, pause_for_rate};
+use super::{RETRY_MIN, Verifier, pause_for_rate};
 use crate::calls::Calls;
 use crate::tasks::runner::Context;
 use pgfo_api::verify::{Outcome, Verification, Verify};
@@ -148,7 +148,7 @@ impl Verifier {
             return Ok(0);
         };
         let done_before = pass.done_bytes;
-        let examined = pass.step(&comparison, rate_max.map_or(*STEP_BYTES.end(), |rate| rate / 4)).await?;
+        let examined = pass.step(&comparison, rate_max.map_or(u64::MAX, |rate| rate / 4)).await?;
         *changing_pages += examined.changing_pages;
         let (bytes, why_stuck) = (pass.done_bytes - done_before, examined.why_postponed.clone());
         self.note(context, &comparison, examined).await;
