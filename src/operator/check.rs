@@ -243,6 +243,7 @@ fn may_rejoin(view: &MemberView, member: MemberId, rebuild: bool) -> Result<(), 
         None => NoRejoin::NoPrimary,
         Some(primary) if primary == member => NoRejoin::IsPrimary,
         Some(_) if !view.reaches(member) => NoRejoin::Unreachable,
+        // R8: a rebuild keeps the old data.
         Some(primary) if !rebuild && view.primary_differs() => {
             return Err(Refusal::PrimaryDiffers { primary, member });
         }

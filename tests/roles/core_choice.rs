@@ -7,7 +7,9 @@ use pgfo_core::Revision;
 use pgfo_core::choice::{
     Attempt, Bid, Criterion, Evidence, History, Merit, Relation, ReplayState, Stake, Step, WalCopy, choose,
 };
-use pgfo_events::{Announcement, Lsn, MemberId, Position, SyncRule, SyncState, Term, Unelectable};
+use pgfo_events::{
+    Announcement, DataVerdict, Lsn, MemberId, Position, SyncRule, SyncState, Term, Unelectable,
+};
 
 const D: MemberId = MemberId(3);
 /// Timeline 2 forks from timeline 1 at position 2, and timeline 3 forks from timeline 2 at position 3.
@@ -385,7 +387,10 @@ fn the_relation_agrees_with_the_records() {
 fn each_preference_outweighs_all_later_ones() {
     type Handicap = fn(&mut WalCopy);
     let replay = ReplayState { timeline: None, replayed: Lsn(2), backlog_bytes: 0, is_late: false };
-    let list: [(Criterion, Handicap); 8] = [
+    let list: [(Criterion, Handicap); 11] = [
+        (Criterion::Serves, |it| (it.merit.failed_as_successor, it.merit.failed_in) = (true, Term(2))),
+        (Criterion::SoundData, |it| it.merit.data = DataVerdict::Differs),
+        (Criterion::CheckedData, |it| it.merit.data = it.merit.data.max(DataVerdict::Unchecked)),
         (Criterion::Serves, |it| it.merit.failed_in = Term(1)),
         (Criterion::Reachable, |it| it.merit.is_hard_to_reach = true),
         (Criterion::Location, |it| it.merit.preference.location_rank = 0),

@@ -11,8 +11,8 @@ const BACKLOG_GAP_MAX: u64 = 16 * 1024 * 1024;
 pub struct Merit {
     /// The last term in which the member won and then failed to serve clients, or 0.
     pub failed_in: Term,
-    /// Whether the elections repeat without success, so that `failed_in` counts more than `data` (E22).
-    pub elections_repeat: bool,
+    /// Whether the member won that term in the current series of elections, so that `failed_in` counts more than `data` (E22).
+    pub failed_as_successor: bool,
     pub data: DataVerdict,
     /// Whether clients or the other members have trouble reaching the member (G6).
     pub is_hard_to_reach: bool,

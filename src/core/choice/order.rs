@@ -40,8 +40,8 @@ impl Evidence<'_> {
         let acknowledged = self.acknowledged_end();
         let needed = |copy| acknowledged.map_or(wal(copy), |end| wal(copy).min(Some(end)));
         let differs = |copy: &WalCopy| copy.merit.data == DataVerdict::Differs;
-        // E22: a sound member that cannot serve must not win for ever.
-        let keeps_failing = |copy: &WalCopy| copy.merit.elections_repeat.then_some(copy.merit.failed_in);
+        // E22: a sound member that cannot serve must not win again (H5).
+        let keeps_failing = |copy: &WalCopy| copy.merit.failed_as_successor.then_some(copy.merit.failed_in);
         let list = [
             (Criterion::Serves, keeps_failing(other).cmp(&keeps_failing(one))),
             (Criterion::SoundData, differs(other).cmp(&differs(one))),

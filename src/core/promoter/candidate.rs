@@ -108,11 +108,9 @@ pub(super) struct Tries {
     pub(super) yields: u8,
     /// How many times the timeout for pre-vote responses was doubled because connected members did not respond in time (E1).
     pub(super) patience: u8,
-    /// When this member began to wait for a better placed standby that had just started (E5). It is kept until another member
-    /// is the primary, so that the wait does not happen twice.
+    /// When this member began to wait for a better placed standby that had just started (E5), or for a sound member (E22). It is
+    /// kept until another member is the primary, so that the wait does not happen twice.
     pub(super) waited_since: Option<BootNanos>,
-    /// When this member, whose data differs, began to wait for a sound one (E22). It is kept as long as `waited_since`.
-    pub(super) stood_back_since: Option<BootNanos>,
     /// Another candidate yielded to this member, so this member skips the delay for its rank.
     pub(super) preferred: bool,
     /// The last reported reason for not running for election.
@@ -362,7 +360,7 @@ impl Candidate {
                 self.idle_until(view.after(Nanos(view.settings.retry_interval.0 / 4)));
             }
             Decision::ElectionAbandoned { why: NoElection::SoundMemberAwaited { .. }, .. } => {
-                self.tries.stood_back_since = self.tries.stood_back_since.or(Some(view.now));
+                self.tries.waited_since = self.tries.waited_since.or(Some(view.now));
                 self.idle_until(Self::next_retry(view));
             }
             // E1: the retries of those voters end in a moment. After a full pause, a member that ranks lower would run first.
@@ -490,13 +488,12 @@ impl Candidate {
                 }
             }
             Decision::VerdictChanged { to, evidence, .. } if !to.is_down() => {
-                let Tries { preferred, waited_since, stood_back_since, .. } = self.tries;
+                let Tries { preferred, waited_since, .. } = self.tries;
                 // A sign of life does not mean that the primary is back. Otherwise each sign of life would restart the wait
                 // for the other members (E5).
                 let back = matches!(evidence, Some(ProbeReport::Answered(_)));
-                let [waited_since, stood_back_since] =
-                    [waited_since, stood_back_since].map(|at| at.filter(|_| !back));
-                self.tries = Tries { preferred, waited_since, stood_back_since, ..Tries::default() };
+                let waited_since = waited_since.filter(|_| !back);
+                self.tries = Tries { preferred, waited_since, ..Tries::default() };
             }
             _ => {}
         }

@@ -269,9 +269,8 @@ impl Promoter {
     /// would lose that WAL permanently, and the standby would have to be rewound. The wait is at most one lease, which is what
     /// a lost host costs anyway.
     fn starting(&self, placements: &[Placement], answers: &Answers) -> Option<(MemberId, Position)> {
-        let waited = self.candidate.tries.waited_since.map_or(0, |since| self.now().nanos_since(since));
         if self.candidate.tries.named
-            || waited >= self.settings().lease_duration.0
+            || self.waited() >= self.settings().lease_duration.0
             || planted(Plant::StartingLeftBehind)
         {
             return None;
@@ -300,31 +299,34 @@ impl Promoter {
     fn awaited_sound_member(&self, answers: &Answers) -> Option<MemberId> {
         use Unelectable::{Lagging, LineageUnknown, PostgresDown, Primary, Unsettled};
         let view = &self.view;
-        let waited = self.candidate.tries.stood_back_since.map_or(0, |since| self.now().nanos_since(since));
         let wait_max = SOUND_WAIT_MIN.0.max(SOUND_WAIT_LEASES * self.settings().lease_duration.0);
-        if !view.data_differs(view.me()) || self.is_named() || waited >= wait_max {
+        if !view.data_differs(view.me()) || self.is_named() || self.waited() >= wait_max {
             return None;
         }
-        let may_win = |member: &MemberId| match answers.get(member) {
-            // These reasons hide those of the configuration.
-            Some((_, it)) => {
-                matches!(
-                    it.electable,
-                    Ok(()) | Err(Primary | PostgresDown | LineageUnknown | Unsettled | Lagging { .. })
-                ) && it.priority > 0
-                    && !view.is_passive(*member)
-            }
-            None => view.heartbeat(*member).is_some_and(|heard| heard.electable.is_ok()),
-        };
         let (evidence, own) = (view.forecast([]), view.contender(view.me(), None));
-        let is_sound = |member: &MemberId| {
-            evidence.advantage(&view.contender(*member, None), &own) == Some(Criterion::SoundData)
-        };
-        self.settings()
-            .others()
-            .filter(|member| !view.is_being_removed(*member))
-            .filter(may_win)
-            .find(is_sound)
+        self.settings().others().find(|member| {
+            let theirs = view.contender(*member, None);
+            let electable = answers.get(member).map(|(_, it)| it.electable);
+            let heard = || view.heartbeat(*member).map(|it| it.electable).filter(Result::is_ok);
+            let is_awaited = match electable.or_else(heard) {
+                Some(Ok(()) | Err(Lagging { .. })) => {
+                    evidence.advantage(&theirs, &own) == Some(Criterion::SoundData)
+                }
+                // Even a member that has failed to serve is of use once it runs, as a source of WAL.
+                Some(Err(Primary | PostgresDown | LineageUnknown | Unsettled)) => !view.data_differs(*member),
+                _ => false,
+            };
+            // The temporary reasons hide these.
+            is_awaited
+                && theirs.merit.preference.priority > 0
+                && !view.is_passive(*member)
+                && !view.is_being_removed(*member)
+        })
+    }
+
+    /// Returns for how many nanoseconds this member has waited for a better one in this outage.
+    fn waited(&self) -> u64 {
+        self.candidate.tries.waited_since.map_or(0, |since| self.now().nanos_since(since))
     }
 
     /// E5: returns how many electable members rank before this one.

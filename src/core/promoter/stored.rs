@@ -59,8 +59,6 @@ pub(super) struct Stored {
     patience: u8,
     #[serde(default, skip_serializing_if = "is_default")]
     waited_since: Option<BootNanos>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    stood_back_since: Option<BootNanos>,
     preferred: bool,
     withheld: Option<Unelectable>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -102,7 +100,6 @@ impl From<Promoter> for Stored {
             yields,
             patience,
             waited_since,
-            stood_back_since,
             preferred,
             withheld,
         } = p.candidate.tries;
@@ -133,7 +130,6 @@ impl From<Promoter> for Stored {
             yields,
             patience,
             waited_since,
-            stood_back_since,
             preferred,
             withheld,
             leaving: p.departure.leaving,
@@ -183,7 +179,6 @@ impl From<Stored> for Promoter {
                     yields: s.yields,
                     patience: s.patience,
                     waited_since: s.waited_since,
-                    stood_back_since: s.stood_back_since,
                     preferred: s.preferred,
                     withheld: s.withheld,
                 },

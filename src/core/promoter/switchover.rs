@@ -6,8 +6,8 @@ use crate::view::{SWITCHOVER_MAX, Stop};
 use crate::{Nanos, Plant, planted};
 use pgfo_events::prelude::*;
 use pgfo_events::{
-    Decision, Event, FenceReason, MemberId, NoSwitchover, Observation, OperatorRequest, ProbeReport,
-    RequestAnswer, RequestEnvelope, RequestRefusal, Switchover, SwitchoverFailure, WentOn,
+    DataVerdict, Decision, Event, FenceReason, MemberId, NoSwitchover, Observation, OperatorRequest,
+    ProbeReport, RequestAnswer, RequestEnvelope, RequestRefusal, Switchover, SwitchoverFailure, WentOn,
 };
 
 /// The shutdown takes longer if a standby lags, because the remaining WAL is sent to it first.
@@ -68,17 +68,17 @@ impl Promoter {
         }
     }
 
-    /// G1: checks again, because much may have changed since the request.
+    /// G1, G8: checks again, because much may have changed since the request.
     fn confirm_switchover(&self, out: &mut Vec<Event>) {
         let (view, term) = (&self.view, self.view.announced_term());
         let Some(begun) = &view.leadership.begun_switchover else { return };
-        let to = begun.to;
+        let (to, is_accepted) = (begun.to, begun.accepted == DataVerdict::Differs);
         if let Some(why) = view.needless_switchover(to) {
             return out
                 .push(decided(Decision::SwitchoverGivenUp { term, why: WentOn::Failed(why.to_owned()) }));
         }
         let allowed = self.can_switch_over().and_then(|()| view.can_take_over(to, true));
-        out.push(decided(match allowed.and_then(|()| view.require_sound(to, begun.accepts_difference)) {
+        out.push(decided(match allowed.and_then(|()| view.require_sound(to, is_accepted)) {
             Ok(()) => Decision::SwitchoverConfirmed(Switchover { term, to, length_max: STOP_MAX }),
             Err(why) => Decision::SwitchoverGivenUp { term, why: WentOn::Forbidden(why) },
         }));

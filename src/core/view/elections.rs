@@ -49,6 +49,13 @@ impl MemberView {
         self.failed_in(member) > Term(0)
     }
 
+    /// Returns whether a member has failed to serve after one of the elections that have not led to a lasting primary.
+    pub(super) fn failed_as_successor(&self, member: MemberId) -> bool {
+        let Elections { count, last, .. } = self.elections;
+        // Each of these elections had a term of its own.
+        count > 0 && self.failed_in(member).0 > last.0.saturating_sub(count.into())
+    }
+
     /// Returns the number of elections since a primary last served for a while, if they repeat and no primary serves now.
     pub fn repeated_elections(&self) -> Option<u32> {
         let has_lasted = self.has_lasted(self.elections.first_at, REPEATED_UNITS);

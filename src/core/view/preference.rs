@@ -57,7 +57,7 @@ impl MemberView {
         });
         let merit = Merit {
             failed_in: self.failed_in(member),
-            elections_repeat: self.repeated_elections().is_some(),
+            failed_as_successor: self.failed_as_successor(member),
             data: if planted(Plant::DifferenceIgnored) {
                 DataVerdict::Unrefuted
             } else {

@@ -147,6 +147,7 @@ impl MemberView {
 
     fn may_replace_unreachable(&self, member: MemberId) -> Result<(), KeepsRole> {
         self.can_take_over(member, false).map_err(KeepsRole::Forbidden)?;
+        // G8: no operator has consented to this switchover.
         self.require_sound(member, false).map_err(KeepsRole::Forbidden)?;
         // An operator's switchover accepts a lagging standby, but that reason hides the standby's manual mode.
         if let Some(Err(why)) = self.heartbeat(member).map(|heartbeat| heartbeat.electable) {

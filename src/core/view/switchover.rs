@@ -3,8 +3,8 @@
 use super::MemberView;
 use crate::{BootNanos, Nanos, Plant, planted};
 use pgfo_events::{
-    Announcement, Decision, Heartbeat, MemberId, Message, NoSwitchover, Observation, Preference, Switchover,
-    SwitchoverFailure, Term, Unelectable, WentOn,
+    Announcement, DataVerdict, Decision, Heartbeat, MemberId, Message, NoSwitchover, Observation, Preference,
+    Switchover, SwitchoverFailure, Term, Unelectable, WentOn,
 };
 use serde::{Deserialize, Serialize};
 
@@ -23,9 +23,9 @@ pub struct BegunSwitchover {
     pub given_up: Option<WentOn>,
     #[serde(default)]
     pub stop: Stop,
-    /// Whether the successor's data differed already when the switchover began, which the operator must have accepted (G8).
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub accepts_difference: bool,
+    /// The verdict on the successor's data when the switchover began. The operator has accepted it (G8).
+    #[serde(default, skip_serializing_if = "DataVerdict::is_unrefuted")]
+    pub accepted: DataVerdict,
 }
 
 /// How far the primary's shutdown has progressed, as its own daemon knows it.
@@ -49,7 +49,7 @@ pub struct RefusedSwitchover {
 impl MemberView {
     fn begin_switchover(&mut self, switchover: &Switchover) {
         let Switchover { term, to, length_max } = *switchover;
-        let (until, accepts_difference) = (self.after(length_max), self.data_differs(to));
+        let (until, accepted) = (self.after(length_max), self.data_verdict(to));
         self.leadership.begun_switchover = Some(BegunSwitchover {
             term,
             to,
@@ -57,7 +57,7 @@ impl MemberView {
             until,
             given_up: None,
             stop: Stop::NotYet,
-            accepts_difference,
+            accepted,
         });
     }
 

@@ -57,6 +57,10 @@ impl BetterAwaited {
                         return Err(format!("m{} has waited {waited} for a standby with more WAL", member.0));
                     }
                 }
+                // E22: both waits share one clock.
+                Decision::ElectionAbandoned { why: NoElection::SoundMemberAwaited { .. }, .. } => {
+                    self.since.entry(*member).or_insert_with(|| world.now());
+                }
                 Decision::ElectionPlanned { placements, .. } if !self.named.contains(member) => {
                     return self.judge(world, *member, placements);
                 }
