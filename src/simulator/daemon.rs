@@ -494,6 +494,7 @@ impl World {
             self.observe(id, Actor::Daemon, Observation::LogStalled { why });
         }
         self.report_client_link(id);
+        self.report_verdict(id);
         self.tend_wal_store(id);
         let late = self.draws.draw(Domain::Start, &[u64::from(id.0), run]).below(50_000_000);
         self.for_daemon(id, Nanos(late), Happening::Heartbeat);

@@ -110,6 +110,7 @@ impl World {
                 self.report_client_link(member);
                 self.queue.at(until, Event::FaultEnds(i));
             }
+            Fault::CompareData { member, verdict } => self.compare_data(member, verdict),
             Fault::DamageWal { member, .. } => {
                 self.damage_wal(member);
                 self.queue.at(until, Event::FaultEnds(i));

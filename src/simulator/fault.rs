@@ -386,6 +386,8 @@ faults! {
     /// A standby that starts within `for_ms` grants no session until it is promoted, or receives WAL after that time. With `running`,
     /// the same applies to the standbys that run already.
     SessionlessRecovery { running: bool, for_ms: u64 } = Harmless,
+    /// The comparison of the member's data has this result, until the data is replaced.
+    CompareData { member: MemberId, verdict: pgfo_events::DataVerdict } = OfPostgres Harmless,
 }
 
 /// A fault and its start time.

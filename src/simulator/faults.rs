@@ -596,6 +596,7 @@ impl World {
             (p.branch, p.lsn, p.damage) = (branch, lsn, None);
         }
         self.copy_setting(id, source);
+        self.compare_data(id, pgfo_events::DataVerdict::Unrefuted);
         self.queue_start(id, self.now().plus(Nanos::from_millis(500)));
         self.daemon_returns(id, self.now().plus(Nanos::from_millis(1_000)));
     }

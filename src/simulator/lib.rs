@@ -6,6 +6,7 @@ mod catch_up;
 mod client_link;
 mod clones;
 mod commits;
+mod comparison;
 mod course;
 mod daemon;
 mod delays;

@@ -218,6 +218,8 @@ pub struct Postgres {
     pub orphans_until: SimNanos,
     /// Whether the data is corrupt because the instance streamed from another history with the same timeline number.
     pub spoilt: bool,
+    /// What a comparison of this data finds.
+    pub verdict: pgfo_events::DataVerdict,
     /// The branch on which a comparison has found that the primary's timeline of the same ID is another one.
     pub marked: Option<BranchId>,
     /// Whether an instance of another cluster answers in place of this one.

@@ -88,6 +88,7 @@ impl World {
         });
         if !follows {
             self.copy_setting(id, source);
+            self.compare_data(id, pgfo_events::DataVerdict::Unrefuted);
         }
         self.node_mut(id).rebuilt_at = Some(until);
         self.queue.at(until, super::queue::Event::StartPostgres(id));

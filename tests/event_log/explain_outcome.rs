@@ -1,7 +1,7 @@
 //! `pgfo explain` names the preference that decided an election, and judges the loss by the real fork.
 
 use crate::replay_support::*;
-use pgfo_events::{Actor, Observation};
+use pgfo_events::{Actor, DataVerdict, Observation};
 use serde_json::Value;
 use std::path::Path;
 
@@ -11,15 +11,22 @@ fn page(cluster: &mut Cluster) -> Value {
 }
 
 #[test]
-fn a_standby_without_a_failover_slot_is_passed_over_for_that_reason() {
-    let mut cluster = Cluster::new();
-    cluster.begin();
-    cluster.observe(NODE2, Actor::Daemon, Observation::SlotsCompared { missing: 1 });
-    cluster.heartbeat(NODE1);
-    cluster.crash_primary();
-    assert_eq!(cluster.promote(promoted()), NODE3);
-    let candidates = page(&mut cluster)["candidates"].to_string();
-    assert!(candidates.contains("node3 had usable copies of more failover slots"), "{candidates}");
+fn the_reason_for_passing_over_a_standby_is_named() {
+    let compared = |verdict| Observation::DataCompared { verdict };
+    for (seen, reason) in [
+        (Observation::SlotsCompared { missing: 1 }, "node3 had usable copies of more failover slots"),
+        (compared(DataVerdict::Unchecked), "it had data that awaited a comparison with the primary's"),
+        (compared(DataVerdict::Differs), "it had data that differed from the primary's"),
+    ] {
+        let mut cluster = Cluster::new();
+        cluster.begin();
+        cluster.observe(NODE2, Actor::Daemon, seen);
+        cluster.heartbeat(NODE1);
+        cluster.crash_primary();
+        assert_eq!(cluster.promote(promoted()), NODE3);
+        let candidates = page(&mut cluster)["candidates"].to_string();
+        assert!(candidates.contains(reason), "{candidates}");
+    }
 }
 
 /// Release 0.3.0 recorded these logs with quorum commit, after one byte of the standby's WAL was changed.

@@ -1,12 +1,13 @@
 //! When a member starts a rejoin on its own (R2, R6), and when it only counts its lost commits (R5).
 
+use crate::core_data_verdicts::hear_verdict;
 use crate::member_support::{A, B, C, Member, SECOND, announcement, answer, leads, lineage};
 use pgfo_core::Nanos;
 use pgfo_events::loss::Limit;
 use pgfo_events::rejoin::{News, Outcome, Progress, RejoinReport, RunId, Step};
 use pgfo_events::{
-    Answer, Decision, HistoryCheck, LogFound, Message, Observation, PauseId, ProbeReport, RejoinCheck,
-    RejoinSettings, StandbySettings, Term, Unelectable,
+    Answer, DataVerdict, Decision, HistoryCheck, LogFound, Message, Observation, PauseId, ProbeReport,
+    RejoinCheck, RejoinSettings, StandbySettings, Term, Unelectable,
 };
 use std::sync::Arc;
 
@@ -97,6 +98,16 @@ fn no_rejoin_starts_in_manual_mode_or_in_a_pause() {
         obstacle(&mut b);
         assert!(!starts(&mut b, UNDELAYED), "the obstacle appeared during the check");
         assert_eq!(checks_after(&mut b, 20), None);
+    }
+}
+
+#[test]
+fn no_rejoin_starts_while_the_data_of_the_primary_differs() {
+    for (verdict, is_allowed) in [(DataVerdict::Differs, false), (DataVerdict::Unchecked, true)] {
+        let mut b = diverged(Some(REWIND));
+        assert_eq!(checks_after(&mut b, 10), Some(3));
+        hear_verdict(&mut b, A, verdict);
+        assert_eq!(starts(&mut b, UNDELAYED), is_allowed);
     }
 }
 

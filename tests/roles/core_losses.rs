@@ -76,6 +76,14 @@ fn standby() -> Member {
 }
 
 #[test]
+fn nothing_is_discarded_while_the_data_of_the_primary_differs() {
+    let mut b = standby();
+    crate::core_data_verdicts::hear_verdict(&mut b, A, pgfo_events::DataVerdict::Differs);
+    let found = small(&b);
+    assert_eq!(protection(&mut b, found), Some(Protection::PrimaryDiffers));
+}
+
+#[test]
 fn only_a_known_small_amount_that_an_elected_primary_wrote_may_be_discarded() {
     let mut a = leads();
     let small = small(&a);

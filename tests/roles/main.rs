@@ -7,6 +7,7 @@ mod core_candidate;
 mod core_choice;
 mod core_copies;
 mod core_data;
+mod core_data_verdicts;
 mod core_departures;
 mod core_disturbed;
 mod core_elections;

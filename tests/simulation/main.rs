@@ -12,6 +12,7 @@ mod simulate_cli;
 mod simulate_client_link;
 mod simulate_copies;
 mod simulate_courses;
+mod simulate_data_verdicts;
 mod simulate_disturbances;
 mod simulate_faults;
 mod simulate_guard;

@@ -10,12 +10,14 @@ mod e19_recurrence;
 mod e1_sees;
 mod e20_salvaged;
 mod e21_sessionless;
+mod e22_sound_data;
 mod e2_frozen;
 mod e3_spoilt;
 mod e5_awaited;
 mod g4_successor;
 mod g6_reachable;
 mod g7_swap;
+mod g8_consent;
 mod h1_false_failover;
 mod h2_one_per_cause;
 mod h3_ping_pong;
@@ -57,6 +59,7 @@ mod q9_store;
 mod r1_rejoin;
 mod r2_one_rejoin;
 mod r4_discard;
+mod r8_only_copy;
 mod s10_recovery;
 mod s11_audit;
 mod s12_bounds;
@@ -175,8 +178,10 @@ pub(super) fn registry() -> Vec<Invariant> {
         e18_replayed::invariant(),
         e19_recurrence::invariant(),
         e21_sessionless::invariant(),
+        e22_sound_data::invariant(),
         g4_successor::invariant(),
         g6_reachable::invariant(),
+        g8_consent::invariant(),
         q2_new_log::invariant(),
         q3_acknowledged::invariant(),
         q7_strict::invariant(),
@@ -190,6 +195,7 @@ pub(super) fn registry() -> Vec<Invariant> {
         r1_rejoin::invariant(),
         r2_one_rejoin::invariant(),
         r4_discard::invariant(),
+        r8_only_copy::invariant(),
         o1_survivor::invariant(),
         o2_former_data::invariant(),
         o3_changed_data::invariant(),
