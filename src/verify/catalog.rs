@@ -9,9 +9,10 @@ use tokio::time::Instant;
 
 /// `FirstNormalObjectId`.
 const FIRST_USER_OID: u32 = 16_384;
-/// A standby can replay the removal or truncation of a file before the primary has performed it. The primary holds this lock meanwhile.
+/// A standby can replay the removal or truncation of a file before the primary has performed it. The primary holds an exclusive
+/// lock meanwhile. A login would wait for the lock on a database, including that of a template.
 const LOCKS: &str = "SELECT database, relation, CASE WHEN classid = 'pg_database'::regclass THEN objid END AS whole_database \
- FROM pg_locks WHERE mode = 'AccessExclusiveLock' AND granted AND locktype IN ('relation', 'object')";
+ FROM pg_locks WHERE granted AND (mode = 'AccessExclusiveLock' OR mode = 'ShareLock' AND locktype = 'object')";
 /// A connection limit of -2 marks a half-dropped database.
 const DATABASES: &str =
     "SELECT oid, datname, dattablespace, datallowconn FROM pg_database WHERE datconnlimit <> -2";
@@ -52,7 +53,7 @@ pub(crate) async fn usage(server: &Connector, link: &Link, files: &[FileId]) -> 
         let is_closed = database.is_some_and(|row| !row.is("datallowconn"));
         let relations = match &name {
             _ if locks.iter().any(|row| row.optional("whole_database") == Some(oid)) => {
-                Err(anyhow::anyhow!("it is being moved or dropped"))
+                Err(anyhow::anyhow!("it is being copied, moved or dropped"))
             }
             _ if is_closed || !files.iter().any(|file| file.is_relation()) => Ok(Vec::new()),
             Some(name) => async { relations(&connect(server, name).await?, files).await }.await,

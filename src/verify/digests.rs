@@ -71,8 +71,8 @@ impl<'d> Digester<'d> {
             Kind::Main | Kind::Init => match Reader::open(&path, self.reading) {
                 // PostgreSQL runs as the same user.
                 Err(why) if why.kind() == io::ErrorKind::PermissionDenied => {
- extent.each_page().for_each(|_| self.add(Content::Empty, Some(Flaw::Unreadable)));
-}
+                    extent.each_page().for_each(|_| self.add(Content::Empty, Some(Flaw::Unreadable)));
+                }
                 Err(why) => return Err(why),
                 Ok(None) if file.block(extent.first) == 0 => self.add(Content::NoFile, None),
                 Ok(None) => {}

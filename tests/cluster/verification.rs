@@ -402,7 +402,9 @@ fn a_delayed_standby_is_unknown_and_a_pass_continues_after_a_restart_and_a_switc
     let [delayed, primary, slow] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
     let progress_beyond = |least: u64| {
         let is_beyond = |it: &Value| it["data"]["percent"].as_u64() > Some(least);
-        wait_member(&cluster, (slow, "node3"), "compared further", within(30), is_beyond)["data"]["percent"].as_u64().unwrap()
+        wait_member(&cluster, (slow, "node3"), "compared further", within(30), is_beyond)["data"]["percent"]
+            .as_u64()
+            .unwrap()
     };
     // At this rate, each step is followed by a pause of a minute, which a new daemon or a new primary ends.
     let first = progress_beyond(0);
@@ -422,6 +424,8 @@ fn a_delayed_standby_is_unknown_and_a_pass_continues_after_a_restart_and_a_switc
     assert!(expect(primary, "verify node1", 6).contains("recovery_min_apply_delay"));
     assert!(expect(primary, "verify node9", 2).contains("the standbys are node1, node3"));
     expect(primary, "verify node3 --max-rate 50MB", 0);
-    wait_member(&cluster, (primary, "node3"), "compared", within(30), |it| it["data"]["compared_at"].is_i64());
+    wait_member(&cluster, (primary, "node3"), "compared", within(30), |it| {
+        it["data"]["compared_at"].is_i64()
+    });
     finish(&cluster);
 }

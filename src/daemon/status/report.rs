@@ -19,6 +19,7 @@ use pgfo_api::stalls::StallMargin;
 use pgfo_api::status::{
     FailoverLoss, Health, Member, Pooler, RejoinSeen, Role, SeesPrimary, State, StatusReport,
 };
+use pgfo_api::verify::DataReport;
 use pgfo_config::{Config, Conninfo, MemberRole};
 use pgfo_core::{MemberView, Nanos};
 use pgfo_events::{Fencing, Heartbeat, MemberId, PostgresState, Verdict};
@@ -290,7 +291,14 @@ fn member(
         votes: view.settings.votes(member),
         location: view.settings.location(member).unwrap_or_default().to_owned(),
         passive: view.is_passive(member),
-        data: inputs.data.get(&member).cloned(),
+        data: inputs.data.get(&member).cloned().map(|own| match primary == Some(member) {
+            true => DataReport {
+                compared_at: inputs.data.values().filter_map(|it| it.compared_at).max(),
+                percent: None,
+                ..own
+            },
+            false => own,
+        }),
         rejoin: inputs.rejoins.under_way.get(&member).map(|rejoin| RejoinSeen {
             step: rejoin.step,
             percent: rejoin.progress.map(|p| p.percent()),

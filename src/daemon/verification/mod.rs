@@ -133,6 +133,7 @@ impl Task for Verifier {
             format!("the progress of the data's comparison is not saved: {why}"),
             "check the log directory's disk",
         )
+        .hint_if(true)
     }
 
     async fn round(&mut self, context: &Context) -> anyhow::Result<Vec<Finding>> {
@@ -177,9 +178,7 @@ impl Verifier {
     }
 
     async fn work(&mut self, context: &Context) {
-        if matches!(self.situation, Situation::Primary(_) | Situation::Standby { streams: true, .. })
-            && self.saved.is_checked
-        {
+        if matches!(self.situation, Situation::Primary(_)) || self.knows_run && self.saved.is_checked {
             self.saved.note_good_standing(unix_now());
         }
         if let Situation::Primary(term) = self.situation {
@@ -255,9 +254,7 @@ impl Verifier {
             return Ok(IDLE_INTERVAL.min(period / 2));
         };
         let (began, done_before) = (Instant::now(), pass.done_bytes);
-        let examined = pass
-            .step(&comparison, step_bytes(rate))
-            .await?;
+        let examined = pass.step(&comparison, step_bytes(rate)).await?;
         let (bytes, is_stuck, took) = (pass.done_bytes - done_before, pass.is_at_end(), began.elapsed());
         let why_stuck = examined.why_postponed.clone().filter(|_| is_stuck);
         self.note(context, &comparison, examined).await;
@@ -271,7 +268,7 @@ impl Verifier {
             anyhow::bail!(why);
         }
         self.failure = None;
-        Ok(pause_for_rate(bytes, rate, took).max((took * pause).min(IDLE_INTERVAL)))
+        Ok(pause_for_rate(bytes, rate, took).max((took * pause).min(IDLE_INTERVAL).min(period / 10)))
     }
 
     /// Compares the places of all members' differences again. A former primary learns of its own differences in this way.
