@@ -396,10 +396,11 @@ impl WalFiles {
         self.prune(if is_short { needed } else { needed.min(wanted.max(Lsn(fits))) })
     }
 
-    /// Removes the segments before the one that contains `needed`. The segment with the last record always stays.
+    /// Removes the segments before the one with the record that ends at `needed`, which an import compares. The segment with the last
+    /// record always stays.
     pub(super) fn prune(&mut self, needed: Lsn) -> io::Result<()> {
         let Some(layout) = &self.layout else { return Ok(()) };
-        let keep = layout.segment_start(needed.0.min(self.end.saturating_sub(1)));
+        let keep = layout.segment_start(needed.0.min(self.end).saturating_sub(1));
         while let Some(first) = self.segments.first_entry().filter(|first| *first.key() < keep) {
             if_there(fs::remove_file(&first.get().0))?;
             self.begin = first.key() + layout.segment_bytes;

@@ -47,8 +47,8 @@ impl Joint {
         self.window.clone()
     }
 
-    /// Compares the histories, and the records of the window that are intact on both sides. `theirs` is empty if the source has
-    /// removed that WAL. This call blocks.
+    /// Compares the histories, and the records of the window that are intact on both sides. If there is no such record, the
+    /// last page must be equal. `theirs` is empty if the source has removed that WAL, which allows no proof. This call blocks.
     pub fn prove(self, source: &WalLayout, theirs: &[u8]) -> io::Result<Continuation> {
         let (own, Range { start, end }) = (self.wal.layout(), self.window());
         let sizes = |it: &WalLayout| (it.system_id, it.segment_bytes, it.page_bytes);
@@ -62,13 +62,16 @@ impl Joint {
         if sizes(own) != sizes(source) || !is_same_timeline {
             return Err(refusal());
         }
-        let records = RecordScanner::list(own, start.0, &self.wal.read(start, end.bytes_since(start))?);
-        if records
-            .iter()
-            .zip(RecordScanner::list(source, start.0, theirs))
-            .any(|(own, theirs)| *own != theirs)
-        {
+        let ours = self.wal.read(start, end.bytes_since(start))?;
+        let (records, others) =
+            (RecordScanner::list(own, start.0, &ours), RecordScanner::list(source, start.0, theirs));
+        if records.iter().zip(&others).any(|(own, theirs)| own != theirs) {
             return Err(refusal());
+        }
+        let last_page = ours.len().saturating_sub(1) / own.page_bytes as usize * own.page_bytes as usize;
+        if (records.is_empty() || others.is_empty()) && ours.get(last_page..) != theirs.get(last_page..) {
+            let why = format!("the source lacks the WAL before {}, so it may have another history", self.at);
+            return Err(io::Error::other(why));
         }
         let predecessor = records.last().filter(|it| it.ends == self.at.0).map(|it| it.begins);
         let proof = Continuation { joint: self, source: source.clone(), predecessor };

@@ -304,6 +304,7 @@ fn a_source_with_other_records_of_the_same_lengths_is_not_imported() {
         prove(&local, end, &layout(&[end], &[]), &own).unwrap();
         prove(&local, end, &same, &twin).unwrap_err();
         prove(&local, end, &layout(&[fork], &[]), &own).unwrap_err();
+        Joint::find(local.clone(), Lsn(end)).unwrap().prove(&same, &[]).unwrap_err();
         // Damage in WAL that the standby does not need is no difference.
         own.0[45_000] = 0;
         prove(&local, end, &same, &own).unwrap();
