@@ -127,7 +127,7 @@ impl HeartbeatProber {
         Supervisor::start(move |_| Self {
             service: service_of(&targets, &observer, &findings, &logger),
             sessionless: Rc::new(SessionlessWatch::new(observer.clone(), logger.clone())),
-            checkpoints: CheckpointWatch::new(logger.clone()),
+            checkpoints: CheckpointWatch::new(findings.clone(), logger.clone()),
             findings,
             targets: Rc::new(targets),
             observer,
