@@ -257,7 +257,16 @@ fn rejoin(
     let starter = Starter::find(postgres, args.unit.clone(), last_unit)?;
     // R1: the primary may have failed during the queries above, and this member may have been elected since.
     let stop_standby = |printer: &mut ProgressPrinter| match self::primary(config)? {
-        now if now == primary => stop(&job, postgres, printer),
+        now if now == primary => {
+            let (stopped, kept) =
+                rejoin::keeping_wal(&job, inspection.as_ref(), || stop(&job, postgres, printer));
+            if let Err(why) = kept {
+                printer.report(&News::Note(format!(
+                    "the shutdown may have removed WAL that a rewind needs: {why}"
+                )));
+            }
+            stopped
+        }
         now => refused(format!("{now} has taken over from {primary} in the meantime: run the command again")),
     };
     stop_standby(printer)?;

@@ -347,11 +347,16 @@ async fn release_locally(config: &Config, slot: &str) -> anyhow::Result<()> {
     released.map_err(|second| anyhow::anyhow!("{first}; {second}"))
 }
 
-/// Returns the primary, unless a failover is in progress or the local PostgreSQL is not a running part of the cluster.
+/// Returns the primary, unless a failover is in progress or the local PostgreSQL is not a running part of the cluster. A standby on
+/// another timeline may have diverged, and its slots then retain the WAL that its own rewind needs.
 fn settled_winner(view: &MemberView) -> Option<Announcement> {
     let winner = view.announced()?;
     let is_frozen = view.voting.freeze.as_ref().is_some_and(|freeze| freeze.term > winner.term);
-    let runs = view.answer().is_some_and(|answer| answer.system_id == winner.system_id);
+    let runs = view.answer().is_some_and(|answer| {
+        let has_followed =
+            !answer.in_recovery || answer.timeline.is_none_or(|it| it == winner.lineage.timeline);
+        answer.system_id == winner.system_id && has_followed
+    });
     let has_primary = pgfo_core::instances::is_primary(view, winner.primary);
     (runs && has_primary && !is_frozen && !view.is_unidentified()).then_some(*winner)
 }

@@ -246,7 +246,12 @@ fn lacks_checksums(own: &Own, primary: &Primary<'_>) -> Result<bool, RejoinError
     Ok(!own.control.has_checksums && primary.value("SHOW data_checksums")? == "on")
 }
 
-fn rewind_start(home: &Path, member: &str, own: &Own, fork: Lsn) -> Result<Proven<RewindStart>, RejoinError> {
+pub(super) fn rewind_start(
+    home: &Path,
+    member: &str,
+    own: &Own,
+    fork: Lsn,
+) -> Result<Proven<RewindStart>, RejoinError> {
     let list = CheckpointList::read(home).map_err(at("could not read the list of checkpoints in", home))?;
     Ok(list.start_for(member, fork, timeline_before(&own.history, fork)).ok_or_else(|| {
         "pgfo has seen no checkpoint on its data before the fork point, so hint bits of discarded transactions could survive".to_owned()

@@ -2,7 +2,7 @@
 //! changes nothing.
 
 use super::archive::{Archive, PROBE};
-use super::checkpoint_list::CheckpointList;
+use super::checkpoint_list::RewindStart;
 use super::comparison::HistoryRelation;
 use super::controldata::{ControlData, FRESH};
 use super::divergence::compare;
@@ -31,6 +31,8 @@ const REMEDY: &str = "`pgfo rejoin --rebuild` takes a new base backup, and keeps
 pub struct Inspection {
     pub plan: Plan,
     pub(super) names: Names,
+    /// The position from which a rewind may need the member's own WAL.
+    pub(super) needs_wal_from: Option<Lsn>,
 }
 
 /// The results of the comparison, for the steps that follow.
@@ -52,7 +54,8 @@ pub fn inspect(job: &Job) -> Result<Inspection, RejoinError> {
     let tools = Tools::new(&job.bin_dir)?;
     let primary = Primary::open(&tools, job)?;
     let unexamined = |method, why| {
-        Ok(Inspection { plan: plan(&tools, job, &primary, method, why, None, 0)?, names: Names::new() })
+        let plan = plan(&tools, job, &primary, method, why, None, 0)?;
+        Ok(Inspection { plan, names: Names::new(), needs_wal_from: None })
     };
     if let Some((method, why)) = without_inspection(&tools, job, &primary)? {
         return unexamined(method, why);
@@ -97,8 +100,19 @@ pub fn inspect(job: &Job) -> Result<Inspection, RejoinError> {
         primary.learn_names(job, reading.common(), &mut names);
         loss = Some(reading.named(divergence.fork, end, &names));
     }
+    let needs_wal_from = match found.relation {
+        HistoryRelation::Past { fork, .. } | HistoryRelation::Behind { loose: Some(fork), .. }
+            if found.method != Method::BaseBackup =>
+        {
+            Some(match coverage::rewind_start(&job.data_dir, &job.member, &found.own, fork)? {
+                Ok(RewindStart::At(completed)) => completed.redo,
+                Ok(RewindStart::LastCheckpoint) | Err(_) => found.own.control.redo,
+            })
+        }
+        _ => None,
+    };
     let plan = plan(&tools, job, &primary, found.method, found.why, loss, changed)?;
-    Ok(Inspection { plan, names })
+    Ok(Inspection { plan, names, needs_wal_from })
 }
 
 /// Returns the method and the reason for data that is missing, or that cannot be compared before its first start.
