@@ -188,10 +188,10 @@ table! {
     /// `[rejoin]`: how a former primary rejoins the cluster. Each host keeps as much old data as its disk allows.
     [rejoin] Rejoin {
         /// Controls whether the daemon [rejoins](maintenance.md#rejoin-a-former-primary-or-rebuild-a-standby) a diverged member
-        /// automatically. With `"manual"`, the member waits for `pgfo rejoin`. With `"rewind"`, the daemon runs `pg_rewind`, and
-        /// takes a base backup only if an interrupted rewind cannot continue, or a rewind has lost its source. With
-        /// `"rebuild"`, the daemon also takes a new base backup if a rewind is not possible. With asynchronous replication,
-        /// the default is `"manual"`.
+        /// automatically. With `"manual"`, the member waits for `pgfo rejoin`. With `"rewind"`, the daemon runs `pg_rewind`. If
+        /// that is not possible, it takes a base backup and keeps the old data, provided that there is room and that a rewind could
+        /// have discarded the member's commits. `"rebuild"` needs only the room, and also fills an empty data directory. With
+        /// asynchronous replication, the default is `"manual"`.
         mode: RejoinMode = default("rewind"), values::word, Live, DataMembers, Settable, Plain, NotToWitness;
         /// Sets a command that [restores a backup](backups.md#rebuild-a-member-from-the-backup) for each rebuild of this member,
         /// instead of `pg_basebackup`. `%d` is the directory to fill. A member with tablespaces ignores it.

@@ -54,10 +54,10 @@ words! {
 
     /// The action that is allowed on data that is not in the new primary's history.
     RejoinMode {
-        /// The data is rewound.
-        Rewind = "rewind",
         /// The data is rewound. If that is not possible, a base backup replaces it, and the old data is kept next to the new
-        /// data.
+        /// data. Both need a verdict about the member's own commits (R4).
+        Rewind = "rewind",
+        /// Like `Rewind`, but a base backup needs no verdict.
         Rebuild = "rebuild",
         /// Nothing happens until an operator runs `pgfo rejoin`, which rewinds the data.
         Manual = "manual",

@@ -22,7 +22,7 @@ const DIRTY: &str = "CREATE TABLE dirty WITH (fillfactor = 10) AS SELECT generat
 /// Writes WAL that changes no page, and returns its end.
 const MESSAGE: &str = "SELECT pg_logical_emit_message(true, 'filler', repeat('x', 50000))";
 
-fn with_accounts(builder: Builder) -> Cluster {
+pub(crate) fn with_accounts(builder: Builder) -> Cluster {
     let cluster =
         healthy(builder.small_wal_segments().setting("bgwriter_lru_maxpages = 0\nautovacuum = off"));
     let first = cluster.node("node1");
@@ -40,7 +40,7 @@ fn pair(builder: Builder) -> Cluster {
     with_accounts(builder.data(2).witness(1).setting("shared_buffers = 1MB"))
 }
 
-fn disconnect(cluster: &Cluster, primary: &Node, standby: &Node) {
+pub(crate) fn disconnect(cluster: &Cluster, primary: &Node, standby: &Node) {
     assert_same_accounts(cluster, primary, standby);
     stop_receiver(cluster, standby);
 }
@@ -53,7 +53,7 @@ fn stop_receiver(cluster: &Cluster, standby: &Node) {
 }
 
 /// Kills the primary's host, and boots its daemon after the failover. Returns the new primary.
-fn lose<'a>(cluster: &'a Cluster, old: &Node, meanwhile: impl FnOnce()) -> &'a Node {
+pub(crate) fn lose<'a>(cluster: &'a Cluster, old: &Node, meanwhile: impl FnOnce()) -> &'a Node {
     old.kill_node().unwrap();
     meanwhile();
     let primary = cluster.wait_primary(Some(old.name()), within(30)).unwrap();
@@ -134,13 +134,8 @@ fn a_rewind_needs_no_checkpoint_on_the_primary() {
     rewind_from_a_primary_without_a_checkpoint(support::quick_cluster());
 }
 
-fn is_at_least(node: &Node, major: u32) -> bool {
+pub(crate) fn is_at_least(node: &Node, major: u32) -> bool {
     node.query_one("SHOW server_version_num").unwrap().parse::<u32>().unwrap() >= major * 10_000
-}
-
-fn copy_database(primary: &Node, template: &str) {
-    let strategy = if is_at_least(primary, 15) { "STRATEGY file_copy" } else { "" };
-    primary.query(&format!("CREATE DATABASE copied TEMPLATE {template} {strategy}")).unwrap();
 }
 
 /// Before PostgreSQL 16, `pg_rewind` takes the source's timeline from its last restartpoint, which here precedes both promotions.
@@ -162,51 +157,6 @@ fn a_rewind_orders_a_checkpoint_if_the_primary_would_hide_the_common_timeline() 
     assert_eq!(checkpoint_timeline(), "1");
     assert_rewound(&cluster, first, second);
     assert_eq!(checkpoint_timeline(), if is_at_least(first, 16) { "1" } else { "3" });
-}
-
-/// The rewind of a standby begins at its own last restartpoint, so its recovery would copy the database again.
-#[test]
-fn a_standby_that_has_copied_a_database_since_its_restartpoint_is_rebuilt() {
-    let cluster =
-        with_accounts(support::quick_cluster().data(3).witness(2).setting("checkpoint_timeout = 1d"));
-    let [first, second, third] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
-    copy_database(first, "template1");
-    disconnect(&cluster, first, second);
-    first.query(&assign(1, "lost")).unwrap();
-    assert_same_accounts(&cluster, first, third);
-    third.kill_node().unwrap();
-    first.kill_node().unwrap();
-    cluster.wait_primary(Some("node1"), within(30)).unwrap();
-    support::boot(third);
-    await_notified_of(&cluster, third, second);
-    let (code, lines) = rejoin(third, &[]);
-    let why = said(&lines, "result")["why"].to_string();
-    assert!(code == 5 && why.contains("a database was copied") && why.contains("--rebuild"), "{lines:?}");
-    assert_eq!(rejoin(third, &["--rebuild"]).0, 0);
-    assert_same_accounts(&cluster, second, third);
-}
-
-/// Recovery from the new primary's restartpoint would copy the database again, from a template that has changed since.
-#[test]
-fn a_rewind_repeats_no_copy_of_a_database() {
-    let cluster =
-        with_accounts(support::quick_cluster().data(2).witness(1).setting("checkpoint_timeout = 1d"));
-    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
-    let in_database =
-        |node: &Node, name, sql| node.session_in(name).unwrap().query(sql, Duration::from_secs(30)).unwrap();
-    first.query("CREATE DATABASE source").unwrap();
-    in_database(first, "source", "CREATE TABLE items AS SELECT generate_series(1, 1000)");
-    support::checkpoint(first, second);
-    first.query(DIRTY).unwrap();
-    copy_database(first, "source");
-    in_database(first, "source", "DELETE FROM items");
-    first.query("CHECKPOINT").unwrap();
-    disconnect(&cluster, first, second);
-    first.query(&assign(1, "lost")).unwrap();
-    lose(&cluster, first, || {});
-    assert_rewound(&cluster, second, first);
-    let count = |node: &Node| in_database(node, "copied", "SELECT count(*) FROM items");
-    assert_eq!(count(first), count(second));
 }
 
 /// A standby has replayed a checkpoint without a restartpoint, crashes, and is shut down before its recovery gets there again.
@@ -318,6 +268,56 @@ fn the_dead_index_entries_of_a_discarded_deletion_do_not_survive_on_a_new_primar
     support::switchover::ready(first, "node2");
     support::expect(first, "switchover --to node2 --drain 0s", 0);
     assert_eq!(second.query_one(by_index).unwrap(), "1000");
+}
+
+/// The setting is on again when the rejoin begins, and in the member's last checkpoint.
+#[test]
+fn data_whose_wal_lacks_full_page_images_is_not_rewound() {
+    let cluster = pair(support::quick_cluster());
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    let set = |value: &str| {
+        first.query(&format!("ALTER SYSTEM SET full_page_writes = {value}")).unwrap();
+        first.query("SELECT pg_reload_conf()").unwrap();
+        eventually(&cluster, "a checkpoint with the new setting", || {
+            let is_on = first.query_one("CHECKPOINT; SELECT full_page_writes FROM pg_control_checkpoint()");
+            (is_on.unwrap() == "t") == (value == "on")
+        });
+    };
+    set("off");
+    disconnect(&cluster, first, second);
+    first.query(&assign(1, "lost")).unwrap();
+    set("on");
+    lose(&cluster, first, || {});
+    let (code, lines) = rejoin(first, &[]);
+    let why = said(&lines, "result")["why"].to_string();
+    assert!(code == 5 && why.contains("full_page_writes = off") && why.contains("--rebuild"), "{lines:?}");
+}
+
+/// The rewind begins at the standby's last restartpoint. Its shutdown makes a later one, and the new primary has removed that WAL too.
+#[test]
+fn a_rejoin_keeps_the_wal_that_its_shutdown_would_remove() {
+    let settings = "checkpoint_timeout = 1d\nwal_keep_size = 0\nmax_wal_size = 1GB";
+    let cluster = with_accounts(support::quick_cluster().data(3).witness(2).setting(settings));
+    let [first, second, third] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+    let needed = third.query_one("SELECT redo_wal_file FROM pg_control_checkpoint()").unwrap();
+    for _ in 0..3 {
+        first.query(&format!("{MESSAGE}, pg_switch_wal()")).unwrap();
+    }
+    support::checkpoint(first, second);
+    assert!(!second.data_directory().unwrap().join("pg_wal").join(&needed).exists());
+    disconnect(&cluster, first, second);
+    first.query(&assign(1, "lost")).unwrap();
+    assert_same_accounts(&cluster, first, third);
+    third.kill_node().unwrap();
+    first.kill_node().unwrap();
+    cluster.wait_primary(Some("node1"), within(30)).unwrap();
+    support::boot(third);
+    await_notified_of(&cluster, third, second);
+    let lost = "SELECT count(*) FROM accounts WHERE owner = 'lost'";
+    eventually(&cluster, "the replay to pass the fork", || {
+        third.query_one(lost).is_ok_and(|it| it == "1000")
+    });
+    assert_rewound(&cluster, second, third);
 }
 
 #[test]

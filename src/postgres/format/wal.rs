@@ -19,9 +19,6 @@ pub(crate) const RECORD_BYTES_MAX: u64 = 1_020 << 20;
 pub(crate) const SWITCH: [u8; 2] = [0x40, 0];
 /// The same fields of `XLOG_CHECKPOINT_SHUTDOWN` and `XLOG_CHECKPOINT_ONLINE`.
 pub(crate) const CHECKPOINTS: [[u8; 2]; 2] = [[0x00, 0], [0x10, 0]];
-/// The same fields of `XLOG_DBASE_CREATE_FILE_COPY`, or `XLOG_DBASE_CREATE` in PostgreSQL 14. Its replay copies a database's current
-/// files, so it is correct only on data that has no later change.
-pub(crate) const DATABASE_COPY: [u8; 2] = [0x00, 4];
 
 /// The fields that both kinds of page header have.
 #[derive(Clone, Copy, Debug)]

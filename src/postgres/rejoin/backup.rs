@@ -1,7 +1,7 @@
 //! Takes a new base backup when the data cannot be rewound. The backup is created next to the old data, which is kept.
 
 use super::Job;
-use super::backup_proof::{BackupProof, Original};
+use super::backup_proof::{BackupProof, Flaw, Original};
 use super::copy;
 use super::error::{RejoinError, at};
 use super::held_wal::backup_name;
@@ -30,6 +30,8 @@ const COPY_STALL_MAX: Duration = Duration::from_secs(3600);
 pub const COPY_RATES: RangeInclusive<u64> = 32 << 10..=1 << 30;
 /// The label of the base backups that become a member's data.
 pub const COPY_LABEL: &str = "pgfo copy";
+/// The number of backups after which a rejoin gives up, if a database was copied during each of them.
+const ATTEMPTS_MAX: u32 = 3;
 /// The file that lists the directories outside the work area while they are being filled.
 const MADE: &str = "new.tablespaces";
 
@@ -43,6 +45,34 @@ pub(super) fn take(
     stamp: &str,
     on_news: &mut dyn FnMut(News),
 ) -> Result<BackupProof, RejoinError> {
+    let mut attempts = 1;
+    loop {
+        let Flaw { what, is_transient } = match take_once(tools, job, primary, room, stamp, on_news)? {
+            Ok(proof) => return Ok(proof),
+            Err(flaw) => flaw,
+        };
+        let why = format!("the new data was not used, because it is {what}");
+        let remedy = if job.copy_command.is_some() || !is_transient {
+            "take a new backup, or copy the primary instead, as `pgfo rejoin --rebuild --from-primary` does"
+        } else if attempts == ATTEMPTS_MAX {
+            "repeat the command while no database is moved, and no template is changed after its use"
+        } else {
+            on_news(News::Note(format!("{why}; taking another base backup")));
+            attempts += 1;
+            continue;
+        };
+        return Err(RejoinError::Failed(format!("{why}: {remedy}")));
+    }
+}
+
+fn take_once(
+    tools: &Tools,
+    job: &Job,
+    primary: &Primary<'_>,
+    room: &Room,
+    stamp: &str,
+    on_news: &mut dyn FnMut(News),
+) -> Result<Result<BackupProof, Flaw>, RejoinError> {
     let original = Original::read(primary)?;
     let (new, made) = (room.new_data(), room.path().join(MADE));
     // An interrupted run left a partial copy on the other disks, under a different name.
@@ -80,11 +110,10 @@ pub(super) fn take(
         drop(source);
         stream(tools, job, &arguments, &checkpoint, on_news)?;
     }
-    let proof = original.prove(tools, &new)?.map_err(|what| {
-        let remedy =
-            "take a new backup, or copy the primary instead, as `pgfo rejoin --rebuild --from-primary` does";
-        RejoinError::Failed(format!("the new data was not used, because it is {what}: {remedy}"))
-    })?;
+    let proof = original.prove(tools, primary, &new)?;
+    if proof.is_err() {
+        return Ok(proof);
+    }
     if job.copy_command.is_some() {
         keep_restore_command(job, room)?;
     }

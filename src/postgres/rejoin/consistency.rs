@@ -2,8 +2,8 @@
 //! the rewind. If the source then fails, no other server may have that part, and the data could neither start nor be rewound again.
 
 use super::control_edit::replace_min_recovery_point;
-use super::controldata::ControlData;
-use super::copy;
+use super::controldata::{ControlData, FRESH};
+use super::database_copies::{self, CopySearch};
 use super::error::{RejoinError, at};
 use super::histories::{self, Stretch, file_name};
 use super::own::history_in;
@@ -11,6 +11,7 @@ use super::plan::begins_at;
 use super::primary::{PART_BYTES, Primary};
 use super::timeline_identity::begins_alike;
 use super::tools::Tools;
+use super::{Job, copy};
 use crate::format::wal::PAGE_BYTES;
 use crate::wal::store::LocalWal;
 use crate::{end_of_wal, local_history};
@@ -68,18 +69,44 @@ pub(super) fn complete_wal(
     copy::flush_dir(&wal).map_err(at("could not fsync", &wal))
 }
 
-/// Returns whether rewound data can replay the WAL from before the fork point. Its recovery begins at the primary's last restartpoint if
-/// that is earlier than the common checkpoint. That WAL may copy a database, or the primary may have removed it during the rewind.
-pub(super) fn can_repeat_common_wal(
-    primary: &Primary<'_>,
+/// What the recovery of rewound data would meet before it is consistent.
+pub(super) enum Recovery {
+    Correct,
+    /// It begins at the primary's last restartpoint, which is earlier than the common checkpoint. That WAL copies a database, or the
+    /// primary has removed it during the rewind.
+    BeginsTooEarly,
+    /// It may give wrong data, for this reason.
+    Unproven(String),
+}
+
+/// Examines the WAL that the rewound `data` has to replay. `search` reads the part that only the archive has.
+pub(super) fn judge_recovery(
+    (tools, job, primary): (&Tools, &Job, &Primary<'_>),
     data: &Path,
-    timeline: Timeline,
-    fork: Lsn,
-) -> Result<bool, RejoinError> {
-    let (Some(begin), system_id) = (begins_at(data), primary.system_id()?) else { return Ok(false) };
-    let wal = LocalWal::open(data, system_id, timeline).and_then(|wal| wal.extent(begin));
-    let wal = wal.map_err(at("could not read the WAL in", data))?;
-    Ok(wal.intact >= fork && wal.database_copy.is_none_or(|copy| copy >= fork))
+    (fork, is_just_promoted): (Lsn, bool),
+    mut search: CopySearch,
+) -> Result<Recovery, RejoinError> {
+    let control = ControlData::read(tools, data)?;
+    let begin =
+        begins_at(data).ok_or_else(|| at("could not read", &data.join(FRESH))("it names no position"))?;
+    let wal = LocalWal::open(data, control.system_id, control.replayed_timeline);
+    let read = |until| {
+        wal.as_ref().map_err(ToString::to_string)?.hazards(begin, until).map_err(|why| why.to_string())
+    };
+    let (hazards, is_complete) = read(control.replayed).map_err(at("could not read the WAL in", data))?;
+    let mut copy = database_copies::unrepeatable(primary, &hazards)?;
+    let lacks_common_wal = !is_complete && !read(fork).map_err(at("could not read the WAL in", data))?.1;
+    let has_common_copy = hazards.templates.values().any(|it| *it < fork && (!is_complete || copy.is_some()));
+    if is_just_promoted && (lacks_common_wal || has_common_copy) {
+        return Ok(Recovery::BeginsTooEarly);
+    }
+    if copy.is_none() && !is_complete {
+        match search.advance(tools, job, primary)? {
+            Ok(later) => copy = database_copies::unrepeatable(primary, later)?,
+            Err(why) => return Ok(Recovery::Unproven(why)),
+        }
+    }
+    Ok(copy.map_or(Recovery::Correct, |copy| Recovery::Unproven(database_copies::describe(copy))))
 }
 
 /// Returns whether data that was rewound or copied, and has not been started since, needs WAL that is not in the primary's history.

@@ -27,6 +27,8 @@ pub(super) struct ControlData {
     /// The `wal_log_hints` of the primary that wrote the last WAL.
     pub(super) logs_hints: bool,
     pub(super) has_checksums: bool,
+    /// The `full_page_writes` of the last checkpoint.
+    pub(super) has_page_images: bool,
     /// The settings in [`STANDBY_MINIMUMS`], with their values.
     pub(super) sizes: Vec<(&'static str, String)>,
 }
@@ -52,6 +54,7 @@ impl ControlData {
             restores_backup: field::<Lsn>(text, "Backup start location")? > Lsn(0),
             logs_hints: field::<String>(text, "wal_log_hints setting")? == "on",
             has_checksums: field::<u32>(text, "Data page checksum version")? != 0,
+            has_page_images: field::<String>(text, "Latest checkpoint's full_page_writes")? == "on",
             sizes: STANDBY_MINIMUMS
                 .iter()
                 .filter_map(|(name, label)| Some((*name, field(text, label)?)))

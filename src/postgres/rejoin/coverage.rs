@@ -2,7 +2,7 @@
 //!
 //! `pg_rewind` copies the blocks that the target's WAL mentions, from the last checkpoint before the fork point up to
 //! `minRecoveryPoint` or the end of the last checkpoint record. Recovery then begins at that common checkpoint. The result is correct
-//! under six conditions, none of which `pg_rewind` checks:
+//! under seven conditions, none of which `pg_rewind` checks:
 //!
 //! 1. It reads all WAL that may have changed a page. A primary keeps the `minRecoveryPoint` of its promotion until its first checkpoint,
 //!    so after a crash that position is too low. [`RewindProof::apply`] therefore raises it to the end of the intact WAL. A record that
@@ -14,7 +14,11 @@
 //! 4. No page outside that WAL has hint bits from after the fork point. The rewind therefore begins at an earlier checkpoint, unless the
 //!    common one was complete on this data before the fork ([`CheckpointList`]).
 //! 5. The pages have checksums if the primary's do, because the data gets the primary's control file.
-//! 6. Recovery repeats no copy of a database's files on data that has later changes. It could if it begins at a restartpoint.
+//! 6. Recovery repeats no copy of a database's files on data that has later changes, whether that copy precedes the fork point or the
+//!    primary has made it since (`database_copies.rs`). The target has moved no database after the fork point either, because its WAL
+//!    would then name the changed blocks in another tablespace.
+//! 7. The target's WAL has full page images. `pg_rewind` reads it from the checkpoint's record on, so only their replay resets a page that was
+//!    changed during that checkpoint, and has got hint bits after the fork point.
 
 use super::alias::Alias;
 use super::archive::{Archive, setting};
@@ -26,7 +30,7 @@ use super::histories::{self, file_name, timeline_before, timeline_of_segment};
 use super::own::Own;
 use super::primary::Primary;
 use super::tools::Tools;
-use super::{Job, page_lsns};
+use super::{Job, database_copies, page_lsns};
 use crate::rejoin::checkpoint_list::{CheckpointList, RewindStart};
 use crate::wal::store::WalExtent;
 use pgfo_events::Lsn;
@@ -34,6 +38,8 @@ use pgfo_events::rejoin::News;
 use std::path::Path;
 
 const HINTS: &str = "pg_rewind cannot find the changed blocks without wal_log_hints = on or data checksums";
+const PAGE_IMAGES: &str =
+    "its WAL was written with full_page_writes = off, so hint bits of discarded transactions could survive";
 const CHECKSUMS: &str = "its pages lack the data checksums that the primary has";
 
 /// A proof, or the reason why the files allow none.
@@ -82,6 +88,9 @@ impl Prover<'_> {
         if lacks_checksums(&own, self.primary)? {
             return Ok(Err(CHECKSUMS.to_owned()));
         }
+        if let Some(copy) = own.wal_from(&self.job.data_dir, fork)?.hazards.unrepeatable_copy {
+            return Ok(Err(database_copies::describe(copy)));
+        }
         Ok(self.apparent_fork(&own, fork)?.map(|apparent_fork| RewindProof { own, wal, fork, apparent_fork }))
     }
 
@@ -121,10 +130,11 @@ impl Prover<'_> {
         }
         // `pg_rewind` begins at the last checkpoint record before the fork point.
         let wal = own.wal_from(data, completed.checkpoint)?;
-        if let Some(copy) = wal.database_copy.filter(|copy| *copy < fork) {
-            return lacks(format!(
-                "a database was copied or moved at {copy}, which cannot be replayed twice"
-            ));
+        // The primary may have changed the source of any copy since.
+        let replayed = database_copies::hazards_in(data, own.control.timeline, completed.redo, fork);
+        let (hazards, _) = replayed.map_err(at("could not read the WAL in", data))?;
+        if let Some(copy) = hazards.templates.into_values().find(|copy| *copy < fork) {
+            return lacks(database_copies::describe(copy));
         }
         let apparent = wal.next_checkpoint.map_or(fork, |next| next.min(fork));
         if wal.intact < apparent {
@@ -236,10 +246,29 @@ pub(super) fn obstacle(
     if !own.control.has_checksums && !logs_hints()? {
         return Ok(Some(HINTS.to_owned()));
     }
+    if !own.control.has_page_images {
+        return Ok(Some(PAGE_IMAGES.to_owned()));
+    }
     if lacks_checksums(own, primary)? {
         return Ok(Some(CHECKSUMS.to_owned()));
     }
     Ok(rewind_start(&job.data_dir, &job.member, own, fork)?.err())
+}
+
+/// Checks the seventh condition for a rewind that begins at this checkpoint.
+pub(super) fn require_page_images(
+    own: &Own,
+    data: &Path,
+    redo: Lsn,
+    checkpoint: Lsn,
+) -> Result<(), RejoinError> {
+    let wal = own.wal_from(data, redo)?;
+    if wal.intact <= checkpoint {
+        let why =
+            format!("a rewind needs its WAL since {redo}, which is damaged or missing after {}", wal.intact);
+        return Err(RejoinError::Failed(why));
+    }
+    if wal.hazards.lacks_page_images { Err(RejoinError::Failed(PAGE_IMAGES.to_owned())) } else { Ok(()) }
 }
 
 fn lacks_checksums(own: &Own, primary: &Primary<'_>) -> Result<bool, RejoinError> {

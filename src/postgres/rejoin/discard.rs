@@ -2,9 +2,10 @@
 //! core's verdict, and obeys it.
 
 use super::Job;
+use super::checkpoint_list::CheckpointList;
 use super::comparison::HistoryRelation;
 use super::divergence::compare;
-use super::error::RejoinError;
+use super::error::{RejoinError, at};
 use super::histories::Stretch;
 use super::loss::Reading;
 use super::own::Own;
@@ -66,8 +67,15 @@ pub(super) fn measure(
 /// Returns [`RejoinError::Refused`] if an automatic rejoin must wait for the operator.
 pub(super) fn needs_copy(job: &Job, method: Method, diverged: &Diverged) -> Result<bool, RejoinError> {
     let found = &diverged.found;
-    // A base backup leaves the old data unchanged.
-    let limit = job.allowed.limit.filter(|_| method != Method::BaseBackup);
+    // A base backup leaves the old data unchanged, but it takes protected commits out of service only with the operator's consent. The
+    // commits that a rewind has copied from a lost source are not the member's own.
+    let list = || {
+        CheckpointList::read(&job.data_dir)
+            .map_err(at("could not read the list of checkpoints in", &job.data_dir))
+    };
+    let is_exempt =
+        method == Method::BaseBackup && (job.allowed.rebuild || list()?.begins_across(found.fork));
+    let limit = job.allowed.limit.filter(|_| !is_exempt);
     let why = match (record(job, found, limit, &diverged.reading), limit) {
         (Ok(_), None) | (Ok(Some(DiscardVerdict::Allowed)), _) => return Ok(false),
         (Err(why), None) => return Err(why),

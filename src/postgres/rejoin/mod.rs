@@ -17,6 +17,7 @@ mod control_edit;
 mod controldata;
 mod copy;
 mod coverage;
+mod database_copies;
 mod discard;
 mod divergence;
 mod error;
@@ -56,6 +57,7 @@ mod unused;
 
 pub use backup::{COPY_LABEL, COPY_RATES};
 pub use copy::free_bytes;
+pub use database_copies::{database_changes, replayed_copy};
 pub use discard::count_loss;
 pub use divergence::{Compared, DivergenceMark, compare_history};
 pub use error::RejoinError;
@@ -80,7 +82,7 @@ use std::path::{Path, PathBuf};
 /// The actions that are allowed on data that cannot simply follow the primary, and what is kept of that data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowed {
-    /// Take a new base backup if a rewind is not possible.
+    /// Take a new base backup if a rewind is not possible, even without a verdict about the old data (R4).
     pub rebuild: bool,
     /// Keep a copy of all old data if there is enough space.
     pub keep_copy: bool,
@@ -90,6 +92,13 @@ pub struct Allowed {
     pub limit: Option<Limit>,
     /// Copy data that must not be discarded, and then rewind it. If this is false, the rejoin is refused instead.
     pub copy_protected: bool,
+}
+
+impl Allowed {
+    /// Returns whether a base backup may replace data that cannot be rewound. An automatic rejoin always may, because the old data is kept.
+    const fn may_rebuild(self) -> bool {
+        self.rebuild || self.limit.is_some()
+    }
 }
 
 /// The inputs of a rejoin.

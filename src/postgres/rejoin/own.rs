@@ -6,7 +6,7 @@ use super::error::{RejoinError, at};
 use super::histories::{self, History};
 use super::tools::Tools;
 use crate::wal::end::wal_sizes;
-use crate::wal::store::{LocalWal, WalExtent};
+use crate::wal::store::{Hazards, LocalWal, WalExtent};
 use crate::{Link, newer_timeline_in_wal};
 use pgfo_events::{Lsn, Timeline};
 use std::path::Path;
@@ -87,7 +87,7 @@ impl Own {
                 flushed: from,
                 lacks_segment: true,
                 next_checkpoint: None,
-                database_copy: None,
+                hazards: Hazards::default(),
             }),
         });
         wal.map_err(at("could not read the WAL in", data))

@@ -138,7 +138,8 @@ pub(super) fn without_inspection(
         return Ok(None);
     }
     let why = format!("there is no data in {}", job.data_dir.display());
-    allowed(Method::BaseBackup, &why, job, job.allowed)?;
+    // The data may be on a file system that is not mounted.
+    allowed(Method::BaseBackup, &why, job, Allowed { limit: None, ..job.allowed })?;
     Ok(Some((Method::BaseBackup, why)))
 }
 
@@ -289,16 +290,9 @@ pub(super) fn find(
         (HistoryRelation::Unknown { why }, _) => (Method::BaseBackup, why.clone()),
         (_, Some(gone)) => (Method::BaseBackup, gone),
     };
-    // An automatic rejoin replaces the result of a rewind whose source was lost before the next primary had the copied changes.
-    let list = || {
-        CheckpointList::read(&job.data_dir)
-            .map_err(at("could not read the list of checkpoints in", &job.data_dir))
-    };
-    let is_undone = match &relation {
-        HistoryRelation::Past { fork, .. } if job.allowed.limit.is_some() => list()?.begins_across(*fork),
-        _ => false,
-    };
-    allowed(method, &why, job, Allowed { rebuild: job.allowed.rebuild || is_undone, ..job.allowed })?;
+    // R4: without a fork point there is no verdict about the commits that only this member has.
+    let limit = job.allowed.limit.filter(|_| common.is_some());
+    allowed(method, &why, job, Allowed { limit, ..job.allowed })?;
     if method == Method::BaseBackup {
         redundant::require_room_for_another(job)?;
     }
@@ -315,7 +309,7 @@ pub(super) fn endangered_entry(job: &Job, data: &Path) -> Result<Option<String>,
 }
 
 pub(super) fn allowed(method: Method, why: &str, job: &Job, allowed: Allowed) -> Result<(), RejoinError> {
-    if method != Method::BaseBackup || allowed.rebuild {
+    if method != Method::BaseBackup || allowed.may_rebuild() {
         return Ok(());
     }
     Err(RejoinError::Refused(format!("{} cannot be rewound: {why}; {REMEDY}", job.member)))

@@ -139,12 +139,16 @@ fn needs(
     // A rewind saves the old WAL first.
     let saved = if rewinds && begins { own_bytes(Path::new("pg_wal")) } else { 0 };
     let mut needs = vec![(data_dir.to_path_buf(), saved)];
+    // An automatic rebuild must not leave a disk full. The member can still serve reads with its old data.
+    let is_cautious = !rewinds && begins && job.allowed.limit.is_some();
     let places = if rewinds { Places::default() } else { Places::of(work.data, &job.state_dir)? };
     for area in &areas {
         let place = work.data.join(&area.name);
         let growth = area.bytes.saturating_sub(own_bytes(Path::new(&area.name)));
         // `pg_rewind` removes files only after it has copied the new ones.
         let added = match area.name.as_str() {
+            "pg_wal" if is_cautious => area.bytes.max(wal_bytes),
+            _ if is_cautious => area.bytes + area.bytes / 5,
             _ if !rewinds => area.bytes,
             "pg_wal" => wal.iter().filter(|(name, _)| !place.join(name).exists()).map(|(_, size)| size).sum(),
             "base" => growth.max(work.rewind_bytes.saturating_sub(wal_bytes + elsewhere)),

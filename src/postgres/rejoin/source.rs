@@ -105,9 +105,11 @@ impl<'s> Source<'s> {
                 "{why}; grant them as /usr/share/doc/pgfo/privileges.md describes"
             )));
         }
-        if self.rows("SHOW full_page_writes")?.concat() == ["off"] && !self.job.allowed.rebuild {
-            let why =
-                format!("pg_rewind needs full_page_writes = on on {name}: turn it on, or use --rebuild");
+        if self.rows("SHOW full_page_writes")?.concat() == ["off"] && !self.job.allowed.may_rebuild() {
+            let why = format!(
+                "pg_rewind needs full_page_writes = on on {name}: use --rebuild, or turn the setting on if {} has run with it",
+                self.job.member
+            );
             return Err(RejoinError::Refused(why));
         }
         Ok(())

@@ -23,6 +23,19 @@ pub(crate) fn foreign_entry(data_dir: &Path, replaced_major: Option<u32>) -> io:
     Ok(None)
 }
 
+/// Returns the OID of each tablespace, with the directory that contains its databases.
+pub(super) fn database_parents(data_dir: &Path) -> io::Result<Vec<(String, PathBuf)>> {
+    const DEFAULT_TABLESPACE_OID: &str = "1663";
+    let name = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let mut parents = vec![(DEFAULT_TABLESPACE_OID.to_owned(), data_dir.join("base"))];
+    for tablespace in entries(&data_dir.join("pg_tblspc"))?.iter().filter(|it| it.is_dir()) {
+        let prefix = own_prefix(data_dir)?;
+        let own = entries(tablespace)?.into_iter().filter(|version| name(version).starts_with(&prefix));
+        parents.extend(own.map(|version| (name(tablespace), version)));
+    }
+    Ok(parents)
+}
+
 fn own_prefix(data_dir: &Path) -> io::Result<String> {
     Ok(format!("PG_{}_", limited::read_to_string(data_dir.join("PG_VERSION"))?.trim()))
 }

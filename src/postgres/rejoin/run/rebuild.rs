@@ -9,7 +9,7 @@ use crate::rejoin::error::{RejoinError, at};
 use crate::rejoin::plan::allowed;
 use crate::rejoin::room::{Room, data_in};
 use crate::rejoin::state::{Phase, State};
-use crate::rejoin::{backup, copy, kept};
+use crate::rejoin::{backup, copy, kept, redundant};
 use pgfo_events::rejoin::{Method, News, Step};
 
 impl Run<'_> {
@@ -26,10 +26,9 @@ impl Run<'_> {
                 "{why}; run `pgfo rejoin` again when a primary is reachable"
             )));
         }
-        if !self.allowed.rebuild {
-            if state.is_none() {
-                allowed(Method::BaseBackup, &why.to_string(), self.job, self.allowed)?;
-            }
+        if state.is_none() {
+            allowed(Method::BaseBackup, &why.to_string(), self.job, self.allowed)?;
+        } else if !self.allowed.rebuild {
             let remedy = "run `pgfo rejoin` again, or run it with --rebuild";
             return Err(RejoinError::Failed(format!(
                 "{why}; PostgreSQL cannot start with the data in its current state: {remedy}"
@@ -37,6 +36,13 @@ impl Run<'_> {
         }
         (self.on_news)(News::Note(format!("{why}; taking a new base backup instead")));
         self.rebuild(diverged, state)
+    }
+
+    /// Replaces the data in the work area, because no repetition of its rewind would be correct.
+    pub(super) fn replace_rewound(&mut self, why: String, state: &State) -> Result<Done, RejoinError> {
+        self.allow_rebuild();
+        allowed(Method::BaseBackup, &why, self.job, self.allowed)?;
+        self.rebuild_instead(None, &RejoinError::Failed(why), Some(state))
     }
 
     /// Takes a base backup into the work area. Nothing else is changed until the backup is complete.
@@ -48,7 +54,7 @@ impl Run<'_> {
         let job = self.job;
         let room = match state {
             Some(state) => Room::known(&job.data_dir, state.room.clone())?,
-            None => Room::make(&job.data_dir)?,
+            None => redundant::require_room_for_another(job).and_then(|()| Room::make(&job.data_dir))?,
         };
         let stamp = state.map_or_else(|| unused_stamp(&room), |state| state.stamp.clone());
         let kept = room.kept(&stamp);

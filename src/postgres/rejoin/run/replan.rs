@@ -24,10 +24,7 @@ impl Run<'_> {
         let fork = self.replan(room, &room.kept(&state.stamp));
         match fork.and_then(|fork| self.prove_rewind(room, &job, fork)) {
             Ok(Ok(proof)) => self.rewind_in_room(room, state, proof),
-            Ok(Err(why)) => {
-                plan::allowed(Method::BaseBackup, &why, self.job, self.allowed)?;
-                self.rebuild_instead(None, &RejoinError::Failed(why), Some(state))
-            }
+            Ok(Err(why)) => self.replace_rewound(why, state),
             Err(why @ RejoinError::Failed(_)) => self.rebuild_instead(None, &why, Some(state)),
             Err(why) => Err(why),
         }

@@ -1,7 +1,7 @@
 //! Resumes a rejoin that was interrupted, from the phase that it recorded.
 
 use super::{Done, Run};
-use crate::rejoin::backup_proof::Original;
+use crate::rejoin::backup_proof::{Flaw, Original};
 use crate::rejoin::error::{RejoinError, at};
 use crate::rejoin::plan::{self, allowed};
 use crate::rejoin::room::{Room, data_in};
@@ -55,22 +55,24 @@ impl Run<'_> {
                 self.allow_rebuild();
                 self.rewind_again(&room, &state)
             }
-            Phase::MovingAside => match Original::read(&self.primary)?.prove(self.tools, &room.new_data())? {
-                Ok(proof) => {
-                    let done = self.replace_data(&room, &state, proof)?;
-                    self.check_resumed(done)
+            Phase::MovingAside => {
+                match Original::read(&self.primary)?.prove(self.tools, &self.primary, &room.new_data())? {
+                    Ok(proof) => {
+                        let done = self.replace_data(&room, &state, proof)?;
+                        self.check_resumed(done)
+                    }
+                    Err(Flaw { what, .. }) => {
+                        let why = format!("the copy that an earlier run has left is {what}");
+                        self.allow_rebuild();
+                        allowed(Method::BaseBackup, &why, self.job, self.allowed)?;
+                        (self.on_news)(News::Note(format!("{why}; taking a new base backup")));
+                        // A part of the old data may have been moved already.
+                        self.move_aside(&room, &state)?;
+                        State::forget(&self.job.state_dir)?;
+                        self.rebuild(None, None)
+                    }
                 }
-                Err(what) => {
-                    let why = format!("the copy that an earlier run has left is {what}");
-                    self.allow_rebuild();
-                    allowed(Method::BaseBackup, &why, self.job, self.allowed)?;
-                    (self.on_news)(News::Note(format!("{why}; taking a new base backup")));
-                    // A part of the old data may have been moved already.
-                    self.move_aside(&room, &state)?;
-                    State::forget(&self.job.state_dir)?;
-                    self.rebuild(None, None)
-                }
-            },
+            }
             Phase::PuttingBack => {
                 let method = if room.new_data().exists() { Method::BaseBackup } else { Method::Rewind };
                 let done = self.put_back(&room, &state, method)?;
@@ -80,8 +82,8 @@ impl Run<'_> {
     }
 
     /// Lets an automatic rejoin replace the data that it has begun to change. That data cannot start, and a base backup keeps it.
-    const fn allow_rebuild(&mut self) {
-        self.allowed.rebuild |= self.allowed.limit.is_some();
+    pub(super) const fn allow_rebuild(&mut self) {
+        self.allowed.rebuild = self.allowed.may_rebuild();
     }
 
     /// Checks that data prepared by an earlier run can still follow. The primary may have removed the WAL that the data needs

@@ -3,13 +3,15 @@
 use super::{Done, Run, require_unused, unused_stamp};
 use crate::rejoin::alias::{self, Alias};
 use crate::rejoin::archive::Archive;
-use crate::rejoin::coverage::{Proven, RewindProof};
+use crate::rejoin::consistency::Recovery;
+use crate::rejoin::coverage::{self, Proven, RewindProof};
+use crate::rejoin::database_copies::{self, CopySearch};
 use crate::rejoin::discard::Diverged;
 use crate::rejoin::divergence::remove_inherited_mark;
 use crate::rejoin::error::{RejoinError, at};
-use crate::rejoin::histories::timeline_before;
+use crate::rejoin::histories::{file_name, timeline_before, timeline_of_segment};
 use crate::rejoin::own::Own;
-use crate::rejoin::plan::{self, Comparison, allowed};
+use crate::rejoin::plan::{self, Comparison};
 use crate::rejoin::primary::Primary;
 use crate::rejoin::room::Room;
 use crate::rejoin::source::Source;
@@ -112,7 +114,7 @@ impl Run<'_> {
         room: &Room,
         examined: &Job,
         fork: Lsn,
-    ) -> Result<Proven<RewindProof>, RejoinError> {
+    ) -> Result<Proven<(RewindProof, CopySearch)>, RejoinError> {
         let (job, tools) = (self.job, self.tools);
         let proof = match self.prover(examined).rewind(fork)? {
             Ok(proof) => proof,
@@ -123,8 +125,18 @@ impl Run<'_> {
         if let Some(why) = plan::wal_gone(tools, job, &self.primary, fork, segment)? {
             return Ok(Err(why));
         }
+        let mut search = CopySearch::new(fork, segment);
+        if search.is_due(&self.primary, &examined.data_dir)? {
+            let copy = match search.advance(tools, job, &self.primary)? {
+                Ok(hazards) => database_copies::unrepeatable(&self.primary, hazards)?,
+                Err(why) => return Ok(Err(why)),
+            };
+            if let Some(copy) = copy {
+                return Ok(Err(database_copies::describe(copy)));
+            }
+        }
         let starts = TimelineStarts::of(job, room, &self.primary, segment)?;
-        Ok(starts.fetch(tools, &self.primary, &examined.data_dir, fork)?.map(|()| proof))
+        Ok(starts.fetch(tools, &self.primary, &examined.data_dir, fork)?.map(|()| (proof, search)))
     }
 
     /// Runs `pg_rewind` as a dry run, and adds the WAL that it lacks. The inner error says why the data cannot be rewound. After the
@@ -156,9 +168,21 @@ impl Run<'_> {
         alias::remove(data)?;
         Ok(trial.and_then(|trial| {
             let unseen = || RejoinError::Failed("pg_rewind does not detect the divergence".to_owned());
-            let redo = rewind::redo_of(self.tools, &wal, trial.checkpoint.ok_or_else(unseen)?, own)?;
+            let (checkpoint, segment) = (trial.checkpoint.ok_or_else(unseen)?, own.control.segment_bytes);
+            let redo = rewind::redo_of(self.tools, &wal, checkpoint, own)?;
+            for number in redo.0 / segment..checkpoint.0.0 / segment {
+                let name = file_name(
+                    timeline_of_segment(&own.history, number, segment),
+                    Lsn(number * segment),
+                    segment,
+                );
+                if !wal.join(&name).exists() && !fetch(&name, &wal.join(&name))? {
+                    break;
+                }
+            }
+            coverage::require_page_images(own, data, redo, checkpoint.0)?;
             // Recovery begins at the primary's last restartpoint if that is earlier.
-            let first_segment = redo.min(primary_redo).0 / own.control.segment_bytes;
+            let first_segment = redo.min(primary_redo).0 / segment;
             Ok(Needs { first_segment, copy_bytes: trial.copy_bytes })
         }))
     }
@@ -168,15 +192,14 @@ impl Run<'_> {
         &mut self,
         room: &Room,
         state: &State,
-        proof: RewindProof,
+        (proof, search): (RewindProof, CopySearch),
     ) -> Result<Done, RejoinError> {
         let job = self.job;
         let (work, kept) = (room.work(), room.kept(&state.stamp));
         let fork = proof.fork();
         let segment = proof.control().segment_bytes;
         if let Some(why) = plan::endangered_entry(job, &work)? {
-            allowed(Method::BaseBackup, &why, job, self.allowed)?;
-            return self.rebuild_instead(None, &RejoinError::Failed(why), Some(state));
+            return self.replace_rewound(why, state);
         }
         self.step(Step::Rewind);
         for (oid, location) in Source::open(self.tools, job, &self.primary)?.tablespaces()? {
@@ -201,9 +224,14 @@ impl Run<'_> {
         consistency::complete_wal(self.tools, &self.primary, &work, begin)?;
         remove_inherited_mark(&work)?;
         saved::fill_wal(&kept.join("wal"), &work, fork.0 / segment, segment)?;
-        if is_just_promoted && !consistency::can_repeat_common_wal(&self.primary, &work, begin.0, fork)? {
-            self.checkpoint()?;
-            return self.rewind_again(room, state);
+        let servers = (self.tools, job, &self.primary);
+        match consistency::judge_recovery(servers, &work, (fork, is_just_promoted), search)? {
+            Recovery::Correct => {}
+            Recovery::BeginsTooEarly => {
+                self.checkpoint()?;
+                return self.rewind_again(room, state);
+            }
+            Recovery::Unproven(why) => return self.replace_rewound(why, state),
         }
         if let Err(why) = TimelineStarts::of(job, room, &self.primary, segment)?.install(&work)? {
             return self.rebuild_instead(None, &RejoinError::Failed(why), Some(state));

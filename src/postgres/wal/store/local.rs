@@ -1,6 +1,7 @@
 //! Reads one timeline history in a data member's `pg_wal`, and distinguishes damaged WAL from the end of the WAL (E18). PostgreSQL
 //! takes the first invalid record for the end. This module only reads.
 
+use super::hazards::Hazards;
 use super::histories::Histories;
 use super::layout::{TimelineSpan, WalLayout};
 use super::records::RecordScanner;
@@ -32,7 +33,7 @@ pub struct WalDamage {
 }
 
 /// The verified WAL from one record on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WalExtent {
     /// The position at which recovery would end.
     pub(crate) intact: Lsn,
@@ -45,8 +46,7 @@ pub(crate) struct WalExtent {
     pub(crate) lacks_segment: bool,
     /// Where the first checkpoint record after the first record begins.
     pub(crate) next_checkpoint: Option<Lsn>,
-    /// Where the first record begins that copies a database.
-    pub(crate) database_copy: Option<Lsn>,
+    pub(crate) hazards: Hazards,
 }
 
 /// The WAL of a timeline and its ancestors. All calls block.
@@ -165,6 +165,13 @@ impl LocalWal {
         Ok(Lsn(self.scan(from.0, until.0)?.end()).min(until))
     }
 
+    /// Returns the hazards of the records from `from` to at least `until`, and whether all of those are intact.
+    pub(crate) fn hazards(&self, from: Lsn, until: Lsn) -> io::Result<(Hazards, bool)> {
+        let scanner = self.scan(from.0, until.0)?;
+        let is_intact = scanner.end() >= until.0;
+        Ok((scanner.hazards, is_intact))
+    }
+
     /// Verifies all records from the one that begins at `from`.
     pub(crate) fn extent(&self, from: Lsn) -> io::Result<WalExtent> {
         let scanner = self.scan(from.0, u64::MAX)?;
@@ -179,7 +186,7 @@ impl LocalWal {
             flushed: Lsn(if written <= segment + self.layout.segment_bytes { intact } else { written }),
             lacks_segment: file.is_none_or(|file| file.len() < self.layout.segment_bytes),
             next_checkpoint: scanner.next_checkpoint.map(Lsn),
-            database_copy: scanner.database_copy.map(Lsn),
+            hazards: scanner.hazards,
         })
     }
 

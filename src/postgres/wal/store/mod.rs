@@ -2,6 +2,7 @@
 
 mod aside;
 mod files;
+mod hazards;
 mod histories;
 mod import;
 mod joint;
@@ -14,6 +15,7 @@ mod tests;
 
 pub use aside::SetAside;
 pub use files::{StoreError, WalFiles};
+pub(crate) use hazards::Hazards;
 pub use histories::Histories;
 pub use import::{ImportStart, WalImport};
 pub use joint::{Continuation, Joint};

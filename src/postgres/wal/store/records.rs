@@ -1,8 +1,9 @@
 //! Follows a stream of WAL, verifies the checksum of each record, and knows where the last complete record ends.
 
+use super::hazards::{HEAD_BYTES, Hazards};
 use super::layout::WalLayout;
 use crate::format::wal::{
-    CHECKPOINTS, CONTINUES, DATABASE_COPY, LONG_HEADER_BYTES, OVERWRITES, PageHeader, RECORD_BYTES_MAX,
+    CHECKPOINTS, CONTINUES, LONG_HEADER_BYTES, OVERWRITES, PAGE_BYTES, PageHeader, RECORD_BYTES_MAX,
     RECORD_HEADER_BYTES, SHORT_HEADER_BYTES, SWITCH, number,
 };
 use crc32c::crc32c_append;
@@ -36,8 +37,9 @@ pub struct RecordScanner {
     pub(super) first: Option<(u64, u64)>,
     /// Where the first checkpoint record after that record begins.
     pub(super) next_checkpoint: Option<u64>,
-    /// Where the first record begins that copies a database.
-    pub(super) database_copy: Option<u64>,
+    pub(crate) hazards: Hazards,
+    /// A record that begins before this position is no hazard.
+    hazards_from: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,10 +49,10 @@ pub(super) struct VerifiedRecord {
     checksum: u64,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct Record {
     begins: u64,
-    header: [u8; RECORD_HEADER_BYTES as usize],
+    head: [u8; HEAD_BYTES],
     seen: u64,
     total: u64,
     /// `None` if the record began before the stream.
@@ -71,6 +73,12 @@ impl RecordScanner {
         }
     }
 
+    /// Looks for the hazards from `from` on, in a stream that begins with the segment of that position.
+    pub(crate) fn for_hazards(segment_bytes: u64, from: Lsn) -> Self {
+        let start = from.0 - from.0 % segment_bytes;
+        Self { hazards_from: from.0, ..Self::new(segment_bytes, PAGE_BYTES, start, true) }
+    }
+
     /// Requires the first record to name this predecessor.
     pub(super) fn after(self, predecessor: Option<u64>) -> Self {
         Self { predecessor, ..self }
@@ -84,7 +92,7 @@ impl RecordScanner {
         parts.map_while(|part| scanner.feed(part).ok().map(|()| scanner.last.take())).flatten().collect()
     }
 
-    pub(super) const fn at(&self) -> u64 {
+    pub(crate) const fn at(&self) -> u64 {
         self.at
     }
 
@@ -93,7 +101,7 @@ impl RecordScanner {
     }
 
     /// Takes the next bytes. After an error, only [`Self::end`] has a meaning.
-    pub(super) fn feed(&mut self, mut bytes: &[u8]) -> Result<(), InvalidWal> {
+    pub(crate) fn feed(&mut self, mut bytes: &[u8]) -> Result<(), InvalidWal> {
         while !bytes.is_empty() {
             let in_page = self.at % self.page_bytes;
             let is_first_page = self.at % self.segment_bytes < self.page_bytes;
@@ -113,11 +121,8 @@ impl RecordScanner {
                 self.at += length;
                 in_page + length < header_bytes || self.enter_page(self.at - header_bytes)
             } else {
-                let record = self.record.get_or_insert(Record {
-                    begins: self.at,
-                    checksum: Some(0),
-                    ..Record::default()
-                });
+                let record =
+                    self.record.get_or_insert(Record { begins: self.at, checksum: Some(0), ..Record::EMPTY });
                 let (part, length) = take(record.wants().min(self.page_bytes - in_page));
                 self.at += length;
                 record.add(part) && self.finish_record()
@@ -146,7 +151,7 @@ impl RecordScanner {
             (Some(_), false) => self.record.take().is_some() && flags & OVERWRITES != 0,
             (None, true) => {
                 let seen = RECORD_HEADER_BYTES;
-                self.record = Some(Record { seen, total: seen + left, ..Record::default() });
+                self.record = Some(Record { seen, total: seen + left, ..Record::EMPTY });
                 may_continue && left > 0
             }
         }
@@ -154,10 +159,11 @@ impl RecordScanner {
 
     /// Returns false if the current record is complete and has the wrong checksum or predecessor.
     fn finish_record(&mut self) -> bool {
-        let Some(Record { begins, header, checksum, .. }) = self.record.take_if(|record| record.wants() == 0)
+        let Some(Record { begins, head, checksum, .. }) = self.record.take_if(|record| record.wants() == 0)
         else {
             return true;
         };
+        let header = &head[..RECORD_HEADER_BYTES as usize];
         if checksum.is_some_and(|sum| u64::from(crc32c_append(sum, &header[..20])) != number(&header[20..])) {
             return false;
         }
@@ -169,8 +175,8 @@ impl RecordScanner {
         if self.first.is_some() && CHECKPOINTS.contains(&kind) {
             self.next_checkpoint.get_or_insert(begins);
         }
-        if checksum.is_some() && kind == DATABASE_COPY {
-            self.database_copy.get_or_insert(begins);
+        if checksum.is_some() && begins >= self.hazards_from {
+            self.hazards.see(Lsn(begins), kind, &head);
         }
         let switches = kind == SWITCH;
         self.end = self.at.next_multiple_of(if switches { self.segment_bytes } else { 8 });
@@ -184,6 +190,8 @@ impl RecordScanner {
 }
 
 impl Record {
+    const EMPTY: Self = Self { begins: 0, head: [0; HEAD_BYTES], seen: 0, total: 0, checksum: None };
+
     /// Returns the number of bytes up to the end of the header or, after that, of the record.
     const fn wants(&self) -> u64 {
         (if self.seen < RECORD_HEADER_BYTES { RECORD_HEADER_BYTES } else { self.total }) - self.seen
@@ -193,12 +201,15 @@ impl Record {
     fn add(&mut self, part: &[u8]) -> bool {
         let seen = self.seen;
         self.seen += part.len() as u64;
+        if let Some(rest) = self.head.get_mut(seen as usize..) {
+            let length = rest.len().min(part.len());
+            rest[..length].copy_from_slice(&part[..length]);
+        }
         if seen >= RECORD_HEADER_BYTES {
             self.checksum = self.checksum.map(|sum| crc32c_append(sum, part));
             return true;
         }
-        self.header[seen as usize..][..part.len()].copy_from_slice(part);
-        self.total = number(&self.header[..4]);
+        self.total = number(&self.head[..4]);
         self.seen < 4 || (RECORD_HEADER_BYTES..=RECORD_BYTES_MAX).contains(&self.total)
     }
 }
