@@ -15,6 +15,7 @@ mod copies;
 mod daemon_killed;
 mod daemon_restart;
 mod damaged_wal;
+mod database_copies;
 mod default_mode;
 mod demo_acts;
 mod demo_cluster;

@@ -25,6 +25,7 @@ use crate::tasks::places;
 use crate::tasks::protection::ProtectionTask;
 use crate::tasks::rejoin::Rejoining;
 use crate::tasks::reserve::ReserveTask;
+use crate::tasks::restartpoints::Restartpoints;
 use crate::tasks::runner::{Context, Task};
 use crate::tasks::shadow::{suppose_a_guard, watch_others};
 use crate::tasks::slot_sync::SlotSyncTask;
@@ -357,6 +358,7 @@ pub(super) fn maintain_postgres(
     let (slot_seen, has_slot) = watch::channel(false);
     maintain(parts, |context| SlotSyncTask::new(context, data_dir, slot_names, has_slot, controller.clone()));
     maintain(parts, |context| FailoverSlotWatch::new(context, parts.observer(Actor::Daemon), slot_seen));
+    maintain(parts, |_| Restartpoints::new(&postgres.data_directory));
     maintain(parts, |_| SubscriptionTask::default());
     maintain(parts, |_| CollationWatch::default());
     maintain(parts, |_| DefaultMode::new(parts.calls.clone(), parts.claims.clone()));

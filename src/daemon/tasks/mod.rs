@@ -24,6 +24,7 @@ pub(super) mod protection;
 pub(super) mod rejoin;
 pub(super) mod renewed_files;
 pub(super) mod reserve;
+pub(super) mod restartpoints;
 pub(super) mod runner;
 pub(super) mod shadow;
 pub(super) mod slot_sync;

@@ -139,6 +139,8 @@ checks! {
     WalRemoved = "wal-removed", Fault, CannotFollow, NoSwitchover;
     UpstreamUnverified = "upstream-unverified", Hint, FailoverWouldFail, Ignored;
     ReplayDelayed = "replay-delayed", Hint, FailoverWouldFail, Ignored;
+    /// A standby could not make the restartpoint after a copy of a database's files.
+    Restartpoint = "restartpoint", Hint, FailoverWouldFail, Ignored;
     MemberSlots = "member-slots", Fault, FailoverWouldFail, NoSwitchover;
     SlotMissing = "slot-missing", Fault, FailoverWouldFail, NoSwitchover;
     SlotKeepsWal = "slot-keeps-wal", Hint, FailoverWouldFail, Ignored;

@@ -1,0 +1,188 @@
+//! R7: no recovery repeats a copy of a database's files whose source has changed since.
+
+use crate::histories::eventually;
+use crate::rejoin::await_notified_of;
+use crate::rewind_proof::{disconnect, is_at_least, lose, with_accounts};
+use crate::support;
+use crate::wal_store::await_status;
+
+use pgfo_lab::testbed::{Builder, Cluster, Node};
+use rustix::process::Signal;
+use std::fs;
+use std::time::Duration;
+use support::rejoin::{assert_rewound, assert_same_accounts, assign, rejoin, said};
+use support::within;
+
+fn copy_database(primary: &Node, template: &str) {
+    let strategy = if is_at_least(primary, 15) { "STRATEGY file_copy" } else { "" };
+    primary.query(&format!("CREATE DATABASE copied TEMPLATE {template} {strategy}")).unwrap();
+}
+
+fn in_database(node: &Node, name: &str, sql: &str) -> String {
+    format!("{:?}", node.session_in(name).unwrap().query(sql, Duration::from_secs(30)).unwrap())
+}
+
+fn with_template(builder: Builder) -> Cluster {
+    let cluster = with_accounts(builder.data(2).witness(1).setting("checkpoint_timeout = 1d"));
+    let first = cluster.node("node1");
+    first.query("CREATE DATABASE source").unwrap();
+    in_database(first, "source", "CREATE TABLE items AS SELECT generate_series(1, 1000)");
+    support::checkpoint(first, cluster.node("node2"));
+    cluster
+}
+
+fn copy_and_change_template(primary: &Node) {
+    copy_database(primary, "source");
+    in_database(primary, "source", "TRUNCATE items");
+    primary.query("CHECKPOINT").unwrap();
+}
+
+fn assert_same_items(cluster: &Cluster, primary: &Node, standby: &Node, database: &str) {
+    assert_same_accounts(cluster, primary, standby);
+    let count = |node| in_database(node, database, "SELECT count(*) FROM items");
+    assert_eq!(count(primary), count(standby));
+}
+
+#[test]
+fn a_standby_keeps_a_moved_database_through_a_crash() {
+    let cluster = with_template(support::quick_cluster().setting("allow_in_place_tablespaces = on"));
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    let list = second.data_directory().unwrap().join(pgfo_postgres::CHECKPOINT_LIST);
+    fs::remove_file(&list).and_then(|()| fs::create_dir(&list)).unwrap();
+    first.query("CREATE TABLESPACE fast LOCATION ''").unwrap();
+    let mark = second.log_mark();
+    first.query("ALTER DATABASE source SET TABLESPACE fast").unwrap();
+    support::await_said(&cluster, second, mark, "made a restartpoint");
+
+    // The status reports that the restartpoint could not be recorded.
+    await_status(&cluster, first, "a rejoin may need a base backup", true);
+    fs::remove_dir(&list).unwrap();
+    await_status(&cluster, first, "a rejoin may need a base backup", false);
+
+    second.kill_node().unwrap();
+    support::boot(second);
+    cluster.wait_streaming(first, 1, within(30)).unwrap();
+    assert_same_items(&cluster, first, second, "source");
+}
+
+#[test]
+fn a_member_that_was_away_during_a_copy_is_rebuilt_automatically() {
+    let cluster = with_template(support::quick_cluster().toml("[rejoin]\nmode = \"rewind\""));
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    disconnect(&cluster, first, second);
+    first.query(&assign(1, "lost")).unwrap();
+    first.kill_node().unwrap();
+    cluster.wait_primary(Some("node1"), within(30)).unwrap();
+    copy_and_change_template(second);
+    support::boot(first);
+    support::wait_followed(&cluster, second, &["node1"], within(60));
+    assert_same_items(&cluster, second, first, "copied");
+    let room = first.data_directory().unwrap().with_extension("pgfo");
+    let kept: Vec<_> = pgfo_system::os::entries(&room).unwrap();
+    assert!(kept.iter().any(|it| it.join("data/standby.signal").exists()), "{kept:?}");
+    assert!(
+        kept.iter().all(|it| !it.join("data/backup_label").exists()),
+        "no rewind has changed the old data"
+    );
+}
+
+#[test]
+fn rewound_data_is_not_started_if_its_wal_has_a_copy() {
+    let cluster = with_template(support::quick_cluster());
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    disconnect(&cluster, first, second);
+    first.query(&assign(1, "lost")).unwrap();
+    lose(&cluster, first, || {});
+    copy_and_change_template(second);
+    // The primary then has no database that the member lacks, so only the WAL that the rewind has brought shows the copy.
+    second.query("DROP DATABASE copied").unwrap();
+    let (code, lines) = rejoin(first, &[]);
+    let why = said(&lines, "result")["why"].to_string();
+    assert!(code == 5 && why.contains("a database was copied") && why.contains("--rebuild"), "{lines:?}");
+    assert_eq!(rejoin(first, &["--rebuild"]).0, 0);
+    assert_same_items(&cluster, second, first, "source");
+}
+
+#[test]
+fn a_copy_of_an_unchanged_template_permits_a_rewind() {
+    let cluster = with_template(support::quick_cluster());
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    disconnect(&cluster, first, second);
+    first.query(&assign(1, "lost")).unwrap();
+    lose(&cluster, first, || {});
+    copy_database(second, "source");
+    in_database(second, "copied", "DELETE FROM items WHERE generate_series > 10");
+    assert_rewound(&cluster, second, first);
+    assert_same_items(&cluster, second, first, "copied");
+}
+
+#[test]
+fn a_base_backup_during_a_copy_is_repeated() {
+    let cluster = with_template(support::quick_cluster());
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    let copying = "SELECT pid FROM pg_stat_progress_basebackup WHERE backup_streamed > 0";
+    let (code, lines) = std::thread::scope(|scope| {
+        let rebuild = scope.spawn(|| rejoin(second, &["--rebuild", "--max-rate", "10MB"]));
+        let sender = || {
+            first
+                .query_one(copying)
+                .map_err(|why| why.to_string())?
+                .parse::<u32>()
+                .map_err(|why| why.to_string())
+        };
+        let sender = cluster.wait_until("the backup to begin", within(30), sender).unwrap();
+        support::signal(sender, Signal::STOP);
+        copy_and_change_template(first);
+        support::signal(sender, Signal::CONT);
+        rebuild.join().unwrap()
+    });
+    assert!(code == 0 && format!("{lines:?}").contains("taking another base backup"), "{lines:?}");
+    assert_same_items(&cluster, first, second, "copied");
+}
+
+/// The rewind of a standby begins at its own last restartpoint, so its recovery would copy the database again.
+#[test]
+fn a_standby_that_has_copied_a_database_since_its_restartpoint_is_rebuilt() {
+    let cluster =
+        with_accounts(support::quick_cluster().data(3).witness(2).setting("checkpoint_timeout = 1d"));
+    let [first, second, third] = ["node1", "node2", "node3"].map(|name| cluster.node(name));
+    third.stop_daemon().unwrap();
+    copy_database(first, "template1");
+    disconnect(&cluster, first, second);
+    first.query(&assign(1, "lost")).unwrap();
+    assert_same_accounts(&cluster, first, third);
+    third.kill_node().unwrap();
+    first.kill_node().unwrap();
+    cluster.wait_primary(Some("node1"), within(30)).unwrap();
+    third.start_daemon().unwrap();
+    await_notified_of(&cluster, third, second);
+    let (code, lines) = rejoin(third, &[]);
+    let why = said(&lines, "result")["why"].to_string();
+    assert!(code == 5 && why.contains("a database was copied") && why.contains("--rebuild"), "{lines:?}");
+    assert_eq!(rejoin(third, &["--rebuild"]).0, 0);
+    assert_same_accounts(&cluster, second, third);
+}
+
+/// Recovery from the new primary's restartpoint would copy the database again, from a template that has changed since.
+#[test]
+fn a_rewind_repeats_no_copy_of_a_database() {
+    let cluster = with_template(support::quick_cluster());
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    second.stop_daemon().unwrap();
+    copy_and_change_template(first);
+    assert_same_accounts(&cluster, first, second);
+    // The daemon's restartpoint cannot end.
+    assert!(second.signal_titled(&["checkpointer"], Signal::STOP).unwrap());
+    second.start_daemon().unwrap();
+    cluster.wait_healthy(within(40)).unwrap();
+    disconnect(&cluster, first, second);
+    first.query(&assign(1, "lost")).unwrap();
+    lose(&cluster, first, || {});
+    let label = first.data_directory().unwrap().with_extension("pgfo").join("work/backup_label");
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert_rewound(&cluster, second, first));
+        eventually(&cluster, "the first rewind to end", || label.exists());
+        second.signal_titled(&["checkpointer"], Signal::CONT).unwrap();
+    });
+    assert_same_items(&cluster, second, first, "copied");
+}
