@@ -429,3 +429,32 @@ fn a_delayed_standby_is_unknown_and_a_pass_continues_after_a_restart_and_a_switc
     });
     finish(&cluster);
 }
+
+/// The former primary has the only copy of a table, which a rewind would delete.
+#[test]
+fn differing_data_is_promoted_as_a_last_resort_and_the_other_copy_is_kept() {
+    let cluster = healthy(builder().data(2).witness(1).toml("[rejoin]\nmode = \"rewind\""));
+    let [former, damaged] = ["node1", "node2"].map(|name| cluster.node(name));
+    former
+        .query("CREATE TABLE orders AS SELECT generate_series(1, 1000); CREATE TABLE notes (n int)")
+        .unwrap();
+    let file = file_of(former, "orders");
+    while_stopped(former, damaged, || fs::remove_file(path(damaged, &file)).unwrap());
+    await_fault(&cluster, former, "the file is missing on node2");
+    assert!(expect(former, "switchover --dry-run", 5).contains("--accept-data-difference"));
+    expect(former, "switchover --to node2 --accept-data-difference", 0);
+    await_fault(&cluster, former, "run `pgfo switchover --to node1`");
+    wait_member(&cluster, (damaged, "node1"), "streaming", within(30), |it| it["state"] == "streaming");
+    expect(damaged, "switchover --to node1", 0);
+    wait_member(&cluster, (former, "node2"), "streaming", within(30), |it| it["state"] == "streaming");
+
+    assert!(former.signal_titled(&["walsender"], rustix::process::Signal::STOP).unwrap());
+    former.query("INSERT INTO notes VALUES (1)").unwrap();
+    former.kill_node().unwrap();
+    assert_eq!(cluster.wait_primary(Some("node1"), within(40)).unwrap().name(), "node2");
+    support::boot(former);
+    await_fault(&cluster, damaged, "could destroy the only good copy");
+    assert!(expect(former, "rejoin", 5).contains("--rebuild"));
+    assert_eq!(former.query_one("SELECT count(*) FROM orders").unwrap(), "1000");
+    finish(&cluster);
+}

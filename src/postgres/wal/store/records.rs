@@ -1,9 +1,10 @@
 //! Follows a stream of WAL, verifies the checksum of each record, and knows where the last complete record ends.
 
+use super::hazards::{HEAD_BYTES, Hazards};
 use super::layout::WalLayout;
 use crate::format::block_references::{ChangedBlock, REFERENCES_BYTES_MAX, changed_blocks};
 use crate::format::wal::{
-    CHECKPOINTS, CONTINUES, DATABASE_COPY, LONG_HEADER_BYTES, OVERWRITES, PageHeader, RECORD_BYTES_MAX,
+    CHECKPOINTS, CONTINUES, LONG_HEADER_BYTES, OVERWRITES, PAGE_BYTES, PageHeader, RECORD_BYTES_MAX,
     RECORD_HEADER_BYTES, SHORT_HEADER_BYTES, SWITCH, number,
 };
 use crc32c::crc32c_append;
@@ -37,8 +38,9 @@ pub struct RecordScanner {
     pub(super) first: Option<(u64, u64)>,
     /// Where the first checkpoint record after that record begins.
     pub(super) next_checkpoint: Option<u64>,
-    /// Where the first record begins that copies a database.
-    pub(super) database_copy: Option<u64>,
+    pub(crate) hazards: Hazards,
+    /// A record that begins before this position is no hazard.
+    hazards_from: u64,
     /// If this is set, it collects the blocks that each record changes, with the record's end.
     pub(super) changed: Option<Vec<(Lsn, ChangedBlock)>>,
 }
@@ -50,10 +52,10 @@ pub(super) struct VerifiedRecord {
     checksum: u64,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct Record {
     begins: u64,
-    header: [u8; RECORD_HEADER_BYTES as usize],
+    head: [u8; HEAD_BYTES],
     seen: u64,
     total: u64,
     /// `None` if the record began before the stream.
@@ -76,6 +78,12 @@ impl RecordScanner {
         }
     }
 
+    /// Looks for the hazards from `from` on, in a stream that begins with the segment of that position.
+    pub(crate) fn for_hazards(segment_bytes: u64, from: Lsn) -> Self {
+        let start = from.0 - from.0 % segment_bytes;
+        Self { hazards_from: from.0, ..Self::new(segment_bytes, PAGE_BYTES, start, true) }
+    }
+
     /// Requires the first record to name this predecessor.
     pub(super) fn after(self, predecessor: Option<u64>) -> Self {
         Self { predecessor, ..self }
@@ -89,7 +97,7 @@ impl RecordScanner {
         parts.map_while(|part| scanner.feed(part).ok().map(|()| scanner.last.take())).flatten().collect()
     }
 
-    pub(super) const fn at(&self) -> u64 {
+    pub(crate) const fn at(&self) -> u64 {
         self.at
     }
 
@@ -98,7 +106,7 @@ impl RecordScanner {
     }
 
     /// Takes the next bytes. After an error, only [`Self::end`] has a meaning.
-    pub(super) fn feed(&mut self, mut bytes: &[u8]) -> Result<(), InvalidWal> {
+    pub(crate) fn feed(&mut self, mut bytes: &[u8]) -> Result<(), InvalidWal> {
         while !bytes.is_empty() {
             let in_page = self.at % self.page_bytes;
             let is_first_page = self.at % self.segment_bytes < self.page_bytes;
@@ -122,7 +130,7 @@ impl RecordScanner {
                     begins: self.at,
                     checksum: Some(0),
                     references: self.changed.is_some().then(Vec::new),
-                    ..Record::default()
+                    ..Record::EMPTY
                 });
                 let (part, length) = take(record.wants().min(self.page_bytes - in_page));
                 self.at += length;
@@ -152,7 +160,7 @@ impl RecordScanner {
             (Some(_), false) => self.record.take().is_some() && flags & OVERWRITES != 0,
             (None, true) => {
                 let seen = RECORD_HEADER_BYTES;
-                self.record = Some(Record { seen, total: seen + left, ..Record::default() });
+                self.record = Some(Record { seen, total: seen + left, ..Record::EMPTY });
                 may_continue && left > 0
             }
         }
@@ -160,11 +168,12 @@ impl RecordScanner {
 
     /// Returns false if the current record is complete and has the wrong checksum or predecessor.
     fn finish_record(&mut self) -> bool {
-        let Some(Record { begins, header, checksum, total, references, .. }) =
+        let Some(Record { begins, head, checksum, total, references, .. }) =
             self.record.take_if(|record| record.wants() == 0)
         else {
             return true;
         };
+        let header = &head[..RECORD_HEADER_BYTES as usize];
         if checksum.is_some_and(|sum| u64::from(crc32c_append(sum, &header[..20])) != number(&header[20..])) {
             return false;
         }
@@ -176,8 +185,8 @@ impl RecordScanner {
         if self.first.is_some() && CHECKPOINTS.contains(&kind) {
             self.next_checkpoint.get_or_insert(begins);
         }
-        if checksum.is_some() && kind == DATABASE_COPY {
-            self.database_copy.get_or_insert(begins);
+        if checksum.is_some() && begins >= self.hazards_from {
+            self.hazards.see(Lsn(begins), kind, &head);
         }
         let switches = kind == SWITCH;
         self.end = self.at.next_multiple_of(if switches { self.segment_bytes } else { 8 });
@@ -195,6 +204,9 @@ impl RecordScanner {
 }
 
 impl Record {
+    const EMPTY: Self =
+        Self { begins: 0, head: [0; HEAD_BYTES], seen: 0, total: 0, checksum: None, references: None };
+
     /// Returns the number of bytes up to the end of the header or, after that, of the record.
     const fn wants(&self) -> u64 {
         (if self.seen < RECORD_HEADER_BYTES { RECORD_HEADER_BYTES } else { self.total }) - self.seen
@@ -204,6 +216,10 @@ impl Record {
     fn add(&mut self, part: &[u8]) -> bool {
         let seen = self.seen;
         self.seen += part.len() as u64;
+        if let Some(rest) = self.head.get_mut(seen as usize..) {
+            let length = rest.len().min(part.len());
+            rest[..length].copy_from_slice(&part[..length]);
+        }
         if seen >= RECORD_HEADER_BYTES {
             self.checksum = self.checksum.map(|sum| crc32c_append(sum, part));
             if let Some(references) = &mut self.references {
@@ -212,8 +228,7 @@ impl Record {
             }
             return true;
         }
-        self.header[seen as usize..][..part.len()].copy_from_slice(part);
-        self.total = number(&self.header[..4]);
+        self.total = number(&self.head[..4]);
         self.seen < 4 || (RECORD_HEADER_BYTES..=RECORD_BYTES_MAX).contains(&self.total)
     }
 }
