@@ -393,11 +393,11 @@ impl WalFiles {
         };
         let fits = ends.0.max(self.end).saturating_sub(size_max).next_multiple_of(segment_bytes);
         let is_short = self.require_space(3 + ends.0.saturating_sub(self.end) / segment_bytes).is_err();
-        self.prune(if is_short { needed } else { needed.min(wanted.max(Lsn(fits))) })
+        self.prune(if is_short { needed } else { needed.min(wanted.max(Lsn(fits + 1))) })
     }
 
-    /// Removes the segments before the one with the record that ends at `needed`, which an import compares. The segment with the last
-    /// record always stays.
+    /// Removes the segments before the one with the last byte before `needed`, because an import compares the records there. The
+    /// segment with the last record always stays.
     pub(super) fn prune(&mut self, needed: Lsn) -> io::Result<()> {
         let Some(layout) = &self.layout else { return Ok(()) };
         let keep = layout.segment_start(needed.0.min(self.end).saturating_sub(1));

@@ -469,8 +469,10 @@ fn wal_that_is_not_replayed_yet_stays_while_there_is_room() {
     let mut files = started(dir.path());
     let end = wal.record(200_000, 0);
     files.append(&wal.0).unwrap();
-    for (growth, first) in [(0, 1), (1, 2), (9, 3)] {
-        files.make_room(Lsn(3 * SEGMENT), Lsn(SEGMENT), Lsn(end + growth * SEGMENT), 4 * SEGMENT).unwrap();
+    // A standby whose WAL ends with a segment compares its last records with that segment.
+    for (needed, growth, first) in [(8, 0, 1), (8, 1, 2), (0, 9, 2), (8, 9, 3)] {
+        let (needed, ends) = (Lsn(3 * SEGMENT + needed), Lsn(end + growth * SEGMENT));
+        files.make_room(needed, Lsn(SEGMENT), ends, 4 * SEGMENT).unwrap();
         assert_eq!(files.bounds().0, Lsn(first * SEGMENT));
     }
 }
