@@ -5,10 +5,11 @@
 //! WAL copies the files of a database that have changed since.
 
 use super::controldata::ControlData;
-use super::coverage::Proven;
+use super::coverage::{Proven, describe_copy};
 use super::database_copies;
 use super::error::{RejoinError, at};
 use super::histories::History;
+use super::own::hazards_in;
 use super::plan::begins_at;
 use super::primary::Primary;
 use super::timelines::first_timeline;
@@ -48,13 +49,10 @@ impl Original {
             Ok(beginning) => beginning,
             Err(what) => return Ok(Err(Flaw { what, is_transient: false })),
         };
-        let read = database_copies::hazards_in(copy, timeline, begin, Lsn(u64::MAX));
+        let read = hazards_in(copy, timeline, begin, Lsn(u64::MAX));
         let (hazards, _) = read.map_err(at("could not read the WAL in", copy))?;
         Ok(database_copies::unrepeatable(primary, &hazards)?.map_or(Ok(BackupProof(())), |at| {
-            Err(Flaw {
-                what: format!("a backup during which {}", database_copies::describe(at)),
-                is_transient: true,
-            })
+            Err(Flaw { what: format!("a backup during which {}", describe_copy(at)), is_transient: true })
         }))
     }
 

@@ -3,6 +3,7 @@
 
 use super::control_edit::replace_min_recovery_point;
 use super::controldata::{ControlData, FRESH};
+use super::coverage::describe_copy;
 use super::database_copies::{self, CopySearch};
 use super::error::{RejoinError, at};
 use super::histories::{self, Stretch, file_name};
@@ -106,7 +107,7 @@ pub(super) fn judge_recovery(
             Err(why) => return Ok(Recovery::Unproven(why)),
         }
     }
-    Ok(copy.map_or(Recovery::Correct, |copy| Recovery::Unproven(database_copies::describe(copy))))
+    Ok(copy.map_or(Recovery::Correct, |copy| Recovery::Unproven(describe_copy(copy))))
 }
 
 /// Returns whether data that was rewound or copied, and has not been started since, needs WAL that is not in the primary's history.

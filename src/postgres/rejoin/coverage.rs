@@ -27,10 +27,10 @@ use super::controldata::{ControlData, FRESH};
 use super::copy::free_bytes;
 use super::error::{RejoinError, at};
 use super::histories::{self, file_name, timeline_before, timeline_of_segment};
-use super::own::Own;
+use super::own::{Own, hazards_in};
 use super::primary::Primary;
 use super::tools::Tools;
-use super::{Job, database_copies, page_lsns};
+use super::{Job, page_lsns};
 use crate::rejoin::checkpoint_list::{CheckpointList, RewindStart};
 use crate::wal::store::WalExtent;
 use pgfo_events::Lsn;
@@ -89,7 +89,7 @@ impl Prover<'_> {
             return Ok(Err(CHECKSUMS.to_owned()));
         }
         if let Some(copy) = own.wal_from(&self.job.data_dir, fork)?.hazards.unrepeatable_copy {
-            return Ok(Err(database_copies::describe(copy)));
+            return Ok(Err(describe_copy(copy)));
         }
         Ok(self.apparent_fork(&own, fork)?.map(|apparent_fork| RewindProof { own, wal, fork, apparent_fork }))
     }
@@ -131,10 +131,10 @@ impl Prover<'_> {
         // `pg_rewind` begins at the last checkpoint record before the fork point.
         let wal = own.wal_from(data, completed.checkpoint)?;
         // The primary may have changed the source of any copy since.
-        let replayed = database_copies::hazards_in(data, own.control.timeline, completed.redo, fork);
+        let replayed = hazards_in(data, own.control.timeline, completed.redo, fork);
         let (hazards, _) = replayed.map_err(at("could not read the WAL in", data))?;
         if let Some(copy) = hazards.templates.into_values().find(|copy| *copy < fork) {
-            return lacks(database_copies::describe(copy));
+            return lacks(describe_copy(copy));
         }
         let apparent = wal.next_checkpoint.map_or(fork, |next| next.min(fork));
         if wal.intact < apparent {
@@ -253,6 +253,13 @@ pub(super) fn obstacle(
         return Ok(Some(CHECKSUMS.to_owned()));
     }
     Ok(rewind_start(&job.data_dir, &job.member, own, fork)?.err())
+}
+
+/// Describes the copy that must not be repeated.
+pub(super) fn describe_copy(copy: Lsn) -> String {
+    format!(
+        "a database was copied or moved at {copy}, which cannot be replayed on data that has later changes"
+    )
 }
 
 /// Checks the seventh condition for a rewind that begins at this checkpoint.

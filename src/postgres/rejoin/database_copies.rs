@@ -7,14 +7,13 @@ use super::archive::{Archive, PROBE};
 use super::coverage::Proven;
 use super::error::{RejoinError, at};
 use super::histories::{file_name, timeline_of_segment};
+use super::own::hazards_in;
 use super::primary::{PART_BYTES, Primary};
 use super::tablespaces::database_parents;
 use super::tools::Tools;
 use super::{Job, copy, plan};
-use crate::newer_timeline_in_wal;
-use crate::wal::end::wal_sizes;
-use crate::wal::store::{Hazards, LocalWal, RecordScanner};
-use pgfo_events::{Lsn, Timeline};
+use crate::wal::store::{Hazards, RecordScanner};
+use pgfo_events::Lsn;
 use pgfo_system::control_file::ControlFile;
 use pgfo_system::os::if_there;
 use std::fs::File;
@@ -38,27 +37,6 @@ pub fn replayed_copy(data: &Path, from: Lsn, replayed: Lsn) -> io::Result<Option
     let (hazards, is_intact) = hazards_in(data, timeline, from, replayed)?;
     let in_progress = hazards_in(data, timeline, replayed, Lsn(replayed.0 + 1))?.0.last_copy;
     Ok(in_progress.or(if is_intact { hazards.last_copy } else { Some(replayed) }))
-}
-
-/// Returns the hazards in the `pg_wal` of `data`, from `timeline` on, and whether it has all WAL up to `until`.
-pub(super) fn hazards_in(
-    data: &Path,
-    timeline: Timeline,
-    from: Lsn,
-    until: Lsn,
-) -> io::Result<(Hazards, bool)> {
-    if if_there(wal_sizes(&data.join("pg_wal")))?.flatten().is_none() {
-        return Ok((Hazards::default(), false));
-    }
-    let timeline = newer_timeline_in_wal(data, timeline)?.unwrap_or(timeline);
-    LocalWal::open(data, ControlFile::read(data)?.system_id(), timeline)?.hazards(from, until)
-}
-
-/// Describes the copy that must not be repeated.
-pub(super) fn describe(copy: Lsn) -> String {
-    format!(
-        "a database was copied or moved at {copy}, which cannot be replayed on data that has later changes"
-    )
 }
 
 /// Returns a copy that must not be repeated on files which were read from the primary's history up to now.

@@ -9,6 +9,8 @@ use crate::wal::end::wal_sizes;
 use crate::wal::store::{Hazards, LocalWal, WalExtent};
 use crate::{Link, newer_timeline_in_wal};
 use pgfo_events::{Lsn, Timeline};
+use pgfo_system::control_file::ControlFile;
+use pgfo_system::os::if_there;
 use std::path::Path;
 
 /// A WAL sender in the state `startup` sends nothing. pgfo's check of the replication login opens such connections.
@@ -97,6 +99,20 @@ impl Own {
     pub(super) fn last_wal(&self, data: &Path) -> Result<WalExtent, RejoinError> {
         self.wal_from(data, self.control.checkpoint.max(self.control.replayed))
     }
+}
+
+/// Returns the hazards in the `pg_wal` of `data`, from `timeline` on, and whether it has all WAL up to `until`.
+pub(super) fn hazards_in(
+    data: &Path,
+    timeline: Timeline,
+    from: Lsn,
+    until: Lsn,
+) -> std::io::Result<(Hazards, bool)> {
+    if if_there(wal_sizes(&data.join("pg_wal")))?.flatten().is_none() {
+        return Ok((Hazards::default(), false));
+    }
+    let timeline = newer_timeline_in_wal(data, timeline)?.unwrap_or(timeline);
+    LocalWal::open(data, ControlFile::read(data)?.system_id(), timeline)?.hazards(from, until)
 }
 
 /// Returns the history of a timeline, read from `pg_wal` in a data directory.

@@ -132,7 +132,7 @@ impl Run<'_> {
                 Err(why) => return Ok(Err(why)),
             };
             if let Some(copy) = copy {
-                return Ok(Err(database_copies::describe(copy)));
+                return Ok(Err(coverage::describe_copy(copy)));
             }
         }
         let starts = TimelineStarts::of(job, room, &self.primary, segment)?;
