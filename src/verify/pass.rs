@@ -92,6 +92,16 @@ impl Pass {
         Self { postponed: self.postponed.clone(), window: None, ..*self }
     }
 
+    /// Returns `total_bytes`, after counting them if that is still to be done.
+    pub async fn measure<P>(&mut self, comparison: &Comparison<P>) -> anyhow::Result<u64> {
+        let scope = self.scope;
+        if self.total_bytes == 0 && scope != Scope::Files {
+            self.total_bytes =
+                PAGE_BYTES * comparison.local.count(move |file| scope.includes(Some(file))).await?;
+        }
+        Ok(self.total_bytes)
+    }
+
     /// Examines about `bytes_max` of the next pages. After an error, the next step repeats them.
     pub async fn step<P: Primary>(
         &mut self,
@@ -104,11 +114,7 @@ impl Pass {
             self.postponed = rest.into_iter().chain(examined.postponed.iter().copied()).collect();
             return Ok(examined);
         }
-        let scope = self.scope;
-        if self.total_bytes == 0 && scope != Scope::Files {
-            self.total_bytes =
-                PAGE_BYTES * comparison.local.count(move |file| scope.includes(Some(file))).await?;
-        }
+        self.measure(comparison).await?;
         let mut window = match self.window.take() {
             Some(window) => window,
             None => self.list(comparison).await?,

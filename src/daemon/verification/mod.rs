@@ -247,7 +247,7 @@ impl Verifier {
         } else if let Some(pass) = &mut self.saved.repair {
             (pass, settings.rate_max.0, REPAIR_PAUSE)
         } else if let Some(pass) = self.saved.regular_pass(period, now).filter(|_| settings.background) {
-            let needed = 2 * pass.total_bytes / period.as_secs().max(1);
+            let needed = 2 * pass.measure(&comparison).await? / period.as_secs().max(1);
             (pass, needed.max(RATE_MIN).min(settings.rate_max.0), REGULAR_PAUSE)
         } else {
             self.failure = None;
