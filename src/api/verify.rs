@@ -2,7 +2,7 @@
 
 use super::call::{Access, Call};
 use super::words::words;
-use pgfo_verify::{Difference, Encoded, Origin};
+use pgfo_verify::{Difference, Encoded, Extent, Origin};
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -75,8 +75,8 @@ pub struct DataReport {
     pub unknown_because: Option<String>,
     /// The first differences.
     pub differences: Vec<Difference>,
-    /// The term in which the member last compared the places of all members' differences.
-    pub rechecked_in_term: Option<u64>,
+    /// The places of the other members' differences that this member has found equal to the primary of this term.
+    pub cleared: Option<(u64, Vec<Extent>)>,
 }
 
 impl std::fmt::Display for MemberOrigin {

@@ -21,8 +21,8 @@ const DATABASES: &str =
 pub(crate) enum Usage {
     Unused,
     Used(Owner),
-    /// The catalog could not be asked, for this reason.
-    Unknown(String),
+    /// The catalog of this database could not be asked, for this reason.
+    Unknown(Option<String>, String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,10 +66,10 @@ pub(crate) async fn usage(server: &Connector, link: &Link, files: &[FileId]) -> 
             .collect();
         let owner = Owner { database: name.clone(), ..Owner::default() };
         found.extend(files.iter().map(|file| match &relations {
-            Err(why) => Usage::Unknown(format!(
-                "the database {} cannot be examined: {why:#}",
-                name.as_deref().unwrap_or("of pgfo")
-            )),
+            Err(why) => Usage::Unknown(
+                name.clone(),
+                format!("the database {} cannot be examined: {why:#}", name.as_deref().unwrap_or("of pgfo")),
+            ),
             Ok(relations) if file.is_relation() && !is_closed => {
                 relations.iter().find(|row| describes(row, *file)).map_or(Usage::Unused, |row| {
                     Usage::Used(Owner {
@@ -127,7 +127,7 @@ fn describes(row: &Row, file: FileId) -> bool {
         && row.optional("relpersistence") == Some(persistence)
 }
 
-/// Flushes the WAL of every transaction that the catalogs have shown as committed, even if it committed asynchronously.
+/// Flushes all WAL up to the end of a record. That includes the asynchronous commits that the catalogs have shown.
 pub(crate) async fn flush_wal(link: &Link) -> anyhow::Result<()> {
     query(link, "BEGIN READ WRITE; SELECT pg_logical_emit_message(true, 'pgfo', ''); COMMIT").await.map(drop)
 }

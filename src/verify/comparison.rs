@@ -7,10 +7,10 @@
 //! The page's LSN settles nearly all cases cheaply. A difference is reported only if it outlasts all of these steps:
 //!
 //! 1. The primary's catalogs show that the file is in use.
-//! 2. The primary's page is read, the standby replays everything before that moment, its page is read, and the primary's page is read
-//!    again. This rules out replay lag, and files that grow or shrink.
+//! 2. The primary's page is read, the standby replays everything before that moment, and its page is read. This rules out replay lag.
 //! 3. No record in the WAL since the redo point changes the page.
 //! 4. The file is still in use, and no transaction is about to remove or truncate it.
+//! 5. The primary's page has not changed since step 2, so no such transaction has ended in between.
 
 use crate::catalog::{Owner, Usage};
 use crate::commit_log::XidRange;
@@ -23,12 +23,14 @@ use crate::server::ServerState;
 use anyhow::{Context as _, ensure};
 use pgfo_system::wait::Wait;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A standby whose replay does not advance for this long cannot be compared at present.
 const REPLAY_IDLE_MAX: Duration = Duration::from_secs(5);
 const REPLAY_POLL: Duration = Duration::from_millis(20);
+/// The WAL writer may stop flushing inside a record of an open transaction. After this many polls, the primary flushes the rest.
+const POLLS_BEFORE_FLUSH: u32 = 10;
 
 /// The way to the primary's [`Instance::answer`].
 pub trait Primary {
@@ -58,7 +60,39 @@ pub struct Examined {
     pub changing_pages: u64,
     /// The extents that have to be examined again, and the reason for one of them.
     pub(crate) postponed: Vec<Extent>,
-    pub why_postponed: Option<String>,
+    pub(crate) why_postponed: Option<String>,
+    /// The pages of the current batch for which a known difference may persist.
+    unjudged: BTreeSet<(FileId, u32)>,
+}
+
+impl Examined {
+    /// Returns whether every page of an extent is known to be equal, or to be in no use.
+    pub fn clears(&self, extent: &Extent) -> bool {
+        let covered = |it: &Extent| it.end().min(extent.end()) - it.first.max(extent.first);
+        self.extents.iter().filter(|it| it.overlaps(extent)).map(covered).sum::<u32>() >= extent.pages
+            && !self.differences.iter().any(|it| it.extent.overlaps(extent))
+    }
+
+    fn postpone(&mut self, suspect: &Suspect, why: &str) {
+        match self.postponed.last_mut() {
+            Some(last) if last.file == suspect.file && last.first <= suspect.page => {
+                last.pages = last.pages.max(suspect.page + 1 - last.first);
+            }
+            _ => self.postponed.push(Extent { file: suspect.file, first: suspect.page, pages: 1 }),
+        }
+        self.unjudged.insert((suspect.file, suspect.page));
+        self.why_postponed.get_or_insert_with(|| why.to_owned());
+    }
+
+    /// Removes the suspects that the WAL changes. Only an image of the page ends a difference that they had before.
+    fn excuse(&mut self, round: &mut Round, is_changed: impl FnMut(&mut Suspect) -> bool) {
+        for changed in round.suspects.extract_if(.., is_changed) {
+            self.changing_pages += 1;
+            if !(round.own.logs_images && round.theirs.logs_images) {
+                self.unjudged.insert((changed.file, changed.page));
+            }
+        }
+    }
 }
 
 /// A page that is not known to be equal.
@@ -75,6 +109,7 @@ struct Round {
     suspects: Vec<Suspect>,
     own: ServerState,
     theirs: ServerState,
+    xids: XidRange,
 }
 
 /// Compares the local standby with its primary.
@@ -99,7 +134,7 @@ impl<P: Primary> Comparison<P> {
 
     /// Waits until the standby has replayed the primary's history up to `position`, and returns its state.
     pub(crate) async fn catch_up(&self, theirs: &ServerState, position: u64) -> anyhow::Result<ServerState> {
-        let mut wait = Wait::while_progressing(REPLAY_IDLE_MAX, REPLAY_POLL);
+        let (mut wait, mut polls) = (Wait::while_progressing(REPLAY_IDLE_MAX, REPLAY_POLL), 0);
         loop {
             let own = self.local.state().await?;
             ensure!(!own.is_delayed, Impossible::Delayed);
@@ -111,6 +146,10 @@ impl<P: Primary> Comparison<P> {
             );
             if own.position >= position && own.timeline == theirs.timeline {
                 return Ok(own);
+            }
+            polls += 1;
+            if polls == POLLS_BEFORE_FLUSH && own.timeline == theirs.timeline {
+                self.ask::<()>(&Question::Flush).await?;
             }
             wait.note_work(Some(own.position.min(position)));
             let why = if own.timeline == theirs.timeline {
@@ -130,12 +169,11 @@ impl<P: Primary> Comparison<P> {
             if batch.is_empty() {
                 return Ok(examined);
             }
-            let postponed_before = examined.postponed.len();
             self.examine_batch(&batch, &mut examined).await?;
-            let postponed = &examined.postponed[postponed_before..];
-            examined
-                .extents
-                .extend(batch.into_iter().filter(|it| !postponed.iter().any(|other| other.overlaps(it))));
+            let unjudged = std::mem::take(&mut examined.unjudged);
+            examined.extents.extend(Extent::covering(
+                batch.iter().flat_map(Extent::each_page).filter(|it| !unjudged.contains(it)),
+            ));
         }
     }
 
@@ -147,7 +185,7 @@ impl<P: Primary> Comparison<P> {
             self.local.pages(&own, extents.to_vec(), xids, self.reading),
             self.their_pages(extents, xids)
         )?;
-        let mut suspects = self.sift(extents, (own, own_pages), theirs, examined).await?.suspects;
+        let mut suspects = self.sift(extents, xids, (own, own_pages), theirs, examined).await?.suspects;
         if !suspects.is_empty() {
             suspects = self.read_in_turn(&suspects, examined).await?.suspects;
         }
@@ -156,15 +194,25 @@ impl<P: Primary> Comparison<P> {
         if suspects.is_empty() {
             return Ok(());
         }
-        let round = self.read_in_turn(&suspects, examined).await?;
-        let suspects = self.unchanged_in_wal(&round, examined).await?;
-        for (suspect, owner) in self.in_use(suspects, examined).await? {
+        let mut round = self.read_in_turn(&suspects, examined).await?;
+        self.excuse_by_wal(&mut round, examined).await?;
+        let used = self.in_use(round.suspects, examined).await?;
+        if used.is_empty() {
+            return Ok(());
+        }
+        let extents = Extent::covering(used.iter().map(|(it, _)| (it.file, it.page)));
+        let (last, (again, _)) = self.their_pages(&extents, round.xids).await?;
+        ensure!(last.timeline == round.theirs.timeline, "the primary has changed its timeline");
+        for ((suspect, owner), again) in used.into_iter().zip(again) {
             if owner.is_locked && suspect.concerns_file() {
-                postpone(
-                    examined,
+                examined.postpone(
                     &suspect,
                     "a transaction holds an exclusive lock on a relation whose files differ",
                 );
+            } else if again != suspect.theirs
+                || suspect.file.kind == Kind::CommitLog && last.oldest_xid != round.xids.from
+            {
+                examined.postpone(&suspect, "a page changes too often");
             } else {
                 examined.differences.push(self.describe(&round.own, &suspect, owner));
             }
@@ -191,27 +239,33 @@ impl<P: Primary> Comparison<P> {
     async fn sift(
         &self,
         extents: &[Extent],
+        xids: XidRange,
         (own, own_pages): Stated<Vec<PageDigest>>,
         (theirs, (their_pages, position)): Stated<(Vec<PageDigest>, u64)>,
         examined: &mut Examined,
     ) -> anyhow::Result<Round> {
         let pairs = extents.iter().flat_map(Extent::each_page).zip(own_pages.into_iter().zip(their_pages));
-        let mut suspects: Vec<_> = pairs
+        let suspects = pairs
             .map(|((file, page), (own, theirs))| Suspect { file, page, own, theirs })
             .filter(Suspect::differs)
             .collect();
-        let differing = suspects.len();
-        suspects.retain(|it| it.is_cut_off() || it.theirs.lsn <= own.redo || it.theirs.lsn > position);
+        let (own_redo, their_redo) = (own.redo, theirs.redo);
+        let mut round = Round { suspects, own, theirs, xids };
+        examined
+            .excuse(&mut round, |it| !it.is_cut_off() && (own_redo + 1..=position).contains(&it.theirs.lsn));
         // The standby's LSN may come from a discarded timeline, so it counts only if the primary has a record for this page there.
-        let is_newer = |it: &Suspect| it.own.lsn > it.theirs.lsn.max(theirs.redo);
-        let pages: Vec<_> =
-            suspects.iter().filter(|it| is_newer(it)).map(|it| (it.file, it.page, it.own.lsn)).collect();
+        let is_newer = |it: &Suspect| it.own.lsn > it.theirs.lsn.max(their_redo);
+        let pages: Vec<_> = round
+            .suspects
+            .iter()
+            .filter(|it| is_newer(it))
+            .map(|it| (it.file, it.page, it.own.lsn))
+            .collect();
         if !pages.is_empty() {
             let mut is_logged = self.ask::<Vec<bool>>(&Question::Records { pages }).await?.1.into_iter();
-            suspects.retain(|it| !is_newer(it) || is_logged.next() != Some(true));
+            examined.excuse(&mut round, |it| is_newer(it) && is_logged.next() == Some(true));
         }
-        examined.changing_pages += (differing - suspects.len()) as u64;
-        Ok(Round { suspects, own, theirs })
+        Ok(round)
     }
 
     /// Step 2.
@@ -223,27 +277,16 @@ impl<P: Primary> Comparison<P> {
         let first = self.their_pages(&extents, xids).await?;
         let own = self.catch_up(&first.0, first.1.1).await?;
         let own_pages = self.local.pages(&own, extents.clone(), xids, self.reading).await?;
-        let (last, (again, _)) = self.their_pages(&extents, xids).await?;
-        ensure!(last.timeline == theirs.timeline, "the primary has changed its timeline");
-        let again: BTreeMap<_, _> = extents.iter().flat_map(Extent::each_page).zip(again).collect();
-        let mut round = self.sift(&extents, (own, own_pages), first, examined).await?;
-        for unsteady in round.suspects.extract_if(.., |it| {
-            again.get(&(it.file, it.page)) != Some(&it.theirs)
-                || it.file.kind == Kind::CommitLog && last.oldest_xid != xids.from
-        }) {
-            postpone(examined, &unsteady, "a page changes too often");
-        }
-        Ok(round)
+        self.sift(&extents, xids, (own, own_pages), first, examined).await
     }
 
     /// Step 3. Each member has the WAL since its own redo point.
-    async fn unchanged_in_wal(&self, round: &Round, examined: &mut Examined) -> anyhow::Result<Vec<Suspect>> {
+    async fn excuse_by_wal(&self, round: &mut Round, examined: &mut Examined) -> anyhow::Result<()> {
         let may_be_changed = |it: &Suspect| it.file.is_relation() && !it.is_cut_off();
-        let mut suspects = round.suspects.clone();
         let pages: Vec<_> =
-            suspects.iter().filter(|it| may_be_changed(it)).map(|it| (it.file, it.page)).collect();
+            round.suspects.iter().filter(|it| may_be_changed(it)).map(|it| (it.file, it.page)).collect();
         if pages.is_empty() {
-            return Ok(suspects);
+            return Ok(());
         }
         let own = self.catch_up(&round.theirs, 0).await?;
         let (from, until) = (round.own.redo.min(round.theirs.redo), own.position);
@@ -252,9 +295,8 @@ impl<P: Primary> Comparison<P> {
             false => self.ask(&Question::Changes { pages, from, until }).await?.1,
         };
         let mut is_changed = is_changed.into_iter();
-        suspects.retain(|it| !may_be_changed(it) || is_changed.next() == Some(false));
-        examined.changing_pages += (round.suspects.len() - suspects.len()) as u64;
-        Ok(suspects)
+        examined.excuse(round, |it| may_be_changed(it) && is_changed.next() != Some(false));
+        Ok(())
     }
 
     /// Steps 1 and 4.
@@ -273,7 +315,17 @@ impl<P: Primary> Comparison<P> {
         for (pages, usage) in by_file().zip(usage) {
             match usage {
                 Usage::Unused => {}
-                Usage::Unknown(why) => pages.iter().for_each(|it| postpone(examined, it, &why)),
+                // Two different versions of a page are a difference, whatever the file belongs to.
+                Usage::Unknown(database, why) => {
+                    for page in pages {
+                        match page.is_on_both() && page.is_beyond_hints() {
+                            true => {
+                                used.push((*page, Owner { database: database.clone(), ..Owner::default() }))
+                            }
+                            false => examined.postpone(page, &why),
+                        }
+                    }
+                }
                 Usage::Used(owner) => used
                     .extend(pages.iter().filter(|it| it.counts_for(&owner)).map(|it| (*it, owner.clone()))),
             }
@@ -341,23 +393,20 @@ impl Suspect {
             // Without the catalog, only contents on the primary show that the file is in use.
             return matches!(self.theirs.content, Content::Digest(_));
         }
-        let is_damage =
-            |page: PageDigest| matches!(page.flaw, Some(Flaw::Unreadable | Flaw::Header | Flaw::Checksum));
-        let has_other_version = self.own.lsn != self.theirs.lsn && self.own.content != self.theirs.content;
-        !owner.is_of_extension
-            || self.is_cut_off()
-            || has_other_version
-            || is_damage(self.own)
-            || is_damage(self.theirs)
+        // The generic WAL records of extensions leave out an init fork.
+        let is_logged = self.file.kind != Kind::Init || self.own.content == Content::NoFile;
+        !owner.is_of_extension || is_logged && (self.is_cut_off() || self.is_beyond_hints())
     }
-}
 
-fn postpone(examined: &mut Examined, suspect: &Suspect, why: &str) {
-    match examined.postponed.last_mut() {
-        Some(last) if last.file == suspect.file && last.first <= suspect.page => {
-            last.pages = last.pages.max(suspect.page + 1 - last.first)
-        }
-        _ => examined.postponed.push(Extent { file: suspect.file, first: suspect.page, pages: 1 }),
+    fn is_on_both(&self) -> bool {
+        [self.own, self.theirs].iter().all(|page| matches!(page.content, Content::Digest(_)))
     }
-    examined.why_postponed.get_or_insert_with(|| why.to_owned());
+
+    /// Returns whether the pages differ even if the masks do not suit their access method.
+    fn is_beyond_hints(&self) -> bool {
+        let is_damaged =
+            |page: &PageDigest| matches!(page.flaw, Some(Flaw::Unreadable | Flaw::Header | Flaw::Checksum));
+        self.own.lsn != self.theirs.lsn && self.own.content != self.theirs.content
+            || [self.own, self.theirs].iter().any(is_damaged)
+    }
 }

@@ -72,8 +72,9 @@ impl Difference {
     }
 }
 
-/// Replaces the known differences in the extents that were `examined` with those that were `found` there.
-pub fn merge(known: &mut Vec<Difference>, examined: &[Extent], found: Vec<Difference>) {
+/// Replaces the known differences in the extents that were `examined` with those that were `found` there. Returns whether
+/// the limit has dropped one in which the standby may be wrong.
+pub fn merge(known: &mut Vec<Difference>, examined: &[Extent], found: Vec<Difference>) -> bool {
     let replaced: Vec<Extent> = found.iter().map(|it| it.extent).chain(examined.iter().copied()).collect();
     let mut all = found;
     for earlier in known.drain(..) {
@@ -96,8 +97,10 @@ pub fn merge(known: &mut Vec<Difference>, examined: &[Extent], found: Vec<Differ
     all.dedup_by(|next, before| before.absorbs(next));
     // A limit must not drop the evidence against the standby in favor of that against the primary.
     all.sort_by_key(|it| !it.may_be_fault_of(&it.standby));
+    let has_dropped = all.get(DIFFERENCES_MAX).is_some_and(|it| it.may_be_fault_of(&it.standby));
     all.truncate(DIFFERENCES_MAX);
     *known = all;
+    has_dropped
 }
 
 impl fmt::Display for Difference {
@@ -170,5 +173,7 @@ mod tests {
         assert_eq!(known.iter().map(ToString::to_string).collect::<Vec<_>>(), [text]);
         merge(&mut known, &[extent(3, 2)], Vec::new());
         assert_eq!(known, [at(2), at(5)]);
+        assert!(!merge(&mut known, &[], (4..202).map(|page| at(2 * page)).collect()));
+        assert!(merge(&mut known, &[], vec![at(0)]));
     }
 }

@@ -59,6 +59,7 @@ pub(crate) enum Question {
     Records { pages: Vec<(FileId, u32, u64)> },
     Changes { pages: Vec<(FileId, u32)>, from: u64, until: u64 },
     Origin,
+    Flush,
 }
 
 /// A reply, with the server's state before the files were read.
@@ -113,6 +114,7 @@ impl Instance {
             Question::Changes { pages, from, until } => {
                 Encoded::of(&(&state, self.changes(&state, pages, from, until).await?))
             }
+            Question::Flush => Encoded::of(&(&state, catalog::flush_wal(&*self.session().await?).await?)),
             Question::Origin => Encoded::of(&(&state, self.origin().await?)),
         }
     }
@@ -211,8 +213,12 @@ impl Instance {
         state: &ServerState,
         pages: Vec<(FileId, u32, u64)>,
     ) -> anyhow::Result<Vec<bool>> {
+        let position = state.position;
         self.with_wal(state, move |wal| {
             let is_changed = |(file, page, lsn): (FileId, u32, u64)| {
+                if lsn > position {
+                    return Ok(false);
+                }
                 let (wanted, mut is_found) = (block_of(file, page), false);
                 let from = Lsn(lsn.saturating_sub(RECORD_BYTES_USUAL));
                 wal.changed_blocks(from, Lsn(lsn), |end, block| {

@@ -137,6 +137,7 @@ pub(crate) fn digest(page: &mut PageBytes, block: u32, has_checksums: bool, hint
     let content = match masked {
         Compared::Nothing => Content::Empty,
         _ if lsn == 0 && lower == HEADER_BYTES => Content::Empty,
+        Compared::Existence => Content::Digest(0),
         Compared::Lsn => Content::Digest(crc32fast::hash(&lsn.to_ne_bytes())),
         Compared::Whole | Compared::WithoutHole => {
             hints.may_hide_rows = special == END && flags & ALL_VISIBLE == 0;
@@ -154,6 +155,7 @@ pub(crate) fn digest(page: &mut PageBytes, block: u32, has_checksums: bool, hint
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Compared {
     Nothing,
+    Existence,
     Lsn,
     /// Everything but the free space between `pd_lower` and `pd_upper`.
     WithoutHole,
@@ -180,11 +182,9 @@ fn mask_table(page: &mut PageBytes, lower: usize, block: u32, hints: &mut Hints)
         }
         // Both hint bits of xmin together mean that the row is frozen, which is logged.
         let of_xmin = if infomask & FROZEN == FROZEN { 0 } else { FROZEN };
-        clear(
-            row,
-            INFOMASK,
-            of_xmin | XMAX_COMMITTED | XMAX_INVALID | COMBO_CID | KEY_SHARE_LOCK | EXCLUSIVE_LOCK,
-        );
+        let masked = of_xmin | XMAX_COMMITTED | XMAX_INVALID | COMBO_CID | KEY_SHARE_LOCK | EXCLUSIVE_LOCK;
+        let kept = infomask & !masked | if only_locks(infomask) { LOCK_ONLY } else { 0 };
+        row[INFOMASK..INFOMASK + 2].copy_from_slice(&kept.to_ne_bytes());
         row[COMMAND_ID..CTID].fill(0);
         // Replay lets a speculative insertion point at itself.
         if u16_at(row, CTID + 4) == SPECULATIVE {
@@ -199,11 +199,15 @@ fn mask_table(page: &mut PageBytes, lower: usize, block: u32, hints: &mut Hints)
     compared
 }
 
+/// `HEAP_XMAX_IS_LOCKED_ONLY`.
+const fn only_locks(infomask: u16) -> bool {
+    infomask & LOCK_ONLY != 0
+        || infomask & (XMAX_IS_MULTI | KEY_SHARE_LOCK | EXCLUSIVE_LOCK) == EXCLUSIVE_LOCK
+}
+
 fn note_hints(xmin: u32, xmax: u32, infomask: u16, hints: &mut Vec<Hint>) {
     // The outcome of a transaction that only locked the row does not matter, and a multixact has no entry in the commit log.
-    let only_locks =
-        infomask & LOCK_ONLY != 0 || infomask & (KEY_SHARE_LOCK | EXCLUSIVE_LOCK) == EXCLUSIVE_LOCK;
-    let has_deleter = !only_locks && infomask & XMAX_IS_MULTI == 0;
+    let has_deleter = !only_locks(infomask) && infomask & XMAX_IS_MULTI == 0;
     let bits = [
         (infomask & FROZEN == XMIN_COMMITTED, xmin, true),
         (infomask & FROZEN == XMIN_INVALID, xmin, false),
@@ -243,10 +247,12 @@ fn mask_other(page: &mut PageBytes, lower: usize, special: usize, block: u32) ->
             (flags & 0x2 != 0, flags & 0x1 != 0)
         }
         // SP-GiST. Not logged: the metapage caches the pages that were last used.
-        (8, 0xFF82) if block == 0 => return Compared::Lsn,
+        (8, 0xFF82) if block == 0 => return Compared::Existence,
         (8, 0xFF82) => (!has_items, false),
+        // BRIN's range map. `CREATE DATABASE` logs all of it as a hole, so a standby's ranges merely count as unsummarized.
+        (8, 0xF092) => return Compared::Lsn,
         // BRIN: BRIN_EVACUATE_PAGE is a hint, and only regular pages are certain to have a hole.
-        (8, kind @ 0xF091..=0xF093) => {
+        (8, kind @ (0xF091 | 0xF093)) => {
             clear(page, INDEX_FLAGS, 0x1);
             if !has_items && kind != 0xF093 {
                 return Compared::Whole;

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Where two files differ in length, this many pages at each end of the surplus show whether it holds anything.
 const SAMPLED_PAGES: u32 = 8;
-/// A pass does not go on while more extents than this await another attempt.
-const POSTPONED_MAX: usize = 1000;
+/// A pass that has to postpone more extents than this cannot become complete.
+const POSTPONED_MAX: usize = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -31,6 +31,8 @@ pub struct Pass {
     last: Option<(FileId, u32)>,
     is_at_end: bool,
     postponed: Vec<Extent>,
+    why_postponed: Option<String>,
+    has_gaps: bool,
     /// Whether the scope has left out a page.
     pub is_partial: bool,
     pub done_bytes: u64,
@@ -66,6 +68,8 @@ impl Pass {
             last: None,
             is_at_end: false,
             postponed: Vec::new(),
+            why_postponed: None,
+            has_gaps: false,
             is_partial: false,
             done_bytes: 0,
             total_bytes: 0,
@@ -78,18 +82,23 @@ impl Pass {
     }
 
     pub const fn is_complete(&self) -> bool {
-        self.is_at_end && self.postponed.is_empty()
+        self.is_at_end && self.postponed.is_empty() && !self.has_gaps
     }
 
-    /// Returns whether only postponed extents are left.
-    pub const fn is_at_end(&self) -> bool {
-        self.is_at_end
+    /// Returns why the pass is not complete, if it has reached the end.
+    pub fn obstacle(&self) -> Option<&str> {
+        self.why_postponed.as_deref().filter(|_| self.is_at_end && !self.is_complete())
     }
 
     /// Returns the part of the pass that is stored.
     #[must_use]
     pub fn stored(&self) -> Self {
-        Self { postponed: self.postponed.clone(), window: None, ..*self }
+        Self {
+            postponed: self.postponed.clone(),
+            why_postponed: self.why_postponed.clone(),
+            window: None,
+            ..*self
+        }
     }
 
     /// Returns `total_bytes`, after counting them if that is still to be done.
@@ -108,10 +117,11 @@ impl Pass {
         comparison: &Comparison<P>,
         bytes_max: u64,
     ) -> anyhow::Result<Examined> {
-        if self.is_at_end || self.postponed.len() > POSTPONED_MAX {
+        if self.is_at_end {
             let mut rest = self.postponed.iter().copied().collect();
             let examined = comparison.examine(&Extent::take(&mut rest, PAGES_MAX, FILES_MAX)).await?;
-            self.postponed = rest.into_iter().chain(examined.postponed.iter().copied()).collect();
+            self.postponed = rest.into();
+            self.postpone(&examined);
             return Ok(examined);
         }
         self.measure(comparison).await?;
@@ -122,7 +132,7 @@ impl Pass {
         let pages_max = (bytes_max / PAGE_BYTES).clamp(1, PAGES_MAX.into()) as u32;
         let extents = Extent::take(&mut window.extents, pages_max, FILES_MAX);
         let examined = comparison.examine(&extents).await?;
-        self.postponed.extend(&examined.postponed);
+        self.postpone(&examined);
         self.done_bytes += PAGE_BYTES * extents.iter().map(|it| u64::from(it.pages)).sum::<u64>();
         self.total_bytes = self.total_bytes.max(self.done_bytes);
         match extents.last().filter(|_| !window.extents.is_empty()) {
@@ -133,6 +143,13 @@ impl Pass {
             }
         }
         Ok(examined)
+    }
+
+    fn postpone(&mut self, examined: &Examined) {
+        self.postponed.extend(&examined.postponed);
+        self.has_gaps |= self.postponed.len() > POSTPONED_MAX;
+        self.postponed.truncate(POSTPONED_MAX);
+        self.why_postponed = examined.why_postponed.clone().or(self.why_postponed.take());
     }
 
     /// Lists the next files on both sides.

@@ -21,6 +21,7 @@ const STATE: &str = "SELECT pg_is_in_recovery() AS is_standby, system_identifier
   WHEN current_setting('max_prepared_transactions') = '0' THEN split_part(next_xid, ':', 2) END AS settled_xid, \
  format('PG_%s_%s', current_setting('server_version_num')::int / 10000, catalog_version_no) AS version_directory, \
  database_block_size, blocks_per_segment, current_setting('data_checksums') = 'on' AS has_checksums, \
+ full_page_writes AND (pg_is_in_recovery() OR current_setting('full_page_writes') = 'on') AS logs_images, \
  current_setting('recovery_min_apply_delay') <> '0' AS is_delayed, \
  (SELECT coalesce(extract(epoch FROM stats_reset) * 1000, 0)::int8 FROM pg_stat_archiver) AS recovered_at \
  FROM pg_control_checkpoint(), pg_control_system(), pg_control_init()";
@@ -42,6 +43,8 @@ pub struct ServerState {
     pub(crate) version_directory: String,
     pub(crate) has_usual_pages: bool,
     pub(crate) has_checksums: bool,
+    /// Whether the first change of each page after the checkpoint is logged with an image of the page.
+    pub(crate) logs_images: bool,
     pub(crate) is_delayed: bool,
     /// When the statistics were last discarded, in milliseconds since 1970. PostgreSQL does that whenever it recovers from a crash,
     /// a rewind or a backup.
@@ -88,6 +91,7 @@ pub(crate) async fn state(link: &Link) -> anyhow::Result<ServerState> {
         has_usual_pages: (row.get("database_block_size")?, row.get("blocks_per_segment")?)
             == (PAGE_BYTES, SEGMENT_PAGES),
         has_checksums: row.is("has_checksums"),
+        logs_images: row.is("logs_images"),
         is_delayed: row.is("is_delayed"),
         recovered_at: row.get("recovered_at")?,
     })

@@ -76,6 +76,10 @@ enum Change {
     Truncated,
     ExtraPage,
     ZeroedPage,
+    /// Every bit of a page is set, so its LSN is the highest possible one.
+    FilledPage,
+    /// A committed `DELETE` appears to be a lock.
+    RevivedRow,
     FlippedValue,
     /// An aborted `DELETE` appears committed.
     LostRow,
@@ -85,7 +89,7 @@ enum Change {
     HiddenRow,
 }
 
-const CHANGES: [Change; 17] = [
+const CHANGES: [Change; 19] = [
     Change::OldPage,
     Change::OldIndex("btree (n)"),
     Change::OldIndex("hash (n)"),
@@ -99,6 +103,8 @@ const CHANGES: [Change; 17] = [
     Change::Truncated,
     Change::ExtraPage,
     Change::ZeroedPage,
+    Change::FilledPage,
+    Change::RevivedRow,
     Change::FlippedValue,
     Change::LostRow,
     Change::ExtraRow,
@@ -151,6 +157,7 @@ impl Seeded {
             Change::ExtraRow => format!(
                 "TRUNCATE {table}; COMMIT; BEGIN; INSERT INTO {table} SELECT generate_series(1, {ROWS}); ROLLBACK"
             ),
+            Change::RevivedRow => format!("DELETE FROM {table}"),
             Change::OldSequence => format!("SELECT setval('{table}_sequence', 1000)"),
             Change::OldIndex(_) => format!("INSERT INTO {table} VALUES (-{})", self.draw.below(1000)),
             _ => format!("DELETE FROM {table} WHERE n % 100 = 0"),
@@ -178,6 +185,11 @@ impl Seeded {
             Change::HiddenRow => set_hints(0x1, 0x2),
             Change::OldPage => bytes[page.clone()].copy_from_slice(&self.old[page]),
             Change::ZeroedPage => bytes[page].fill(0),
+            Change::FilledPage => bytes[page].fill(0xFF),
+            Change::RevivedRow => {
+                let low_bits = page.start + row_at(&bytes[page.clone()], row) + 20;
+                bytes[low_bits] |= 0x40;
+            }
             Change::Truncated => bytes.truncate(page.start),
             Change::FlippedValue => {
                 let value = page.start + row_at(&bytes[page.clone()], row) + 24;
@@ -194,7 +206,7 @@ impl Seeded {
     }
 }
 
-/// Makes 51 changes to relations, and three to other files. All of them, and nothing else, have to be reported.
+/// Makes 57 changes to relations, and three to other files. All of them, and nothing else, have to be reported.
 fn finds_seeded_changes(builder: Builder, seed: u64) {
     let cluster = healthy(builder.data(2).witness(1));
     let [primary, standby] = ["node1", "node2"].map(|name| cluster.node(name));
@@ -297,6 +309,13 @@ fn a_busy_standby_with_leftover_and_unlogged_files_is_not_accused() {
         .query(&format!("{}; CREATE UNLOGGED TABLE scratch AS SELECT generate_series(1, 999)", mixed::CREATE))
         .unwrap();
     support::checkpoint(primary, standby);
+    let unlogged = "CREATE UNLOGGED TABLE spots (at point); CREATE INDEX ON spots USING spgist (at); \
+        CREATE EXTENSION bloom; CREATE INDEX ON scratch USING bloom (generate_series)";
+    primary.query(unlogged).unwrap();
+    let summarized =
+        "CREATE TABLE log AS SELECT generate_series(1, 999) n; CREATE INDEX ON log USING brin (n)";
+    primary.session_in("template1").unwrap().query(summarized, QUERY_WITHIN).unwrap();
+    primary.query("CREATE DATABASE copied").unwrap();
     // A crash leaves such files behind.
     let account = file_of(primary, "account");
     for (node, filenode) in [(primary, "900001"), (standby, "900002")] {
@@ -456,5 +475,40 @@ fn differing_data_is_promoted_as_a_last_resort_and_the_other_copy_is_kept() {
     await_fault(&cluster, damaged, "could destroy the only good copy");
     assert!(expect(former, "rejoin", 5).contains("--rebuild"));
     assert_eq!(former.query_one("SELECT count(*) FROM orders").unwrap(), "1000");
+    finish(&cluster);
+}
+
+#[test]
+fn a_difference_outlasts_a_long_list_a_refused_login_and_a_change_without_a_page_image() {
+    let cluster = healthy(builder().data(2).witness(1).setting("full_page_writes = off"));
+    let [primary, standby] = ["node1", "node2"].map(|name| cluster.node(name));
+    let tables = "CREATE TABLE many AS SELECT generate_series(1, 226 * 420); CREATE TABLE few AS SELECT generate_series(1, 9) n";
+    primary.query(tables).unwrap();
+    primary.query("CREATE DATABASE closed").unwrap();
+    let mut session = primary.session_in("closed").unwrap();
+    let create = "CREATE TABLE hidden AS SELECT 1; SELECT pg_relation_filepath('hidden')";
+    let hidden = session.query(create, QUERY_WITHIN).unwrap()[0][0].clone().unwrap();
+    primary.query("ALTER DATABASE closed SET session_preload_libraries = 'missing'").unwrap();
+    let [many, few] = ["many", "few"].map(|table| path(standby, &file_of(primary, table)));
+    let flip_last_value = |page: &mut [u8]| page[PAGE - 8] ^= 1;
+    while_stopped(primary, standby, || {
+        edit(&many, |bytes| bytes.chunks_mut(2 * PAGE).for_each(flip_last_value));
+        edit(&few, |bytes| flip_last_value(bytes));
+    });
+    assert_eq!(differences(&verify(primary, 1)).len(), 200);
+    primary.query("DROP TABLE many").unwrap();
+    support::checkpoint(primary, standby);
+    standby.restart_postgres().unwrap();
+    await_fault(&cluster, primary, "relation public.few");
+
+    primary.query("UPDATE few SET n = 10 WHERE n = 9").unwrap();
+    assert_eq!(differences(&verify(primary, 1))[0]["relation"], "public.few");
+    primary.query("DROP TABLE few").unwrap();
+    verify(primary, 0);
+    while_stopped(primary, standby, || edit(&path(standby, &hidden), |bytes| bytes[10] = 0xFF));
+    assert!(
+        expect(primary, "verify", 1)
+            .contains(&format!("database closed, file {hidden}, block 0: the page header is invalid"))
+    );
     finish(&cluster);
 }

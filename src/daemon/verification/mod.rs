@@ -4,6 +4,7 @@
 //! have changed lately follow at the full rate. Otherwise one pass over all pages is spread over half of `verify.period`.
 
 mod calls;
+mod known;
 mod requested;
 mod saved;
 
@@ -11,13 +12,14 @@ use crate::calls::Calls;
 use crate::reports::Reports;
 use crate::tasks::runner::{Context, Stored, Task};
 use calls::PrimaryDaemon;
+use known::Recheck;
 use pgfo_actors::Observer;
-use pgfo_api::verify::{DataReport, MemberOrigin, remedy};
+use pgfo_api::verify::{DataReport, remedy};
 use pgfo_core::MemberView;
 use pgfo_events::{DataVerdict, MemberId, Observation, Term};
 use pgfo_peer::unix_now;
 use pgfo_system::finding::{Check, Finding};
-use pgfo_verify::{Comparison, Examined, Impossible, Pass, Reading, Scope, Shared, merge};
+use pgfo_verify::{Comparison, Impossible, Pass, Reading, Scope, Shared};
 use requested::{Requested, Requests};
 use saved::{Run, Saved};
 use std::time::Duration;
@@ -25,7 +27,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 const FILE_NAME: &str = "verification.json";
-/// The interval of the rounds that have nothing to compare, and of the repeated comparison of known differences.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// A shorter failure is not reported, because a restart or a failover causes one.
 const UNKNOWN_AFTER: Duration = Duration::from_secs(3);
@@ -99,8 +100,7 @@ pub(crate) struct Verifier {
     knows_run: bool,
     /// The comparison of the files, while the member does not count yet.
     files: Option<Pass>,
-    /// When, and in which term, the known differences were last compared again.
-    rechecked: Option<(Instant, Term)>,
+    rechecked: Option<Recheck>,
     /// When the next automatic step is due.
     due: Instant,
     failure: Option<Failure>,
@@ -122,6 +122,7 @@ impl Task for Verifier {
         tokio::select! {
             () = self.situation.ended(self.view.clone()) => {}
             () = self.requests.arrived() => {}
+            () = self.await_news() => {}
             // A timer would add a millisecond to each step.
             () = tokio::task::yield_now(), if self.interval().is_zero() => {}
         }
@@ -140,6 +141,8 @@ impl Task for Verifier {
         let situation = Situation::of(&context.view.borrow());
         if std::mem::replace(&mut self.situation, situation) != situation {
             (self.knows_run, self.rechecked, self.failure, self.due) = (false, None, None, Instant::now());
+            // The standbys' earlier passes have not compared them with this member.
+            self.saved.overflowed_at = self.saved.overflowed_at.map(|_| unix_now());
         }
         self.report(context).await;
         tokio::select! {
@@ -181,10 +184,12 @@ impl Verifier {
         if matches!(self.situation, Situation::Primary(_)) || self.knows_run && self.saved.is_checked {
             self.saved.note_good_standing(unix_now());
         }
-        if let Situation::Primary(term) = self.situation {
-            self.forget_resolved(term);
+        let resolved = self.resolved();
+        self.saved.differences.retain(|it| !resolved.contains(&it.extent));
+        if self.is_overflow_resolved() {
+            self.saved.overflowed_at = None;
         }
-        if Instant::now() >= self.due {
+        if Instant::now() >= self.due || self.is_recheck_due() {
             let outcome = match self.situation {
                 Situation::Standby { term, started, streams: true, .. } => {
                     self.step(context, term, started).await
@@ -237,14 +242,17 @@ impl Verifier {
             self.knows_run = true;
             return Ok(Duration::ZERO);
         }
-        if self.rechecked.is_none_or(|(at, _)| at.elapsed() >= IDLE_INTERVAL) {
+        if self.rechecked.is_none() || self.is_recheck_due() {
             self.recheck(context, &comparison, term).await?;
+        }
+        if Instant::now() < self.due {
+            return Ok(self.due - Instant::now());
         }
         let settings = context.config.borrow().verify;
         let period = Duration::from_nanos(settings.period.0);
         let (pass, rate, pause) = if !self.saved.is_checked {
             (self.files.get_or_insert_with(|| Pass::new(Scope::Files, now)), u64::MAX, 0)
-        } else if let Some(pass) = &mut self.saved.repair {
+        } else if let Some(pass) = self.saved.urgent_pass(now) {
             (pass, settings.rate_max.0, REPAIR_PAUSE)
         } else if let Some(pass) = self.saved.regular_pass(period, now).filter(|_| settings.background) {
             let needed = 2 * pass.measure(&comparison).await? / period.as_secs().max(1);
@@ -255,75 +263,26 @@ impl Verifier {
         };
         let (began, done_before) = (Instant::now(), pass.done_bytes);
         let examined = pass.step(&comparison, step_bytes(rate)).await?;
-        let (bytes, is_stuck, took) = (pass.done_bytes - done_before, pass.is_at_end(), began.elapsed());
-        let why_stuck = examined.why_postponed.clone().filter(|_| is_stuck);
+        let (bytes, took, obstacle) =
+            (pass.done_bytes - done_before, began.elapsed(), pass.obstacle().map(str::to_owned));
         self.note(context, &comparison, examined).await;
-        if self.files.take_if(|pass| pass.is_complete()).is_some() {
+        let has_failed = self.failure.as_ref().is_some_and(|it| it.is_reported);
+        if let Some(files) = self.files.take_if(|pass| pass.is_complete() || has_failed && obstacle.is_some())
+        {
             self.saved.is_checked = true;
+            // That pass compares the files too, and a few that cannot be judged do not keep it from the others.
+            if !files.is_complete() {
+                self.saved.repair.get_or_insert_with(|| Pass::new(Scope::ChangedSince(now), now));
+            }
         }
         if self.saved.finish_passes(unix_now()) {
             slog::info!(context.logger, "compared all data with the primary's"; "differences" => self.saved.differences.len());
         }
-        if let Some(why) = why_stuck {
+        if let Some(why) = obstacle {
             anyhow::bail!(why);
         }
         self.failure = None;
         Ok(pause_for_rate(bytes, rate, took).max((took * pause).min(IDLE_INTERVAL).min(period / 10)))
-    }
-
-    /// Compares the places of all members' differences again. A former primary learns of its own differences in this way.
-    async fn recheck(
-        &mut self,
-        context: &Context,
-        comparison: &Comparison<PrimaryDaemon>,
-        term: Term,
-    ) -> anyhow::Result<()> {
-        let mut extents: Vec<_> = self.saved.differences.iter().map(|it| it.extent).collect();
-        for report in self.reports_of_others().into_iter().flatten() {
-            for difference in &report.differences {
-                if !extents.iter().any(|it| it.overlaps(&difference.extent)) {
-                    extents.push(difference.extent);
-                }
-            }
-        }
-        extents.sort_unstable();
-        let examined = comparison.examine(&extents).await?;
-        self.note(context, comparison, examined).await;
-        self.rechecked = Some((Instant::now(), term));
-        Ok(())
-    }
-
-    async fn note(&mut self, context: &Context, comparison: &Comparison<PrimaryDaemon>, examined: Examined) {
-        let known = &mut self.saved.differences;
-        if let Some(new) =
-            examined.differences.first().filter(|new| !known.iter().any(|it| it.extent.overlaps(&new.extent)))
-        {
-            slog::warn!(context.logger, "the data differs from the primary's"; "difference" => %new);
-        }
-        let is_found = !examined.differences.is_empty();
-        merge(known, &examined.extents, examined.differences);
-        // The difference counts even if the primary does not say where its data came from.
-        if is_found && let Ok(origin) = comparison.primary_origin().await {
-            let own = MemberOrigin { member: comparison.member.clone(), origin: self.saved.origin() };
-            self.saved.origins = vec![own, MemberOrigin { member: comparison.primary.name.clone(), origin }];
-        }
-    }
-
-    /// A promoted member keeps a difference until every standby has compared that place with it and found none.
-    fn forget_resolved(&mut self, term: Term) {
-        let Some(reports) = self.reports_of_others().into_iter().collect::<Option<Vec<_>>>() else { return };
-        if !reports.is_empty()
-            && reports.iter().all(|it| it.rechecked_in_term == Some(term.0) && it.differences.is_empty())
-        {
-            self.saved.differences.clear();
-        }
-    }
-
-    fn reports_of_others(&self) -> Vec<Option<std::rc::Rc<DataReport>>> {
-        let view = self.view.borrow();
-        let others =
-            view.settings.others().filter(|it| !view.settings.is_witness(*it) && !view.has_left(*it));
-        others.map(|member| self.reports.of(member).data.get().cloned()).collect()
     }
 
     /// Publishes the state to the other members, the status and the core.
@@ -339,10 +298,15 @@ impl Verifier {
                 .filter(|it| it.is_reported)
                 .map(|it| format!("{:#}", it.why)),
             differences: saved.differences.iter().take(REPORTED_MAX).cloned().collect(),
-            rechecked_in_term: self.rechecked.map(|(_, term)| term.0),
+            cleared: self
+                .rechecked
+                .as_ref()
+                .filter(|it| !it.cleared.is_empty())
+                .map(|it| (it.term.0, it.cleared.clone())),
         };
         self.reports.publish(|it| &mut it.data, report);
-        let may_be_wrong = saved.differences.iter().any(|it| it.may_be_fault_of(&me));
+        let may_be_wrong =
+            saved.overflowed_at.is_some() || saved.differences.iter().any(|it| it.may_be_fault_of(&me));
         let is_reported = may_be_wrong || !matches!(self.situation, Situation::Primary(_));
         context.findings.set(
             "differences of the data",
@@ -377,7 +341,10 @@ fn pause_for_rate(bytes: u64, bytes_per_second: u64, took: Duration) -> Duration
 }
 
 fn finding(saved: &Saved, me: &str) -> Option<Finding> {
-    let (first, others) = saved.differences.split_first()?;
+    let Some((first, others)) = saved.differences.split_first() else {
+        let what = "this member had more differences than pgfo records, and its data has not been compared completely since";
+        return saved.overflowed_at.map(|_| Finding::new(Check::DataDiffers, what, "run `pgfo verify`"));
+    };
     let more = if others.is_empty() {
         String::new()
     } else {

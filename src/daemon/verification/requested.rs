@@ -150,8 +150,8 @@ impl Verifier {
         let done_before = pass.done_bytes;
         let examined = pass.step(&comparison, rate_max.map_or(u64::MAX, |rate| rate / 4)).await?;
         *changing_pages += examined.changing_pages;
-        let (bytes, why_stuck) = (pass.done_bytes - done_before, examined.why_postponed.clone());
+        let (bytes, obstacle) = (pass.done_bytes - done_before, pass.obstacle().map(str::to_owned));
         self.note(context, &comparison, examined).await;
-        why_stuck.filter(|_| bytes == 0).map_or(Ok(bytes), |why| Err(anyhow::Error::msg(why)))
+        obstacle.map_or(Ok(bytes), |why| Err(anyhow::Error::msg(why)))
     }
 }

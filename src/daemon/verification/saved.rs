@@ -1,7 +1,7 @@
 //! The part of the comparison that outlasts the daemon. The times are seconds since 1970.
 
 use pgfo_api::verify::MemberOrigin;
-use pgfo_verify::{Difference, Origin, Pass, Scope};
+use pgfo_verify::{DIFFERENCES_MAX, Difference, Origin, Pass, Scope};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -33,6 +33,8 @@ pub(super) struct Saved {
     began_at: Option<i64>,
     pub(super) compared_at: Option<i64>,
     pub(super) differences: Vec<Difference>,
+    /// When the limit last dropped a difference. Only a later complete pass shows that none is left.
+    pub(super) overflowed_at: Option<i64>,
     pub(super) origins: Vec<MemberOrigin>,
 }
 
@@ -82,20 +84,27 @@ impl Saved {
         true
     }
 
+    /// Returns the pass that cannot wait for the regular one, if there is any.
+    pub(super) fn urgent_pass(&mut self, now: i64) -> Option<&mut Pass> {
+        if self.overflowed_at.is_some() && self.differences.len() < DIFFERENCES_MAX {
+            self.repair.get_or_insert_with(|| Pass::new(Scope::All, now));
+        }
+        self.repair.as_mut()
+    }
+
     /// Returns the regular pass if one is due. Each takes at most half of the period, and begins half a period after the last one.
     pub(super) fn regular_pass(&mut self, period: Duration, now: i64) -> Option<&mut Pass> {
         let is_recent = |began_at: i64| (0..(period / 2).as_secs().cast_signed()).contains(&(now - began_at));
         // A few pages that cannot be judged must not keep all others from being compared.
-        self.regular.take_if(|pass| pass.is_at_end() && !is_recent(pass.began_at));
+        self.regular.take_if(|pass| pass.obstacle().is_some() && !is_recent(pass.began_at));
         let is_due = self.regular.is_some() || !self.began_at.is_some_and(is_recent);
         is_due.then(|| self.regular.get_or_insert_with(|| Pass::new(Scope::All, now)))
     }
 
     /// Removes the passes that have ended, and returns whether one has covered everything.
     pub(super) fn finish_passes(&mut self, now: i64) -> bool {
-        let stuck = self.repair.take_if(|pass| {
-            pass.is_at_end() && !pass.is_complete() && now - pass.began_at > STANDING_SECONDS
-        });
+        let stuck =
+            self.repair.take_if(|pass| pass.obstacle().is_some() && now - pass.began_at > STANDING_SECONDS);
         self.began_at.take_if(|_| stuck.is_some());
         let ended = [&mut self.repair, &mut self.regular].map(|pass| pass.take_if(|pass| pass.is_complete()));
         ended
@@ -109,6 +118,7 @@ impl Saved {
     /// A complete pass makes those redundant that began before it.
     pub(super) fn note_complete(&mut self, complete: &Pass, now: i64) {
         (self.began_at, self.compared_at) = (Some(complete.began_at), Some(now));
+        self.overflowed_at.take_if(|at| *at < complete.began_at);
         self.repair.take_if(|pass| pass.began_at <= complete.began_at);
         self.regular.take_if(|pass| pass.began_at <= complete.began_at);
     }
