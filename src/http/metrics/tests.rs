@@ -25,7 +25,7 @@ fn all_series() -> String {
             "voters": 3, "quorum": 2, "fencing": "guard", "mode": "automatic", "log": "", "stalls": stalls, "sites": sites,
             "members": [
                 {"name": "a", "role": "primary", "state": "running", "votes": true, "lag_bytes": 0},
-                {"name": "b", "role": "standby", "state": "streaming", "votes": true, "lag_bytes": 7, "electable": true},
+                {"name": "b", "role": "standby", "state": "streaming", "votes": true, "lag_bytes": 7, "electable": true, "data": {}},
                 {"name": "w", "role": "witness", "state": "not heard", "votes": true},
             ],
             "replication": {
