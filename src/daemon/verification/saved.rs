@@ -123,3 +123,47 @@ impl Saved {
         self.regular.take_if(|pass| pass.began_at <= complete.began_at);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+    const STORED: &str = r#"{"run":{"started":5,"recovered_at":6,"system_id":7,"origin":{"is_rewind":true,"at":900}},"is_checked":true,
+        "good_standing_at":10000,"repair":null,"began_at":1000,"compared_at":2000,"overflowed_at":null,
+        "regular":{"scope":"all","began_at":9000,"is_at_end":false,"postponed":[],"why_postponed":null,"has_gaps":false,"is_partial":false,
+            "last":[{"tablespace":1663,"database":5,"kind":"main","filenode":1259,"segment":0},3],"done_bytes":8192,"total_bytes":65536},
+        "differences":[{"standby":"b","primary":"a","wrong":"b","problem":"file-missing","database":"shop","relation":"public.t",
+            "path":"base/5/9","first_block":0,"last_block":0,
+            "extent":{"file":{"tablespace":1663,"database":5,"kind":"main","filenode":9,"segment":0},"first":0,"pages":1}}],
+        "origins":[{"member":"a","origin":null}]}"#;
+
+    #[test]
+    fn the_stored_form_is_read_and_written_unchanged() {
+        let saved: Saved = serde_json::from_str(STORED).unwrap();
+        assert_eq!(
+            serde_json::to_value(saved.stored()).unwrap(),
+            serde_json::from_str::<serde_json::Value>(STORED).unwrap()
+        );
+    }
+
+    #[test]
+    fn a_restart_needs_the_files_a_crash_the_recent_pages_and_new_data_a_new_pass() {
+        let mut saved: Saved = serde_json::from_str(STORED).unwrap();
+        let mut start = |change: fn(&mut Run)| {
+            let mut run = saved.run.unwrap();
+            change(&mut run);
+            saved.note_run(run, 20_000);
+            (saved.is_checked, saved.repair.as_ref().map(Pass::scope), saved.compared_at)
+        };
+        let recent = Some(Scope::ChangedSince(10_000 - STANDING_SECONDS));
+        assert_eq!(start(|_| {}), (true, None, Some(2000)));
+        assert_eq!(start(|run| run.started += 1), (false, None, Some(2000)));
+        assert_eq!(start(|run| run.recovered_at += 1), (false, recent, Some(2000)));
+        assert_eq!(start(|run| run.origin = None), (false, recent, None));
+
+        saved.note_complete(&Pass::new(Scope::All, 20_000), 20_001);
+        assert!(saved.repair.is_none() && saved.regular_pass(WEEK, 300_000).is_none());
+        assert!(saved.regular_pass(WEEK, 330_000).is_some());
+    }
+}
