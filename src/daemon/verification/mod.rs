@@ -196,7 +196,7 @@ impl Verifier {
                 }
                 _ => Ok(IDLE_INTERVAL),
             };
-            self.due = Instant::now() + outcome.map_or_else(|why| self.fail(context, why), |pause| pause);
+            self.due = Instant::now() + outcome.unwrap_or_else(|why| self.fail(context, why));
         }
         self.step_requested(context).await;
     }
