@@ -110,8 +110,8 @@ enum Command {
     Timing(pgfo_cli::overrides::timing::TimingArgs),
     /// Sets the virtual address, the HTTP server, hooks, poolers and other keys of pgfo.toml for the whole cluster.
     ///
-    /// The keys are those of the sections vip, http, hooks, failover, rejoin and access, `config.may_differ`, and `pooler` with a list
-    /// of addresses. They take precedence over the files. Every active data member and a majority of the voters must be reachable.
+    /// The keys are those of the sections vip, http, hooks, failover, rejoin, verify and access, `config.may_differ`, and `pooler` with a
+    /// list of addresses. They take precedence over the files. Every active data member and a majority of the voters must be reachable.
     /// A key that names a command needs `config.accept_changes` on every data member.
     Set(pgfo_cli::overrides::set::SetArgs),
     /// Reduces the privileges of a cluster that an earlier release has set up, while it runs.
