@@ -105,17 +105,19 @@ impl DataReport {
 
 /// Returns what to do about the differences of `standby`.
 pub fn remedy(standby: &str, differences: &[Difference]) -> String {
-    let is_wrong = |member: &str| differences.iter().all(|it| it.wrong.as_deref() == Some(member));
-    let primary =
+    let other =
         differences.first().map_or("", |it| if it.standby == standby { &it.primary } else { &it.standby });
-    if is_wrong(standby) {
-        format!("run `pgfo rejoin --rebuild` on {standby}, which keeps the old data")
-    } else if is_wrong(primary) {
-        format!(
-            "if {standby} is a standby, run `pgfo switchover --to {standby}`; then run `pgfo rejoin --rebuild` on {primary}"
-        )
-    } else {
-        "either copy may be the wrong one: find out which, as the runbook describes, before you rebuild that member".to_owned()
+    let is_proven = |member: &&str| differences.iter().any(|it| it.wrong.as_deref() == Some(member));
+    let damaged: Vec<&str> = [standby, other].into_iter().filter(is_proven).collect();
+    match (&damaged[..], differences.iter().all(|it| it.wrong.is_some())) {
+        ([], _) => "either copy may be the wrong one: find out which, as the runbook describes, before you rebuild that member".to_owned(),
+        ([member], false) => format!(
+            "{member} is damaged, and probably has the wrong copy in the other places too: confirm that, as the runbook describes, \
+             before you rebuild it"
+        ),
+        ([member], true) if *member == standby => format!("run `pgfo rejoin --rebuild` on {standby}, which keeps the old data"),
+        ([_], true) => format!("run `pgfo switchover --to {standby}`; then run `pgfo rejoin --rebuild` on {other}"),
+        _ => "both members are damaged: save the rows of each, as the runbook describes, before you rebuild one".to_owned(),
     }
 }
 
@@ -124,4 +126,28 @@ fn time(seconds: i64) -> impl std::fmt::Display {
     humantime::format_rfc3339_seconds(
         UNIX_EPOCH + Duration::from_secs(seconds.clamp(0, 1 << 37).cast_unsigned()),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rebuild_is_advised_only_if_every_difference_proves_the_same_member_wrong() {
+        let advice = |wrong: &[Option<&str>]| {
+            let file = serde_json::json!({ "tablespace": 1663, "database": 5, "kind": "main", "filenode": 9, "segment": 0 });
+            let difference = |wrong| {
+                serde_json::from_value(serde_json::json!({
+                    "standby": "b", "primary": "a", "wrong": wrong, "problem": "checksum", "path": "base/5/9", "first_block": 0,
+                    "last_block": 0, "extent": { "file": file, "first": 0, "pages": 1 },
+                }))
+            };
+            remedy("b", &wrong.iter().map(difference).collect::<Result<Vec<_>, _>>().unwrap())
+        };
+        assert!(advice(&[Some("b"), Some("b")]).starts_with("run `pgfo rejoin --rebuild` on b"));
+        assert!(advice(&[Some("a")]).starts_with("run `pgfo switchover --to b`"));
+        assert!(advice(&[None]).starts_with("either copy"));
+        assert!(advice(&[None, Some("a")]).starts_with("a is damaged"));
+        assert!(advice(&[Some("b"), None, Some("a")]).starts_with("both members"));
+    }
 }

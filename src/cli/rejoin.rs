@@ -2,6 +2,7 @@
 //! rewinds or rebuilds the data, starts PostgreSQL and waits for replication. For another member, that member's daemon runs the
 //! command.
 
+mod doubt;
 mod instance;
 pub(super) mod output;
 mod reporter;
@@ -197,7 +198,9 @@ fn rejoin(
     let report = status(config)?;
     printer.lossless_forks.clone_from(&report.replication.lossless_forks);
     let last_unit = report.postgres_unit.clone();
+    let doubt = doubt::about_primary(&report, args.rebuild);
     let primary = primary_in(report)?;
+    let doubt = doubt?;
     // The core judges what any other rejoin may discard (R4, R8).
     let no_rewind =
         if args.in_turn || args.implicit { None } else { require_accepted(config, args.rebuild)? };
@@ -209,7 +212,10 @@ fn rejoin(
     outcome.primary = Some(primary.clone());
     let mut job = job(config, postgres, &primary, args.rebuild)?;
     job.allowed.always_rebuild = args.rebuild;
-    job.allowed.doubts_primary = no_rewind.is_some();
+    job.allowed.doubts_primary = no_rewind.is_some() || doubt.is_some();
+    if let Some(warning) = doubt {
+        printer.report(&News::Note(warning));
+    }
     job.copy_rate_max = args.max_rate.map(|rate| rate.0).or(job.copy_rate_max);
     job.copy_command = copy_command(args, config, &job, printer)?;
     if args.dry_run {

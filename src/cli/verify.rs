@@ -130,10 +130,6 @@ fn print(result: &Verification, primary: &str, out: &mut impl Write) -> io::Resu
             bytes(result.compared_bytes)
         ))?;
     }
-    if result.changing_pages > 0 {
-        let pages = counted(result.changing_pages, "page was", "pages were");
-        line(format!("  {pages} left out, because the WAL since the last checkpoint rewrites them."))?;
-    }
     if !differences.is_empty() {
         let at_least = if differences.len() == DIFFERENCES_MAX { "at least " } else { "" };
         line(format!(
@@ -143,6 +139,12 @@ fn print(result: &Verification, primary: &str, out: &mut impl Write) -> io::Resu
         differences.iter().try_for_each(|difference| line(format!("  {difference}")))?;
         result.origins.iter().try_for_each(|origin| line(format!("{origin}.")))?;
         line(format!("Remedy: {}.", remedy(member, differences)))?;
+    }
+    if result.changing_pages > 0 {
+        let pages = counted(result.changing_pages, "page was", "pages were");
+        line(format!(
+            "{pages} left out for {member}, because the WAL since the last checkpoint rewrites them."
+        ))?;
     }
     Ok(())
 }

@@ -121,7 +121,7 @@ pub(crate) fn refusal(view: &MemberView, config: &Config, why: Refusal) -> Contr
             "data-differs",
             format!("a comparison has found a difference in the data of {}", name(member)),
             format!(
-                "adopt another member, and then run `pgfo verify {0}` and `pgfo rejoin {0} --rebuild`; or add --accept-data-difference to \
+                "adopt another member, and then run `pgfo verify {0}`; or add --accept-data-difference to \
                  promote {0} as it is",
                 name(member)
             ),

@@ -29,8 +29,8 @@ pub fn no_switchover(settings: &Settings, why: &NoSwitchover) -> String {
         NoSwitchover::DataDiffers { member } => {
             let name = name(member);
             format!(
-                "a comparison has found a difference in the data of {name}; `pgfo verify {name}` shows it, `pgfo rejoin {name} --rebuild` \
-                 replaces that data, and `pgfo switchover --to {name} --accept-data-difference` promotes it as it is"
+                "a comparison has found a difference in the data of {name}; `pgfo verify {name}` shows it with its remedy, \
+                 and `pgfo switchover --to {name} --accept-data-difference` promotes that data as it is"
             )
         }
     }

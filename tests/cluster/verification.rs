@@ -406,6 +406,9 @@ fn a_damaged_primary_is_named_and_its_standby_may_take_over() {
         primary,
         "run `pgfo switchover --to node2`; then run `pgfo rejoin --rebuild` on node1",
     );
+    for command in ["rejoin node2 --rebuild", "rejoin node2 --rebuild --dry-run"] {
+        assert!(expect(primary, command, 5).contains("with damaged data of the primary"));
+    }
 
     expect(primary, "switchover --to node2", 0);
     await_fault(&cluster, standby, "; run `pgfo rejoin --rebuild` on node1");
@@ -503,6 +506,7 @@ fn a_difference_outlasts_a_long_list_a_refused_login_and_a_change_without_a_page
 
     primary.query("UPDATE few SET n = 10 WHERE n = 9").unwrap();
     assert_eq!(differences(&verify(primary, 1))[0]["relation"], "public.few");
+    assert!(expect(standby, "rejoin --rebuild --dry-run", 0).contains("node1 may have the wrong copy"));
     primary.query("DROP TABLE few").unwrap();
     verify(primary, 0);
     while_stopped(primary, standby, || edit(&path(standby, &hidden), |bytes| bytes[10] = 0xFF));

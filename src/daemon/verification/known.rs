@@ -4,7 +4,7 @@ use super::calls::PrimaryDaemon;
 use super::{REPORTED_MAX, Situation, Verifier};
 use crate::tasks::runner::Context;
 use pgfo_api::verify::{DataReport, MemberOrigin};
-use pgfo_events::Term;
+use pgfo_events::{Term, printable};
 use pgfo_peer::unix_now;
 use pgfo_verify::{Comparison, Examined, Extent, merge};
 use std::time::Duration;
@@ -82,7 +82,7 @@ impl Verifier {
         if let Some(new) =
             examined.differences.first().filter(|new| !known.iter().any(|it| it.extent.overlaps(&new.extent)))
         {
-            slog::warn!(context.logger, "the data differs from the primary's"; "difference" => %new);
+            slog::warn!(context.logger, "the data differs from the primary's"; "difference" => printable(new.to_string()));
         }
         let is_found = !examined.differences.is_empty();
         if merge(known, &examined.extents, examined.differences) {
