@@ -230,8 +230,13 @@ fn the_library_stays_in_force_and_does_no_harm() {
         session.query(sql, PATIENCE).unwrap();
     }
     await_status(&cluster, "is not in force", true);
-    let file = standby.data_directory().unwrap().join("postgresql.conf");
-    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("misspelled", "plpgsql")).unwrap();
+    // The daemon moves the setting only if it still has a session.
+    for file in
+        ["postgresql.conf", "postgresql.auto.conf"].map(|name| standby.data_directory().unwrap().join(name))
+    {
+        std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("misspelled", "plpgsql"))
+            .unwrap();
+    }
     session.query("SELECT pg_reload_conf()", PATIENCE).unwrap();
     await_status(&cluster, "is not in force", false);
     assert!(is_listed(&standby.query_one(LIBRARIES).unwrap()));

@@ -105,8 +105,11 @@ fn rewound_data_is_not_started_if_its_wal_has_a_copy() {
 
 #[test]
 fn a_copy_of_an_unchanged_template_permits_a_rewind() {
-    let cluster = with_template(support::quick_cluster());
+    let cluster = with_template(support::quick_cluster().setting("autovacuum = off"));
     let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    // Any session could write WAL for the template, by setting a hint bit.
+    first.query("ALTER DATABASE source ALLOW_CONNECTIONS false").unwrap();
+    support::checkpoint(first, second);
     disconnect(&cluster, first, second);
     first.query(&assign(1, "lost")).unwrap();
     lose(&cluster, first, || {});
