@@ -134,6 +134,10 @@ fn without_locations(mut message: Message) -> Option<Message> {
 /// Translates a message for a member that knows no differences in data. As the primary, it needs no consent to a switchover (G8).
 fn without_data_verdicts(mut message: Message) -> Message {
     match &mut message {
+        // That member would record the verdict without acting on it, and a replay of its log would act on it.
+        Message::Heartbeat(heartbeat) if !heartbeat.extensions.data_verdict.is_unrefuted() => {
+            Arc::make_mut(heartbeat).extensions.data_verdict = super::DataVerdict::Unrefuted;
+        }
         Message::Request(request) => {
             if let OperatorRequest::SwitchOverWithDifference { to, drain } = request.command {
                 Arc::make_mut(request).command = OperatorRequest::SwitchOver { to, drain };

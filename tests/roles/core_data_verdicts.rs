@@ -112,6 +112,22 @@ fn an_earlier_release_gets_a_refusal_that_it_knows() {
 }
 
 #[test]
+fn an_earlier_release_gets_no_verdict() {
+    let (decisions, earlier) = (standby().see(DIFFERS), Capabilities::V0_2.with(Capability::Extensions));
+    let verdict_for = |to| {
+        decisions.iter().find_map(|decision| {
+            let Decision::HeartbeatSent(sent) = decision else { return None };
+            let Message::Heartbeat(sent) = for_peer(Message::Heartbeat(sent.clone()), to, 0)? else {
+                return None;
+            };
+            Some(sent.extensions.data_verdict)
+        })
+    };
+    assert_eq!(verdict_for(Capabilities::CURRENT), Some(DataVerdict::Differs));
+    assert_eq!(verdict_for(earlier), Some(DataVerdict::Unrefuted));
+}
+
+#[test]
 fn every_ranking_puts_differing_data_last() {
     let (mut b, facts) = (standby(), Facts::default());
     b.see(DIFFERS);
