@@ -49,6 +49,8 @@ fn an_orderly_stop_is_distinguished_from_a_kill() {
 fn the_other_members_send_their_part_and_a_silent_one_is_named() {
     let cluster = healthy(support::quick_cluster().data(3));
     let old = cluster.node("node1");
+    // The standbys' logs show an exit only if one of their probes has found the primary before.
+    wait_member(&cluster, (old, "node2"), "probing", within(20), |it| it["verdict"] == "reachable");
     old.kill_postmaster().unwrap();
     let new = cluster.wait_primary(Some("node1"), within(20)).unwrap();
     let config = new.config_file().display().to_string();
