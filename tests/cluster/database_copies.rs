@@ -10,7 +10,7 @@ use pgfo_lab::testbed::{Builder, Cluster, Node};
 use rustix::process::Signal;
 use std::fs;
 use std::time::Duration;
-use support::rejoin::{assert_rewound, assert_same_accounts, assign, rejoin, said};
+use support::rejoin::{assert_needs_rebuild, assert_rewound, assert_same_accounts, assign, rejoin};
 use support::within;
 
 fn copy_database(primary: &Node, template: &str) {
@@ -96,9 +96,7 @@ fn rewound_data_is_not_started_if_its_wal_has_a_copy() {
     copy_and_change_template(second);
     // The primary then has no database that the member lacks, so only the WAL that the rewind has brought shows the copy.
     second.query("DROP DATABASE copied").unwrap();
-    let (code, lines) = rejoin(first, &[]);
-    let why = said(&lines, "result")["why"].to_string();
-    assert!(code == 5 && why.contains("a database was copied") && why.contains("--rebuild"), "{lines:?}");
+    assert_needs_rebuild(first, "a database was copied");
     assert_eq!(rejoin(first, &["--rebuild"]).0, 0);
     assert_same_items(&cluster, second, first, "source");
 }
@@ -159,9 +157,7 @@ fn a_standby_that_has_copied_a_database_since_its_restartpoint_is_rebuilt() {
     cluster.wait_primary(Some("node1"), within(30)).unwrap();
     third.start_daemon().unwrap();
     await_notified_of(&cluster, third, second);
-    let (code, lines) = rejoin(third, &[]);
-    let why = said(&lines, "result")["why"].to_string();
-    assert!(code == 5 && why.contains("a database was copied") && why.contains("--rebuild"), "{lines:?}");
+    assert_needs_rebuild(third, "a database was copied");
     assert_eq!(rejoin(third, &["--rebuild"]).0, 0);
     assert_same_accounts(&cluster, second, third);
 }

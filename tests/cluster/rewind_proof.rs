@@ -12,7 +12,9 @@ use std::fs::{self, File};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::PathBuf;
 use std::time::Duration;
-use support::rejoin::{ACCOUNTS, assert_rewound, assert_same_accounts, assign, rejoin, said};
+use support::rejoin::{
+    ACCOUNTS, assert_needs_rebuild, assert_rewound, assert_same_accounts, assign, rejoin, said,
+};
 use support::{healthy, within};
 
 /// Makes a server with few buffers write its dirty pages.
@@ -288,9 +290,7 @@ fn data_whose_wal_lacks_full_page_images_is_not_rewound() {
     first.query(&assign(1, "lost")).unwrap();
     set("on");
     lose(&cluster, first, || {});
-    let (code, lines) = rejoin(first, &[]);
-    let why = said(&lines, "result")["why"].to_string();
-    assert!(code == 5 && why.contains("full_page_writes = off") && why.contains("--rebuild"), "{lines:?}");
+    assert_needs_rebuild(first, "full_page_writes = off");
 }
 
 /// The rewind begins at the standby's last restartpoint. Its shutdown makes a later one, and the new primary has removed that WAL too.
@@ -427,9 +427,7 @@ fn data_with_changes_that_its_wal_has_lost_is_rebuilt() {
         old.query(&assign(1, "lost")).unwrap();
         old.query(EVICT).unwrap();
         let primary = lose(&cluster, old, || damage(&hole));
-        let (code, lines) = rejoin(old, &[]);
-        let why = said(&lines, "result")["why"].to_string();
-        assert!(code == 5 && why.contains("a page in base/") && why.contains("--rebuild"), "{lines:?}");
+        assert_needs_rebuild(old, "a page in base/");
         assert_eq!(rejoin(old, &["--rebuild"]).0, 0);
         assert_same_accounts(&cluster, primary, old);
     }

@@ -81,3 +81,10 @@ pub(crate) fn assert_rewound(cluster: &Cluster, primary: &Node, node: &Node) -> 
     assert_same_accounts(cluster, primary, node);
     said(&lines, "result").clone()
 }
+
+/// Runs `pgfo rejoin`, which must refuse a rewind for this reason, and advise a rebuild.
+pub(crate) fn assert_needs_rebuild(node: &Node, reason: &str) {
+    let (code, lines) = rejoin(node, &[]);
+    let why = said(&lines, "result")["why"].to_string();
+    assert!(code == 5 && why.contains(reason) && why.contains("--rebuild"), "{lines:?}");
+}
