@@ -223,23 +223,18 @@ fn the_library_stays_in_force_and_does_no_harm() {
         await_answer(&cluster, LIBRARIES, is_listed);
     }
 
-    // A misspelled library of the operator does not keep pgfo's away once it is corrected.
+    // `ALTER SYSTEM RESET` undoes a misspelled library of the operator, and pgfo's library returns.
     let standby = cluster.node("node2");
     let mut session = standby.session().unwrap();
-    for sql in ["ALTER SYSTEM SET session_preload_libraries = misspelled", "SELECT pg_reload_conf()"] {
-        session.query(sql, PATIENCE).unwrap();
-    }
-    await_status(&cluster, "is not in force", true);
-    // The daemon moves the setting only if it still has a session.
-    for file in
-        ["postgresql.conf", "postgresql.auto.conf"].map(|name| standby.data_directory().unwrap().join(name))
+    for (change, is_fault) in
+        [("SET session_preload_libraries = misspelled", true), ("RESET session_preload_libraries", false)]
     {
-        std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("misspelled", "plpgsql"))
-            .unwrap();
+        session.query(&format!("ALTER SYSTEM {change}"), PATIENCE).unwrap();
+        session.query("SELECT pg_reload_conf()", PATIENCE).unwrap();
+        await_status(&cluster, "is not in force", is_fault);
     }
-    session.query("SELECT pg_reload_conf()", PATIENCE).unwrap();
-    await_status(&cluster, "is not in force", false);
-    assert!(is_listed(&standby.query_one(LIBRARIES).unwrap()));
+    let libraries = standby.query_one(LIBRARIES).unwrap();
+    assert!(libraries.starts_with("plpgsql, ") && is_listed(&libraries), "{libraries}");
     drop(session);
 
     // Logins work again by themselves after the library or its directory was deleted.

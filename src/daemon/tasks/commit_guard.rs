@@ -214,12 +214,15 @@ impl CommitGuardTask {
         (link, connector): (&Link, &Connector),
         now: &Conditions,
     ) -> anyhow::Result<Result<Option<SystemTime>, Finding>> {
-        let server = Server::read(link, deadline()).await?;
+        let mut server = Server::read(link, deadline()).await?;
+        if server.is_altered && now.is_wanted {
+            server = in_new_session(connector).await?;
+        }
         self.config_file = Some(server.config_file.clone());
         let usable = if now.is_wanted { self.prepare(link, &server).await?.map(Some) } else { Ok(None) };
         let guard = usable.clone().unwrap_or_default();
         let (host, is_quorum, chosen) = (self.host.clone(), now.is_quorum, guard.clone());
-        let (moved, preloads) = (guard.is_some() && server.altered.is_some(), server.preloads);
+        let (moved, preloads) = (guard.is_some() && server.movable.is_some(), server.preloads);
         let (mut has_changed, included) =
             blocking(move || host.write(&server, is_quorum, chosen.as_ref())).await?;
         if moved && included.is_ok() {
@@ -240,9 +243,7 @@ impl CommitGuardTask {
         };
         // Only a new session shows that logins work.
         let works = match has_changed || !preloads {
-            true => async { Server::read(&connector.open(None, deadline()).await?, deadline()).await }
-                .await
-                .map(|it| it.preloads),
+            true => in_new_session(connector).await.map(|it| it.preloads),
             false => Ok(true),
         };
         match works {
@@ -273,7 +274,7 @@ impl CommitGuardTask {
                 "move that to postgresql.conf and restart PostgreSQL",
             )));
         }
-        if server.altered.is_some() && !server.is_superuser {
+        if server.is_altered && !server.is_superuser {
             return Ok(Err(not_in_force(
                 format!("ALTER SYSTEM has set {PRELOAD}"),
                 "move that to postgresql.conf and reload PostgreSQL",
@@ -335,7 +336,7 @@ impl Host {
         is_quorum: bool,
         guard: Option<&CommitGuard>,
     ) -> anyhow::Result<(bool, Result<(), Finding>)> {
-        let operators = without_library(server.altered.as_ref().unwrap_or(&server.in_files));
+        let operators = without_library(server.movable.as_ref().unwrap_or(&server.in_files));
         let mut has_changed = self.withdraw(guard)?;
         if let Some(guard) = guard {
             has_changed |= guard.preload(&operators)?;
@@ -350,7 +351,7 @@ impl Host {
             .chain(guard.map(CommitGuard::settings));
         let directives: Vec<String> = files.map(|file| included::directive(&anchor, &file)).collect();
         // `postgresql.auto.conf` is read last, and a list with the library must not be in it: a restored backup would refuse logins.
-        let moved = (guard.is_some() && server.altered.is_some() && operators != server.in_files)
+        let moved = (guard.is_some() && server.movable.is_some() && operators != server.in_files)
             .then(|| conf_file::line(PRELOAD, &operators));
         let edit = |text: &[u8]| {
             let text =
@@ -380,6 +381,10 @@ impl Host {
             }
         })
     }
+}
+
+async fn in_new_session(connector: &Connector) -> Result<Server, LinkError> {
+    Server::read(&connector.open(None, deadline()).await?, deadline()).await
 }
 
 /// Reloads the configuration, and waits until this session has done so, which the postmaster has before.

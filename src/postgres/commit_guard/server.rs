@@ -19,7 +19,8 @@ const STATE: &str = "SELECT extract(epoch FROM pg_conf_load_time()) AS loaded, \
    WHERE split_part(c, '=', 1) = 'session_preload_libraries') LIMIT 10) s \
   LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase) AS resets";
 const SERVER: &str = "SELECT current_setting('config_file') AS config_file, current_setting('is_superuser') AS superuser, \
- current_setting('server_version_num')::int / 10000 AS major, current_setting('debug_assertions') AS assertions, setting, source \
+ current_setting('server_version_num')::int / 10000 AS major, current_setting('debug_assertions') AS assertions, setting, source, \
+ (SELECT backend_start > pg_conf_load_time() FROM pg_stat_get_activity(pg_backend_pid())) AS unchanged \
  FROM pg_settings WHERE name = 'session_preload_libraries'";
 const IN_FILES: &str =
     "SELECT lower(name) AS name, setting, sourcefile, applied FROM pg_file_settings ORDER BY seqno";
@@ -46,8 +47,10 @@ pub struct Server {
     pub preloads: bool,
     /// The operator's list in `postgresql.conf` and its includes.
     pub in_files: String,
-    /// The operator's list in `postgresql.auto.conf`.
-    pub altered: Option<String>,
+    /// Whether `postgresql.auto.conf` has a list.
+    pub is_altered: bool,
+    /// That list, if this session has logged in with it. Any other list may block logins, so `ALTER SYSTEM RESET` must still undo it.
+    pub movable: Option<String>,
     /// Whether a later line overrides a setting of pgfo's included files.
     pub is_overridden: bool,
 }
@@ -87,6 +90,7 @@ impl Server {
             Ok(MAJOR_MIN..=MAJOR_TESTED) => Some("a build of PostgreSQL with assertions".to_owned()),
             _ => Some(format!("PostgreSQL {major}")),
         };
+        let altered = operators(&altered);
         Ok(Self {
             config_file: raw_text::os_string(text(&row, "config_file")).into(),
             is_superuser: text(&row, "superuser") == "on",
@@ -95,7 +99,8 @@ impl Server {
             preloads: is_listed(text(&row, "setting"))
                 || !["default", "configuration file", "command line"].contains(&source),
             in_files: operators(&lines).unwrap_or_default(),
-            altered: operators(&altered),
+            is_altered: altered.is_some(),
+            movable: altered.filter(|list| list == text(&row, "setting") && text(&row, "unchanged") == "t"),
             is_overridden,
         })
     }
