@@ -1,6 +1,7 @@
 //! The commit guard on every supported version: no interruption of a wait lets a client see a commit that has no copy, and the
 //! library harms neither logins nor shutdowns.
 
+use crate::histories::eventually;
 use crate::support;
 
 use pgfo_lab::testbed::{Builder, Cluster, Node, SandboxOptions, Signal};
@@ -226,11 +227,13 @@ fn the_library_stays_in_force_and_does_no_harm() {
     // `ALTER SYSTEM RESET` undoes a misspelled library of the operator, and pgfo's library returns.
     let standby = cluster.node("node2");
     let mut session = standby.session().unwrap();
+    let [standbys, _] = CommitGuard::places(standby.data_directory().unwrap(), data);
     for (change, is_fault) in
         [("SET session_preload_libraries = misspelled", true), ("RESET session_preload_libraries", false)]
     {
         session.query(&format!("ALTER SYSTEM {change}"), PATIENCE).unwrap();
         session.query("SELECT pg_reload_conf()", PATIENCE).unwrap();
+        eventually(&cluster, "the daemon to react", || standbys.settings().exists() != is_fault);
         await_status(&cluster, "is not in force", is_fault);
     }
     let libraries = standby.query_one(LIBRARIES).unwrap();

@@ -2,6 +2,7 @@
 
 use crate::histories::eventually;
 use crate::rejoin::await_notified_of;
+use crate::rejoin_layouts::Mounted;
 use crate::rewind_proof::{disconnect, is_at_least, lose, with_accounts};
 use crate::support;
 use crate::wal_store::await_status;
@@ -65,8 +66,28 @@ fn a_standby_keeps_a_moved_database_through_a_crash() {
     assert_same_items(&cluster, first, second, "source");
 }
 
+/// The checkpoint after a promotion is spread, and would take minutes for these pages.
 #[test]
-fn a_member_that_was_away_during_a_copy_is_rebuilt_automatically() {
+fn a_copy_that_is_replayed_during_a_promotion_gets_a_checkpoint() {
+    let cluster = with_template(support::quick_cluster());
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    second.query("SELECT pg_wal_replay_pause()").unwrap();
+    copy_database(first, "source");
+    // The copy ends with a checkpoint.
+    let copied = first.query_one("SELECT redo_lsn FROM pg_control_checkpoint()").unwrap();
+    first.query("CREATE TABLE pages WITH (fillfactor = 10) AS SELECT generate_series(1, 30000)").unwrap();
+    let end = first.query_one("SELECT pg_current_wal_flush_lsn()").unwrap();
+    let received = format!("SELECT pg_last_wal_receive_lsn() >= '{end}'");
+    eventually(&cluster, "the WAL to arrive", || second.query_one(&received).unwrap() == "t");
+    first.kill_node().unwrap();
+    cluster.wait_primary(Some("node1"), within(30)).unwrap();
+    let passed = format!("SELECT redo_lsn >= '{copied}' FROM pg_control_checkpoint()");
+    eventually(&cluster, "a checkpoint after the copy", || second.query_one(&passed).unwrap() == "t");
+    assert!(in_database(second, "copied", "SELECT count(*) FROM items").contains("1000"));
+}
+
+/// Returns a cluster whose former primary, node1, is down and cannot be rewound.
+fn after_a_missed_copy() -> Cluster {
     let cluster = with_template(support::quick_cluster().toml("[rejoin]\nmode = \"rewind\""));
     let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
     disconnect(&cluster, first, second);
@@ -74,6 +95,32 @@ fn a_member_that_was_away_during_a_copy_is_rebuilt_automatically() {
     first.kill_node().unwrap();
     cluster.wait_primary(Some("node1"), within(30)).unwrap();
     copy_and_change_template(second);
+    cluster
+}
+
+#[test]
+fn an_automatic_rebuild_waits_until_there_is_room() {
+    let cluster = after_a_missed_copy();
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
+    let disk = Mounted::on(first.data_directory().unwrap());
+    let space = rustix::fs::statvfs(first.data_directory().unwrap()).unwrap();
+    disk.resize(&((space.f_blocks - space.f_bfree) * space.f_frsize + (16 << 20)).to_string());
+    support::boot(first);
+    await_notified_of(&cluster, first, second);
+    await_status(&cluster, first, "free up space there first", true);
+    let kept = "SELECT count(*) FROM accounts WHERE owner = 'lost'";
+    eventually(&cluster, "the old data to be readable", || {
+        first.query_one(kept).is_ok_and(|it| it == "1000")
+    });
+    disk.resize("512m");
+    support::wait_followed(&cluster, second, &["node1"], within(120));
+    assert_same_items(&cluster, second, first, "copied");
+}
+
+#[test]
+fn a_member_that_was_away_during_a_copy_is_rebuilt_automatically() {
+    let cluster = after_a_missed_copy();
+    let [first, second] = ["node1", "node2"].map(|name| cluster.node(name));
     support::boot(first);
     support::wait_followed(&cluster, second, &["node1"], within(60));
     assert_same_items(&cluster, second, first, "copied");
