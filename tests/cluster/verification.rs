@@ -1,5 +1,7 @@
 //! `pgfo verify` and the daemons' own comparison find wrong data, accuse no sound member, and keep a wrong one from being promoted.
 
+use crate::rewind_proof::{disconnect, lose, with_accounts};
+use crate::support::rejoin::{assert_rewound, assign};
 use crate::support::{self, expect, finish, healthy, wait_member, within};
 use pgfo_lab::testbed::{Builder, Cluster, Node, StopMode, mixed};
 use pgfo_replay::simulation::{Draw, Draws};
@@ -416,6 +418,22 @@ fn a_damaged_primary_is_named_and_its_standby_may_take_over() {
     cluster.wait_healthy(within(60)).unwrap();
     verify(standby, 0);
     finish(&cluster);
+}
+
+/// Without a proof against either copy, the operator needs to know how each came about.
+#[test]
+fn a_difference_names_the_member_that_was_rewound() {
+    let cluster = with_accounts(builder().data(2).witness(1));
+    let [former, primary] = ["node1", "node2"].map(|name| cluster.node(name));
+    disconnect(&cluster, former, primary);
+    former.query(&assign(1, "lost")).unwrap();
+    lose(&cluster, former, || {});
+    assert_rewound(&cluster, primary, former);
+    primary.query("CREATE TABLE orders AS SELECT 1").unwrap();
+    let file = path(former, &file_of(primary, "orders"));
+    while_stopped(primary, former, || edit(&file, |bytes| bytes[PAGE - 8] ^= 1));
+    let text = expect(primary, "verify", 1);
+    assert!(text.contains("node1 was rewound at") && text.contains("node2 started from a base"), "{text}");
 }
 
 #[test]
