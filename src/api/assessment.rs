@@ -160,6 +160,9 @@ pub struct Failover {
     /// Whether commits would stop with the synchronous standbys, because pgfo cannot change the primary's settings.
     #[serde(default)]
     pub needs_standbys: bool,
+    /// Whether a comparison has found a difference in the successor's data.
+    #[serde(default)]
+    pub successor_differs: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,7 +195,10 @@ impl Failover {
         let needs = self
             .needs_standbys
             .then(|| "commits would stop if the synchronous standbys were lost".to_owned());
-        [Some(self.promotion()), stay_down, needs].into_iter().flatten().collect::<Vec<_>>().join("; ")
+        let differs =
+            self.successor_differs.then(|| "that member's data differs from the primary's".to_owned());
+        let parts = [Some(self.promotion()), differs, stay_down, needs];
+        parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 
     fn promotion(&self) -> String {

@@ -1,5 +1,6 @@
 //! `pgfo verify` and the daemons' own comparison find wrong data, accuse no sound member, and keep a wrong one from being promoted.
 
+use crate::histories::eventually;
 use crate::rewind_proof::{disconnect, lose, with_accounts};
 use crate::support::rejoin::{assert_rewound, assign};
 use crate::support::{self, expect, finish, healthy, wait_member, within};
@@ -481,6 +482,8 @@ fn differing_data_is_promoted_as_a_last_resort_and_the_other_copy_is_kept() {
     let file = file_of(former, "orders");
     while_stopped(former, damaged, || fs::remove_file(path(damaged, &file)).unwrap());
     await_fault(&cluster, former, "the file is missing on node2");
+    let warns = || expect(former, "status", 1).contains("that member's data");
+    eventually(&cluster, "the forecast to name the difference", warns);
     assert!(expect(former, "switchover --dry-run", 5).contains("--accept-data-difference"));
     expect(former, "switchover --to node2 --accept-data-difference", 0);
     await_fault(&cluster, former, "run `pgfo switchover --to node1`");

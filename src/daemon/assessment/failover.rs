@@ -42,6 +42,7 @@ impl<'a> Prospects<'a> {
         Failover {
             possible: outcome.is_ok(),
             successor: outcome.as_ref().ok().map(|member| view.settings.name(*member).to_owned()),
+            successor_differs: outcome.as_ref().is_ok_and(|member| view.data_differs(*member)),
             loss_bytes: loss_bytes.filter(|_| self.knows_primary()),
             lossless,
             keeps_confirmed: outcome.is_ok() && keeps_confirmed(view),
