@@ -19,8 +19,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Timeout for the queries to the PostgreSQL instances.
+/// Timeout for an answer that a switchover can do without.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for the queries to the primary and the possible successors. A busy host must not make the switchover fail.
+const REQUIRED_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the search for unlogged tables, which reads the directory of every database.
 const UNLOGGED_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -54,29 +56,33 @@ impl Facts {
             Ok(targets) => (targets.connectors, "no conninfo is configured for it".to_owned()),
             Err(why) => (BTreeMap::new(), format!("{why:#}")),
         };
-        let deadline = Instant::now() + QUERY_TIMEOUT;
+        let begun = Instant::now();
+        let deadline = |member| {
+            let is_required = member == primary || candidates.contains(&member);
+            begun + if is_required { REQUIRED_TIMEOUT } else { QUERY_TIMEOUT }
+        };
         let mut may_lag = config.membership.passive_members();
         may_lag.retain(|_| !candidates.iter().any(|it| view.is_passive(*it)));
         may_lag.extend(settings::witnesses(config));
         let positions = async {
             let at_primary = match connectors.get(&primary) {
-                Some(old) => {
-                    before_switchover(old.clone(), &may_lag, deadline).await.map_err(|why| why.to_string())
-                }
+                Some(old) => before_switchover(old.clone(), &may_lag, deadline(primary))
+                    .await
+                    .map_err(|why| why.to_string()),
                 None => Err(missing),
             };
             let Ok(Primary { written, .. }) = at_primary else { return (at_primary, Answers::new()) };
-            let deadline = Instant::now() + OBSERVED_MAX + QUERY_TIMEOUT;
-            let observe = |standby| replay_progress(standby, written, deadline);
+            let deadline = Instant::now() + OBSERVED_MAX + REQUIRED_TIMEOUT;
+            let observe = |_, standby| replay_progress(standby, written, deadline);
             (at_primary, ask_each(&connectors, |member| candidates.contains(&member), observe).await)
         };
         let runs = |member| member == primary || postgres_of(view, member).is_some_and(|p| p.alive);
         let limits = QueryLimits { member: view.settings.name(primary).to_owned() };
         let ((at_primary, progress), mut prospects, unlogged, limits, next_start) = tokio::join!(
             positions,
-            ask_each(&connectors, runs, |instance| prospects(instance, deadline)),
+            ask_each(&connectors, runs, |member, instance| prospects(instance, deadline(member))),
             calls.ask(primary, &ListUnlogged {}, UNLOGGED_TIMEOUT + QUERY_TIMEOUT),
-            calls.ask(primary, &limits, QUERY_TIMEOUT),
+            calls.ask(primary, &limits, REQUIRED_TIMEOUT),
             calls.ask(primary, &TryNextStart {}, UNLOGGED_TIMEOUT + QUERY_TIMEOUT),
         );
         // The restricted role cannot read the configuration files of another member.
@@ -164,10 +170,11 @@ fn answer_of<T: Clone>(answers: &Answers<T>, member: MemberId) -> Result<T, Stri
 async fn ask_each<T: 'static, F: Future<Output = Outcome<T>> + 'static>(
     connectors: &BTreeMap<MemberId, Connector>,
     is_wanted: impl Fn(MemberId) -> bool,
-    query: impl Fn(Connector) -> F,
+    query: impl Fn(MemberId, Connector) -> F,
 ) -> Answers<T> {
     let wanted = connectors.iter().filter(|(member, _)| is_wanted(**member));
-    let asked: Vec<_> = wanted.map(|(member, at)| (*member, actix::spawn(query(at.clone())))).collect();
+    let asked: Vec<_> =
+        wanted.map(|(member, at)| (*member, actix::spawn(query(*member, at.clone())))).collect();
     let mut answers = Answers::new();
     for (member, task) in asked {
         let answer = task.await.map_err(|why| why.to_string());
