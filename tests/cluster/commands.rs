@@ -108,16 +108,21 @@ fn a_promotion_outlives_a_veto_while_recovery_ends() {
 
 /// Kills the daemon during a promotion. With `early`, it restarts before recovery ends, otherwise after the first write.
 fn outlives(validate: &str, early: bool) {
-    let validate = format!("[failover]\nmode = \"automatic\"\nvalidation_command = '{validate}'\n");
-    let builder = support::quick_cluster().data(2).witness(1).toml(&validate);
+    // The lease has to outlast the daemon's absence, because the guard stops PostgreSQL otherwise.
+    let toml = format!(
+        "[lease]\nduration = '20s'\n[failover]\nmode = 'automatic'\nvalidation_command = '{validate}'\n"
+    );
+    let builder = support::cluster_with_daemons().data(2).witness(1).toml(&toml);
     let cluster = support::healthy(builder.setting("recovery_end_command = 'sleep 2'"));
-    let before = cluster.wait_healthy(within(20)).unwrap();
     let new = cluster.node("node2");
+    let mark = new.log_mark();
     cluster.node("node1").kill_postmaster().unwrap();
     let seen = |what: &str, done: &dyn Fn() -> bool| {
         cluster.wait_until(what, within(20), || done().then_some(()).ok_or("not yet".to_owned())).unwrap();
     };
     let history = new.data_directory().unwrap().join("pg_wal/00000002.history");
+    let order = cluster.wait_log(new, mark, "the order", within(20), |it| it["kind"] == "promotion ordered");
+    let term = order.unwrap()["term"].as_u64().unwrap();
     seen("the new timeline", &|| history.exists());
     new.kill_daemon().unwrap();
     let postmaster = support::postmaster_pid(new);
@@ -130,8 +135,8 @@ fn outlives(validate: &str, early: bool) {
         new.start_daemon().unwrap();
     }
 
-    let after = await_primary_above(&cluster, before.term.0, false, within(20));
-    assert_eq!((after.primary.as_deref(), after.term.0), (Some("node2"), before.term.0 + 1));
+    let after = await_primary_above(&cluster, term - 1, false, within(20));
+    assert_eq!((after.primary.as_deref(), after.term.0), (Some("node2"), term));
     assert_eq!(support::postmaster_pid(new), postmaster);
     assert_eq!(new.query_one("SELECT count(*) FROM acknowledged").unwrap(), "1");
     finish(cluster);
