@@ -15,9 +15,10 @@ fn run(options: &str) -> Value {
     let sandboxes = format!("/pgfo-{}-", bench.id());
     let output = bench.wait_with_output().unwrap();
     assert!(!std::fs::read_to_string("/proc/mounts").unwrap().contains(&sandboxes), "a mount is left");
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
-    let found = serde_json::from_str::<Value>(&text).unwrap()["durability"].take();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let found = serde_json::from_slice::<Value>(&output.stdout).expect(&errors)["durability"].take();
+    // The reasons come first, because the summary of a test run shortens each message.
+    assert!(output.status.success(), "{}\n{found:#}\n{errors}", found["failures"]);
     assert!(found["acknowledged"].as_u64() > Some(0) && found["reads"].as_u64() > Some(0), "{found}");
     assert!(found["mixed_scripts"].as_u64() > Some(0), "{found}");
     found
